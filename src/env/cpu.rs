@@ -30,6 +30,17 @@ pub(super) fn pin(cpu: usize) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
+/// Has the calling thread, when it is woken, wait until whoever runs on its processor is through (SCHED_BATCH); its share stays.
+/// A policy that somebody has chosen for it stays, too.
+pub fn take_turns() -> io::Result<()> {
+    // SAFETY: an all-zero sched_param is valid, and is only read. Covered by `lists_and_pins`.
+    let failed = unsafe {
+        libc::sched_getscheduler(0) == libc::SCHED_OTHER
+            && libc::sched_setscheduler(0, libc::SCHED_BATCH, &std::mem::zeroed()) != 0
+    };
+    if failed { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
 #[cfg(test)]
 mod tests {
     #[test]
@@ -39,6 +50,9 @@ mod tests {
         std::thread::spawn(move || {
             super::pin(all[0]).unwrap();
             assert_eq!(super::available().unwrap(), [all[0]]);
+            super::take_turns().unwrap();
+            // SAFETY: a plain number.
+            assert_ne!(unsafe { libc::sched_getscheduler(0) }, libc::SCHED_OTHER);
             assert!(super::pin(1 << 20).is_err());
         })
         .join()

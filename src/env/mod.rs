@@ -102,6 +102,22 @@ impl TaskClass {
     }
 }
 
+/// What is done once for all that has come together, when a core's tasks have had their turn; in this order, for each makes work
+/// for the next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// Proposals become messages and records.
+    Replicate,
+    /// Messages become datagrams.
+    Send,
+    /// Records go to the device.
+    Write,
+}
+
+impl Stage {
+    const COUNT: usize = Stage::Write as usize + 1;
+}
+
 /// The exit code of a process that stopped because its disk failed it (EX_SOFTWARE).
 pub const FATAL_EXIT_CODE: i32 = 70;
 
@@ -167,7 +183,7 @@ impl Env {
         // Compiled once for each kind of outcome: for each kind of future, tasks were a tenth of the whole program.
         let future = Box::pin(future);
         match self {
-            Env::Glommio(handle) => Task::from_glommio(handle.spawn(class, future)),
+            Env::Glommio(handle) => handle.spawn(class, future),
             Env::Sim(handle) => Task::from_sim(handle.spawn(future)),
         }
     }
@@ -189,11 +205,11 @@ impl Env {
         }
     }
 
-    /// Waits until the other tasks that can run have run, so that what they say to the same node leaves together. In the
+    /// Waits until the other tasks that can run have run, and those that wait for an earlier stage. In the
     /// simulator nobody needs it.
-    pub async fn after_turn(&self) {
+    pub async fn after_turn(&self, stage: Stage) {
         match self {
-            Env::Glommio(handle) => handle.after_turn().await,
+            Env::Glommio(handle) => handle.after_turn(stage).await,
             Env::Sim(_) => {}
         }
     }

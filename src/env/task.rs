@@ -1,6 +1,6 @@
 //! The handle of a spawned task.
 
-use super::sim;
+use super::{glommio::CountOnCancel, sim};
 use std::{
     future::Future,
     pin::Pin,
@@ -13,13 +13,13 @@ use std::{
 pub struct Task<T>(Inner<T>);
 
 enum Inner<T> {
-    Glommio(glommio::Task<Option<T>>),
+    Glommio(glommio::Task<Option<T>>, CountOnCancel),
     Sim(sim::Task<T>),
 }
 
 impl<T: 'static> Task<T> {
-    pub(super) fn from_glommio(task: glommio::Task<Option<T>>) -> Task<T> {
-        Task(Inner::Glommio(task))
+    pub(super) fn from_glommio(task: glommio::Task<Option<T>>, on_cancel: CountOnCancel) -> Task<T> {
+        Task(Inner::Glommio(task, on_cancel))
     }
 
     pub(super) fn from_sim(task: sim::Task<T>) -> Task<T> {
@@ -29,7 +29,10 @@ impl<T: 'static> Task<T> {
     /// Lets the task run on by itself.
     pub fn detach(self) {
         match self.0 {
-            Inner::Glommio(task) => drop(task.detach()),
+            Inner::Glommio(task, on_cancel) => {
+                on_cancel.detach();
+                drop(task.detach());
+            }
             Inner::Sim(task) => task.detach(),
         }
     }
@@ -38,7 +41,10 @@ impl<T: 'static> Task<T> {
     /// already ended.
     pub async fn cancel(self) -> Option<T> {
         match self.0 {
-            Inner::Glommio(task) => task.cancel().await.flatten(),
+            Inner::Glommio(task, on_cancel) => {
+                drop(on_cancel);
+                task.cancel().await.flatten()
+            }
             Inner::Sim(task) => {
                 task.request_cancel();
                 task.await
@@ -52,7 +58,7 @@ impl<T> Future for Task<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
         match &mut self.0 {
-            Inner::Glommio(task) => Pin::new(task).poll(context),
+            Inner::Glommio(task, _) => Pin::new(task).poll(context),
             Inner::Sim(task) => Pin::new(task).poll(context),
         }
     }

@@ -394,6 +394,57 @@ fn tcp_and_udp_carry_bytes() {
     });
 }
 
+/// How often this thread has waited in the kernel.
+fn thread_sleeps() -> u64 {
+    let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
+    status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")).unwrap().trim().parse().unwrap()
+}
+
+#[test]
+fn a_core_does_not_sleep_while_long_work_gives_way() {
+    const SLICES: u64 = 500;
+    let sleeps = glommio::block_on(|env| async move {
+        let (before, own) = (thread_sleeps(), env.clone());
+        let work = async move {
+            for _ in 0..SLICES {
+                let until = own.now() + Duration::from_micros(500);
+                while own.now() < until {}
+                own.yield_if_needed().await;
+            }
+        };
+        env.spawn(TaskClass::Background, work).await;
+        thread_sleeps() - before
+    });
+    assert!(sleeps < SLICES / 10, "{sleeps}");
+}
+
+#[test]
+fn stages_come_in_their_order_beside_tasks_that_never_wait() {
+    let order = glommio::block_on(|env| async move {
+        let order = std::rc::Rc::new(std::cell::RefCell::new(Vec::new()));
+        let _busy = TaskClass::ALL.map(|class| {
+            env.spawn(class, async {
+                loop {
+                    futures_lite::future::yield_now().await;
+                }
+            })
+        });
+        env.sleep(Duration::from_millis(5)).await;
+        let waiting = [Stage::Write, Stage::Send, Stage::Replicate].map(|stage| {
+            let (own, order) = (env.clone(), order.clone());
+            env.spawn(TaskClass::Query, async move {
+                own.after_turn(stage).await;
+                order.borrow_mut().push(stage);
+            })
+        });
+        for task in waiting {
+            task.await;
+        }
+        order.take()
+    });
+    assert_eq!(order, [Stage::Replicate, Stage::Send, Stage::Write]);
+}
+
 #[test]
 fn an_idle_core_sleeps() {
     let used = glommio::start_shard(None, "idle", |env| async move {

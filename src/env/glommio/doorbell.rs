@@ -1,16 +1,14 @@
-//! A core's doorbell: how another core's message reaches a core that is awake, without a system call.
+//! A core's doorbell: how another thread's wake reaches a core, without a system call as long as that is awake.
 //!
-//! A waker used on a foreign thread goes through glommio's queue of foreign wakes, which a busy core reads once per
-//! scheduling round. So wakers for a core are left at its doorbell instead, which its pump ([`super::network`]) looks at all
-//! the time while it is awake; only a pump that sleeps is woken from outside.
+//! One of glommio's wakers that is used on a foreign thread is heard of once per round of its executor. So wakers for a core are
+//! left at its doorbell instead ([`super::runnable`]), which its pump ([`super::pump`]) looks at all the time. While the core
+//! sleeps, its thread waits in the kernel for the pump's set, and the bell is in it.
 //!
-//! While the core naps ([`super::rest`]), its thread waits in the kernel for the pump's set, and the bell is in it.
-//!
-//! Invariant: a pump that goes to sleep leaves its own waker in the step that finds no other left here, and a nap begins in
-//! such a step, too. So no wake is lost.
+//! Invariant: a sleep begins in the step that finds no waker left here. So no wake is lost.
 
 use std::{
-    cell::RefCell,
+    cell::Cell,
+    ptr,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, Ordering},
@@ -21,35 +19,34 @@ use std::{
 #[derive(Default)]
 struct State {
     wakers: Vec<Waker>,
-    /// The sleeping pump.
-    pump: Option<Waker>,
-    napping: bool,
+    sleeps: bool,
+    ended: bool,
 }
 
 /// Shared between a core and all that send to it.
-pub(in crate::env) struct Doorbell {
+pub(super) struct Doorbell {
     state: Mutex<State>,
-    /// Ends a nap.
+    /// Ends a sleep.
     bell: mio::Waker,
     /// Whether there are wakers, for a look without the lock.
     rung: AtomicBool,
 }
 
 thread_local! {
-    static CURRENT: RefCell<Option<Arc<Doorbell>>> = const { RefCell::new(None) };
-}
-
-/// The doorbell of the core this thread runs; `None` elsewhere and in the simulator.
-pub(in crate::env) fn current() -> Option<Arc<Doorbell>> {
-    CURRENT.with(|current| current.borrow().clone())
+    /// The doorbell of the core that this thread runs. It is only compared.
+    static CURRENT: Cell<*const Doorbell> = const { Cell::new(ptr::null()) };
 }
 
 impl Doorbell {
     /// The doorbell of this thread's core from now on.
     pub(super) fn install(bell: mio::Waker) -> Arc<Doorbell> {
         let doorbell = Arc::new(Doorbell { state: Mutex::default(), bell, rung: AtomicBool::new(false) });
-        CURRENT.with(|current| *current.borrow_mut() = Some(doorbell.clone()));
+        CURRENT.set(Arc::as_ptr(&doorbell));
         doorbell
+    }
+
+    pub(super) fn is_of_this_thread(&self) -> bool {
+        ptr::eq(self, CURRENT.get())
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -57,18 +54,18 @@ impl Doorbell {
     }
 
     /// Wakes a task of the core, from any thread.
-    pub(in crate::env) fn wake(&self, waker: Waker) {
-        let (pump, napping) = {
+    pub(super) fn wake(&self, waker: Waker) {
+        let sleeps = {
             let mut state = self.lock();
+            if state.ended {
+                return;
+            }
             state.wakers.push(waker);
             self.rung.store(true, Ordering::Release);
-            (state.pump.take(), std::mem::take(&mut state.napping))
+            std::mem::take(&mut state.sleeps)
         };
-        if let Some(pump) = pump {
-            pump.wake();
-        }
-        if napping && let Err(error) = self.bell.wake() {
-            tracing::error!("cannot ring at a core, which hears of it a little later: {error}");
+        if sleeps && let Err(error) = self.bell.wake() {
+            tracing::error!("cannot ring at a core, which hears of it when something else wakes it: {error}");
         }
     }
 
@@ -86,23 +83,20 @@ impl Doorbell {
         true
     }
 
-    /// On the core: it is about to nap. False when there is a waker to use first.
-    pub(super) fn may_nap(&self) -> bool {
+    /// On the core: it is about to sleep. False when there is a waker to use first.
+    pub(super) fn may_sleep(&self) -> bool {
         let mut state = self.lock();
-        state.napping = state.wakers.is_empty();
-        state.napping
+        state.sleeps = state.wakers.is_empty();
+        state.sleeps
+    }
+
+    /// The core ends: wakers are kept no more, for they keep the doorbell in turn.
+    pub(super) fn end(&self) {
+        *self.lock() = State { ended: true, ..State::default() };
     }
 
     /// On the core: nobody needs to ring any more.
-    pub(super) fn end_nap(&self) {
-        self.lock().napping = false;
-    }
-
-    /// On the core: leaves the pump's waker. False when there is a waker to use first.
-    pub(super) fn may_sleep(&self, pump: &Waker) -> bool {
-        let mut state = self.lock();
-        let nothing = state.wakers.is_empty();
-        state.pump = nothing.then(|| pump.clone());
-        nothing
+    pub(super) fn end_sleep(&self) {
+        self.lock().sleeps = false;
     }
 }

@@ -70,7 +70,7 @@ impl File {
 
     pub(in crate::env) async fn sync(&self) -> io::Result<()> {
         loop {
-            match self.network.perform(&self.file, Request::Sync, None).await.0 {
+            match self.network.ring.perform(&self.file, Request::Sync, None).await.0 {
                 Err(error) if may_repeat(&error) => {}
                 result => return result.map(drop),
             }
@@ -82,8 +82,7 @@ impl File {
             return self.perform(Request::Write { offset, done }, memory).await;
         };
         loop {
-            let written = self.network.write_through(file, offset, memory, done).await;
-            let Some((result, given_back)) = written else { return Err(io::Error::other("the writer is gone")) };
+            let (result, given_back) = self.network.write_through(file, offset, memory, done).await;
             memory = given_back;
             match result {
                 Err(error) if may_repeat(&error) => {}
@@ -95,7 +94,7 @@ impl File {
     /// Repeats what was interrupted before it did anything.
     async fn perform(&self, request: Request, mut memory: Memory) -> io::Result<(usize, Memory)> {
         loop {
-            let (result, given_back) = self.network.perform(&self.file, request, Some(memory)).await;
+            let (result, given_back) = self.network.ring.perform(&self.file, request, Some(memory)).await;
             let Some(given_back) = given_back else { return Err(io::Error::other("a buffer was not given back")) };
             memory = given_back;
             match result {
@@ -112,12 +111,12 @@ impl File {
 
     pub(in crate::env) async fn truncate(&self, len: u64) -> io::Result<()> {
         let file = self.file.try_clone()?;
-        self.network.blocking(move || file.set_len(len)).await
+        self.network.helper.run(move || file.set_len(len)).await
     }
 
     pub(in crate::env) async fn close(self) -> io::Result<()> {
         let Ok(file) = Rc::try_unwrap(self.file) else { return Ok(()) };
-        self.network.blocking(move || close(file)).await
+        self.network.helper.run(move || close(file)).await
     }
 }
 
@@ -146,7 +145,7 @@ impl Handle {
             .mode(0o640)
             .custom_flags(libc::O_DIRECT | if options.sync_writes { libc::O_DSYNC } else { 0 });
         let (network, path) = (self.0.network.clone(), path.to_owned());
-        let file = network.blocking(move || open.open(path)).await?;
+        let file = network.helper.run(move || open.open(path)).await?;
         let through = if options.sync_writes { Some(Arc::new(file.try_clone()?)) } else { None };
         Ok(File { file: Rc::new(file), through, network })
     }

@@ -3,41 +3,32 @@
 //! glommio's executor parks when a round of its queues ran nothing. It also ran nothing when the preemption timer (or a
 //! wake from another core) was already due as the round began, which happens whenever the thread loses its processor
 //! at that moment; then it sleeps although tasks are ready, until something from outside wakes it. Nothing inside the
-//! core can notice, so one thread per process wakes a small task on every core: every few milliseconds while the core
-//! is active, less often when it idles. A kick that meets the same accident is followed by the next.
+//! core can notice, so one thread per process wakes a small task on every core now and then.
+//! A kick that meets the same accident is followed by the next.
 //!
 //! The accident may even come before the core has run its first task. Then there is nothing to wake yet, and what kicks the
 //! core is a signal to its thread, which ends the system call that it sleeps in.
 //!
 //! The cost on an idle core is a fraction of a percent; see `an_idle_core_sleeps`.
 
-use glommio::executor;
 use std::{
     future::poll_fn,
     io,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     task::{Poll, Waker},
     thread,
     time::Duration,
 };
 
-/// Between kicks of an active core: the longest that the accident can cost.
-const ACTIVE: Duration = Duration::from_millis(4);
-/// A core that ran no more tasks than this between two looks idles: the beat itself is one, housekeeping a few.
-const IDLE_TASKS_MAX: u64 = 16;
-/// Ticks without activity after which a core counts as idle, and how many ticks then pass between kicks.
-const IDLE: (u32, u32) = (25, 6);
-/// The same for one that has been idle for a while.
-const LONG_IDLE: (u32, u32) = (500, 18);
+/// Between kicks: the longest that the accident can cost. It is rare, for so are rounds.
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// What a core tells the thread.
 struct Pulse {
     thread: libc::pid_t,
-    /// Tasks the executor has run.
-    executed: AtomicU64,
     ended: AtomicBool,
     /// Of the small task; not there before the core has run it once.
     waker: Mutex<Option<Waker>>,
@@ -46,16 +37,9 @@ struct Pulse {
 /// The signal; by default it is ignored.
 const SIGNAL: libc::c_int = libc::SIGURG;
 
-/// A core as the thread sees it.
-struct Watched {
-    pulse: Arc<Pulse>,
-    executed: u64,
-    quiet_ticks: u32,
-}
-
 #[derive(Default)]
 struct Kicker {
-    cores: Vec<Watched>,
+    cores: Vec<Arc<Pulse>>,
     running: bool,
 }
 
@@ -79,10 +63,9 @@ pub(super) fn expect() -> io::Result<EndGuard> {
     take_signals()?;
     // SAFETY: the call has no preconditions and cannot fail.
     let thread = unsafe { libc::gettid() };
-    let pulse =
-        Arc::new(Pulse { thread, executed: AtomicU64::new(0), ended: AtomicBool::new(false), waker: Mutex::new(None) });
+    let pulse = Arc::new(Pulse { thread, ended: AtomicBool::new(false), waker: Mutex::new(None) });
     let mut kicker = lock(&KICKER);
-    kicker.cores.push(Watched { pulse: pulse.clone(), executed: 0, quiet_ticks: 0 });
+    kicker.cores.push(pulse.clone());
     if !kicker.running {
         thread::Builder::new().name("kicker".into()).spawn(run)?;
         kicker.running = true;
@@ -110,14 +93,12 @@ fn take_signals() -> io::Result<()> {
 }
 
 /// Lets the kicker wake a task instead. Called once on each core, inside its executor.
-pub(super) fn watch(guard: EndGuard) {
+pub(super) fn watch(guard: &EndGuard) {
+    // Not the guard itself: glommio drops no task that waits.
+    let pulse = Arc::downgrade(&guard.0);
     let beat = poll_fn(move |context| {
-        let pulse = &guard.0;
-        // The executor counts from one look at its statistics to the next.
-        pulse.executed.fetch_add(executor().executor_stats().tasks_executed(), Ordering::Relaxed);
-        let mut waker = lock(&pulse.waker);
-        if waker.is_none() {
-            *waker = Some(context.waker().clone());
+        if let Some(pulse) = pulse.upgrade() {
+            lock(&pulse.waker).get_or_insert_with(|| context.waker().clone());
         }
         Poll::<()>::Pending
     });
@@ -126,59 +107,29 @@ pub(super) fn watch(guard: EndGuard) {
 
 fn run() {
     loop {
-        thread::sleep(ACTIVE);
+        thread::sleep(PAUSE);
         let mut kicker = lock(&KICKER);
-        kicker.cores.retain(|core| !core.pulse.ended.load(Ordering::Acquire));
+        kicker.cores.retain(|core| !core.ended.load(Ordering::Acquire));
         if kicker.cores.is_empty() {
             kicker.running = false;
             return;
         }
-        kicker.cores.iter_mut().for_each(Watched::tick);
-        // Straight to the tick before the one at which the first of them is kicked again.
-        let skipped = kicker.cores.iter().map(|core| core.pause() - 1 - core.quiet_ticks % core.pause()).min();
-        if let Some(skipped) = skipped.filter(|skipped| *skipped > 0) {
-            kicker.cores.iter_mut().for_each(|core| core.quiet_ticks = core.quiet_ticks.saturating_add(skipped));
-            drop(kicker);
-            thread::sleep(ACTIVE * skipped);
-        }
+        kicker.cores.iter().for_each(|core| core.kick());
     }
 }
 
 impl Pulse {
+    fn kick(&self) {
+        match &*lock(&self.waker) {
+            Some(waker) => waker.wake_by_ref(),
+            None => self.interrupt(),
+        }
+    }
+
     /// Ends the system call that the thread is in.
     fn interrupt(&self) {
         // SAFETY: plain numbers; a thread that has ended is not found, and one of another process cannot be meant.
         unsafe { libc::syscall(libc::SYS_tgkill, libc::getpid(), self.thread, SIGNAL) };
-    }
-}
-
-impl Watched {
-    /// Ticks from one kick to the next.
-    fn pause(&self) -> u32 {
-        match self.quiet_ticks {
-            quiet if quiet > LONG_IDLE.0 => LONG_IDLE.1,
-            quiet if quiet > IDLE.0 => IDLE.1,
-            _ => 1,
-        }
-    }
-
-    fn tick(&mut self) {
-        let executed = self.pulse.executed.load(Ordering::Relaxed);
-        let active = executed.wrapping_sub(self.executed) > IDLE_TASKS_MAX;
-        self.executed = executed;
-        // Wraps within the long-idle range, so that a core idle for months is still kicked.
-        self.quiet_ticks = match self.quiet_ticks {
-            _ if active => 0,
-            quiet if quiet > 1_000_000 => LONG_IDLE.0 + 1,
-            quiet => quiet + 1,
-        };
-        if !self.quiet_ticks.is_multiple_of(self.pause()) {
-            return;
-        }
-        match &*lock(&self.pulse.waker) {
-            Some(waker) => waker.wake_by_ref(),
-            None => self.pulse.interrupt(),
-        }
     }
 }
 
@@ -204,7 +155,14 @@ mod tests {
         assert_eq!(sleeper.join().unwrap(), (-1, std::io::ErrorKind::Interrupted));
     }
 
-    /// Without the kicks this stops for good after a few hundred rounds on a busy machine.
+    #[test]
+    fn a_core_that_has_ended_is_kicked_no_more() {
+        // SAFETY: the call has no preconditions and cannot fail.
+        let thread = block_on(|_| async { unsafe { libc::gettid() } });
+        let kicker = super::lock(&super::KICKER);
+        assert!(kicker.cores.iter().all(|core| core.thread != thread || core.ended.load(super::Ordering::Acquire)));
+    }
+
     #[test]
     fn a_core_never_sleeps_with_work_to_do() {
         let folder = scratch();

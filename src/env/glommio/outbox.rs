@@ -2,7 +2,7 @@
 //!
 //! A client on the same machine is woken by the first answer, and takes the processor when the call that sent it returns. Were
 //! answers sent one by one, those that are ready together would wait meanwhile, and core and client would take turns for every
-//! request. So a short write is copied and done at once, and the pump ([`super::network`]) sends for all sockets together.
+//! request. So a short write is copied and done at once, and the pump ([`super::pump`]) sends for all sockets together.
 //!
 //! Invariants: bytes leave in the order in which they were written, and before the connection is ended from our side; a
 //! socket keeps at most [`KEPT_BYTES_MAX`]; the kernel has no pointer to them when [`Outbox::send`] returns.

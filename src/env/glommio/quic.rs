@@ -8,7 +8,7 @@
 //! takes at once ([`SEND_BYTES_MAX`]): a larger one is refused by it, and quinn-udp does not tell.
 //! Absent: TLS, streams, frames. Start at [`Handle::bind_quic`].
 
-use super::{Handle, datagrams::Port, network::Registration};
+use super::{Handle, datagrams::Port, network::Registration, timers};
 use crate::env::{QuicOptions, TaskClass};
 use quinn::{
     AsyncTimer, AsyncUdpSocket, UdpPoller,
@@ -26,7 +26,7 @@ use std::{
         Arc, Mutex, PoisonError,
         atomic::{AtomicBool, Ordering},
     },
-    task::{Context, Poll, Wake, Waker},
+    task::{Context, Poll, Wake, Waker, ready},
     time::Instant,
 };
 
@@ -55,7 +55,7 @@ impl fmt::Debug for Runtime {
 
 impl quinn::Runtime for Runtime {
     fn new_timer(&self, deadline: Instant) -> Pin<Box<dyn AsyncTimer>> {
-        Box::pin(Timer(SendWrapper::new(LazyTimer { deadline, armed: None })))
+        Box::pin(Timer(SendWrapper::new(LazyTimer { timers: self.0.0.network.timers.clone(), deadline, armed: None })))
     }
 
     fn spawn(&self, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
@@ -70,15 +70,9 @@ impl quinn::Runtime for Runtime {
 /// quinn moves its deadline with nearly every packet, mostly later: the deadline is only noted, and the timer armed anew
 /// when it fires too early or would fire too late.
 struct LazyTimer {
+    timers: Rc<timers::Timers>,
     deadline: Instant,
-    armed: Option<Armed>,
-}
-
-/// A timer that wakes a task, which is registered anew each time it is asked.
-struct Armed {
-    at: Instant,
-    waker: Waker,
-    _timer: glommio::timer::Timer,
+    armed: Option<timers::Timer>,
 }
 
 struct Timer(SendWrapper<LazyTimer>);
@@ -95,20 +89,15 @@ impl AsyncTimer for Timer {
     }
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<()> {
-        let LazyTimer { deadline: at, armed } = &mut *self.0;
-        let (at, now) = (*at, Instant::now());
-        if at <= now {
-            return Poll::Ready(());
-        }
-        let will_wake = |armed: &Armed| now < armed.at && armed.at <= at && armed.waker.will_wake(context.waker());
-        if !armed.as_ref().is_some_and(will_wake) {
-            let mut timer = glommio::timer::Timer::new(at - now);
-            if Pin::new(&mut timer).poll(context).is_ready() {
+        let LazyTimer { timers, deadline, armed } = &mut *self.0;
+        armed.take_if(|timer| timer.time() > *deadline);
+        loop {
+            ready!(Pin::new(armed.get_or_insert_with(|| timers.at(*deadline))).poll(context));
+            *armed = None;
+            if *deadline <= Instant::now() {
                 return Poll::Ready(());
             }
-            *armed = Some(Armed { at, waker: context.waker().clone(), _timer: timer });
         }
-        Poll::Pending
     }
 }
 

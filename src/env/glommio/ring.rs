@@ -3,7 +3,7 @@
 //! glommio has rings of its own, but hands in and collects only once per round of its executor; a log write would wait
 //! for the round to begin and its completion for the next. Here an operation is handed in when the tasks at hand have had
 //! their turn, all that came together in one system call, and completions are read from memory by every look of the pump
-//! ([`super::network`]); the ring is also in the pump's set, so a sleeping core is woken by a completion.
+//! ([`super::pump`]); the ring is also in the pump's set, so a sleeping core is woken by a completion.
 //!
 //! Invariants: an operation owns its memory and its file until the kernel is done with it, also when the future that
 //! waits for it is dropped, and when the core ends; at most [`FILE_OPERATIONS_MAX`] are under way, so completions
@@ -83,17 +83,14 @@ impl Ring {
     }
 
     /// Does `request` and gives the count or the error, and the memory back. Reads and writes need memory.
-    /// `wake_pump` is called when there is something to hand in.
     pub(super) async fn perform(
         &self,
         file: &Rc<File>,
         request: Request,
         memory: Option<Memory>,
-        wake_pump: impl Fn(),
     ) -> (io::Result<usize>, Option<Memory>) {
         poll_fn(|context| self.poll_room(context)).await;
         let key = self.begin(file, request, memory);
-        wake_pump();
         let guard = Waiting { ring: self, key };
         let result = poll_fn(|context| self.poll_done(key, context)).await;
         let memory = self.operations.borrow_mut()[key].memory.take();
@@ -129,8 +126,9 @@ impl Ring {
     }
 
     fn push(&self, entry: &squeue::Entry) {
-        self.unsubmitted.set(true);
         loop {
+            // Again after a full queue was handed in.
+            self.unsubmitted.set(true);
             // SAFETY: the entry refers to memory and a descriptor that `operations` keeps, at a fixed address, until its
             // completion has been read.
             if unsafe { self.ring.borrow_mut().submission().push(entry) }.is_ok() {

@@ -1,18 +1,15 @@
 //! Starting a core.
 
-use super::{super::Env, Handle, fatal, through::Through};
-use glommio::{LocalExecutorBuilder, Placement};
-use std::{
-    future::{Future, poll_fn},
-    io,
-    pin::pin,
-    thread,
-    time::Duration,
+use super::{
+    super::{Env, TaskClass},
+    Handle, fatal,
 };
+use glommio::{LocalExecutorBuilder, Placement};
+use std::{future::Future, io, pin::pin, thread, time::Duration};
 
-/// How soon a busy core looks for timers and for wakes from threads that are no cores. glommio's own default of 100 ms would
-/// let them wait that long; each look is a round of the executor, which costs as much as a few requests.
-const PREEMPT_TIMER: Duration = Duration::from_millis(1);
+/// How often glommio does a round of its executor, which costs as much as a few requests. Nothing waits for one: timers and wakes
+/// from other threads are seen by the pump.
+const PREEMPT_TIMER: Duration = Duration::from_millis(250);
 /// Memory registered with each of glommio's three rings, which do no file operations here. It counts against the
 /// locked-memory limit.
 const RING_MEMORY_BYTES: usize = 64 << 10;
@@ -46,14 +43,14 @@ where
             .io_memory(RING_MEMORY_BYTES)
             .make()
             .map_err(io::Error::from)?;
-        Ok(runtime.run(run(watched, cpu, body)))
+        Ok(runtime.run(run(&watched, cpu, body)))
     };
     Ok(ShardThread(thread::Builder::new().name(name.into()).spawn(start)?))
 }
 
 /// What a core does, from its first task on.
 async fn run<F: Future>(
-    watched: io::Result<super::kick::EndGuard>,
+    watched: &io::Result<super::kick::EndGuard>,
     cpu: Option<usize>,
     body: impl FnOnce(Env) -> F,
 ) -> F::Output {
@@ -62,27 +59,17 @@ async fn run<F: Future>(
         Err(error) => tracing::warn!("the shard may pause at times: cannot start the kicker thread: {error}"),
     }
     // Before this thread is bound to a CPU, which those it starts would be, too.
-    let through = Through::start().unwrap_or_else(|error| fatal(&format!("cannot start the log's writer: {error}")));
+    let (handle, pump) = Handle::new().unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
     // glommio reads the CPUs from sysfs and so ignores cgroups; the list in `cpu.rs` does not.
     if let Some(cpu) = cpu
         && let Err(error) = super::super::cpu::pin(cpu)
     {
         tracing::warn!(cpu, "the shard runs unpinned: {error}");
     }
-    let started = Handle::new(through);
-    let (handle, watchers) = started.unwrap_or_else(|error| fatal(&format!("cannot watch sockets: {error}")));
     let network = handle.0.network.clone();
-    let mut body = pin!(body(Env::Glommio(handle)));
-    // Its turns end a rest, too, though it is no task of `Handle::spawn`.
-    let output = poll_fn(|context| {
-        network.note_turn();
-        body.as_mut().poll(context)
-    })
-    .await;
-    // They hold descriptors and the log's writer, and would keep them: somebody may still have their wakers.
-    for watcher in watchers {
-        watcher.cancel().await;
-    }
+    let output = network.runnable.count(TaskClass::Query, pin!(body(Env::Glommio(handle)))).await;
+    // It holds descriptors and the helper threads, and would keep them: somebody may still have its waker.
+    pump.cancel().await;
     network.end();
     output
 }

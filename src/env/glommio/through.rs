@@ -6,31 +6,16 @@
 //!
 //! Handing a write over and hearing of its end costs half as much again as the device takes for a small one. A core that
 //! serves a single writer has nothing else to do meanwhile, so it writes by itself then: [`Alone`] tells when.
-//!
-//! Invariant: a job owns its memory and its file, so a future that is dropped leaves nothing behind that is still written from.
 
 use super::network::Network;
-use crate::env::{memory::Memory, queue};
+use crate::env::{Stage, memory::Memory};
 use std::{
     fs::File,
     io,
     os::unix::fs::FileExt,
-    sync::{Arc, mpsc},
-    thread,
+    sync::Arc,
     time::{Duration, Instant},
 };
-
-/// What became of a write, and its memory.
-type Outcome = (io::Result<usize>, Memory);
-
-struct Job {
-    file: Arc<File>,
-    offset: u64,
-    memory: Memory,
-    /// Bytes that are written already.
-    done: usize,
-    answer: queue::Sender<Outcome>,
-}
 
 /// The longest write that a core does by itself: one that the device takes about as long for as for the shortest.
 const OWN_BYTES_MAX: usize = 16 << 10;
@@ -73,36 +58,6 @@ impl Alone {
     }
 }
 
-/// The thread's desk; it ends when this is dropped.
-pub(super) struct Through(mpsc::Sender<Job>);
-
-impl Through {
-    pub(super) fn start() -> io::Result<Through> {
-        let (sender, jobs) = mpsc::channel::<Job>();
-        thread::Builder::new().name("log-writer".into()).spawn(move || {
-            for Job { file, offset, memory, done, answer } in jobs {
-                let result = file.write_at(&memory.as_bytes()[done..], offset);
-                // Nobody may wait any more.
-                let _ = answer.try_send((result, memory));
-            }
-        })?;
-        Ok(Through(sender))
-    }
-
-    /// Has the thread write, and gives what will tell when it has.
-    fn hand_over(
-        &self,
-        file: &Arc<File>,
-        offset: u64,
-        memory: Memory,
-        done: usize,
-    ) -> Option<queue::Receiver<Outcome>> {
-        let (answer, outcome) = queue::bounded(1);
-        self.0.send(Job { file: file.clone(), offset, memory, done, answer }).ok()?;
-        Some(outcome)
-    }
-}
-
 impl Network {
     /// Writes the memory's bytes from `done` on to the file at `offset`, on the thread or on the core itself.
     pub(super) async fn write_through(
@@ -111,26 +66,27 @@ impl Network {
         offset: u64,
         memory: Memory,
         done: usize,
-    ) -> Option<Outcome> {
+    ) -> (io::Result<usize>, Memory) {
         if self.alone.borrow_mut().writes_itself(memory.as_bytes().len() - done) {
             // Nobody waits for the device who has an answer already, and other nodes can write at the same time.
-            self.end_turn().await;
+            if self.has_output() {
+                self.after_turn(Stage::Write).await;
+            }
             self.outbox.send();
             let begun = Instant::now();
             let result = file.write_at(&memory.as_bytes()[done..], offset);
             if self.look() || begun.elapsed() > SLOW {
                 self.alone.borrow_mut().note_others();
             }
-            return Some((result, memory));
+            return (result, memory);
         }
-        let before = self.work.get();
-        let mut outcome = self.through.hand_over(file, offset, memory, done)?;
+        let (before, file) = (self.work.get(), file.clone());
+        let writing = self.writer.run(move || (file.write_at(&memory.as_bytes()[done..], offset), memory));
         // Waking the thread takes a while, and is no work beside the write either.
         self.handed_over.set(Instant::now());
-        let mut outcomes = Vec::with_capacity(1);
-        outcome.recv_many(&mut outcomes).await;
+        let outcome = writing.await;
         self.alone.borrow_mut().note_idle(self.work.get() == before);
-        outcomes.pop()
+        outcome
     }
 }
 

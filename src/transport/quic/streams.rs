@@ -6,7 +6,7 @@
 
 use super::{Code, code, explain};
 use crate::{
-    env::{Env, TaskClass},
+    env::{Env, Stage, TaskClass},
     transport::{
         Class, Local,
         carrier::Conversation,
@@ -106,7 +106,7 @@ impl Streams {
         loop {
             out.until_filled(class).await;
             // Others may have more to say to the same node.
-            self.env.after_turn().await;
+            self.env.after_turn(Stage::Send).await;
             let Some(batch) = out.take(class).await else { break };
             self.metrics.sent_bytes.add(batch.len() as u64);
             if send.write_chunk(batch).await.is_err() {
