@@ -261,12 +261,17 @@ impl Core {
         Ok(())
     }
 
-    /// Waits until the cluster says what there is.
+    /// Waits until the cluster says what time it is, and what there is. Transactions are named by timestamps: in the epoch that
+    /// its log ends with, the node would name new ones as those from before it stopped, which may still await their decision.
     async fn await_catalog(&self, nodes: &Nodes) -> Result<Arc<Catalog>> {
         loop {
             nodes.check_own()?;
             nodes.check_company()?;
-            match self.shard.call(CLUSTER_SYSTEM_TABLET, Request::LoadCatalog).await {
+            let asking = async {
+                self.shard.catch_up().await?;
+                self.shard.call(CLUSTER_SYSTEM_TABLET, Request::LoadCatalog).await
+            };
+            match asking.await {
                 Ok(Response::Catalog(catalog)) => return Ok(catalog),
                 Ok(_) => tracing::error!("the catalog was asked for, and something else was answered"),
                 Err(error) => tracing::info!(%error, "waiting for other nodes of the cluster"),
