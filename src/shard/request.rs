@@ -144,8 +144,20 @@ impl Request {
                 | Request::Outcome { .. }
                 | Request::Holdings
                 | Request::Page(_)
+                | Request::TimeOf { .. }
                 | Request::Confirm
         )
+    }
+
+    /// How long it may wait for other transactions.
+    pub(super) fn patience(&self) -> Duration {
+        let patience = match self {
+            Request::Write { patience, .. } | Request::Load { patience, .. } => *patience,
+            Request::ChangeRow { change, .. } => change.modify.as_ref().and_then(|modify| modify.patience),
+            Request::Fence { .. } | Request::Drain { .. } => None,
+            _ => Some(Duration::ZERO),
+        };
+        patience.unwrap_or(Duration::MAX)
     }
 
     /// The same once more, of what is small and only reads.

@@ -136,12 +136,13 @@ impl Caller {
     /// Sends the request when it has its turn.
     async fn ask(self: &Rc<Caller>, ask: Ask, credit: u64) -> Result<Ticket> {
         let begin = self.env.now();
+        let deadline = deadline(begin, ask.time_to_live);
         let permits = &self.permits[ask.class.index()];
         let bytes = weight(&ask.body);
         let mut taken = std::pin::pin!(permits.take(bytes));
         let turn = match futures_lite::future::poll_once(taken.as_mut()).await {
             Some(turn) => Some(turn),
-            None => self.env.timeout(ask.time_to_live, taken).await,
+            None => self.env.timeout(deadline - begin, taken).await,
         };
         match turn {
             Some(Ok(())) => {}
@@ -152,7 +153,6 @@ impl Caller {
             permits.give_back(bytes);
             return Err(failure::under_way(&error, false));
         }
-        let deadline = deadline(begin, ask.time_to_live);
         let id = self.insert(&ask, deadline, credit);
         let rest = deadline.saturating_sub(self.env.now());
         let request = Request {

@@ -19,6 +19,7 @@ mod founding;
 pub mod kept;
 mod known;
 pub mod newcomer;
+mod patience;
 mod serve;
 mod settle;
 mod stream;
@@ -50,13 +51,14 @@ use crate::{
 };
 use bytes::Bytes;
 use known::Known;
+use patience::Patience;
 use std::{cell::RefCell, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 use way::Way;
 
-/// How long a request may be under way before its end counts as not known.
+/// How long a request may be under way before its end counts as not known, besides the time that it may wait for locks.
 const CALL_MAX: Duration = Duration::from_secs(30);
-/// How long a fragment may run.
-const FRAGMENT_MAX: Duration = Duration::from_secs(3600);
+/// How long a fragment may run: as long as the transport allows. Its statement cancels it when that ends or its own time is up.
+const FRAGMENT_MAX: Duration = Duration::MAX;
 /// How long a piece of a snapshot may take.
 const PART_MAX: Duration = Duration::from_secs(60);
 /// How long a node has to take what is new.
@@ -84,6 +86,7 @@ pub struct Nodes(Rc<Inner>);
 struct Inner {
     transport: Transport,
     known: Known,
+    patience: Patience,
     /// On which way the last request for a tablet was taken.
     leaders: RefCell<HashMap<TabletId, Way>>,
 }
@@ -91,7 +94,12 @@ struct Inner {
 impl Nodes {
     /// The way to other nodes by a transport.
     pub fn new(transport: Transport, topology: Arc<Topology>, options: Options) -> Nodes {
-        let nodes = Nodes(Rc::new(Inner { transport, known: Known::new(options), leaders: RefCell::default() }));
+        let nodes = Nodes(Rc::new(Inner {
+            transport,
+            known: Known::new(options),
+            patience: Patience::default(),
+            leaders: RefCell::default(),
+        }));
         nodes.install(topology);
         nodes
     }
@@ -157,10 +165,9 @@ impl Nodes {
         request: Request,
     ) -> Result<Response> {
         let catalog = shard.catalog();
-        let mut body = tablet.0.to_le_bytes().to_vec();
-        wire::encode(&request, Some(&catalog), &mut body)?;
-        let body = Bytes::from(body);
-        let changes = request.changes();
+        let body = body_of(tablet, &request, &catalog)?;
+        let patience = self.0.patience.grant(request.patience(), body.len());
+        let (changes, time) = (request.changes(), CALL_MAX.saturating_add(patience.time));
         let first = RefCell::new(Some(request));
         let attempt = |way: Way| {
             let (catalog, body, request) = (catalog.clone(), body.clone(), first.borrow_mut().take());
@@ -170,10 +177,11 @@ impl Nodes {
                         Some(request) => request,
                         None => wire::decode(&body[4..], Some(&catalog))?,
                     };
-                    return shard.call_core(seat.core, tablet, request).await;
+                    // Boxed: every call to another node would have to have room for it.
+                    return Box::pin(shard.call_core(seat.core, tablet, request)).await;
                 }
                 let (node, core, body) = Nodes::sent(way, body);
-                let answer = self.0.transport.call(node, core, Class::Operations, body, CALL_MAX).await?;
+                let answer = self.0.transport.call(node, core, Class::Operations, body, time).await?;
                 wire::decode::<Result<Response>>(&answer, None).and_then(|answer| answer)
             }
         };
@@ -196,10 +204,7 @@ impl Nodes {
         asker: Asker,
         request: &FragmentRequest,
     ) -> Result<Found> {
-        let catalog = shard.catalog();
-        let mut body = tablet.0.to_le_bytes().to_vec();
-        wire::encode(request, Some(&catalog), &mut body)?;
-        let body = Bytes::from(body);
+        let body = body_of(tablet, request, &shard.catalog())?;
         let attempt = |way: Way| {
             let body = body.clone();
             async move {
@@ -264,9 +269,8 @@ impl Nodes {
         tablet: TabletId,
         request: &Request,
     ) -> Result<Response> {
-        let mut body = tablet.0.to_le_bytes().to_vec();
-        wire::encode(request, Some(&shard.catalog()), &mut body)?;
-        let answer = self.0.transport.call(node, core, Class::Operations, Bytes::from(body), TELL_MAX).await?;
+        let body = body_of(tablet, request, &shard.catalog())?;
+        let answer = self.0.transport.call(node, core, Class::Operations, body, TELL_MAX).await?;
         wire::decode::<Result<Response>>(&answer, None)?
     }
 
@@ -316,6 +320,16 @@ impl Link for Nodes {
         let transport = self.0.transport.clone();
         Box::pin(async move { transport.call(node, core, Class::Bulk, request, PART_MAX).await })
     }
+}
+
+/// A request as it travels; see `serve.rs`.
+fn body_of(tablet: TabletId, request: &impl wire::Message, catalog: &Arc<Catalog>) -> Result<Bytes> {
+    /// Enough for most that are about one row.
+    const USUAL_BYTES: usize = 256;
+    let mut body = Vec::with_capacity(USUAL_BYTES);
+    body.extend(tablet.0.to_le_bytes());
+    wire::encode(request, Some(catalog), &mut body)?;
+    Ok(body.into())
 }
 
 /// The end of a search (57P03). Nothing was done, or nothing that makes a difference: it may be tried again.
