@@ -151,6 +151,12 @@ pub const INCOMING_LINKS_MAX: usize = 4096;
 pub const REFUSALS_MAX: usize = 256;
 /// Cores of one peer that one core connects to; it reaches the others through these.
 pub const LINKS_PER_PEER_MAX: u16 = 8;
+/// The lowest rate at which a node may be told to send whole partitions.
+pub const TRANSFER_BYTES_PER_SECOND_MIN: u64 = 1 << 20;
+/// After how much silence a cluster may be told to replace a node.
+pub const REPLACE_AFTER_SECONDS: std::ops::RangeInclusive<u64> = 5..=31_536_000;
+/// Epochs that a node may go on by itself after the last one that it was handed.
+pub const OWN_EPOCHS_MAX: u64 = 60_000;
 
 const _: () = assert!(ROW_BYTES_MAX <= MESSAGE_BYTES_MAX);
 const _: () = assert!(CALLS_PER_PEER_MAX + FRAGMENTS_PER_PEER_MAX <= MAILBOX_REQUESTS_MAX);

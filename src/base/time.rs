@@ -1,7 +1,8 @@
 //! Timestamps: a hybrid logical clock (Kulkarni et al., 2014) packed in 64 bits.
 //!
 //! The upper 42 bits are milliseconds since the Unix epoch, then come 12 of a counter and 10 that name the node, so that no
-//! two nodes ever draw the same. It orders versions of a key, is a Lamport clock, and stays close to wall time. Reading a clock is not done here: see `env`.
+//! two nodes ever draw the same. It orders versions of a key, is a Lamport clock, and stays close to wall time; that of a
+//! cluster may be ahead of it. Reading a clock is not done here: see `env`.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;

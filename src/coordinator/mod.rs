@@ -14,6 +14,7 @@ mod admit;
 mod analyze;
 mod aside;
 mod cancel;
+mod catch_up;
 mod commit;
 mod context;
 mod copy;

@@ -179,7 +179,7 @@ impl Session {
 }
 
 /// The only row that can be changed, and where it is, if its whole primary key is given.
-fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
+pub(super) fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
     let (Node::Scan(scan), Targets::PartitionOf(values)) = (&*input.input, &input.targets) else { return Ok(None) };
     let Some(key) = point::encode_key(&scan.table, values, context)? else { return Ok(None) };
     let key = layout(catalog, &scan.table)?.primary_key_from(&key)?;

@@ -16,7 +16,7 @@ use crate::{
     sql::{
         execute::memory::Held,
         expr::Context,
-        plan::{Body, ChangeFound, Node, Statement},
+        plan::{Body, ChangeFound, Statement},
     },
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
@@ -84,7 +84,7 @@ impl Session {
         self.begin_running()?;
         self.run = Run::None;
         let statement = self.planned(&prepared).await?;
-        self.catch_up(&statement.body).await?;
+        self.catch_up(&statement, &values).await?;
         match &statement.body {
             Body::PointRead(_) | Body::Query(_) => {
                 self.run_read(&statement, values).await?;
@@ -97,23 +97,6 @@ impl Session {
                 self.run_change(&prepared, values).await
             }
         }
-    }
-
-    /// Before a statement that reads: what was acknowledged before, on any node, will be seen.
-    async fn catch_up(&mut self, body: &Body) -> Result<()> {
-        let has_snapshot = self.transaction.as_ref().is_some_and(|transaction| transaction.snapshot.is_some());
-        let needs_none = match body {
-            // It reads what its tablet has now.
-            Body::PointRead(_) => self.transaction.is_none(),
-            Body::Insert(insert) => matches!(insert.input, Node::Values { .. }) && insert.on_conflict.is_none(),
-            Body::Utility(utility) => utility.is_brief(),
-            _ => false,
-        };
-        if has_snapshot || needs_none || self.core.shard.nodes().is_none() {
-            return Ok(());
-        }
-        let (cancel, core) = (self.cancel.clone(), self.core.clone());
-        cancel.race(core.shard.catch_up()).await
     }
 
     /// SELECT. In a cluster, one that is a transaction of its own is run again when it meets a partition that has just got

@@ -242,7 +242,8 @@ impl Tablet {
         }
         let done = match request {
             Request::Confirm => Ok(Response::Done),
-            Request::Draw => return self.draw().await.map(Response::Drawn),
+            Request::Draw => return Box::pin(self.draw()).await.map(Response::Drawn),
+            Request::TimeOf { key } => Box::pin(self.time_of(key)).await.map(Response::Drawn),
             Request::Get { view, key } => self.read(&view, vec![key]).await.map(one_value),
             Request::GetMany { view, keys } => self.read(&view, keys).await.map(Response::Values),
             Request::CommitOne { snapshot, writes, tables } => {
@@ -307,7 +308,14 @@ impl Tablet {
         let values = self.transactions.get_many(view, &keys).await?;
         // Afterwards: a partition that has left since would be found empty.
         self.transactions.check_read(view, &keys).await?;
+        self.confirm_again().await?;
         Ok(values)
+    }
+
+    async fn time_of(&self, key: Vec<u8>) -> std::result::Result<Timestamp, Failure> {
+        // Waits for a commit that was acknowledged, and whose time is not known here yet.
+        self.read(&ReadView::at(Timestamp::MAX), vec![key]).await?;
+        Ok(self.transactions.sequencer().last())
     }
 
     /// What is about partitions that go from one tablet to another.

@@ -2,33 +2,44 @@
 //!
 //! The leader of the system tablet hands out *epochs*: the upper part of timestamps, each once and each after all before.
 //! Between two epochs a node draws timestamps by itself ([`Sequencer`](crate::txn::Sequencer)); it never draws into an epoch
-//! that was not handed out. So a snapshot that begins with a new epoch sees all that was acknowledged before anywhere, for
+//! that may yet be handed out. So a snapshot that begins with a new epoch sees all that was acknowledged before anywhere, for
 //! that was written in an earlier one; and a commit on one tablet asks nobody.
 //!
 //! Epochs are promised in advance, by a row of the system tablet that says up to where; a new leader begins behind it. An
 //! epoch is given only by a leader that has made sure of being it, after it was asked.
+//!
+//! An epoch has a few thousand timestamps, and writes must go on when nobody hands out any. So epochs *lapse*: a leader skips one
+//! every [`LAPSE`], and a new leader skips [`OWN_EPOCHS_MAX`]. A node that runs out goes on into those that have certainly lapsed
+//! since it was last handed one. That is all that rests on clocks: none runs eight times as fast as another.
 
 use super::{ReadView, Request, Response, Shard, tablet::Tablet};
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
+        ids::{IndexId, PartitionId, TabletId},
         key,
+        limits::OWN_EPOCHS_MAX,
         time::Timestamp,
         write::{Write, WriteKind},
     },
     catalog::{self, Catalog, SYSTEM_STORAGE},
     env::signal::Signal,
     error::{Error, Result},
-    txn::Whole,
+    txn::{Sequencer, Whole},
 };
+use futures_lite::future;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
 /// Epochs that are promised at once: about so many milliseconds.
 const PROMISE: u64 = 3_000;
+/// See the module. Rounding may take half of what lapses; and it is slower than the wall clock, which so catches up.
+const LAPSE: Duration = Duration::from_millis(Sequencer::OWN_EPOCH_MILLIS / 16);
+/// After so long without an epoch, who can do without one does.
+const OVERDUE: Duration = Duration::from_millis(100);
 
 /// What the leader of the system tablet knows.
 #[derive(Default)]
@@ -36,6 +47,8 @@ pub(super) struct Oracle {
     /// The term that it is for.
     term: Cell<u64>,
     last: Cell<u64>,
+    /// When that was handed out.
+    last_at: Cell<Duration>,
     /// Epochs before this one may be handed out.
     promised: Cell<u64>,
     promising: Cell<bool>,
@@ -58,6 +71,8 @@ pub(super) struct CatchingUp {
     /// The request that has not been sent yet, or is being waited for before the next is.
     next: RefCell<Option<Rc<Asking>>>,
     under_way: Cell<bool>,
+    /// Since when epochs were asked for, and none has come.
+    missed_since: Cell<Option<Duration>>,
 }
 
 #[derive(Default)]
@@ -83,15 +98,19 @@ impl Tablet {
             // Of several who ask at first one may have got an epoch already.
             if oracle.term.get() != term {
                 oracle.term.set(term);
-                oracle.last.set(promised);
+                oracle.last.set(promised + OWN_EPOCHS_MAX);
+                oracle.last_at.set(self.shard.0.env.now());
                 oracle.promised.set(promised);
             }
         }
         let wall = u64::try_from(self.shard.0.env.wall_micros() / 1000).unwrap_or(0);
+        let now = self.shard.0.env.now();
         loop {
-            let epoch = (oracle.last.get() + 1).max(wall);
+            let lapsed = now.saturating_sub(oracle.last_at.get()).div_duration_f64(LAPSE) as u64;
+            let epoch = (oracle.last.get() + lapsed.max(1)).max(wall);
             if epoch < oracle.promised.get() && oracle.term.get() == term {
                 oracle.last.set(epoch);
+                oracle.last_at.set(now.max(oracle.last_at.get()));
                 return Ok(Timestamp::from_millis(epoch));
             }
             if oracle.promising.replace(true) {
@@ -103,6 +122,8 @@ impl Tablet {
             drop(turn);
             promised?;
             if oracle.term.get() == term {
+                // Timestamps were drawn in that one, maybe also by a former leader whose promise was lost.
+                oracle.last.update(|last| last + 1);
                 oracle.promised.set(promise.max(oracle.promised.get()));
             }
         }
@@ -164,6 +185,24 @@ impl Shard {
         }
     }
 
+    /// The same, or, if no epoch comes and a `row` is all that will be read, with what was acknowledged of that row.
+    pub async fn catch_up_or_with(&self, row: impl FnOnce() -> Option<(TabletId, Vec<u8>)>) -> Result<()> {
+        let by_row = async {
+            let missed = self.0.catching_up.missed_since.get().map(|since| self.env().now().saturating_sub(since));
+            if let Some(left) = OVERDUE.checked_sub(missed.unwrap_or_default()) {
+                self.env().sleep(left).await;
+            }
+            if let Some((tablet, key)) = row()
+                && let Ok(Response::Drawn(at)) = Box::pin(self.call(tablet, Request::TimeOf { key })).await
+            {
+                self.sequencer().shared().observe(at);
+                return Ok(());
+            }
+            future::pending().await
+        };
+        future::or(self.catch_up(), by_row).await
+    }
+
     /// Goes on with the catalog as its rows are now. Waits if somebody is about to change them.
     pub async fn fetch_catalog(&self) -> Result<()> {
         match self.call(catalog::system_tablet(&self.catalog()), Request::LoadCatalog).await? {
@@ -176,9 +215,12 @@ impl Shard {
     async fn ask_for_epochs(&self) {
         loop {
             let Some(asking) = self.0.catching_up.next.take() else { break };
+            let missed_since = &self.0.catching_up.missed_since;
+            missed_since.update(|since| since.or(Some(self.env().now())));
             let outcome = match self.call(catalog::system_tablet(&self.catalog()), Request::Draw).await {
                 Ok(Response::Drawn(at)) => {
-                    self.sequencer().shared().observe(at);
+                    missed_since.set(None);
+                    self.sequencer().shared().hand(at, self.env().now());
                     Ok(())
                 }
                 Ok(_) => Err(Error::internal("a request for an epoch was answered with something else")),

@@ -117,6 +117,8 @@ pub enum Request {
     Confirm,
     /// A time after all that were drawn before, of the system tablet → [`Response::Drawn`].
     Draw,
+    /// A time at which all is seen that was acknowledged of one user key → [`Response::Drawn`].
+    TimeOf { key: Vec<u8> },
     /// A piece of a snapshot of a replicated tablet → [`Response::TookPart`]. To the home tablet of the core that keeps it.
     TakePart(Vec<u8>),
     /// Writes all memtables out → [`Response::Done`].
@@ -192,6 +194,7 @@ impl Request {
                 | Request::Page(_)
                 | Request::Confirm
                 | Request::Draw
+                | Request::TimeOf { .. }
                 | Request::Over { .. }
                 | Request::Waits
                 | Request::Status

@@ -34,6 +34,14 @@ impl Tablet {
         }
     }
 
+    /// The same after a read, if what was certain before it may not be any more.
+    pub async fn confirm_again(&self) -> Result<()> {
+        match &self.shard.0.replicas {
+            Some(replicas) if self.is_replicated() => replicas.confirm_again(self.id).await,
+            _ => Ok(()),
+        }
+    }
+
     /// The catalog that its rows tell of; `None` if it has none. If somebody is about to change it, this waits for the end, and
     /// tells of it.
     pub async fn stored_catalog(&self) -> Result<Option<Catalog>> {

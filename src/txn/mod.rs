@@ -302,7 +302,7 @@ impl Transactions {
 
     /// Fails when no timestamp can be drawn before a later time was heard of.
     fn check_clock(&self) -> Result<(), Failure> {
-        if !self.0.sequencer.is_exhausted() {
+        if !self.0.sequencer.is_exhausted(|| self.0.env.now()) {
             return Ok(());
         }
         let message = "no timestamps are left: the system partition has not been heard of for a while";

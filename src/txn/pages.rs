@@ -20,7 +20,8 @@ use crate::{
 use serde::{Deserialize, Serialize};
 
 /// By how much the clocks of nodes may differ, and more.
-const MARGIN_MILLIS: u64 = 60_000;
+/// A new leader of the system tablet lets time jump.
+const MARGIN_MILLIS: u64 = 5 * crate::base::limits::OWN_EPOCHS_MAX;
 /// Keys between two looks at the clock.
 const KEYS_BETWEEN_YIELDS: usize = 32;
 

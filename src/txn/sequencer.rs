@@ -8,8 +8,11 @@
 //! - [`Sequencer::horizon`] is never above a snapshot that is open, nor above one that will be taken later.
 
 use super::waits::Waits;
-use crate::base::{ids::ShardId, time::Timestamp};
-use std::sync::atomic::{AtomicU64, Ordering, fence};
+use crate::base::{ids::ShardId, limits::OWN_EPOCHS_MAX, time::Timestamp};
+use std::{
+    sync::atomic::{AtomicU64, Ordering, fence},
+    time::Duration,
+};
 
 /// What a slot holds while its core has no snapshot open.
 const NO_SNAPSHOT: u64 = u64::MAX;
@@ -30,12 +33,19 @@ pub struct Sequencer {
     node: u64,
     /// Times beyond the millisecond of the last one are drawn by somebody else, who tells of them (see `shard::oracle`).
     follows: bool,
+    /// The last epoch that this node was handed, and when, in milliseconds of the monotonic clock. The time is written first and
+    /// read last, so it is never older than the epoch.
+    handed: AtomicU64,
+    handed_at_millis: AtomicU64,
     /// By core: a lower bound of its open snapshots, or [`NO_SNAPSHOT`].
     oldest: Box<[Padded]>,
     waits: Waits,
 }
 
 impl Sequencer {
+    /// A node that is handed no epoch may go on into one more after each such time.
+    pub const OWN_EPOCH_MILLIS: u64 = 32;
+
     /// A sequencer for `shards` cores that starts at the beginning of time.
     pub fn new(shards: u16) -> Sequencer {
         Sequencer::of_node(shards, 0, false)
@@ -48,15 +58,41 @@ impl Sequencer {
 
     fn of_node(shards: u16, node: u64, follows: bool) -> Sequencer {
         let oldest = (0..shards).map(|_| Padded(AtomicU64::new(NO_SNAPSHOT))).collect();
-        Sequencer { last: Padded(AtomicU64::new(0)), node, follows, oldest, waits: Waits::default() }
+        let (handed, handed_at_millis) = Default::default();
+        Sequencer {
+            last: Padded(AtomicU64::new(0)),
+            node,
+            follows,
+            handed,
+            handed_at_millis,
+            oldest,
+            waits: Waits::default(),
+        }
     }
 
-    /// Whether timestamps of the current millisecond are nearly used up, and a later one must be heard of before more are
-    /// drawn. Never on a node that is alone.
-    pub fn is_exhausted(&self) -> bool {
+    /// The node was handed the epoch that begins with `first`; `now` is of the monotonic clock.
+    pub fn hand(&self, first: Timestamp, now: Duration) {
+        self.handed_at_millis.fetch_max(now.as_millis() as u64, Ordering::SeqCst);
+        self.handed.fetch_max(first.millis(), Ordering::SeqCst);
+        self.observe(first);
+    }
+
+    /// The last epoch that will certainly not be handed out any more.
+    fn lapsed(&self, now: Duration) -> u64 {
+        let handed = self.handed.load(Ordering::SeqCst);
+        let since_millis = (now.as_millis() as u64).saturating_sub(self.handed_at_millis.load(Ordering::SeqCst));
+        handed + OWN_EPOCHS_MAX.min(since_millis / Sequencer::OWN_EPOCH_MILLIS)
+    }
+
+    /// Whether timestamps of the current epoch are nearly used up, and the next may yet be handed out: none must be drawn for
+    /// now. Never on a node that is alone.
+    pub fn is_exhausted(&self, now: impl FnOnce() -> Duration) -> bool {
         /// Drawn by those who have looked before.
         const RESERVE: u32 = 256 * Timestamp::STEP as u32;
-        self.follows && self.last().counter() >= Timestamp::from_millis(1).0 as u32 - RESERVE
+        let is_used_up = |last: Timestamp| {
+            last.counter() >= Timestamp::from_millis(1).0 as u32 - RESERVE && last.millis() >= self.lapsed(now())
+        };
+        self.follows && is_used_up(self.last())
     }
 
     /// Who waits for whom, on all cores.
@@ -231,6 +267,21 @@ mod tests {
         assert_eq!(sequencer.draw(-7), later(12));
         sequencer.observe(Timestamp::from_millis(9));
         assert!(sequencer.draw(1_000) > Timestamp::from_millis(9));
+    }
+
+    #[test]
+    fn a_node_goes_on_into_epochs_that_have_lapsed() {
+        let (sequencer, after) =
+            (Sequencer::following(1, 2), |epochs| Duration::from_millis(epochs * Sequencer::OWN_EPOCH_MILLIS));
+        let last_epoch = |now| {
+            while !sequencer.is_exhausted(|| now) {
+                sequencer.draw_many(128, 0);
+            }
+            sequencer.last().millis()
+        };
+        sequencer.hand(Timestamp::from_millis(100), after(7));
+        assert_eq!([7, 8, 10].map(|epochs| last_epoch(after(epochs))), [100, 101, 103]);
+        assert_eq!(last_epoch(after(10 * OWN_EPOCHS_MAX)), 100 + OWN_EPOCHS_MAX, "a new leader skips no more");
     }
 
     #[test]

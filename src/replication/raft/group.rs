@@ -378,9 +378,17 @@ impl Group {
         }
     }
 
+    /// Says what a monotonic clock shows, in ticks since any time. With leases, call it before [`Group::take`] and
+    /// [`Group::lease_holds`] if ticks may have been missed.
+    pub fn show_clock(&mut self, ticks: u64) {
+        if let Role::Leader(leader) = &mut self.role {
+            leader.lease.show_clock(ticks);
+        }
+    }
+
     /// Whether reads need no round of messages now. After reading, ask again: the process may have stood still.
     pub fn lease_holds(&self) -> bool {
-        matches!(&self.role, Role::Leader(leader) if self.core.options.lease_reads && leader.lease_holds())
+        matches!(&self.role, Role::Leader(leader) if self.core.options.lease_reads && leader.lease.holds())
     }
 
     /// Whether a follower is known to have all that this leader has.

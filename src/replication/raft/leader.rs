@@ -22,7 +22,7 @@ pub(super) struct Leader {
     /// Its first entry: once that is committed, so is all that earlier leaders committed.
     pub noop: Index,
     reads: Reads,
-    lease: Lease,
+    pub lease: Lease,
     transfer: Option<Transfer>,
     heartbeat_elapsed: u32,
     check_elapsed: u32,
@@ -371,10 +371,6 @@ impl Leader {
                 core.send(from, Body::ReadIndexAnswer { context, index: None });
             }
         }
-    }
-
-    pub fn lease_holds(&self) -> bool {
-        self.lease.holds()
     }
 
     /// Describes what is applied now, for a follower that needs a snapshot. What comes behind is kept for it.

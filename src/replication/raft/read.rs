@@ -58,7 +58,7 @@ impl Reads {
 /// The time for which a majority has promised to elect nobody else.
 #[derive(Debug, Default)]
 pub(super) struct Lease {
-    /// Ticks since this leader was elected, while it was awake.
+    /// Ticks since this leader was elected, while it was awake; or what a clock has shown, if that is more.
     now: u64,
     /// The round that is to renew it, and when it began.
     asked: Option<(u64, u64)>,
@@ -70,6 +70,10 @@ pub(super) struct Lease {
 impl Lease {
     pub fn tick(&mut self) {
         self.now += 1;
+    }
+
+    pub fn show_clock(&mut self, ticks: u64) {
+        self.now = self.now.max(ticks);
     }
 
     pub fn holds(&self) -> bool {
@@ -85,7 +89,7 @@ impl Lease {
         self.asked = Some((round, self.now));
     }
 
-    /// A majority has answered a round. Their clocks may be quicker by a third than this one.
+    /// A majority has answered a round. Their clocks may be quicker by a tenth than this one, and this count may be a tick ahead.
     pub fn confirmed(&mut self, round: u64, election_ticks: u32) {
         if let Some((asked, since)) = self.asked
             && round >= asked
@@ -103,5 +107,24 @@ impl Lease {
     pub fn end(&mut self) {
         self.until = 0;
         self.asked = None;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_runs_out_while_its_process_stands_still() {
+        let mut lease = Lease::default();
+        lease.show_clock(100);
+        lease.ask(1);
+        lease.confirmed(1, 10);
+        assert!(lease.holds());
+        lease.ask(2);
+        lease.show_clock(110);
+        assert!(!lease.holds(), "no tick has come, but the others may have elected somebody");
+        lease.confirmed(2, 10);
+        assert!(!lease.holds(), "answers that have waited meanwhile are as old");
     }
 }

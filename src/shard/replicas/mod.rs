@@ -406,6 +406,27 @@ impl Replicas {
         }
     }
 
+    /// After a read that was confirmed before: a lease may have run out meanwhile, which a round of messages cannot.
+    pub async fn confirm_again(&self, tablet: TabletId) -> Result<()> {
+        if !self.0.options.raft.lease_reads || self.replica(tablet).is_some_and(|replica| self.lease_holds(&replica)) {
+            return Ok(());
+        }
+        self.confirm(tablet).await
+    }
+
+    fn lease_holds(&self, replica: &Replica) -> bool {
+        self.show_clock(replica);
+        replica.group.borrow().lease_holds()
+    }
+
+    /// Lets a lease run out by the clock: no ticks come while the process stands still.
+    fn show_clock(&self, replica: &Replica) {
+        if self.0.options.raft.lease_reads {
+            let ticks = self.0.common.env.now().div_duration_f64(self.0.options.tick);
+            replica.group.borrow_mut().show_clock(ticks as u64);
+        }
+    }
+
     /// Stops the tasks and closes the trees. The log is closed by its owner.
     pub async fn close(&self) -> Result<()> {
         let tasks = self.0.tasks.take();

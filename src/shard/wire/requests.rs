@@ -56,7 +56,8 @@ choice!(Request, "request":
     33 Fill { courier, writes },
     34 Sweep { partition, from },
     35 Over { transactions },
-    36 ChangeRow { key, change };
+    36 ChangeRow { key, change },
+    37 TimeOf { key };
     never Run "a closure cannot leave its node"
 );
 
