@@ -1,7 +1,9 @@
 //! EXPLAIN: shows a plan; with ANALYZE the statement is run first, and what its operators did is shown beside.
 
 use super::{
+    gather::Query,
     prepared::Prepared,
+    run::statement_name,
     session::{Session, Started},
 };
 use crate::{
@@ -10,10 +12,26 @@ use crate::{
     sql::{
         self,
         execute::{Clock, Measured, Measurements},
-        plan::{Body, Explain, ExplainFormat},
+        expr::Context,
+        plan::{Body, Explain, ExplainFormat, Node},
     },
 };
-use std::{rc::Rc, time::Duration};
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+/// What is found out about a statement while it runs.
+pub(super) struct Watch {
+    clock: Clock,
+    measured: Measurements,
+    /// The statement's query, after its last rows.
+    query: Option<Query>,
+}
+
+impl Watch {
+    /// Notes what a fragment did that changes rows: it is the only source of its statement.
+    pub(super) fn add_fragment(&mut self, measured: Measurements) {
+        self.measured.add(Measurements { sources: vec![measured], ..Measurements::default() });
+    }
+}
 
 impl Session {
     /// A row a line; one row for a document.
@@ -27,11 +45,8 @@ impl Session {
         let (costs, timing) = (shape.costs, shape.timing);
         let mut options = sql::explain::Options { costs, timing, ..sql::explain::Options::default() };
         let measured = if shape.analyze {
-            let began = self.core.shard.env().now();
-            let measured = self.run_to_the_end(explain, values).await?;
-            let took = self.core.shard.env().now().saturating_sub(began);
+            let (rows, took, measured) = self.run_to_the_end(explain, values).await?;
             if shape.summary {
-                let rows = measured.operators.first().map_or(0, |first| first.rows);
                 options.summary.push(("Rows", rows as f64));
                 options.summary.push(("Execution Time", took.as_secs_f64() * 1000.0));
             }
@@ -49,31 +64,58 @@ impl Session {
     }
 
     /// Runs the statement; its rows are counted and dropped.
-    async fn run_to_the_end(&mut self, explain: &Explain, values: Vec<Value>) -> Result<Measurements> {
+    async fn run_to_the_end(&mut self, explain: &Explain, values: Vec<Value>) -> Result<(u64, Duration, Measurements)> {
+        let began = self.core.shard.env().now();
         let context = self.statement_context(&explain.statement, values).await?;
         let env = self.core.shard.env().clone();
-        let began = env.now();
-        let whole = |rows: u64, took: Duration| Measurements {
-            operators: vec![Measured { rows, busy_nanos: took.as_nanos() as u64, runs: 1, ..Measured::default() }],
-            ..Measurements::default()
+        let timing = explain.shape.timing;
+        let clock: Clock = Rc::new(move || if timing { env.now() } else { Duration::ZERO });
+        self.watch = Some(Box::new(Watch { clock, measured: Measurements::default(), query: None }));
+        let rows = self.count_rows(&explain.statement.body, &context).await;
+        let (watch, took) = (self.watch.take(), self.core.shard.env().now().saturating_sub(began));
+        let (rows, busy_nanos) = (rows?, took.as_nanos() as u64);
+        let mut measured = match watch.map(|watch| (watch.query, watch.measured)).unwrap_or_default() {
+            (Some(query), _) => self.cancel.race(async { Ok(query.measurements().await) }).await?,
+            (None, measured) => measured,
         };
-        let rows = match &explain.statement.body {
+        if measured.operators.is_empty() {
+            measured.operators.push(Measured { rows, busy_nanos, runs: 1, ..Measured::default() });
+        }
+        Ok((rows, took, measured))
+    }
+
+    async fn count_rows(&mut self, body: &Body, context: &Arc<Context>) -> Result<u64> {
+        if matches!(body, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_)) {
+            self.check_writable(statement_name(body))?;
+        }
+        Ok(match body {
             Body::Query(node) => {
-                let timing = explain.shape.timing;
-                let clock_env = env.clone();
-                let clock: Clock = Rc::new(move || if timing { clock_env.now() } else { Duration::ZERO });
-                let mut query = self.query_watched(node, context, Some(clock))?;
-                let cancel = self.cancel.clone();
-                while cancel.race(query.next(&self.core)).await?.is_some() {}
-                return Ok(query.measurements());
+                let (mut query, mut rows) = (self.main_query(node, context)?, 0);
+                while let Some(batch) = self.next_of_query(&mut query).await? {
+                    rows += batch.rows as u64;
+                }
+                self.end_main_query(query);
+                rows
             }
-            Body::PointRead(read) => self.point_read(read, &context).await?.rows as u64,
-            Body::Insert(insert) => self.insert(insert, &context).await?.0,
-            Body::Update(update) => self.update(update, &context).await?.0,
-            Body::Delete(delete) => self.delete(delete, &context).await?.0,
-            Body::ChangeFound(change) => Box::pin(self.change_found(change, &context)).await?.0,
+            Body::PointRead(read) => self.point_read(read, context).await?.rows as u64,
+            Body::Insert(insert) => self.insert(insert, context).await?.0,
+            Body::Update(update) => self.update(update, context).await?.0,
+            Body::Delete(delete) => self.delete(delete, context).await?.0,
+            Body::ChangeFound(change) => Box::pin(self.change_found(change, context)).await?.0,
             _ => return Err(Error::unsupported("EXPLAIN ANALYZE of this statement")),
-        };
-        Ok(whole(rows, env.now().saturating_sub(began)))
+        })
+    }
+
+    /// Sets up the query that a statement has its rows from: it is measured if the statement is watched.
+    pub(super) fn main_query(&mut self, node: &Node, context: &Arc<Context>) -> Result<Query> {
+        let (view, clock) = (self.read_view(), self.watch.as_ref().map(|watch| watch.clock.clone()));
+        self.query_at(node, context.clone(), view, clock)
+    }
+
+    /// After its last rows.
+    pub(super) fn end_main_query(&mut self, query: Query) {
+        if let Some(watch) = &mut self.watch {
+            watch.query = Some(query);
+        }
     }
 }

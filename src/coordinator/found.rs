@@ -37,7 +37,7 @@ impl Session {
     /// Runs the change; gives the number of rows, and for RETURNING the new ones, or the old ones of a DELETE.
     pub(super) async fn change_found(&mut self, change: &ChangeFound, context: &Arc<Context>) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
-        let mut query = self.query(&change.input, context.clone()).await?;
+        let mut query = self.main_query(&change.input, context)?;
         self.begin_statement();
         let (catalog, budget) = (self.catalog(), self.core.shard.scratch().budget().clone());
         let layout = layout(&catalog, &change.table)?;
@@ -59,7 +59,7 @@ impl Session {
                 returned.push(expr::project(project, &shown, context)?)?;
             }
         }
-        drop(query);
+        self.end_main_query(query);
         self.deliver(&mut router).await?;
         Ok((rows, returned))
     }

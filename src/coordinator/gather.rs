@@ -9,6 +9,7 @@ use crate::{
     base::{
         batch::Batch,
         ids::{DatabaseId, PartitionId, TabletId},
+        limits::FRAGMENT_BATCHES_MAX,
     },
     catalog::Catalog,
     error::{Error, Result},
@@ -178,7 +179,18 @@ impl Query {
     }
 
     /// What every operator did, after the end of a query that is watched.
-    pub fn measurements(self) -> Measurements {
+    pub async fn measurements(mut self) -> Measurements {
+        for (feed, measured) in self.feeds.iter_mut().zip(&mut self.fragments) {
+            let (Feed::Streams(streams) | Feed::Merge(Merging { streams, .. })) = feed else { continue };
+            // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
+            // have run ahead of its reader; what fails there is no part of the answer.
+            for stream in streams {
+                for _ in 0..=FRAGMENT_BATCHES_MAX {
+                    let Ok(Some(_)) = stream.next().await else { break };
+                }
+                note(stream, Some(measured));
+            }
+        }
         let operators = self.executor.measured().to_vec();
         Measurements { operators, sources: self.fragments, ..Measurements::default() }
     }

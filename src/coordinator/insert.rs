@@ -101,7 +101,7 @@ impl Session {
             return Box::pin(self.upsert(insert, on_conflict, context)).await;
         }
         // Before the statement is numbered: it does not read what it writes.
-        let mut input = self.insert_input(&insert.input, context).await?;
+        let mut input = self.insert_input(&insert.input, context)?;
         self.begin_statement();
         let mut outlet = Outlet::Few(self.router(&insert.table));
         let inserted = match self.insert_rows(insert, &mut input, &mut outlet, context).await {
@@ -159,15 +159,11 @@ impl Session {
         }
     }
 
-    pub(super) async fn insert_input<'a>(
-        &mut self,
-        input: &'a Node,
-        context: &Arc<Context>,
-    ) -> Result<InsertInput<'a>> {
+    pub(super) fn insert_input<'a>(&mut self, input: &'a Node, context: &Arc<Context>) -> Result<InsertInput<'a>> {
         if let Node::Values { rows, types } = input {
             return Ok(InsertInput::Values { rows, types, context: context.clone() });
         }
-        Ok(InsertInput::Query(Box::new(self.query(input, context.clone()).await?)))
+        Ok(InsertInput::Query(Some(Box::new(self.main_query(input, context)?))))
     }
 
     /// The same for one of a few rows: where the row lies follows from its number, so a short transaction takes one that
@@ -294,16 +290,13 @@ impl Outlet {
 /// Where an INSERT's rows come from.
 pub(super) enum InsertInput<'a> {
     /// Rows that are still to be computed.
-    Values {
-        rows: &'a [Vec<Expr>],
-        types: &'a [DataType],
-        context: Arc<Context>,
-    },
-    Query(Box<Query>),
+    Values { rows: &'a [Vec<Expr>], types: &'a [DataType], context: Arc<Context> },
+    /// `None` after its last rows.
+    Query(Option<Box<Query>>),
 }
 
 impl InsertInput<'_> {
-    pub(super) async fn next(&mut self, session: &Session) -> Result<Option<Batch>> {
+    pub(super) async fn next(&mut self, session: &mut Session) -> Result<Option<Batch>> {
         match self {
             InsertInput::Values { rows: [], .. } => Ok(None),
             InsertInput::Values { rows, types, context } => {
@@ -312,9 +305,13 @@ impl InsertInput<'_> {
                 *rows = &all[batch.rows..];
                 Ok(Some(batch))
             }
-            InsertInput::Query(query) => {
-                let cancel = session.cancel.clone();
-                cancel.race(query.next(&session.core)).await
+            InsertInput::Query(running) => {
+                let Some(query) = running else { return Ok(None) };
+                let batch = session.next_of_query(query).await?;
+                if let Some(query) = running.take_if(|_| batch.is_none()) {
+                    session.end_main_query(*query);
+                }
+                Ok(batch)
             }
         }
     }

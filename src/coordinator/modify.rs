@@ -62,7 +62,7 @@ impl Session {
             // A fragment may send rows with another key, and entries of unique indexes, to their shards itself.
             self.open_transaction().touched.extend(every_tablet(&core));
         }
-        let patience = self.settings.limits().lock;
+        let (patience, watched) = (self.settings.limits().lock, self.watch.is_some());
         let transaction = self.open_transaction();
         let (id, statement, may_move) = (transaction.id, transaction.statement, transaction.reads.is_empty());
         let request = |partitions| FragmentRequest {
@@ -80,7 +80,7 @@ impl Session {
                 may_move,
                 returning: returning.map(<[Expr]>::to_vec),
             }),
-            watched: false,
+            watched,
             in_background: false,
         };
         if let Some((tablet, key)) = only_row(input, &catalog, context)? {
@@ -120,6 +120,9 @@ impl Session {
             let summary = stream.summary();
             rows += summary.rows;
             self.note_change(tablet, &summary, input, context);
+            if let Some(watch) = &mut self.watch {
+                watch.add_fragment(summary.measured);
+            }
             self.route(&mut router, summary.remote).await?;
         }
         self.send(&mut router, None).await?;

@@ -364,21 +364,11 @@ impl Session {
 
     /// Sets up a plan to be fetched from.
     pub(super) async fn query(&mut self, node: &crate::sql::plan::Node, context: Arc<Context>) -> Result<Query> {
-        self.query_watched(node, context, None)
-    }
-
-    /// The same; with a clock, what its operators do is measured.
-    pub(super) fn query_watched(
-        &mut self,
-        node: &crate::sql::plan::Node,
-        context: Arc<Context>,
-        clock: Option<crate::sql::execute::Clock>,
-    ) -> Result<Query> {
         let view = self.read_view();
-        self.query_at(node, context, view, clock)
+        self.query_at(node, context, view, None)
     }
 
-    /// The same, reading what the view shows.
+    /// The same, reading what the view shows; with a clock, what its operators do is measured.
     pub(super) fn query_at(
         &mut self,
         node: &crate::sql::plan::Node,
@@ -397,7 +387,7 @@ impl Session {
 }
 
 /// The name that error messages use for a statement.
-fn statement_name(body: &Body) -> &'static str {
+pub(super) fn statement_name(body: &Body) -> &'static str {
     match body {
         Body::Insert(_) => "INSERT",
         Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",

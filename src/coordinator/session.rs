@@ -155,6 +155,8 @@ pub struct Session {
     pub(super) timer: Timer,
     /// Its fragments run when nobody waits.
     pub(super) in_background: bool,
+    /// While EXPLAIN ANALYZE runs a statement.
+    pub(super) watch: Option<Box<super::explain::Watch>>,
     /// The door says that nothing follows the next statement in its batch.
     pub(super) last_in_batch: bool,
 }
@@ -196,6 +198,7 @@ impl Session {
             cancel,
             timer: Timer::default(),
             in_background: false,
+            watch: None,
             last_in_batch: false,
             core,
         })

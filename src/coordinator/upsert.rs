@@ -97,7 +97,7 @@ impl Session {
         context: &Arc<Context>,
     ) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
-        let mut input = self.insert_input(&insert.input, context).await?;
+        let mut input = self.insert_input(&insert.input, context)?;
         let view = self.read_view();
         self.begin_statement();
         let (catalog, budget) = (self.catalog(), self.core.shard.scratch().budget().clone());
