@@ -20,7 +20,7 @@ mod parse;
 #[cfg(test)]
 mod tests;
 
-use crate::{Error, Result, base::sqlstate::SqlState};
+use crate::{Error, Result, base::sqlstate::SqlState, cluster::Reads};
 use std::{
     collections::BTreeMap,
     fs::{File, OpenOptions},
@@ -122,6 +122,14 @@ pub const SETTINGS: &[Setting] = &[
         default: "3",
     },
     Setting {
+        key: "reads",
+        flag: "reads",
+        value: "HOW",
+        help: "How the leaders of a new cluster know that they may answer a read: quorum, by a round of messages; or lease, \
+               which is faster, and right only if no machine's clock ever stands still",
+        default: "quorum",
+    },
+    Setting {
         key: "max_transfer_rate",
         flag: "max-transfer-rate",
         value: "SIZE",
@@ -216,6 +224,8 @@ pub struct NodeConfig {
     pub memory_bytes: u64,
     /// Copies of each partition that are wanted; a node alone keeps one.
     pub replication_factor: u16,
+    /// Of the cluster that this node begins; one that has begun keeps its own.
+    pub reads: Reads,
     /// Bytes a second at which copies of partitions go to other nodes, all cores together.
     pub max_transfer_rate: u64,
     /// The nodes that a new cluster begins with, this one included; empty: this one alone. A node that was one of several
@@ -330,6 +340,7 @@ impl Default for NodeConfig {
             cores: machine.cores,
             memory_bytes: machine.memory_for(machine.cores),
             replication_factor: 3,
+            reads: Reads::default(),
             max_transfer_rate: 64 << 20,
             cluster_nodes: Vec::new(),
             join: Vec::new(),

@@ -20,7 +20,7 @@ use stored::Header;
 use crate::{
     base::ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, ShardId, StorageId, TableId, TabletId},
     base::key,
-    base::limits::{PARTITIONS_PER_TABLET, TABLETS_PER_CORE},
+    base::limits::PARTITIONS_PER_TABLET,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -81,9 +81,8 @@ impl Catalog {
         Catalog::spread(TabletId::home(ShardId(0)), homes.collect(), SQL_PARTITIONS_PER_SHARD * shards)
     }
 
-    /// The tablets of a new cluster with so many cores: the system's, then those of SQL tables.
-    pub fn tablets_of_cluster(cores: u16) -> impl Iterator<Item = TabletId> {
-        let tablets = TABLETS_PER_CORE as u32 * u32::from(cores);
+    /// The tablets of a new cluster: the system's, then so many of SQL tables.
+    pub fn tablets_of_cluster(tablets: u32) -> impl Iterator<Item = TabletId> {
         (0..=tablets).map(|number| TabletId(CLUSTER_SYSTEM_TABLET.0 + number))
     }
 

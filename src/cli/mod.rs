@@ -18,6 +18,7 @@ mod partition;
 mod progress;
 mod restore;
 mod scrub;
+mod setting;
 mod start;
 mod status;
 pub mod table;
@@ -77,6 +78,8 @@ enum Command {
     Node(node::Node),
     /// Move copies of partitions, or split and merge partitions, by hand
     Partition(partition::Partition),
+    /// Show and change what holds for all nodes of a cluster
+    Setting(setting::Setting),
     /// Print the version
     Version,
 }
@@ -95,6 +98,7 @@ pub fn main() -> ExitCode {
         Command::Token(token) => token.run(),
         Command::Node(node) => node.run(),
         Command::Partition(partition) => partition.run(),
+        Command::Setting(setting) => setting.run(),
         Command::Version => version::run(),
     };
     match outcome {

@@ -44,6 +44,8 @@ pub enum Change {
     Lead { tablet: TabletId, node: NodeId },
     /// The group consists of these replicas and no others.
     Settle { tablet: TabletId, voters: Vec<(NodeId, u32)> },
+    /// One of the [`Settings`](super::Settings) gets a value, or has none any more.
+    Set { name: String, value: Option<u64> },
 }
 
 /// Who wants to become a member.
@@ -75,6 +77,7 @@ impl Topology {
                 let member = member.ok_or_else(|| no_member(&format!("number {node}")))?;
                 (member.host, member.port, member.folder) = (*host, *port, *folder);
             }
+            Change::Set { name, value } => next.settings.set(name, *value)?,
             Change::Leave { name } => next.leave(name)?,
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,

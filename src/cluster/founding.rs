@@ -5,7 +5,7 @@
 //! nobody has to decide. Before that nobody has promised or stored anything. So nodes with different settings, and a folder
 //! that is left from an earlier cluster, do no harm: they only keep the new one from beginning.
 
-use super::{Member, Topology, change::digest};
+use super::{Member, Reads, Topology, change::digest};
 use crate::{
     base::{
         ids::{ClusterId, NodeId},
@@ -41,7 +41,8 @@ impl Topology {
     /// What the nodes that a cluster begins with must agree on, in words.
     pub fn terms(&self) -> String {
         let cores = self.members.values().next().map_or(0, |member| member.cores);
-        format!("{} with {cores} cores each and {} copies", self.list(), self.copies)
+        let reads = if self.settings.reads == Reads::Lease { ", read by lease" } else { "" };
+        format!("{} with {cores} cores each and {} copies{reads}", self.list(), self.copies)
     }
 
     /// Those whose data folders a new cluster does not know.

@@ -39,6 +39,7 @@ impl Topology {
             Change::Join(newcomer) => format!("{} joins", newcomer.member.name),
             Change::Leave { name } => format!("{name} leaves"),
             Change::Name(id) => format!("the cluster gets the number {id}"),
+            Change::Set { name, .. } => format!("{name} is set"),
             Change::Invite { .. } => "a node may join".into(),
         }
     }

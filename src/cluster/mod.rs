@@ -19,6 +19,7 @@ pub mod detector;
 mod founding;
 mod jobs;
 mod plan;
+mod settings;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -27,6 +28,7 @@ pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, jobs};
 pub use plan::plan;
+pub use settings::{Reads, Settings};
 pub use step::{Standing, Step, next_step};
 
 use crate::{
@@ -65,6 +67,8 @@ pub struct Topology {
     /// Replicas that each tablet of tables shall have as soon as there are nodes for them; see [`Topology::copies_of`].
     #[serde(default)]
     copies: usize,
+    #[serde(default)]
+    pub settings: Settings,
 }
 
 /// Replicas that a tablet shall have in a cluster of so many nodes. Without a majority of the system tablet no table can be
@@ -220,6 +224,7 @@ impl Topology {
             members: (1..).map(NodeId).zip(members).collect(),
             tokens: Vec::new(),
             copies,
+            settings: Settings::default(),
         }
     }
 

@@ -8,10 +8,7 @@
 //! joins n others thus gets one of n + 1 replicas.
 
 use super::{Change, Place, Seat, Tablet, Topology};
-use crate::base::{
-    ids::{NodeId, TabletId},
-    limits::TABLETS_PER_CORE,
-};
+use crate::base::ids::{NodeId, TabletId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Moves under way at the same time.
@@ -112,8 +109,8 @@ impl Load {
         let staying = topology.members.values().filter(|member| !member.is_leaving);
         let cores: usize = staying.map(|member| usize::from(member.cores)).sum();
         let count = with_tables.clone().count();
-        let is_too_many = count > TOO_MANY * TABLETS_PER_CORE * cores;
-        let is_enough = count >= TABLETS_PER_CORE * self.cores.len();
+        let is_too_many = count > TOO_MANY * topology.settings.tablets_per_core * cores;
+        let is_enough = count >= topology.settings.tablets_per_core * self.cores.len();
         if topology.is_reshaping() || (is_enough && !is_too_many) {
             return None;
         }

@@ -1,15 +1,16 @@
 //! What a node can run with: one set of rules, whether flags, a file or a program around the node said it.
 
 use super::{Machine, NodeConfig, invalid, machine::MEMORY_PER_CORE_BYTES_MIN};
-use crate::{Result, base::limits::SHARDS_MAX};
+use crate::{
+    Result,
+    base::limits::{REPLACE_AFTER_SECONDS, SHARDS_MAX, TRANSFER_BYTES_PER_SECOND_MIN},
+};
 use std::{collections::BTreeSet, path::Path};
 
 /// Most copies of a partition.
 const REPLICATION_FACTOR_MAX: u16 = 9;
 /// Longest name of a node, in bytes.
 const NODE_ID_BYTES_MAX: usize = 63;
-/// Seconds of silence before a node's copies are made anew.
-const REPLACE_AFTER_SECONDS: std::ops::RangeInclusive<u64> = 5..=31_536_000;
 
 /// What a setting must be.
 struct Rule {
@@ -104,7 +105,7 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
         ),
         rule(
             "max_transfer_rate",
-            config.max_transfer_rate >= 1 << 20,
+            config.max_transfer_rate >= TRANSFER_BYTES_PER_SECOND_MIN,
             format!("\"{}\" is not a rate", config.max_transfer_rate),
             "Give bytes a second, at least 1MiB, as 64MiB or 1GiB.",
         ),

@@ -1,7 +1,7 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, Machine, NodeConfig, Origin, SETTINGS, Value,
+    ClusterNode, Machine, NodeConfig, Origin, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
@@ -100,6 +100,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         cores,
         memory_bytes: values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), size)?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
+        reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,
         cluster_nodes: values.get("cluster_nodes").map_or(Ok(Vec::new()), cluster_nodes)?,
         join: values.get("join").map_or(Ok(Vec::new()), addresses)?,
@@ -137,6 +138,14 @@ fn host(value: &Value) -> Result<IpAddr> {
 fn number<T: FromStr>(value: &Value) -> Result<T> {
     let number = value.text.trim().parse();
     number.map_err(|_| value.refuse(format!("\"{}\" is not a number", value.text), "Write digits alone, as 8."))
+}
+
+fn reads(value: &Value) -> Result<Reads> {
+    match value.text.trim() {
+        "quorum" => Ok(Reads::Quorum),
+        "lease" => Ok(Reads::Lease),
+        other => Err(value.refuse(format!("\"{other}\" is no way to read"), "Write quorum or lease.")),
+    }
 }
 
 fn size(value: &Value) -> Result<u64> {

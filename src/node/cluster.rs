@@ -8,15 +8,15 @@ use super::folder::{Opened, of_shard};
 use crate::{
     base::{
         ids::{NodeId, ShardId},
-        limits::TABLETS_PER_CORE,
         sqlstate::SqlState,
     },
     catalog::Catalog,
-    cluster::{Member, Newcomer, Seat, Topology},
+    cluster::{Member, Newcomer, Reads, Seat, Settings, Topology},
     config::{NodeConfig, certificates},
     env::{self, Env, TaskClass},
     error::{Error, Result},
     observe::metrics::Registry,
+    replication::raft,
     shard::{
         Shard,
         nodes::{self, Nodes, Server, kept, newcomer},
@@ -41,6 +41,8 @@ const REMIND_EVERY: Duration = Duration::from_secs(86_400);
 /// After so much silence a node asks whether another still lives, and takes it for dead.
 const KEEP_ALIVE: Duration = Duration::from_millis(400);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
+/// Entries that a busy follower applies at once.
+const COMMIT_STRIDE: u64 = 32;
 /// Bytes of log that replicas keep before they let go of some.
 const KEPT_LOG_BYTES_MAX: u64 = 256 << 20;
 
@@ -105,12 +107,21 @@ impl Cluster {
         folder: u64,
     ) -> Result<Cluster> {
         let own = topology.own(&config.node_id, folder)?;
+        if config.reads == Reads::Lease && topology.settings.reads != Reads::Lease {
+            tracing::warn!("--reads has no effect: the cluster has begun without leases");
+        }
         Ok(Cluster { name, own, folder, topology: Arc::new(topology), begun: OnceLock::new(), credentials })
     }
 
     /// This node's number.
     pub fn own(&self) -> NodeId {
         self.own
+    }
+
+    /// The cores of all nodes on this machine, as far as their addresses tell.
+    pub fn cores_of_machine(&self, host: IpAddr) -> usize {
+        let is_here = |member: &&Member| member.host == host || member.host.is_loopback();
+        self.topology.members.values().filter(is_here).map(|member| usize::from(member.cores)).sum()
     }
 
     /// All nodes, as far as this one knew when it started.
@@ -135,12 +146,18 @@ impl Cluster {
         let all: usize = self.topology.tablets.values().map(|tablet| tablet.wanted.len()).sum();
         let cores: usize = self.topology.members.values().map(|member| usize::from(member.cores)).sum();
         // A cluster that grows has more tablets by and by.
-        let usual = TABLETS_PER_CORE * usize::from(config.replication_factor);
+        let usual = self.topology.settings.tablets_per_core * usize::from(config.replication_factor);
         let trees = here.max(all.div_ceil(cores.max(1))).max(usual);
         let dir = config.data_dir.join(of_shard(shard)).join("tablets");
         replicas::Options {
             node: self.own,
-            raft: Arc::default(),
+            raft: Arc::new(raft::Options {
+                lease_reads: self.topology.settings.reads == Reads::Lease,
+                // Nobody reads from followers: they may hear later what is committed, and of more at once.
+                announce_commits: false,
+                commit_stride: COMMIT_STRIDE,
+                ..raft::Options::default()
+            }),
             tick: TICK,
             lsm: lsm::Options::new(dir.clone(), memory_bytes / trees.max(1)),
             dir,
@@ -215,6 +232,11 @@ fn warn_of_other_nodes(config: &NodeConfig, topology: &Topology) {
 
 /// What a new cluster shall begin with, by the settings of a node that has this data folder.
 pub fn plan(config: &NodeConfig, folder: u64) -> Result<Topology> {
+    plan_with(config, folder, Settings { reads: config.reads, ..Settings::default() })
+}
+
+/// The same with settings that no flag gives.
+pub fn plan_with(config: &NodeConfig, folder: u64, settings: Settings) -> Result<Topology> {
     let mut nodes = config.cluster_nodes.clone();
     nodes.sort_by(|one, other| one.node_id.cmp(&other.node_id));
     if nodes.len() < 2 {
@@ -229,8 +251,10 @@ pub fn plan(config: &NodeConfig, folder: u64) -> Result<Topology> {
         Ok(Member { name: node.node_id.clone(), host, port: node.port, cores, is_leaving: false, folder })
     });
     let members: Vec<Member> = members.collect::<Result<_>>()?;
-    let tablets = Catalog::tablets_of_cluster(cores * members.len() as u16);
-    Ok(Topology::first(members, tablets, usize::from(config.replication_factor)))
+    let tablets = Catalog::tablets_of_cluster((settings.tablets_per_core * config.cores * members.len()) as u32);
+    let mut topology = Topology::first(members, tablets, usize::from(config.replication_factor));
+    topology.settings = settings;
+    Ok(topology)
 }
 
 /// Asks the cluster to take this node in, and keeps what it says.

@@ -1,5 +1,5 @@
-//! What people do to a cluster: who may join, who leaves, what goes where. Over HTTP, as `distdb token`, `node` and
-//! `partition` ask for it; any node takes it. `distdb backup` asks a node in the same way for its files.
+//! What people do to a cluster: who may join, who leaves, what goes where. Over HTTP, as `distdb token`, `node`,
+//! `partition` and `setting` ask for it; any node takes it. `distdb backup` asks a node in the same way for its files.
 
 use super::backup::Holds;
 use crate::{
@@ -139,6 +139,7 @@ pub fn places(shard: &Shard) -> Value {
     json!({
         "cluster": topology.id.to_string(),
         "version": topology.version,
+        "settings": topology.settings,
         "partitions": partitions.collect::<Vec<_>>(),
     })
 }
@@ -178,6 +179,10 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                 let change = Change::Split { tablet: TabletId(partition), to: Vec::new() };
                 let after = shard.change_topology(change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
+            }
+            Command::Set { name, value } => {
+                let after = shard.change_topology(Change::Set { name, value }).await?;
+                Ok(json!({ "settings": after.settings }))
             }
             Command::HoldFiles => holds.begin(&shard).await,
             Command::KeepFiles { hold } => holds.keep(&shard, &hold),

@@ -143,6 +143,8 @@ impl Node {
         // Several nodes of a cluster may share a machine, each with a part of its processors.
         let others =
             node.config.cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
+        let is_crowded =
+            cluster.as_ref().is_some_and(|cluster| cluster.cores_of_machine(node.config.host) > cpus.len());
         for ((number, mailbox), ((receiver, at_work), local)) in (0..shards).zip(mailboxes).zip(cores) {
             let start = serve::Start {
                 id: ShardId(number),
@@ -157,7 +159,7 @@ impl Node {
                 local: Some(local),
             };
             let cpu = cpus[(others + usize::from(number)) % cpus.len()];
-            node.spawn(cpu, start, mailbox)?;
+            node.spawn(cpu, is_crowded, start, mailbox)?;
         }
         drop(reports);
         node.await_serving(&reported)?;
@@ -169,9 +171,13 @@ impl Node {
         Ok(node)
     }
 
-    fn spawn(&mut self, cpu: usize, start: serve::Start, mailbox: Mailbox) -> Result<()> {
+    fn spawn(&mut self, cpu: usize, is_crowded: bool, start: serve::Start, mailbox: Mailbox) -> Result<()> {
         let name = format!("shard-{}", start.id);
         let thread = env::glommio::start_shard(Some(cpu), &name, move |env| {
+            // Cores of several nodes on one processor would interrupt each other with every message.
+            if is_crowded && let Err(error) = env::cpu::take_turns() {
+                tracing::debug!(%error, "cores that share a processor interrupt each other");
+            }
             let options = serve::shard_options(&start, mailbox);
             serve::run(env, start, options)
         });

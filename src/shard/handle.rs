@@ -125,7 +125,7 @@ impl Tablet {
             Begun::Changes(writer, key, change) => Box::pin(self.change_row(writer, key, *change)).await,
             Begun::Loads(writer, pack, tables, step) => {
                 self.confirm_first(&writer).await?;
-                let loaded = self.transactions.load(&writer, pack, &tables, step).await;
+                let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
                 loaded.map(|()| Response::Done).map_err(|failure| self.error(failure))
             }
             Begun::Fences(waiting, drains) => {
@@ -279,8 +279,10 @@ impl Tablet {
             Request::Holdings | Request::Page(_) | Request::Fill { .. } | Request::Sweep { .. } => {
                 return Box::pin(self.finish_for_partition(request)).await;
             }
-            Request::LoadCatalog if self.is_replicated() => return self.read_catalog().await.map(Response::Catalog),
-            Request::LoadCatalog => return self.shard.current_catalog().await.map(Response::Catalog),
+            Request::LoadCatalog if self.is_replicated() => {
+                return Box::pin(self.read_catalog()).await.map(Response::Catalog);
+            }
+            Request::LoadCatalog => return Box::pin(self.shard.current_catalog()).await.map(Response::Catalog),
             Request::Flush => self.flush().await.map(|()| Response::Done).map_err(Into::into),
             Request::Run(closure) => {
                 closure(&self.shard).await;

@@ -14,8 +14,7 @@ pub(super) struct Event(RefCell<Vec<Waker>>);
 
 impl Event {
     pub fn notify(&self) {
-        let wakers = std::mem::take(&mut *self.0.borrow_mut());
-        wakers.into_iter().for_each(Waker::wake);
+        self.0.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
     /// Waits until `condition` gives something; it is asked now and after each [`Event::notify`].

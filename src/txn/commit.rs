@@ -95,7 +95,8 @@ impl Transactions {
         let is_open = |(_, resolution): (Timestamp, Resolution)| resolution == Resolution::Open;
         let may_meet_open = self.0.retained.retention.provisional.borrow().iter().any(is_open);
         let kept = (may_meet_open && snapshot != Timestamp::MAX).then(|| writes.clone());
-        match (self.commit_long(snapshot, writes, tables).await, kept) {
+        // Boxed: every short commit would have to have room for it.
+        match (Box::pin(self.commit_long(snapshot, writes, tables)).await, kept) {
             (Err(Failure::Error(error)), Some(writes)) if error.is_stale_snapshot() => Ok(Whole::Locked(writes)),
             (committed, _) => committed.map(Whole::Committed),
         }

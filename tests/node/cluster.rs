@@ -319,6 +319,19 @@ fn start_waiting(
     (waiting, lines)
 }
 
+#[test]
+fn a_node_with_a_certificate_of_another_authority_is_refused_and_the_log_says_so() {
+    let plan = Plan::new();
+    let stranger = Plan { ports: plan.ports.clone(), ..Plan::new() };
+    let (mut first, mut lines) = start_waiting(&plan, 0, &plan.nodes(), free_ports(2));
+    let (mut second, _lines) = start_waiting(&stranger, 1, &plan.nodes(), free_ports(2));
+    assert!(lines.any(|line| line.contains("the certificate is not of this cluster's authority")), "nobody is told");
+    for node in [&mut first, &mut second] {
+        node.kill().expect("SIGKILL");
+        node.wait().expect("its end");
+    }
+}
+
 /// Two nodes were told of different third ones. Neither begins, and who reads the log of one learns what both were told.
 #[test]
 fn nodes_that_mean_different_clusters_begin_none() {

@@ -184,6 +184,21 @@ fn the_copies_of_a_dead_node_are_made_anew() {
     }
 }
 
+#[test]
+fn what_is_set_at_one_node_holds_for_all_and_stays() {
+    let plan = Plan::new();
+    let mut nodes = start_all(&plan);
+    let refused = distdb(&nodes[0], &["setting", "set", "max-transfer-rate", "3"]).unwrap_err();
+    assert!(refused.contains("at least 1MiB"), "{refused}");
+    let shown = distdb(&nodes[0], &["setting", "set", "max-transfer-rate", "2MiB"]).unwrap();
+    assert!(shown.contains("max-transfer-rate  2.00 MiB/s"), "{shown}");
+    nodes.remove(2).kill();
+    nodes.push(plan.start(2).join().expect("the node comes back"));
+    wait_until(&nodes[2], "the setting", |_| distdb(&nodes[2], &["setting", "list"]).as_ref() == Ok(&shown));
+    let shown = distdb(&nodes[2], &["setting", "reset", "max-transfer-rate"]).unwrap();
+    assert!(shown.contains("max-transfer-rate  as each node was started"), "{shown}");
+}
+
 /// With its data a node has forgotten what it had promised. If it came back as the one it was, it could help a majority to
 /// forget that, too.
 #[test]

@@ -187,7 +187,8 @@ impl Leader {
         }
         let last = entries.last().map_or(previous.index, |entry| entry.id.index);
         peer.sent(last, entries.iter().map(|entry| entry.size()).sum());
-        let (id, commit) = (peer.id, core.log.commit());
+        let stride = if entries.is_empty() { 1 } else { options.commit_stride };
+        let (id, commit) = (peer.id, Index(core.log.commit().0 / stride * stride));
         core.send(id, Body::Append { previous, commit, entries });
         true
     }

@@ -22,6 +22,8 @@ pub struct Options {
     pub sleep_ticks: u32,
     /// Tell followers at once that entries are committed, and not with the next append or heartbeat.
     pub announce_commits: bool,
+    /// Appends tell of commits up to a multiple of this, and heartbeats of the rest: followers then apply so many at once.
+    pub commit_stride: u64,
     /// Bytes of entries in one append; one entry goes even if it is larger.
     pub append_bytes_max: usize,
     /// Appends on their way to one follower.
@@ -67,6 +69,7 @@ impl Default for Options {
             lease_reads: false,
             sleep_ticks: 10,
             announce_commits: true,
+            commit_stride: 1,
             append_bytes_max: 256 << 10,
             inflight_appends_max: 64,
             inflight_bytes_max: 4 << 20,
@@ -96,7 +99,11 @@ impl Options {
         if self.inflight_appends_max == 0 || self.inflight_bytes_max < self.append_bytes_max {
             return wrong("one append must fit into what may be on its way");
         }
-        if self.apply_bytes_max == 0 || self.uncommitted_bytes_max == 0 || self.log_bytes_max == 0 {
+        if self.commit_stride == 0
+            || self.apply_bytes_max == 0
+            || self.uncommitted_bytes_max == 0
+            || self.log_bytes_max == 0
+        {
             return wrong("a bound is zero");
         }
         if self.uncommitted_bytes_max > limits::LOG_RECORD_BYTES_MAX / 2 {

@@ -22,6 +22,8 @@ pub enum Command {
     SplitPartition { partition: u32 },
     /// `POST /cluster/merge?partition=NUMBER&into=NUMBER`
     MergePartition { partition: u32, into: u32 },
+    /// `POST /cluster/set?name=NAME&value=NUMBER`, `POST /cluster/reset?name=NAME`
+    Set { name: String, value: Option<u64> },
     /// `POST /files/hold`
     HoldFiles,
     /// `POST /files/keep?hold=NAME`
@@ -53,6 +55,8 @@ impl Command {
                 into: value("into")?.parse().ok()?,
             }),
             "/cluster/split" => Some(Command::SplitPartition { partition: value("partition")?.parse().ok()? }),
+            "/cluster/set" => Some(Command::Set { name: value("name")?, value: Some(value("value")?.parse().ok()?) }),
+            "/cluster/reset" => Some(Command::Set { name: value("name")?, value: None }),
             _ => None,
         }
     }
@@ -90,6 +94,7 @@ mod tests {
             ("/files/keep", ""),
             ("/cluster/remove", ""),
             ("/cluster/move", "partition=x&from=a/0&to=b/1"),
+            ("/cluster/set", "name=replace_after&value=-1"),
             ("/health", ""),
         ] {
             assert_eq!(Command::parse(path, query), None, "{path}?{query}");

@@ -184,7 +184,7 @@ impl Nodes {
     }
 
     pub(super) fn replace_after(&self) -> Duration {
-        self.0.known.options.replace_after
+        self.topology().settings.replace_after.map_or(self.0.known.options.replace_after, Duration::from_secs)
     }
 
     /// Whether a peer is the member that it says it is.

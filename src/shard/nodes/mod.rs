@@ -302,6 +302,11 @@ impl Link for Nodes {
         self.topology().name_of(node)
     }
 
+    fn transfer_bytes_per_second_max(&self) -> Option<u64> {
+        let topology = self.topology();
+        topology.settings.max_transfer_rate?.checked_div(topology.members.get(&self.own())?.cores.into())
+    }
+
     fn core_of(&self, replica: ReplicaId, tablet: TabletId) -> Option<ShardId> {
         let topology = self.topology();
         let id = (replica.node, replica.incarnation);

@@ -87,12 +87,13 @@ fn just_started() -> Error {
     Error::new(SqlState::CANNOT_CONNECT_NOW, "the node has just started")
 }
 
+/// What is rare is boxed: every request would have to have room for it.
 async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
     shard.nodes().ok_or_else(just_started)?;
     if let Some(body) = to_pass_on(&asked.body) {
         check_member(shard, &asked.from)?;
         let (tablet, rest) = split(&body)?;
-        return shard.call_leader(tablet, Asker::Other, read(shard, &rest)?).await;
+        return Box::pin(shard.call_leader(tablet, Asker::Other, read(shard, &rest)?)).await;
     }
     let (tablet, rest) = split(&asked.body)?;
     let request: Request = read(shard, &rest)?;
@@ -107,8 +108,10 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
         }
         (Ok(()), _) => shard.call_core(asked.core, tablet, request).await,
         // It does not know yet, or any more, where the system tablet is.
-        (Err(_), Request::ChangeTopology(change)) if is_own(change) => shard.call(CLUSTER_SYSTEM_TABLET, request).await,
-        (Err(_), Request::Announce(_)) => shard.call(CLUSTER_SYSTEM_TABLET, request).await,
+        (Err(_), Request::ChangeTopology(change)) if is_own(change) => {
+            Box::pin(shard.call(CLUSTER_SYSTEM_TABLET, request)).await
+        }
+        (Err(_), Request::Announce(_)) => Box::pin(shard.call(CLUSTER_SYSTEM_TABLET, request)).await,
         (Err(stranger), _) => Err(stranger),
     }
 }

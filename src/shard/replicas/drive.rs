@@ -7,7 +7,7 @@
 use super::{Inner, Kind, Replicas, Tables, record, replica::Proposer, replica::Replica, watch};
 use crate::{
     base::ids::TabletId,
-    env::TaskClass,
+    env::{Stage, TaskClass},
     replication::raft::{Body, Duties, Entry, Event, Message, Term, WriteNumber},
     storage::log::LogPosition,
 };
@@ -56,9 +56,12 @@ impl Replicas {
                 // Readers wait for some of them.
                 self.flush_beats();
                 self.0.queued.wait().await;
+                // What else comes for a group in this turn goes into the same append, and the same record.
+                self.0.common.env.after_turn(Stage::Replicate).await;
                 continue;
             };
             replica.is_queued.set(false);
+            self.show_clock(&replica);
             replica.begin_reads();
             while self.0.keeps(&replica) && replica.group.borrow_mut().take(&mut duties) {
                 self.carry_out(&replica, &mut duties);
@@ -81,7 +84,7 @@ impl Replicas {
         if let Some(write) = duties.write.take() {
             self.write(replica, write);
         }
-        if let Err(error) = replica.apply(std::mem::take(&mut duties.apply)) {
+        if let Err(error) = replica.apply(&duties.apply) {
             // A replica that cannot read what a majority agreed on must not go on.
             self.0.broken(replica, &error);
         }
@@ -200,7 +203,7 @@ impl Replicas {
             Err(error) => return self.0.broken(replica, &error),
         };
         let bytes = record::wrote(replica.tablet, &write);
-        let end = match self.0.log.append(&[&bytes]) {
+        let end = match self.0.log.append_without_hurry(&[&bytes]) {
             Ok(end) => end,
             Err(error) => {
                 // What is durable later must not pass for this one: the replica acknowledges nothing and votes no more. The
@@ -224,6 +227,9 @@ impl Replicas {
                 self.0.written.wait().await;
                 continue;
             };
+            // All that groups write in this turn goes to the device together.
+            self.0.common.env.after_turn(Stage::Write).await;
+            self.0.log.write_out();
             if let Err(error) = self.0.log.durable(end).await {
                 tracing::debug!(%error, "the log ended before what replicas wrote was durable");
                 return;

@@ -104,6 +104,11 @@ pub trait Link {
     /// What people call a node.
     fn name_of(&self, node: NodeId) -> String;
 
+    /// What the cluster has set in place of [`Options::transfer_bytes_per_second_max`].
+    fn transfer_bytes_per_second_max(&self) -> Option<u64> {
+        None
+    }
+
     /// The core that a replica of a tablet is on; `None` if that is not known.
     fn core_of(&self, replica: ReplicaId, tablet: TabletId) -> Option<ShardId>;
     /// Sends what [`Replicas::receive`] takes there.

@@ -53,7 +53,10 @@ pub struct Base {
 
 /// The front of a record.
 fn start(tablet: TabletId, kind: u8) -> Vec<u8> {
-    let mut bytes = vec![MARK, kind];
+    /// Enough for most writes of a row or two.
+    const USUAL_BYTES: usize = 512;
+    let mut bytes = Vec::with_capacity(USUAL_BYTES);
+    bytes.extend([MARK, kind]);
     bytes.extend_from_slice(&u64::from(tablet.0).to_le_bytes());
     bytes
 }

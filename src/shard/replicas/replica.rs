@@ -216,7 +216,7 @@ impl Replica {
     }
 
     /// Applies committed entries, in order.
-    pub fn apply(&self, entries: Vec<Entry>) -> Result<()> {
+    pub fn apply(&self, entries: &[Entry]) -> Result<()> {
         let Some(last) = entries.last().map(|entry| entry.id.index) else { return Ok(()) };
         match &mut *self.role.borrow_mut() {
             Role::Following(follower) => {

@@ -75,7 +75,8 @@ struct Transfer<'a> {
 impl Replicas {
     /// Waits until so many bytes may leave this core for other nodes, whatever they are.
     pub async fn pace(&self, bytes: usize) {
-        if let Some(rate) = self.0.options.transfer_bytes_per_second_max {
+        let set = self.0.link.borrow().as_ref().and_then(|link| link.transfer_bytes_per_second_max());
+        if let Some(rate) = set.or(self.0.options.transfer_bytes_per_second_max) {
             self.0.sending.pace(&self.0.common.env, bytes, rate).await;
         }
     }

@@ -8,6 +8,7 @@ use super::{
 use crate::{
     base::{
         ids::{NodeId, TransactionId},
+        time::Timestamp,
         write::{Write, WriteKind},
     },
     env::{
@@ -195,6 +196,48 @@ fn who_is_elected_helps_others_before_it_serves() {
         assert!(cluster.network.0.snapshots.get() > before, "seed {seed}: no snapshot was needed");
         cluster.end(&outside);
     }
+}
+
+#[test]
+fn a_snapshot_keeps_to_its_rate_and_goes_on_where_it_broke_off() {
+    const RATE: u64 = 32 << 10;
+    const STEP: Duration = Duration::from_millis(10);
+    let mut cluster = Cluster::new(1, 256 << 10, LOG_BYTES_MAX);
+    let (late, network) = (NodeId(3), cluster.network.clone());
+    let disk = cluster.crash(late);
+    cluster.pass(Duration::from_secs(1));
+    let transactions = leaders(&network)[0].1.transactions(TABLET).unwrap();
+    cluster.run(async move {
+        let mut random = Random::new(1, 0);
+        for row in 0..64 {
+            let value = (0..4096).map(|_| random.below(256) as u8).collect();
+            let write = Write { key: user_key(&row.to_string()), kind: WriteKind::Put(value) };
+            assert!(transactions.commit_one(Timestamp::MAX, vec![write], &[]).await.is_ok());
+        }
+        transactions.lsm().flush().await.unwrap();
+    });
+    // Tables that are merged meanwhile would be others.
+    cluster.pass(Duration::from_secs(30));
+    network.0.rate.set(Some(RATE));
+    cluster.boot(late, disk);
+    let tables = || -> Vec<Part> {
+        let is_table = |part: &&Part| ![part::MANIFEST, part::END].contains(&part.file) && part.is_last();
+        network.0.pieces.borrow().iter().filter(is_table).cloned().collect()
+    };
+    let mut took = Duration::ZERO;
+    while tables().len() < 2 {
+        cluster.pass(STEP);
+        took += STEP;
+    }
+    assert!(took.as_secs_f64() >= tables()[0].length as f64 / RATE as f64, "a table in {took:?}");
+    network.0.cut.borrow_mut().extend([1, 2].map(|other| (NodeId(other), late)));
+    cluster.pass(SETTLED);
+    assert_eq!(network.0.snapshots.get(), 0);
+    network.0.cut.borrow_mut().clear();
+    cluster.pass(Duration::from_secs(30));
+    assert_eq!(network.0.snapshots.get(), 1);
+    let files: Vec<u64> = tables().iter().map(|part| part.file).collect();
+    assert!(files.len() > 2 && !files[2..].iter().any(|file| files[..2].contains(file)), "{files:?}");
 }
 
 /// Takes out of a manifest what transactions that are under way need.

@@ -57,6 +57,9 @@ pub struct Wires {
     healed: Cell<bool>,
     /// Snapshots that have arrived whole.
     pub snapshots: Cell<u64>,
+    /// Pieces of them that were taken, and how many bytes a second may go.
+    pub pieces: RefCell<Vec<Part>>,
+    pub rate: Cell<Option<u64>>,
     /// Does something to pieces of snapshots on their way.
     pub meddler: Cell<Option<fn(Bytes) -> Bytes>>,
 }
@@ -69,6 +72,10 @@ struct Wire {
 impl Link for Wire {
     fn name_of(&self, node: NodeId) -> String {
         node.to_string()
+    }
+
+    fn transfer_bytes_per_second_max(&self) -> Option<u64> {
+        self.network.0.rate.get()
     }
 
     fn core_of(&self, _replica: ReplicaId, _tablet: TabletId) -> Option<ShardId> {
@@ -135,7 +142,8 @@ impl Network {
         let ends = Part::decode(request.clone()).is_ok_and(|part| part.file == part::END);
         let network = self.clone();
         let taking = async move {
-            let taken = replicas.take_part(request).await;
+            let taken = replicas.take_part(request.clone()).await;
+            network.0.pieces.borrow_mut().extend(Part::decode(request).ok().filter(|_| taken.is_ok()));
             network.0.snapshots.set(network.0.snapshots.get() + u64::from(ends && taken.is_ok()));
             *slot.borrow_mut() = Some(taken);
             arrival.set();
@@ -169,6 +177,8 @@ impl Cluster {
             dropped: Cell::new(0),
             healed: Cell::new(false),
             snapshots: Cell::new(0),
+            pieces: RefCell::default(),
+            rate: Cell::new(None),
             meddler: Cell::new(None),
         };
         let mut cluster = Cluster {

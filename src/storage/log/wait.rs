@@ -30,12 +30,10 @@ impl Waiters {
 
     /// Wakes all who wait for `durable` or less, in order of their positions.
     pub fn wake(&self, durable: u64) {
-        let woken = {
-            let mut wakers = self.wakers.borrow_mut();
-            let later = wakers.split_off(&(durable + 1, 0));
-            std::mem::replace(&mut *wakers, later)
-        };
-        woken.into_values().for_each(Waker::wake);
+        let mut wakers = self.wakers.borrow_mut();
+        while let Some(waiter) = wakers.first_entry().filter(|first| first.key().0 <= durable) {
+            waiter.remove().wake();
+        }
     }
 
     /// Tells everybody that nothing more becomes durable.

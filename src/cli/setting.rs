@@ -1,0 +1,106 @@
+//! `distdb setting`: what holds for all nodes of a running cluster.
+
+use super::{door::Door, http, show, table};
+use crate::{Error, Result, base::sqlstate::SqlState, config};
+use clap::{Args, Subcommand, ValueEnum};
+use indicatif::HumanBytes;
+use serde_json::Value;
+
+const EXAMPLES: &str = "\
+Examples:
+  distdb setting list
+  distdb setting set max-transfer-rate 16MiB     slows down copies that are on their way, too
+  distdb setting set replace-after 3600          before a node is taken down for an hour
+  distdb setting reset replace-after
+
+Any node may be asked. What is set here is kept by the cluster, and wins over what a node was started with.";
+
+/// The arguments of `setting`.
+#[derive(Args)]
+#[command(after_help = EXAMPLES, disable_help_subcommand = true)]
+pub struct Setting {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    /// Show all of them
+    List(Door),
+    /// Change one on all nodes
+    Set {
+        name: Name,
+        /// As for `distdb start`
+        value: String,
+        #[command(flatten)]
+        door: Door,
+    },
+    /// Let each node go by what it was started with again
+    Reset {
+        name: Name,
+        #[command(flatten)]
+        door: Door,
+    },
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Name {
+    /// Bytes a second at which a node sends whole partitions to others
+    MaxTransferRate,
+    /// Seconds of silence after which a node's copies are made anew on others
+    ReplaceAfter,
+}
+
+impl Name {
+    fn key(self) -> &'static str {
+        match self {
+            Name::MaxTransferRate => "max_transfer_rate",
+            Name::ReplaceAfter => "replace_after",
+        }
+    }
+
+    /// The bytes or seconds that a text stands for.
+    fn read(self, text: String) -> Result<u64> {
+        let config = config::load_some([(self.key(), Some(text))])?;
+        Ok(match self {
+            Name::MaxTransferRate => config.max_transfer_rate,
+            Name::ReplaceAfter => config.replace_after.as_secs(),
+        })
+    }
+
+    /// Its line among all settings.
+    fn line(self, settings: &Value) -> Vec<String> {
+        let value = match (self, settings[self.key()].as_u64()) {
+            (_, None) => "as each node was started".into(),
+            (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
+            (Name::ReplaceAfter, Some(seconds)) => format!("{seconds} s"),
+        };
+        vec![self.key().replace('_', "-"), value]
+    }
+}
+
+impl Setting {
+    /// Asks, and shows all settings as they are then.
+    pub fn run(self) -> Result<()> {
+        let answer = match self.command {
+            Command::List(door) => {
+                serde_json::from_str(&http::get(door.address()?, "/cluster")?.body).unwrap_or_default()
+            }
+            Command::Set { name, value, door } => {
+                door.command("/cluster/set", &[("name", name.key()), ("value", &name.read(value)?.to_string())])?
+            }
+            Command::Reset { name, door } => door.command("/cluster/reset", &[("name", name.key())])?,
+        };
+        let settings = &answer["settings"];
+        let reads = settings["reads"].as_str().ok_or_else(|| {
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node is alone, or does not serve yet")
+                .with_hint(
+                    "`distdb status` says which. A node that is alone has the settings of `distdb start --help`.",
+                )
+        })?;
+        let mut lines: Vec<_> = Name::value_variants().iter().map(|name| name.line(settings)).collect();
+        lines.push(vec!["reads".into(), format!("{reads}, since the cluster began")]);
+        show(&table::render(&lines, false));
+        Ok(())
+    }
+}

@@ -1,0 +1,87 @@
+//! What holds for all nodes of a cluster. It is part of the [`Topology`](super::Topology), so it is changed once, and every node
+//! hears of it.
+
+use crate::{
+    base::{
+        limits::{REPLACE_AFTER_SECONDS, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN},
+        sqlstate::SqlState,
+    },
+    error::{Error, Result},
+};
+use serde::{Deserialize, Serialize};
+
+/// How a leader makes sure that it still is one, before it answers a read. It never changes: a lease holds only if all replicas
+/// keep to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Reads {
+    /// By a round of messages (read index; Ongaro's thesis, 6.4). Clocks do not matter.
+    #[default]
+    Quorum,
+    /// By a majority's promise to elect nobody else for a while (6.4.1). Monotonic clocks must run at the same rate, within a
+    /// tenth, also while a machine is suspended.
+    Lease,
+}
+
+/// See the module. Where one is `None`, each node goes by what it was started with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Settings {
+    /// Bytes a second at which a node sends whole partitions, all its cores together.
+    pub max_transfer_rate: Option<u64>,
+    /// Seconds of silence after which a node's copies are made anew on others.
+    pub replace_after: Option<u64>,
+    pub reads: Reads,
+    /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
+    pub tablets_per_core: usize,
+}
+
+impl Default for Settings {
+    fn default() -> Settings {
+        Settings {
+            max_transfer_rate: None,
+            replace_after: None,
+            reads: Reads::default(),
+            tablets_per_core: TABLETS_PER_CORE,
+        }
+    }
+}
+
+impl Settings {
+    /// Changes one by its name; fails with 22023 if there is none that can be changed, or the value makes no sense.
+    pub(super) fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
+        let refused = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        let (setting, allowed) = match name {
+            "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
+            "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
+            _ => {
+                let error = refused(format!("\"{name}\" is no setting that can be changed"));
+                return Err(error.with_hint("These are max_transfer_rate and replace_after."));
+            }
+        };
+        if let Some(value) = value.filter(|value| !allowed.contains(value)) {
+            let hint = format!("Give a number from {} to {}.", allowed.start(), allowed.end());
+            return Err(refused(format!("{name} cannot be {value}")).with_hint(hint));
+        }
+        *setting = value;
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_makes_no_sense_changes_nothing() {
+        let mut settings = Settings::default();
+        settings.set("replace_after", Some(60)).unwrap();
+        for (name, value) in [("replace_after", 0), ("replace_after", u64::MAX), ("max_transfer_rate", 1), ("reads", 1)]
+        {
+            assert_eq!(settings.set(name, Some(value)).unwrap_err().state(), SqlState::INVALID_PARAMETER_VALUE);
+        }
+        assert_eq!(settings, Settings { replace_after: Some(60), ..Settings::default() });
+        settings.set("replace_after", None).unwrap();
+        assert_eq!(settings, Settings::default());
+    }
+}
