@@ -4,10 +4,12 @@
 //! into half a minute; who must not take minutes (`is_thorough`) runs two of these alone.
 //! `DISTDB_CLUSTER_SEEDS=n` runs so many fresh ones instead, and `DISTDB_CLUSTER_SECONDS=n` as many as begin in that time (as good
 //! as without end, if it is a large number); with both, whichever comes first. `DISTDB_CLUSTER_SEED=n` runs a single one and
-//! prints its trace.
+//! prints its trace. With `DISTDB_CLUSTER_LARGE_EVERY=n` only each n-th is a run of full size, and the others are small ones.
+//! `DISTDB_CLUSTER_FAULTS_MIN=n` says how often each kind of fault must have struck in the end, `DISTDB_CLUSTER_FIRST=n` with
+//! which seed to begin.
 
 use crate::is_thorough;
-use distdb::testing::cluster::{Outcome, Plan, run};
+use distdb::testing::cluster::{Fault, Outcome, Plan, run};
 use std::{
     collections::BTreeMap,
     panic::catch_unwind,
@@ -86,6 +88,8 @@ struct Choice {
     count: u64,
     time: Duration,
     begin: Instant,
+    /// The others are small.
+    large_every: u64,
 }
 
 impl Choice {
@@ -100,17 +104,19 @@ impl Choice {
         Choice {
             kept: kept.filter_map(|line| line.split_whitespace().next()?.parse().ok()).collect(),
             // Behind those that are kept, or by the clock.
-            first: if is_chosen { now * 10_000 } else { 1000 },
+            first: variable("DISTDB_CLUSTER_FIRST").unwrap_or(if is_chosen { now * 10_000 } else { 1000 }),
             count: count.unwrap_or(if is_chosen { u64::MAX } else { few }),
             time: Duration::from_secs(seconds.unwrap_or(if is_chosen { u64::MAX } else { few_seconds })),
             begin: Instant::now(),
+            large_every: variable("DISTDB_CLUSTER_LARGE_EVERY").unwrap_or(1),
         }
     }
 
     fn seed(&self, number: u64) -> Option<u64> {
         let others = || {
             let other = number - self.kept.len() as u64;
-            (other < self.count && self.begin.elapsed() < self.time).then(|| self.first + other)
+            (other < self.count && self.begin.elapsed() < self.time)
+                .then(|| self.first + other + if other.is_multiple_of(self.large_every) { 0 } else { Plan::SMALL_FROM })
         };
         self.kept.get(number as usize).copied().or_else(others)
     }
@@ -153,10 +159,12 @@ fn a_cluster_keeps_its_word_whatever_happens() {
         }
     });
     let (kept, first, seconds) = (choice.kept.len(), choice.first, choice.begin.elapsed().as_secs());
-    println!(
-        "{kept} seeds that are kept, then others from {first} on, in {seconds} s: {:#?}",
-        total.into_inner().unwrap()
-    );
+    let total = total.into_inner().unwrap();
+    println!("{kept} seeds that are kept, then others from {first} on, in {seconds} s: {total:#?}");
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+    let count = |what: &str| total.get(what).copied().unwrap_or(0);
+    let rarest = Fault::EACH.iter().map(|fault| count(fault.name())).min().unwrap_or(0);
+    println!("{} fresh clusters tried, with {rarest} faults of the rarest kind", count("seeds") - kept as u64);
+    assert!(rarest >= variable("DISTDB_CLUSTER_FAULTS_MIN").unwrap_or(0), "too few faults have struck");
 }

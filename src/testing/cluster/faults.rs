@@ -54,8 +54,23 @@ impl Fault {
         Fault::ReplicaMoves,
     ];
 
+    /// Each of them once.
+    pub const EACH: &[Fault] = &[
+        Fault::PowerLost,
+        Fault::PowerLostEverywhere,
+        Fault::ProcessKilled,
+        Fault::CutOff,
+        Fault::CutOneWay,
+        Fault::CutInPart,
+        Fault::ClockJumps,
+        Fault::DiskSlow,
+        Fault::DiskFull,
+        Fault::DiskFails,
+        Fault::ReplicaMoves,
+    ];
+
     /// As it is counted.
-    fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Fault::PowerLost => "power lost",
             Fault::PowerLostEverywhere => "power lost everywhere",
@@ -107,6 +122,8 @@ pub struct Nemesis<'a> {
     pub random: Random,
     /// What may happen.
     pub faults: &'static [Fault],
+    /// See [`Plan::haste`](super::Plan::haste).
+    pub haste: u32,
 }
 
 impl Nemesis<'_> {
@@ -132,7 +149,7 @@ impl Nemesis<'_> {
 
     /// Lets up to so many milliseconds pass.
     async fn pass(&mut self, millis_max: u64) {
-        self.env.sleep(Duration::from_millis(self.random.below(millis_max))).await;
+        self.env.sleep(Duration::from_millis(self.random.below(millis_max)) / self.haste).await;
     }
 
     /// Lets time pass until most machines write, if they soon do, and a moment more. Whoever is quicker than they may have

@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::ids::NodeId,
+    cluster::Settings,
     config::{ClusterNode, NodeConfig},
     coordinator::Coordinator,
     env::{
@@ -18,7 +19,7 @@ use crate::{
         sim::{Disk, Faults, Node, Simulation, WallClock},
     },
     error::{Error, Result},
-    node::{call::Command, cluster::plan},
+    node::{call::Command, cluster::plan_with},
     shard::{self, nodes::kept},
 };
 use std::{
@@ -59,6 +60,7 @@ pub struct Machines {
     /// See [`Plan::sync_latency`].
     sync_latency: Duration,
     sleep_ticks: u32,
+    settings: Settings,
     adjust: Adjust,
 }
 
@@ -110,9 +112,9 @@ impl Machines {
             token: RefCell::default(),
             is_tainted: Rc::default(),
         });
-        let Plan { cores, sync_latency, sleep_ticks, adjust, .. } = *plan;
+        let Plan { cores, sync_latency, sleep_ticks, settings, adjust, .. } = *plan;
         let founders = plan.nodes as usize;
-        Machines { simulation, trace, all: all.collect(), founders, cores, sync_latency, sleep_ticks, adjust }
+        Machines { simulation, trace, all: all.collect(), founders, cores, sync_latency, sleep_ticks, settings, adjust }
     }
 
     /// The settings of a machine's node.
@@ -151,7 +153,7 @@ impl Machines {
         let (config, folder) = (self.config(machine), u64::from(machine.id.0));
         let topology = match kept {
             Some(bytes) => Some(kept::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged"))?),
-            None if config.join.is_empty() => Some(plan(&config, folder)?),
+            None if config.join.is_empty() => Some(plan_with(&config, folder, self.settings)?),
             None => None,
         };
         if let Some(Err(error)) = topology.as_ref().map(|topology| topology.own(&config.node_id, folder))

@@ -16,6 +16,8 @@ mod linearizable;
 mod machines;
 mod members;
 #[cfg(test)]
+mod statement_tests;
+#[cfg(test)]
 mod tests;
 mod trace;
 mod workload;
@@ -27,6 +29,7 @@ pub use members::Errand;
 use super::random::Random;
 use crate::{
     base::{ids::NodeId, sqlstate::SqlState},
+    cluster::{Reads, Settings},
     env::{
         Env, TaskClass,
         sim::{Disk, Simulation},
@@ -61,12 +64,15 @@ pub struct Plan {
     /// Faults, one after the other, and which there may be.
     pub faults: u64,
     pub kinds: &'static [Fault],
+    /// By how much they, and the times between them, are shorter than usual.
+    pub haste: u32,
     /// What is done to the cluster's nodes meanwhile, in any order.
     pub errands: Vec<Errand>,
     /// The machine that stays off when the others have healed: first they must do without it.
     pub away: Option<NodeId>,
     /// Groups that had nothing to do for so long sleep.
     pub sleep_ticks: u32,
+    pub settings: Settings,
     /// Leaves rules out, for controls.
     pub adjust: Adjust,
     /// What nodes log from this level on stands in the trace.
@@ -74,6 +80,9 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// Seeds from here on stand for small runs, of which thousands can be tried in minutes.
+    pub const SMALL_FROM: u64 = 10_u64.pow(18);
+
     /// What a seed stands for.
     pub fn of(seed: u64) -> Plan {
         let mut random = Random::new(seed, 1);
@@ -85,7 +94,37 @@ impl Plan {
         let sleep_ticks = [2, 10, 40][random.below(3) as usize];
         let (clients, kinds, log, adjust): (_, _, _, Adjust) = (5, Fault::ALL, Level::INFO, |_| {});
         let errands = Plan::errands(seed);
-        Plan { seed, nodes, cores, clients, sync_latency, faults, kinds, errands, away, sleep_ticks, adjust, log }
+        let reads = if random.one_in(4) { Reads::Lease } else { Reads::Quorum };
+        let (settings, haste) = (Settings { reads, ..Settings::default() }, 1);
+        let plan = Plan {
+            seed,
+            nodes,
+            cores,
+            clients,
+            sync_latency,
+            faults,
+            kinds,
+            errands,
+            away,
+            sleep_ticks,
+            settings,
+            haste,
+            adjust,
+            log,
+        };
+        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }
+    }
+
+    /// Far less work: fewer cores and tablets, and faults that follow each other before the cluster has got over them.
+    fn small(self, mut random: Random) -> Plan {
+        let (nodes, cores, errands) = match random.below(16) {
+            0 => (self.nodes, 1, self.errands),
+            1 => (3, 2, Vec::new()),
+            _ => (3, 1, Vec::new()),
+        };
+        let (away, settings) =
+            (self.away.filter(|away| away.0 <= nodes), Settings { tablets_per_core: 1, ..self.settings });
+        Plan { nodes, cores, errands, away, settings, faults: 6, kinds: Fault::EACH, haste: 3, ..self }
     }
 
     /// In every other run nodes come and go. Seeds that were kept before there was such a thing go on without.
@@ -194,7 +233,9 @@ impl Scenario {
         });
         let random = Random::new(self.plan.seed, 2);
         let (env, machines, faults) = (&self.env, &self.machines, self.plan.kinds);
-        Nemesis { env, machines, random, faults }.strike(self.plan.faults, self.plan.away).await;
+        Nemesis { env, machines, random, faults, haste: self.plan.haste }
+            .strike(self.plan.faults, self.plan.away)
+            .await;
         self.trace.note("all has healed");
         reshaping.cancel().await;
         has_healed.set(true);

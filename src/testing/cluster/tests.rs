@@ -23,8 +23,8 @@ const LOST: &[&str] = &[" 0 times, and its client was told Done", "is there: fal
 /// Of a transaction only a part is there.
 const TORN: &[&str] = &["accounts that do not add up"];
 
-fn plan(seed: u64) -> Plan {
-    Plan { nodes: 3, cores: 1, away: None, ..Plan::of(seed) }
+pub(super) fn plan(seed: u64) -> Plan {
+    Plan { nodes: 3, cores: 1, away: None, settings: Settings::default(), ..Plan::of(seed) }
 }
 
 #[test]
@@ -160,8 +160,11 @@ async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<
 }
 
 /// Runs a test on a new cluster that has an empty table.
-fn with_table<F: Future<Output = ()> + 'static>(test: impl FnOnce(Scenario) -> F + 'static) {
-    let plan = plan(1);
+pub(super) fn with_table<F: Future<Output = ()> + 'static>(test: impl FnOnce(Scenario) -> F + 'static) {
+    with_table_of(plan(1), test);
+}
+
+pub(super) fn with_table_of<F: Future<Output = ()> + 'static>(plan: Plan, test: impl FnOnce(Scenario) -> F + 'static) {
     let simulation = Simulation::new(plan.seed);
     let trace = Trace::new(simulation.clone());
     let machines = Rc::new(Machines::new(simulation.clone(), trace.clone(), &plan));
@@ -198,6 +201,24 @@ fn what_comes_too_late_from_a_transaction_is_ended() {
         assert!(scenario.env.timeout(HEALED_MAX, ended).await.is_some(), "it stays locked");
         assert!(left_by_transactions(&machines).contains(&open.id()), "a session is at work, and has lost its locks");
         drop(open);
+    });
+}
+
+/// The rollback of a new transaction must not be taken for that of an old one, which may have promised to commit.
+#[test]
+fn a_node_that_has_restarted_gives_no_transaction_an_old_name() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        for machine in &machines.all {
+            let name = || Some(machine.door(0)?.coordinator.shard().begin_transaction().id());
+            env.sleep(Duration::from_secs(10)).await;
+            let last = (0..100).map(|_| name()).max().flatten();
+            machines.stop(machine, false);
+            machines.start(machine).expect("it starts");
+            while machine.door(0).is_none() {
+                env.sleep(Duration::from_micros(100)).await;
+            }
+            assert!(name() > last, "n{}", machine.id);
+        }
     });
 }
 

@@ -1,0 +1,139 @@
+//! What single statements do in a simulated cluster: without the system tablet, behind locks of other nodes, and watched.
+
+use super::{
+    tests::{plan, with_table, with_table_of},
+    *,
+};
+use crate::{
+    base::{time::Timestamp, value::Value},
+    coordinator::{Session, Startup},
+    error::Result,
+    node::client::run_script,
+};
+use futures_lite::future::zip;
+
+/// By then the partitions of a new cluster are led where they shall be.
+const BALANCED: Duration = Duration::from_secs(30);
+
+/// Unlike a [`Client`] it never loses patience.
+fn session(machine: &Machine) -> Session {
+    let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
+    machine.door(0).expect("it serves").coordinator.open_session(startup).expect("a session")
+}
+
+/// The first column of each row, a line each, and the tag.
+async fn ask(session: &mut Session, text: &str) -> Result<String> {
+    let outcome = run_script(session, text).await;
+    if let Err(error) = &outcome {
+        session.fail(error).await;
+    }
+    let (rows, tag) = outcome?;
+    let line = |value: &Value| format!("{value:?}\n");
+    Ok(rows.iter().map(|row| line(&row[0])).chain([tag]).collect())
+}
+
+#[test]
+fn rows_are_read_and_written_while_the_system_tablet_has_no_majority() {
+    with_table_of(Plan { nodes: 5, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (left, lost) = machines.all.split_at(2);
+        let mut sessions: Vec<Session> = left.iter().map(session).collect();
+        ask(&mut sessions[0], "CREATE TABLE counts (k INT PRIMARY KEY, n INT)").await.unwrap();
+        lost.iter().for_each(|machine| machines.stop(machine, false));
+        let refused = ask(&mut sessions[0], "CREATE TABLE other (k INT)").await.unwrap_err();
+        assert!(refused.message().contains("the partition that holds the catalog"), "{refused:?}");
+
+        // One whose partition still has its majority, and its leader.
+        let mut key = 0;
+        while ask(&mut sessions[0], &format!("SELECT n FROM counts WHERE k = {key}")).await.is_err() {
+            key += 1;
+        }
+        ask(&mut sessions[0], &format!("INSERT INTO counts VALUES ({key}, 0)")).await.unwrap();
+        let sequencer = left[0].door(0).expect("it serves").coordinator.shard().sequencer().shared().clone();
+        for n in 0..20 {
+            // As if thousands of others had written meanwhile.
+            let end = Timestamp::from_millis(sequencer.last().millis() + 2);
+            sequencer.observe(Timestamp(end.0 - 250 * Timestamp::STEP));
+            let count = format!("UPDATE counts SET n = n + 1 WHERE k = {key} AND n = {n}");
+            assert_eq!(ask(&mut sessions[n % 2], &count).await.unwrap(), "UPDATE 1");
+        }
+
+        lost.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        env.sleep(BALANCED).await;
+        let sum = ask(&mut session(&lost[2]), "SELECT sum(n) FROM counts").await.unwrap();
+        assert_eq!(sum, "Int8(20)\nSELECT 1");
+    });
+}
+
+/// Of three nodes, two do not lead the row's partition.
+#[test]
+fn a_lock_on_another_node_is_waited_for_as_long_as_the_session_says() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        for machine in &machines.all {
+            let (mut holder, mut waiter) = (session(machine), session(machine));
+            let delete = "DELETE FROM late WHERE k = 1";
+            ask(&mut holder, "INSERT INTO late VALUES (1)").await.unwrap();
+            ask(&mut holder, &format!("BEGIN; {delete}")).await.unwrap();
+            for (limit, state) in [("statement_timeout", "57014"), ("lock_timeout", "55P03")] {
+                ask(&mut waiter, &format!("SET {limit} = '35s'")).await.unwrap();
+                let began = env.now();
+                assert_eq!(ask(&mut waiter, delete).await.unwrap_err().state().as_str(), state);
+                assert_eq!((env.now() - began).as_secs(), 35);
+                ask(&mut waiter, &format!("RESET {limit}")).await.unwrap();
+            }
+            let holding = async {
+                env.sleep(Duration::from_secs(35)).await;
+                ask(&mut holder, "ROLLBACK").await.unwrap();
+            };
+            assert_eq!(zip(ask(&mut waiter, delete), holding).await.0.unwrap(), "DELETE 1");
+        }
+    });
+}
+
+#[test]
+fn explain_analyze_says_what_each_node_did() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let session = &mut session(&machines.all[0]);
+        ask(session, "INSERT INTO late SELECT generate_series(1, 200)").await.unwrap();
+        for statement in [
+            "SELECT count(*) FROM late",
+            "SELECT * FROM late LIMIT 1",
+            "SELECT * FROM late ORDER BY k LIMIT 1",
+            "INSERT INTO late SELECT k + 200 FROM late",
+            "DELETE FROM late WHERE k % 2 = 0",
+        ] {
+            let shown = ask(session, &format!("EXPLAIN ANALYZE {statement}")).await.unwrap();
+            for node in 1..=3 {
+                let line = shown.lines().find(|line| line.contains(&format!("Node {node} Shard 0: ")));
+                let is_whole =
+                    |line: &str| ["fragments=4", "rows=", "size=", "time="].iter().all(|part| line.contains(part));
+                assert!(line.is_some_and(is_whole), "{statement}\n{shown}");
+            }
+        }
+        let refused = ask(session, "BEGIN READ ONLY; EXPLAIN ANALYZE DELETE FROM late").await.unwrap_err();
+        assert_eq!(refused.state(), SqlState::READ_ONLY_SQL_TRANSACTION);
+    });
+}
+
+#[test]
+fn who_reads_by_lease_asks_nobody_until_it_has_run_out() {
+    let settings = Settings { reads: Reads::Lease, ..Settings::default() };
+    with_table_of(Plan { settings, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (read, mut leader) = ("SELECT k FROM late WHERE k = 1", None);
+        for machine in &machines.all {
+            let session = &mut session(machine);
+            ask(session, read).await.unwrap();
+            let began = env.now();
+            ask(session, read).await.unwrap();
+            leader = leader.or((env.now() == began).then_some(machine));
+        }
+        let leader = leader.expect("one of them answers without a message");
+        machines.all.iter().for_each(|other| machines.simulation.cut(other.address, leader.address));
+        // Nobody else can be elected sooner.
+        env.sleep(Duration::from_millis(400)).await;
+        assert!(ask(&mut session(leader), read).await.is_err());
+    });
+}
