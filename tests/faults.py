@@ -27,7 +27,6 @@ ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 FAULTS = ['kill', 'pause', 'restart', 'partition', 'disk', 'power']
 # These take a disk of the node's own.
 DISK_FAULTS = {'disk', 'power'}
-CORES = 1
 # How long a node or the cluster may take to serve again. Far more than it should: a slow machine is no failure.
 PATIENCE_S = 120
 DISK_BYTES = 1 << 30
@@ -65,8 +64,8 @@ class Node:
         self.process = subprocess.Popen([
             self.cluster.binary('distdb'), 'start', '--node-id', self.name, '--data-dir', os.path.join(self.folder, 'data'),
             '--host', self.host, '--port', str(self.port), '--pg-port', str(self.pg_port), '--http-port',
-            str(self.http_port), '--cores', str(CORES), '--memory', '512MiB', '--certs-dir', self.cluster.certs,
-            '--cluster-nodes', nodes], stdout=log, stderr=log)
+            str(self.http_port), '--cores', str(self.cluster.cores), '--memory', '512MiB', '--certs-dir', self.cluster.certs,
+            '--cluster-nodes', nodes, *self.cluster.flags], stdout=log, stderr=log)
 
     def wait(self):
         """Until it says that it is ready."""
@@ -94,7 +93,8 @@ class Failure(Exception):
 
 
 class Cluster:
-    def __init__(self, folder, binaries, nodes):
+    def __init__(self, folder, binaries, nodes, cores=1, flags=()):
+        self.cores, self.flags = cores, flags
         self.folder, self.binaries, self.certs = folder, binaries, os.path.join(folder, 'certs')
         self.nodes = [Node(self, number) for number in range(nodes)]
         subprocess.run([self.binary('distdb'), 'cert', 'init', '--certs-dir', self.certs], check=True, stdout=subprocess.DEVNULL)
