@@ -244,7 +244,7 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
                 failures = 0;
                 let response = end - intended.min(start);
                 shared.statistics.record_answer(*node, end);
-                shared.statistics.record(number, operation.kind(), end - start, response, answer.rows());
+                shared.statistics.record(operation.kind(), end - start, response, answer.rows());
                 if let Err(what) = shared.plan.check(&operation, &answer) {
                     shared.note_wrong(what);
                 }

@@ -39,6 +39,10 @@ use std::{
     time::Instant,
 };
 
+/// As the node: what the load tester takes of a machine, its targets lack.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const EXIT_FAILED: u8 = 1;
 const EXIT_WRONG: u8 = 3;
 

@@ -14,7 +14,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Mutex, PoisonError,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
     time::{Duration, Instant},
 };
@@ -24,6 +24,14 @@ const SHARDS: usize = 16;
 const LATENCY_NS_MAX: u64 = 600_000_000_000;
 /// Kinds of errors told apart; the rest is counted as `other`.
 const ERROR_KINDS_MAX: usize = 64;
+
+thread_local! {
+    /// Each thread keeps to one shard, which so stays in its cache.
+    static SHARD: usize = {
+        static THREADS: AtomicUsize = AtomicUsize::new(0);
+        THREADS.fetch_add(1, Ordering::Relaxed) % SHARDS
+    };
+}
 
 /// Latencies of one kind of operation.
 #[derive(Clone)]
@@ -132,11 +140,11 @@ impl Statistics {
     }
 
     /// Notes an operation that was answered.
-    pub fn record(&self, client: usize, kind: Kind, service: Duration, response: Duration, rows: u64) {
+    pub fn record(&self, kind: Kind, service: Duration, response: Duration, rows: u64) {
         let nanoseconds = |latency: Duration| (latency.as_nanos() as u64).clamp(1, LATENCY_NS_MAX);
         self.interval_operations.fetch_add(1, Ordering::Relaxed);
         self.interval_rows.fetch_add(rows, Ordering::Relaxed);
-        let mut shard = self.shards[client % SHARDS].lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shard = self.shards[SHARD.with(|shard| *shard)].lock().unwrap_or_else(PoisonError::into_inner);
         shard.interval.saturating_record(nanoseconds(response));
         if self.measuring.load(Ordering::Relaxed) {
             self.operations.fetch_add(1, Ordering::Relaxed);
@@ -247,11 +255,11 @@ mod tests {
     fn warm_up_is_not_measured_but_seen() {
         let statistics = statistics();
         let ms = Duration::from_millis;
-        statistics.record(0, Kind::Read, ms(1), ms(1), 1);
+        statistics.record(Kind::Read, ms(1), ms(1), 1);
         assert_eq!(statistics.measured(), (0, 0));
         statistics.begin_measuring();
         for client in 0..100 {
-            statistics.record(client, Kind::Read, ms(1), ms(if client < 50 { 2 } else { 10 }), 2);
+            statistics.record(Kind::Read, ms(1), ms(if client < 50 { 2 } else { 10 }), 2);
         }
         assert_eq!(statistics.measured(), (100, 200));
         let latencies = &statistics.latencies()[&Kind::Read];
@@ -283,7 +291,7 @@ mod tests {
     fn endless_latencies_are_cut() {
         let statistics = statistics();
         statistics.begin_measuring();
-        statistics.record(0, Kind::Read, Duration::from_secs(10_000), Duration::ZERO, 1);
+        statistics.record(Kind::Read, Duration::from_secs(10_000), Duration::ZERO, 1);
         let latencies = &statistics.latencies()[&Kind::Read];
         assert!(latencies.service.max() >= LATENCY_NS_MAX * 99 / 100);
         assert_eq!(latencies.response.max(), 1);
