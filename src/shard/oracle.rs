@@ -1,7 +1,7 @@
 //! The order of all transactions of a cluster.
 //!
 //! The leader of the system tablet hands out *epochs*: the upper part of timestamps, each once and each after all before.
-//! Between two epochs a node draws timestamps by itself ([`Sequencer`](crate::txn::Sequencer)); it never draws into an epoch
+//! Between two epochs a node draws timestamps by itself ([`Sequencer`]); it never draws into an epoch
 //! that may yet be handed out. So a snapshot that begins with a new epoch sees all that was acknowledged before anywhere, for
 //! that was written in an earlier one; and a commit on one tablet asks nobody.
 //!
