@@ -16,9 +16,13 @@ impl Session {
     pub(super) async fn catch_up(&mut self, statement: &Statement, values: &[Value]) -> Result<()> {
         let has_snapshot = self.transaction.as_ref().is_some_and(|transaction| transaction.snapshot.is_some());
         let needs_none = match &statement.body {
+            _ if !statement.subplans.is_empty() => false,
             // It reads what its tablet has now.
             Body::PointRead(_) => self.transaction.is_none(),
-            Body::Insert(insert) => matches!(insert.input, Node::Values { .. }) && insert.on_conflict.is_none(),
+            // It reads nothing; but statements after it would, at its snapshot.
+            Body::Insert(insert) => {
+                self.is_alone() && matches!(insert.input, Node::Values { .. }) && insert.on_conflict.is_none()
+            }
             Body::Utility(utility) => utility.is_brief(),
             _ => false,
         };
@@ -33,7 +37,7 @@ impl Session {
     /// The row that is all that a statement, and its transaction, will read.
     fn only_row_read(&mut self, statement: &Statement, values: &[Value]) -> Option<(TabletId, Vec<u8>)> {
         let input = match &statement.body {
-            _ if self.transaction.is_some() || !self.last_in_batch || !statement.subplans.is_empty() => return None,
+            _ if !self.is_alone() || !statement.subplans.is_empty() => return None,
             Body::Update(update) => &update.input,
             Body::Delete(delete) => &delete.input,
             _ => return None,

@@ -99,10 +99,15 @@ impl Session {
         }
     }
 
+    /// Whether the statement that is about to run is a transaction of its own.
+    pub(super) fn is_alone(&self) -> bool {
+        self.transaction.is_none() && self.last_in_batch
+    }
+
     /// SELECT. In a cluster, one that is a transaction of its own is run again when it meets a partition that has just got
     /// another leader: up to its first rows the client has seen nothing of it.
     async fn run_read(&mut self, statement: &Statement, values: Vec<Value>) -> Result<()> {
-        let alone = self.transaction.is_none() && self.last_in_batch && self.core.shard.nodes().is_some();
+        let alone = self.is_alone() && self.core.shard.nodes().is_some();
         if !alone {
             return self.try_read(statement, values).await;
         }
@@ -163,7 +168,7 @@ impl Session {
     /// the transaction allows it (`refresh.rs`); one that is a transaction of its own is also run again as a new one, for example
     /// after a deadlock, or when a partition is just being handed over. The client has seen nothing of it.
     async fn run_change(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
-        let alone = self.transaction.is_none() && self.last_in_batch;
+        let alone = self.is_alone();
         let mark = self.mark();
         let mut tries = 0;
         loop {

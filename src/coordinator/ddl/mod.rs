@@ -86,8 +86,9 @@ impl Session {
         self.begin_statement();
         self.fence_catalog().await?;
         let core = self.core.clone();
+        // Each time: what is read of a table must have all that was written before its fence stood.
+        self.cancel.clone().race(core.shard.catch_up()).await?;
         if self.open_transaction().definition.is_none() {
-            self.cancel.clone().race(core.shard.catch_up()).await?;
             let read_at = core.shard.sequencer().now();
             if core.shard.nodes().is_some() {
                 // Another leader may have taken the fence along of a change that is not decided yet, so what this core has

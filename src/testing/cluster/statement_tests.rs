@@ -65,6 +65,31 @@ fn rows_are_read_and_written_while_the_system_tablet_has_no_majority() {
     });
 }
 
+/// Each script runs right after another node has inserted a row, of which its own has not heard yet.
+#[test]
+fn what_another_node_has_acknowledged_is_seen_by_all_that_begins_later() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (writer, reader) = (&mut session(&machines.all[0]), &mut session(&machines.all[1]));
+        ask(writer, "CREATE TABLE seen (k INT PRIMARY KEY, n INT)").await.unwrap();
+        let scripts = [
+            ("", "BEGIN; INSERT INTO late VALUES (0); SELECT max(k) FROM seen"),
+            ("", "INSERT INTO late VALUES ((SELECT max(k) FROM seen)) RETURNING k"),
+            (
+                "BEGIN; CREATE TABLE other (k INT)",
+                "CREATE INDEX by_n ON seen (n); COMMIT; SELECT max(k) FROM seen WHERE n = 1",
+            ),
+        ];
+        for (key, (before, script)) in (1..=18).zip(scripts.iter().cycle()) {
+            ask(reader, "ROLLBACK; DROP TABLE IF EXISTS other; DROP INDEX IF EXISTS by_n").await.unwrap();
+            ask(reader, &format!("SELECT 1; {before}")).await.unwrap();
+            ask(writer, &format!("INSERT INTO seen SELECT {key}, 1 FROM generate_series(1, 1)")).await.unwrap();
+            let seen = ask(reader, script).await.unwrap();
+            assert!(seen.starts_with(&format!("Int4({key})")), "{script}: {seen}");
+        }
+    });
+}
+
 /// Of three nodes, two do not lead the row's partition.
 #[test]
 fn a_lock_on_another_node_is_waited_for_as_long_as_the_session_says() {
