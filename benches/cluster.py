@@ -2,6 +2,7 @@
 """Measures a cluster of three nodes on this machine, beside three members of etcd 3.4, and prints the figures.
 
     benches/cluster.py [--seconds 20] [--faults 24] [--only insert,resume,scatter,idle] [--bin target/release] [--keep]
+                       [--real-time]
 
 insert   durable single-row INSERTs by 64 clients, spread over the nodes, against as many Puts spread over etcd's members,
          by the same load tester; both answer after a majority has synced. They take turns, and the median of the ratios counts
@@ -11,14 +12,15 @@ resume   a node is killed with -9 or stands still (SIGSTOP), while a client for 
 scatter  the processor time that each node spends on counts of a whole table, against a third of the sum
 idle     the processor time of each node when nobody asks for anything
 
-It needs `cargo build --release --workspace` and, for insert, Debian's etcd-server. Runs take real-time priority (chrt)
-where that is allowed, so that other work on the machine does not count.
+It needs `cargo build --release --workspace` and, for insert, Debian's etcd-server.
+--real-time gives servers and clients real-time priority, so that other work on the machine does not count. But the kernel's
+own workers, which flush disks, then wait until a processor is idle.
 """
 import argparse, collections, json, os, shutil, signal, socket, statistics, struct, subprocess, sys, tempfile, threading, time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path.insert(0, os.path.join(ROOT, 'tests'))
-from faults import Cluster, did, free_port
+from faults import Cluster, free_port
 
 NODES = 3
 CLIENTS = 64
@@ -76,17 +78,6 @@ class Client:
                 return value
 
 
-def urgent(process):
-    """Real-time priority for all of its threads, where that is allowed."""
-    did('chrt', '-a', '-r', '-p', '5', str(process.pid))
-
-
-def start(cluster):
-    cluster.start()
-    for node in cluster.nodes:
-        urgent(node.process)
-
-
 def start_etcd(folder):
     members = [(number, free_port('127.0.0.1', socket.SOCK_STREAM), free_port('127.0.0.1', socket.SOCK_STREAM))
                for number in range(NODES)]
@@ -99,7 +90,6 @@ def start_etcd(folder):
             'etcd', '--name', 'm%d' % number, '--data-dir', os.path.join(folder, 'etcd%d' % number), '--listen-client-urls',
             client, '--advertise-client-urls', client, '--listen-peer-urls', own, '--initial-advertise-peer-urls', own,
             '--initial-cluster', others, '--quota-backend-bytes', str(8 << 30)], stdout=log, stderr=log))
-        urgent(processes[-1])
     return processes, ['etcd://127.0.0.1:%d' % port for _, port, _ in members]
 
 
@@ -126,7 +116,6 @@ def insert_turn(cluster, members, seconds):
     command = [cluster.binary('loadtest'), 'insert'] + [node.url() for node in cluster.nodes] + compare
     command += ['--clients', str(CLIENTS), '--warm-up', '1', '--duration', str(seconds), '--json', result]
     load = subprocess.Popen(command)
-    urgent(load)
     if load.wait() != 0:
         sys.exit('the load tester ended with %d' % load.returncode)
     with open(result) as file:
@@ -205,7 +194,6 @@ def fail(cluster, rows, victim, how, is_idle):
         victim.process.wait()
         victim.start()
         victim.wait()
-        urgent(victim.process)
     cluster.victim = None
     return waits
 
@@ -296,7 +284,10 @@ def main():
     parser.add_argument('--only', default='insert,resume,scatter,idle')
     parser.add_argument('--bin', default=os.path.join(ROOT, 'target', 'release'), help='where distdb and loadtest are')
     parser.add_argument('--keep', action='store_true', help='keep data and logs')
+    parser.add_argument('--real-time', action='store_true', help='run with real-time priority; takes root')
     options = parser.parse_args()
+    if options.real_time:
+        os.sched_setscheduler(0, os.SCHED_RR, os.sched_param(5))
     folder = tempfile.mkdtemp(prefix='distdb-cluster.', dir='/var/tmp')
     results = []
     for name in options.only.split(','):
@@ -304,7 +295,7 @@ def main():
         os.mkdir(os.path.join(folder, name))
         cluster = Cluster(os.path.join(folder, name), options.bin, NODES)
         try:
-            start(cluster)
+            cluster.start()
             results += {'insert': insert, 'resume': resume, 'scatter': scatter, 'idle': idle}[name](cluster, options)
         finally:
             cluster.stop()
