@@ -1,8 +1,8 @@
 //! Which other nodes are held for dead, by how long they have been silent.
 //!
 //! Nodes let each other hear of them at regular times. Of each the usual silence between two signs of life is kept, and how
-//! much it varies, as moving averages; whoever is silent for much longer than that is suspected. So a slow network makes
-//! it patient by itself, within bounds.
+//! much it varies, as moving averages; whoever is silent for longer than is likely by these is suspected. So a slow network makes
+//! it patient by itself, within bounds. This is the φ accrual failure detector (Hayashibara, Défago, Yared and Katayama, 2004).
 //!
 //! It may be wrong: a suspicion is a reason to look closer, and never proof. Time that this node itself stood still does
 //! not count as anybody's silence.
@@ -24,8 +24,12 @@ pub struct Options {
     pub silence_max: Duration,
 }
 
-/// How many deviations above the usual a silence must be.
-const DEVIATIONS: f64 = 6.0;
+/// From this φ on a node is suspected: one that lives would be so late once in a hundred million times.
+const PHI_SUSPECT: f64 = 8.0;
+/// Beyond this φ says nothing more.
+const PHI_MAX: f64 = 99.0;
+/// However regular a node has been, it may be off by this part of its usual silence.
+const DEVIATION_MIN: f64 = 0.1;
 /// How much the last silence counts in the averages.
 const WEIGHT: f64 = 0.1;
 
@@ -40,10 +44,19 @@ pub struct Detector {
 #[derive(Debug)]
 struct Heard {
     last: Duration,
-    /// The usual silence and its deviation, in seconds.
+    /// The mean of its silences and their variance, in seconds.
     usual: f64,
-    deviation: f64,
+    variance: f64,
     is_suspected: bool,
+}
+
+impl Heard {
+    fn phi(&self, now: Duration) -> f64 {
+        let deviation = self.variance.sqrt().max(DEVIATION_MIN * self.usual);
+        let z = (now.saturating_sub(self.last).as_secs_f64() - self.usual) / deviation;
+        // The tail of the normal distribution is close to 1 / (1 + e^x) (Bowling and others, 2009).
+        (1.0 + (1.5976 * z + 0.07056 * z * z * z).exp()).log10().min(PHI_MAX)
+    }
 }
 
 impl Detector {
@@ -56,11 +69,11 @@ impl Detector {
     pub fn hear(&mut self, node: NodeId, now: Duration) {
         let usual = self.options.every.as_secs_f64();
         let heard =
-            self.nodes.entry(node).or_insert(Heard { last: now, usual, deviation: usual / 2.0, is_suspected: false });
+            self.nodes.entry(node).or_insert(Heard { last: now, usual, variance: usual * usual / 4.0, is_suspected: false });
         let silence = now.saturating_sub(heard.last).as_secs_f64();
         // Between regular signs there may be any number of others: these say nothing about the usual silence.
         if !heard.is_suspected && silence >= usual / 2.0 {
-            heard.deviation += WEIGHT * ((silence - heard.usual).abs() - heard.deviation);
+            heard.variance += WEIGHT * ((silence - heard.usual).powi(2) - heard.variance);
             heard.usual += WEIGHT * (silence - heard.usual);
         }
         (heard.last, heard.is_suspected) = (now, false);
@@ -79,14 +92,19 @@ impl Detector {
         let mut suspected = Vec::new();
         for (node, heard) in &mut self.nodes {
             heard.last = (heard.last + stood_still).min(now);
-            let patience = Duration::from_secs_f64(heard.usual + DEVIATIONS * heard.deviation);
-            let patience = patience.clamp(options.silence_min, options.silence_max);
-            if !heard.is_suspected && now.saturating_sub(heard.last) > patience {
+            let silence = now.saturating_sub(heard.last);
+            let is_late = silence > options.silence_min && heard.phi(now) >= PHI_SUSPECT;
+            if !heard.is_suspected && (is_late || silence > options.silence_max) {
                 heard.is_suspected = true;
                 suspected.push(*node);
             }
         }
         suspected
+    }
+
+    /// How unlikely the silence of a node is if it lives: one in ten to this power. `None` if it was never heard.
+    pub fn phi(&self, node: NodeId, now: Duration) -> Option<f64> {
+        self.nodes.get(&node).map(|heard| heard.phi(now))
     }
 
     /// Whether a node is suspected.
@@ -145,6 +163,18 @@ mod tests {
         listen(&mut detector, 0, 60_000, 1000);
         assert_eq!(listen(&mut detector, 60_000, 120_000, 1000), Vec::<u64>::new());
         assert_eq!(listen(&mut detector, 120_000, 140_000, 100_000).len(), 1);
+    }
+
+    #[test]
+    fn phi_follows_the_normal_distribution() {
+        let mut detector = Detector::new(OPTIONS);
+        assert_eq!(detector.phi(OTHER, at(0)), None);
+        detector.hear(OTHER, at(0));
+        for (millis, tail) in [(200, 0.5), (300, 0.1587), (400, 0.0228)] {
+            let phi = detector.phi(OTHER, at(millis)).unwrap();
+            assert!((phi + f64::log10(tail)).abs() < 0.01, "{millis}: {phi}");
+        }
+        assert_eq!(detector.phi(OTHER, Duration::MAX), Some(PHI_MAX));
     }
 
     #[test]

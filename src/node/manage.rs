@@ -34,13 +34,18 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
     let topology = nodes.topology();
     let members = topology.members.iter().map(|(node, member)| {
         let replicas = topology.tablets.values().flat_map(|tablet| tablet.places());
+        let pulse = nodes.pulse(*node, shard.env().now());
+        let rounded = |figure: f64| (figure * 10.0).round() / 10.0;
         json!({
             "node": member.name,
+            "ping_ms": pulse.map(|pulse| rounded(pulse.round_trip.as_secs_f64() * 1000.0)),
+            "phi": pulse.map(|pulse| rounded(pulse.phi)),
             "address": format!("{}:{}", member.host, member.port),
             "cores": member.cores,
             "replicas": replicas.filter(|place| place.seat.node == *node).count(),
             "state": match (member.is_leaving, nodes.reaches(*node)) {
                 (true, _) => "leaving",
+                (false, true) if pulse.is_some_and(|pulse| pulse.is_suspected) => "suspected",
                 (false, true) => "up",
                 (false, false) => "not reached",
             },

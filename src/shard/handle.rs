@@ -273,6 +273,7 @@ impl Tablet {
                 }
                 Ok(Response::Done)
             }
+            Request::Ping { topology } => return Ok(self.shard.reach()?.pong(self.shard.id(), topology)),
             Request::Announce(_) | Request::ChangeTopology(_) | Request::InstallTopology(_) | Request::TakePart(_) => {
                 return Box::pin(self.finish_for_cluster(request)).await;
             }

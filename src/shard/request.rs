@@ -100,6 +100,9 @@ pub enum Request {
     LoadCatalog,
     /// Notes that a node lives, and where; to the system tablet → [`Response::Topology`], as it is now.
     Announce(SignOfLife),
+    /// The heartbeat of a node that has this version of the topology; to a home tablet → [`Response::Done`], or
+    /// [`Response::Topology`] with a newer one.
+    Ping { topology: u64 },
     /// Changes which nodes there are and where replicas shall be; to the system tablet → [`Response::Topology`].
     ChangeTopology(Change),
     /// Makes a newer topology the current one on all cores of the node, and keeps it; to the first core's home →
@@ -189,6 +192,7 @@ impl Request {
                 | Request::LoadCatalog
                 | Request::InstallCatalog(_)
                 | Request::Announce(_)
+                | Request::Ping { .. }
                 | Request::InstallTopology(_)
                 | Request::Holdings
                 | Request::Page(_)

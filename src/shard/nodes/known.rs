@@ -148,7 +148,7 @@ impl Nodes {
         if shard.id() == ShardId(0) {
             shard.keep(TaskClass::Background, super::topology::announce(shard.clone(), self.clone()));
             shard.keep(TaskClass::Background, super::deadlocks::run(shard.clone(), self.clone()));
-            shard.keep(TaskClass::Replication, super::topology::greet(shard.clone(), self.clone()));
+            shard.keep(TaskClass::Replication, super::ping::run(shard.clone(), self.clone()));
         }
     }
 
@@ -211,6 +211,11 @@ impl Nodes {
             }
         }
         self.0.known.news.set();
+    }
+
+    /// Whether a topology is being written to disk.
+    pub(super) fn is_keeping(&self) -> bool {
+        self.0.known.is_keeping.get()
     }
 
     pub(super) async fn turn_to_keep(&self) -> Turn {

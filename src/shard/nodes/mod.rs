@@ -12,7 +12,7 @@
 //!
 //! Start with [`Nodes::call`]; `stream.rs` is the reader's end of a fragment on another node, `serve.rs` what comes in.
 //! `founding.rs` is how a cluster begins, `topology.rs` how the topology changes and spreads, `settle.rs` how replicas follow it, `newcomer.rs` how nodes join.
-//! `deadlocks.rs` ends what transactions on several nodes would wait for for ever.
+//! `deadlocks.rs` ends what transactions on several nodes would wait for for ever, `ping.rs` is the heartbeat.
 
 mod deadlocks;
 mod founding;
@@ -20,6 +20,7 @@ pub mod kept;
 mod known;
 pub mod newcomer;
 mod patience;
+mod ping;
 mod serve;
 mod settle;
 mod stream;
@@ -27,6 +28,7 @@ mod topology;
 mod way;
 
 pub use known::{Options, SignOfLife};
+pub use ping::Pulse;
 pub use serve::Server;
 pub(super) use stream::Distant;
 pub(super) use way::Asker;
@@ -87,6 +89,7 @@ struct Inner {
     transport: Transport,
     known: Known,
     patience: Patience,
+    pings: RefCell<ping::Pings>,
     /// On which way the last request for a tablet was taken.
     leaders: RefCell<HashMap<TabletId, Way>>,
 }
@@ -98,6 +101,7 @@ impl Nodes {
             transport,
             known: Known::new(options),
             patience: Patience::default(),
+            pings: RefCell::default(),
             leaders: RefCell::default(),
         }));
         nodes.install(topology);

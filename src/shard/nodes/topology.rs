@@ -24,8 +24,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How often a node says that it lives.
 const ANNOUNCE: Duration = Duration::from_secs(1);
-/// How often each core of another node hears of this one, whatever else happens.
-const GREET: Duration = Duration::from_millis(500);
 /// Changes that others may make before one is given up.
 const TRIES_MAX: usize = 50;
 
@@ -167,13 +165,5 @@ pub(super) async fn announce(shard: Shard, nodes: Nodes) {
             tracing::debug!(%error, "the cluster does not say which nodes there are");
         }
         shard.env().sleep(ANNOUNCE).await;
-    }
-}
-
-/// Lets all others hear of this node: cores that have no replica in common would take each other's sessions for dead.
-pub(super) async fn greet(shard: Shard, nodes: Nodes) {
-    while !nodes.has_left() {
-        nodes.greet_all();
-        shard.env().sleep(GREET).await;
     }
 }

@@ -57,7 +57,8 @@ choice!(Request, "request":
     34 Sweep { partition, from },
     35 Over { transactions },
     36 ChangeRow { key, change },
-    37 TimeOf { key };
+    37 TimeOf { key },
+    38 Ping { topology };
     never Run "a closure cannot leave its node"
 );
 

@@ -228,6 +228,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::ChangeTopology(Change::Leave { name: "node1".into() }),
         Request::InstallTopology(topology()),
         Request::Holdings,
+        Request::Ping { topology: 7 },
         Request::TimeOf { key: vec![1, 2] },
         Request::Page(Wanted {
             partition: PartitionId(3),
