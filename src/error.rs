@@ -3,7 +3,7 @@
 //! It answers what a caller must know: which SQLSTATE it is, what the user can do about it, and whether the work was
 //! done, not done, or is unknown. Messages follow PostgreSQL's style: lower case, no full stop; the hint is a sentence.
 
-use crate::base::sqlstate::SqlState;
+use crate::base::{ids::Seat, sqlstate::SqlState};
 use std::{fmt, sync::Arc};
 
 /// Every fallible call of the crate.
@@ -16,6 +16,14 @@ pub enum Effect {
     NotDone,
     /// It may or may not have been done; the caller must find out.
     Unknown,
+}
+
+/// What a core answers that was asked for a tablet and does not lead it: the tablet's entry in its own map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NotOwner {
+    /// Whom the replica there follows.
+    pub leader: Option<Seat>,
+    pub replicas: Vec<Seat>,
 }
 
 /// An error with all that a client may be told. Cheap to move: one pointer.
@@ -43,6 +51,7 @@ struct Inner {
     row: Option<u64>,
     effect: Effect,
     stale_snapshot: bool,
+    not_owner: Option<NotOwner>,
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
 
@@ -65,6 +74,7 @@ impl Error {
             row: None,
             effect: Effect::NotDone,
             stale_snapshot: false,
+            not_owner: None,
             cause: None,
         }))
     }
@@ -187,6 +197,17 @@ impl Error {
     pub fn with_stale_snapshot(mut self) -> Error {
         self.0.stale_snapshot = true;
         self
+    }
+
+    /// Says where to ask instead.
+    pub fn with_not_owner(mut self, entry: NotOwner) -> Error {
+        self.0.not_owner = Some(entry);
+        self
+    }
+
+    /// Where to ask instead.
+    pub fn not_owner(&self) -> Option<&NotOwner> {
+        self.0.not_owner.as_ref()
     }
 
     /// The five-character code.

@@ -105,3 +105,10 @@ impl IndexId {
     /// The primary key: the rows themselves.
     pub const PRIMARY: IndexId = IndexId(0);
 }
+
+/// A core of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Seat {
+    pub node: NodeId,
+    pub core: ShardId,
+}

@@ -68,8 +68,12 @@ impl Detector {
     /// A node has given a sign of life; one that was not known is watched from now on.
     pub fn hear(&mut self, node: NodeId, now: Duration) {
         let usual = self.options.every.as_secs_f64();
-        let heard =
-            self.nodes.entry(node).or_insert(Heard { last: now, usual, variance: usual * usual / 4.0, is_suspected: false });
+        let heard = self.nodes.entry(node).or_insert(Heard {
+            last: now,
+            usual,
+            variance: usual * usual / 4.0,
+            is_suspected: false,
+        });
         let silence = now.saturating_sub(heard.last).as_secs_f64();
         // Between regular signs there may be any number of others: these say nothing about the usual silence.
         if !heard.is_suspected && silence >= usual / 2.0 {

@@ -24,6 +24,7 @@ mod step;
 #[cfg(test)]
 mod tests;
 
+pub use crate::base::ids::Seat;
 pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, jobs};
@@ -112,13 +113,6 @@ impl Member {
     pub fn addresses(&self) -> Vec<SocketAddr> {
         (0..self.cores).map(|core| SocketAddr::new(self.host, self.port + core)).collect()
     }
-}
-
-/// A core of a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Seat {
-    pub node: NodeId,
-    pub core: ShardId,
 }
 
 /// A replica, and where it is.

@@ -2,11 +2,12 @@
 //!
 //! Requests and fragments for a tablet that is led elsewhere travel in the wire form to the node that leads it, and are
 //! carried out there as if its own cores had asked. Who leads is not known for certain by anybody: what was found last is
-//! tried first, then the other replicas in turn, and nodes that may reach those that this one does not (`way.rs`), until one
+//! tried first. Who does not lead answers with its entry of the map ([`NotOwner`](crate::error::NotOwner)), and the leader that it
+//! names is next; then the other replicas in turn, and nodes that may reach those that this one does not (`way.rs`), until one
 //! takes the request or time is up.
 //!
 //! Which nodes there are and where replicas shall be stands in the topology ([`crate::cluster`]), of which every core knows
-//! the newest it has heard of. One that is older does no harm: who has no replica any more says so, and the next is asked.
+//! the newest it has heard of. One that is older does no harm: who has no replica any more says where they are now.
 //!
 //! What it does not do: it repeats nothing of which it is not certain that nothing was done.
 //!
@@ -141,10 +142,14 @@ impl Nodes {
             if needs_help {
                 help_at = now + HELP_AGAIN;
             }
-            for way in self.ways(tablet, asker, needs_help) {
+            let mut ways = self.ways(tablet, asker, needs_help);
+            while let Some(way) = ways.next() {
                 match attempt(way).await {
                     Err(error) if is_elsewhere(&error, changes) => {
                         self.missed(tablet, way);
+                        if let Some(entry) = error.not_owner() {
+                            ways.follow(entry, |seat| self.is_near(seat));
+                        }
                         last = Some(error);
                     }
                     outcome => {
@@ -309,6 +314,10 @@ impl Link for Nodes {
     fn transfer_bytes_per_second_max(&self) -> Option<u64> {
         let topology = self.topology();
         topology.settings.max_transfer_rate?.checked_div(topology.members.get(&self.own())?.cores.into())
+    }
+
+    fn seats(&self, tablet: TabletId) -> Vec<Seat> {
+        self.topology().places(tablet).map(|place| place.seat).collect()
     }
 
     fn core_of(&self, replica: ReplicaId, tablet: TabletId) -> Option<ShardId> {

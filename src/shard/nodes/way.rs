@@ -11,6 +11,7 @@ use super::Nodes;
 use crate::{
     base::ids::{NodeId, ShardId, TabletId},
     cluster::Seat,
+    error::NotOwner,
 };
 use bytes::Bytes;
 
@@ -21,6 +22,29 @@ pub(super) enum Way {
     To(Seat),
     /// Another node that may help.
     By(NodeId),
+}
+
+/// Ways in the order to try them, each once.
+pub(super) struct Ways {
+    all: Vec<Way>,
+    tried: usize,
+}
+
+impl Ways {
+    pub(super) fn next(&mut self) -> Option<Way> {
+        self.all.get(self.tried).copied().inspect(|_| self.tried += 1)
+    }
+
+    /// Puts the leader first that somebody has named, and then replicas that were not known here.
+    pub(super) fn follow(&mut self, entry: &NotOwner, is_near: impl Fn(Seat) -> bool) {
+        for &seat in entry.replicas.iter().chain(&entry.leader).filter(|seat| is_near(**seat)) {
+            match self.all.iter().position(|way| *way == Way::To(seat)) {
+                None => self.all.insert(self.tried, Way::To(seat)),
+                Some(at) if at > self.tried && entry.leader == Some(seat) => self.all[self.tried..=at].rotate_right(1),
+                Some(_) => {}
+            }
+        }
+    }
 }
 
 /// For whom a leader is looked for.
@@ -42,15 +66,18 @@ pub(super) fn to_pass_on(body: &Bytes) -> Option<Bytes> {
 
 impl Nodes {
     /// The ways to a tablet, in the order to try them; with help of others if it is needed, or was the last time.
-    pub(super) fn ways(&self, tablet: TabletId, asker: Asker, needs_help: bool) -> Vec<Way> {
+    pub(super) fn ways(&self, tablet: TabletId, asker: Asker, needs_help: bool) -> Ways {
         let (topology, transport) = (self.topology(), &self.0.transport);
         let last = self.0.leaders.borrow().get(&tablet).copied();
         let seats = topology.places(tablet).map(|place| place.seat);
         let (lost, near): (Vec<Seat>, Vec<Seat>) = seats.partition(|seat| transport.has_lost(seat.node, seat.core));
         let mut ways: Vec<Way> = near.into_iter().map(Way::To).collect();
-        ways.sort_by_key(|way| Some(*way) != last);
+        // It may be known from a newer map than this core's.
+        ways.extend(last.filter(|way| !ways.contains(way) && matches!(way, Way::To(seat) if self.is_near(*seat))));
+        // A replica on this node names the leader without a message.
+        ways.sort_by_key(|way| (Some(*way) != last, self.seat_here(*way).is_none()));
         if asker == Asker::Other {
-            return ways;
+            return Ways { all: ways, tried: 0 };
         }
         let was_helped = matches!(last, Some(Way::By(_)));
         if !lost.is_empty() && (needs_help || was_helped) {
@@ -62,7 +89,13 @@ impl Nodes {
         }
         // Waiting for one that may be dead holds everybody up.
         ways.extend(lost.into_iter().map(Way::To));
-        ways
+        Ways { all: ways, tried: 0 }
+    }
+
+    /// Whether there is such a core, and the way there is not known to be broken.
+    pub(super) fn is_near(&self, seat: Seat) -> bool {
+        let is_there = self.topology().members.get(&seat.node).is_some_and(|member| seat.core.0 < member.cores);
+        is_there && !self.0.transport.has_lost(seat.node, seat.core)
     }
 
     /// Where a request goes on such a way, and what is sent there.
@@ -70,6 +103,33 @@ impl Nodes {
         match way {
             Way::To(seat) => (seat.node, seat.core, body),
             Way::By(node) => (node, ShardId(0), [&PASS_ON[..], &body[..]].concat().into()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn seat(node: u32) -> Seat {
+        Seat { node: NodeId(node), core: ShardId(0) }
+    }
+
+    #[test]
+    fn who_is_named_is_asked_next_and_nobody_twice() {
+        let lost = 9;
+        for (leader, replicas, expected) in [
+            (None, [1, 2, 3], &[2, 3][..]),
+            (Some(3), [1, 2, 3], &[3, 2]),
+            (Some(1), [1, 2, 3], &[2, 3]),
+            (Some(4), [4, 5, 3], &[4, 5, 2, 3]),
+            (Some(lost), [lost, 2, 3], &[2, 3]),
+        ] {
+            let mut ways = Ways { all: [1, 2, 3].map(seat).map(Way::To).into(), tried: 1 };
+            let entry = NotOwner { leader: leader.map(seat), replicas: replicas.map(seat).into() };
+            ways.follow(&entry, |named| named != seat(lost));
+            let expected = expected.iter().map(|node| Way::To(seat(*node)));
+            assert!(std::iter::from_fn(|| ways.next()).eq(expected), "{entry:?}");
         }
     }
 }

@@ -41,12 +41,12 @@ pub use replica::Replica;
 
 use crate::{
     base::{
-        ids::{NodeId, ShardId, TabletId},
+        ids::{NodeId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
     },
     cluster::detector::Detector,
     env::{Task, signal::Signal},
-    error::{Error, Result},
+    error::{Error, NotOwner, Result},
     replication::raft::{self, Coalescer, EntryId, Group, GroupId, Membership, ReplicaId, Snapshot, Write},
     storage::{
         log::Log,
@@ -107,6 +107,11 @@ pub trait Link {
     /// What the cluster has set in place of [`Options::transfer_bytes_per_second_max`].
     fn transfer_bytes_per_second_max(&self) -> Option<u64> {
         None
+    }
+
+    /// Where the replicas of a tablet are, as far as that is known.
+    fn seats(&self, _tablet: TabletId) -> Vec<Seat> {
+        Vec::new()
     }
 
     /// The core that a replica of a tablet is on; `None` if that is not known.
@@ -324,7 +329,7 @@ impl Replicas {
 
     /// Has a tablet that is led here change its members.
     pub fn change_members(&self, tablet: TabletId, changes: &[raft::Change]) -> Result<()> {
-        let replica = self.replica(tablet).ok_or_else(|| not_leader(tablet, None))?;
+        let replica = self.replica(tablet).ok_or_else(|| self.led_elsewhere(tablet))?;
         replica.group.borrow_mut().propose_membership(changes)?;
         self.push(&replica);
         Ok(())
@@ -332,7 +337,7 @@ impl Replicas {
 
     /// Has another replica of a tablet that is led here take over.
     pub fn hand_over(&self, tablet: TabletId, to: ReplicaId) -> Result<()> {
-        let replica = self.replica(tablet).ok_or_else(|| not_leader(tablet, None))?;
+        let replica = self.replica(tablet).ok_or_else(|| self.led_elsewhere(tablet))?;
         replica.group.borrow_mut().transfer_leadership(to)?;
         self.push(&replica);
         Ok(())
@@ -394,9 +399,17 @@ impl Replicas {
         None
     }
 
-    /// The answer to who takes a replica here for the leader.
+    /// The answer to who takes a replica here for the leader (57P03); nothing was done.
     pub fn led_elsewhere(&self, tablet: TabletId) -> Error {
-        not_leader(tablet, self.replica(tablet).as_deref())
+        let leader = self.replica(tablet).and_then(|replica| replica.group.borrow().status().leader);
+        let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {tablet} is not led here"));
+        let error = match leader {
+            Some(leader) => error.with_detail(format!("It is led by node {}.", leader.node)),
+            None => error.with_detail("No leader is known."),
+        };
+        let Some(link) = &*self.0.link.borrow() else { return error };
+        let leader = leader.and_then(|leader| Some(Seat { node: leader.node, core: link.core_of(leader, tablet)? }));
+        error.with_not_owner(NotOwner { leader, replicas: link.seats(tablet) })
     }
 
     /// Waits until it is certain that a tablet is led here, after this was asked: what its tree has then, and what is
@@ -407,7 +420,7 @@ impl Replicas {
         self.push(&replica);
         match self.0.common.env.timeout(CONFIRM_MAX, reading.confirmed()).await {
             Some(true) if replica.leads().is_some() => Ok(()),
-            _ => Err(not_leader(tablet, Some(&replica))),
+            _ => Err(self.led_elsewhere(tablet)),
         }
     }
 
@@ -461,15 +474,5 @@ impl Inner {
         self.by_tablet.borrow_mut().remove(&replica.tablet);
         let out = OutOfService { incarnation: Some(replica.id.incarnation), may_be_well: true };
         self.out_of_service.borrow_mut().insert(replica.tablet, out);
-    }
-}
-
-/// The tablet is led elsewhere, if at all (57P03); nothing was done.
-fn not_leader(tablet: TabletId, replica: Option<&Replica>) -> Error {
-    let leader = replica.and_then(|replica| replica.group.borrow().status().leader);
-    let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {tablet} is not led here"));
-    match leader {
-        Some(leader) => error.with_detail(format!("It is led by node {}.", leader.node)),
-        None => error.with_detail("No leader is known."),
     }
 }

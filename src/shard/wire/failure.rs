@@ -1,13 +1,13 @@
 //! The form of errors: all that a client may be told; of what caused them the text.
 
 use super::{
-    form::{Form, choice},
+    form::{Form, choice, record},
     reader::{Reader, broken},
     writer::Writer,
 };
 use crate::{
-    base::sqlstate::SqlState,
-    error::{Effect, Error, Result},
+    base::{ids::Seat, sqlstate::SqlState},
+    error::{Effect, Error, NotOwner, Result},
 };
 use std::fmt;
 
@@ -15,6 +15,9 @@ choice!(Effect, "effect":
     1 NotDone,
     2 Unknown,
 );
+
+record!(Seat { node, core });
+record!(NotOwner { leader, replicas });
 
 impl Form for SqlState {
     const BYTES_MIN: usize = 5;
@@ -77,6 +80,7 @@ impl Form for Error {
         write_text(self.table(), to);
         self.key().map(<[u8]>::to_vec).write(to);
         self.row().write(to);
+        self.not_owner().cloned().write(to);
         causes(self).write(to);
     }
 
@@ -103,6 +107,9 @@ impl Form for Error {
         }
         if let Some(row) = Form::read(from)? {
             error = error.with_row(row);
+        }
+        if let Some(entry) = Form::read(from)? {
+            error = error.with_not_owner(entry);
         }
         read_text(error, from, |error, cause| error.with_cause(Cause(cause)))
     }
