@@ -260,6 +260,8 @@ impl Follower {
         if transactions.0.journal.is_replicated() {
             // Whoever led before has taken its open transactions along.
             transactions.settle();
+            // Nor is it known here whether the coordinators of prepared ones have lived to see this.
+            transactions.abandon(|_, _| true);
             let orphans: BTreeSet<TransactionId> = open.into_values().collect();
             orphans.into_iter().for_each(|orphan| transactions.tell_replicas_of_abort(orphan));
         }

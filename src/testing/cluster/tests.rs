@@ -268,8 +268,8 @@ async fn two_leaders<'a>(env: &Env, machines: &'a Machines) -> (&'a Machine, &'a
 const SETTLED_MAX: Duration = Duration::from_secs(8);
 
 /// Has a statement write to all partitions, and kills a machine that leads some of them as soon as one has promised to commit:
-/// its own if it is only to take part, another's if it is the coordinator, too.
-async fn kill_amid_commit(scenario: Scenario, is_coordinator: bool) {
+/// its own if it is only to take part, another's if it is the coordinator, too. With `all`, every machine is killed and started again.
+async fn kill_amid_commit(scenario: Scenario, is_coordinator: bool, all: bool) {
     let (env, machines) = (scenario.env.clone(), scenario.machines.clone());
     let (victim, other) = two_leaders(&env, &machines).await;
     let (coordinator, watched) = if is_coordinator { (victim, other) } else { (other, victim) };
@@ -283,7 +283,15 @@ async fn kill_amid_commit(scenario: Scenario, is_coordinator: bool) {
     while led(watched).iter().all(|(_, transactions)| transactions.undecided().is_empty()) {
         env.sleep(Duration::from_micros(20)).await;
     }
-    machines.stop(victim, false);
+    if all {
+        // The promise gets to the disks, and no decision follows.
+        machines.stop(coordinator, false);
+        env.sleep(Duration::from_millis(100)).await;
+        machines.all.iter().for_each(|machine| machines.stop(machine, false));
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+    } else {
+        machines.stop(victim, false);
+    }
     let read = ["SELECT count(*) FROM late".to_string()];
     let reading = scenario.within(SETTLED_MAX, &read, "what was being committed");
     assert_eq!(env.timeout(SETTLED_MAX, reading).await, Some(true), "coordinator: {is_coordinator}");
@@ -291,8 +299,9 @@ async fn kill_amid_commit(scenario: Scenario, is_coordinator: bool) {
 
 #[test]
 fn what_was_being_committed_when_a_node_died_is_soon_settled() {
-    with_table(|scenario| kill_amid_commit(scenario, false));
-    with_table(|scenario| kill_amid_commit(scenario, true));
+    with_table(|scenario| kill_amid_commit(scenario, false, false));
+    with_table(|scenario| kill_amid_commit(scenario, true, false));
+    with_table(|scenario| kill_amid_commit(scenario, true, true));
 }
 
 /// Two nodes do not reach each other, and lead what the other one wants; a third reaches both.
