@@ -65,7 +65,16 @@ fn fragment(statement: &str, catalog: &Catalog) -> Result<FragmentRequest> {
     let context = Arc::new(Context { parameters: vec![Value::Int4(5)], ..Context::default() });
     let view = ReadView::at(Timestamp(1 << 60));
     let partitions = Vec::new();
-    Ok(FragmentRequest { plan: input, context, view, partitions, modify: None, watched: false, in_background: false })
+    Ok(FragmentRequest {
+        plan: input,
+        context,
+        view,
+        partitions,
+        modify: None,
+        watched: false,
+        in_background: false,
+        time_left: None,
+    })
 }
 
 fn gathered(node: &Node) -> Option<Arc<Node>> {

@@ -84,7 +84,7 @@ impl Session {
         let input = Arc::new(Node::Sample { input: Box::new(Node::Scan(scan)), seed: context.seed });
         let gather = Gather { input, targets: Targets::All, merge: None, types: Sample::batch_types(types.len()) };
         let mut sample = Sample::new(&types, context.seed);
-        let mut query = self.query(&Node::Gather(gather), context).await?;
+        let mut query = self.query(&Node::Gather(gather), context)?;
         let (cancel, core): (_, Rc<Core>) = (self.cancel.clone(), self.core.clone());
         while let Some(batch) = cancel.race(query.next(&core)).await? {
             sample.merge(&batch)?;

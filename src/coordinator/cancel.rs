@@ -2,7 +2,8 @@
 //! down.
 //!
 //! Single-threaded. A statement awaits everything that may be given up through [`Cancel::race`]; commits are not raced,
-//! because once a commit is under way its outcome must be known.
+//! because once a commit is under way its outcome must be known. What is dropped is cancelled wherever it runs; besides, fragments
+//! and waits for locks take the statement's [deadline](Cancel::deadline) along.
 
 use crate::{
     base::sqlstate::SqlState,
@@ -17,6 +18,9 @@ use std::{
     task::{Poll, Waker},
     time::Duration,
 };
+
+/// How much later than its session others give a statement up: it is for the session to say why it ends.
+const GRACE: Duration = Duration::from_millis(100);
 
 /// Why a statement stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +60,11 @@ impl Cancel {
             self.reason.set(None);
         }
         self.deadline.set(None);
+    }
+
+    /// When work that others do for the running statement is of no use any more, on the core's clock.
+    pub fn deadline(&self) -> Option<Duration> {
+        self.deadline.get().map(|deadline| deadline + GRACE)
     }
 
     /// Asks the running statement to stop.

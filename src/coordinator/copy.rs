@@ -261,7 +261,7 @@ impl Session {
         let started = Started::CopyOut { format: options.format, columns: columns.len() };
         let (names, types) = columns.into_iter().unzip();
         let writer = Writer::new(options.clone(), types, context.style());
-        let query = self.query(node, context).await?;
+        let query = self.query(node, context)?;
         self.run = Run::CopyOut(Box::new(CopyOut { query, writer, order, names, state: OutState::Header, rows: 0 }));
         Ok(started)
     }

@@ -135,6 +135,7 @@ impl Session {
         let portal = self.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
         let (batch, run) = match portal.suspended.take() {
             Some(Run::Query(mut query)) => {
+                query.deadline = None;
                 let Some(batch) = self.next_of_query(&mut query).await? else { return Ok(None) };
                 let (first, rest) = split(batch, rows_max);
                 query.put_back(rest);

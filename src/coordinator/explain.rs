@@ -85,9 +85,6 @@ impl Session {
     }
 
     async fn count_rows(&mut self, body: &Body, context: &Arc<Context>) -> Result<u64> {
-        if matches!(body, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_)) {
-            self.check_writable(statement_name(body))?;
-        }
         Ok(match body {
             Body::Query(node) => {
                 let (mut query, mut rows) = (self.main_query(node, context)?, 0);
@@ -98,10 +95,10 @@ impl Session {
                 rows
             }
             Body::PointRead(read) => self.point_read(read, context).await?.rows as u64,
-            Body::Insert(insert) => self.insert(insert, context).await?.0,
-            Body::Update(update) => self.update(update, context).await?.0,
-            Body::Delete(delete) => self.delete(delete, context).await?.0,
-            Body::ChangeFound(change) => Box::pin(self.change_found(change, context)).await?.0,
+            Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) => {
+                self.check_writable(statement_name(body))?;
+                self.change(body, context).await?.0
+            }
             _ => return Err(Error::unsupported("EXPLAIN ANALYZE of this statement")),
         })
     }

@@ -29,6 +29,7 @@ use std::{
     collections::{BTreeSet, VecDeque},
     rc::Rc,
     sync::Arc,
+    time::Duration,
 };
 
 /// A query that is being run.
@@ -45,6 +46,8 @@ pub struct Query {
     _snapshot: Option<Rc<Snapshot>>,
     started: bool,
     pub in_background: bool,
+    /// For fragments that start from now on, on the core's clock; none if later statements may read on.
+    pub deadline: Option<Duration>,
     /// What fragments did, by source; empty unless the query is watched.
     fragments: Vec<Measurements>,
 }
@@ -119,6 +122,7 @@ impl Query {
             _snapshot: snapshot,
             started: false,
             in_background: false,
+            deadline: None,
             fragments,
         })
     }
@@ -164,7 +168,7 @@ impl Query {
                         Feed::Subquery(subquery) => {
                             let asked = self.executor.asked(source);
                             let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
-                            Some(subquery.values(asked, core).await?)
+                            Some(subquery.values(asked, core, self.deadline).await?)
                         }
                         feed => feed.next(self.fragments.get_mut(source)).await?,
                     };
@@ -214,6 +218,7 @@ impl Query {
                     modify: None,
                     watched: !self.fragments.is_empty(),
                     in_background: self.in_background,
+                    time_left: self.deadline.map(|deadline| deadline.saturating_sub(core.shard.env().now())),
                 };
                 Box::pin(core.shard.fragment(target.tablet, request))
             });

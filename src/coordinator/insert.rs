@@ -232,7 +232,7 @@ impl Session {
         let mut calls = Vec::with_capacity(shards.len());
         for shard in shards {
             let Some(pending) = router.pending.remove(&shard) else { continue };
-            let patience = self.settings.limits().lock;
+            let patience = self.patience();
             let transaction = self.open_transaction();
             transaction.writers.insert(shard);
             let request = Request::Write {

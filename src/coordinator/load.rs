@@ -144,7 +144,7 @@ impl Session {
     }
 
     fn launch(&mut self, loader: &Loader, shard: TabletId, writes: Pack, step: LoadStep) {
-        let (snapshot, patience) = (self.read_view().snapshot, self.settings.limits().lock);
+        let (snapshot, patience) = (self.read_view().snapshot, self.patience());
         let transaction = self.open_transaction();
         transaction.writers.insert(shard);
         let (id, statement) = (transaction.id, transaction.statement);
@@ -194,7 +194,7 @@ impl Session {
     async fn after_deadlock(&mut self, deadlock: Error, key: Vec<u8>) -> Error {
         let Some(shard) = self.catalog().tablet_of_key(&key) else { return deadlock };
         self.begin_statement();
-        let (snapshot, patience) = (self.read_view().snapshot, self.settings.limits().lock);
+        let (snapshot, patience) = (self.read_view().snapshot, self.patience());
         let transaction = self.open_transaction();
         transaction.writers.insert(shard);
         let (transaction, statement) = (transaction.id, transaction.statement);

@@ -62,7 +62,7 @@ impl Session {
             // A fragment may send rows with another key, and entries of unique indexes, to their shards itself.
             self.open_transaction().touched.extend(every_tablet(&core));
         }
-        let (patience, watched) = (self.settings.limits().lock, self.watch.is_some());
+        let (patience, time_left, watched) = (self.patience(), self.time_left(), self.watch.is_some());
         let transaction = self.open_transaction();
         let (id, statement, may_move) = (transaction.id, transaction.statement, transaction.reads.is_empty());
         let request = |partitions| FragmentRequest {
@@ -82,6 +82,7 @@ impl Session {
             }),
             watched,
             in_background: false,
+            time_left,
         };
         if let Some((tablet, key)) = only_row(input, &catalog, context)? {
             self.open_transaction().touched.insert(tablet);
@@ -96,7 +97,11 @@ impl Session {
             let (at, request) = (&core.shard, request(partitions));
             starting.push(Box::pin(async move { at.fragment(tablet, request).await.map(|stream| (tablet, stream)) }));
         }
-        let streams = join_all(starting).await.into_iter().collect::<Result<Vec<_>>>()?;
+        let starting = async { join_all(starting).await.into_iter().collect::<Result<Vec<_>>>() };
+        // A fragment that comes after the end of its transaction is refused; after a rollback to a savepoint it may not be.
+        let may_stop = self.open_transaction().savepoints.is_empty();
+        let streams = if may_stop { self.cancel.race(starting).await } else { starting.await };
+        let streams = streams.map_err(|error| self.named(error))?;
         self.end_rows(streams, table, input, context).await
     }
 
@@ -113,11 +118,14 @@ impl Session {
         let (mut rows, mut returned) = (0, Kept::counted(self.core.shard.scratch().budget()));
         let mut router = self.router(table);
         let cancel = self.cancel.clone();
-        for (tablet, mut stream) in streams {
-            while let Some(batch) = cancel.race(stream.next()).await.map_err(|error| self.named(error))? {
+        let (tablets, mut streams): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
+        for (at, tablet) in tablets.into_iter().enumerate() {
+            loop {
+                let next = cancel.race(FragmentStream::next_unless_failed(&mut streams, at)).await;
+                let Some(batch) = next.map_err(|error| self.named(error))? else { break };
                 returned.push(batch)?;
             }
-            let summary = stream.summary();
+            let summary = streams[at].summary();
             rows += summary.rows;
             self.note_change(tablet, &summary, input, context);
             if let Some(watch) = &mut self.watch {

@@ -143,7 +143,7 @@ impl Session {
                 let tag = if batch.rows == 0 { "SELECT 0" } else { "SELECT 1" };
                 Run::Rows { batches: Kept::of(batch), tag: tag.into() }
             }
-            Body::Query(node) => Run::Query(Box::new(self.query(node, context).await?)),
+            Body::Query(node) => Run::Query(Box::new(self.query(node, context)?)),
             _ => return Err(Error::internal("not a read")),
         };
         Ok(())
@@ -209,24 +209,10 @@ impl Session {
         }
         self.check_writable(statement_name(&statement.body))?;
         let context = self.statement_context(statement, values).await?;
-        let (tag, batches) = match &statement.body {
-            Body::Insert(insert) => {
-                let (rows, batches) = self.insert(insert, &context).await?;
-                (format!("INSERT 0 {rows}"), batches)
-            }
-            Body::Update(update) => {
-                let (rows, batches) = self.update(update, &context).await?;
-                (format!("UPDATE {rows}"), batches)
-            }
-            Body::Delete(delete) => {
-                let (rows, batches) = self.delete(delete, &context).await?;
-                (format!("DELETE {rows}"), batches)
-            }
-            Body::ChangeFound(change) => {
-                let (rows, batches) = Box::pin(self.change_found(change, &context)).await?;
-                (format!("{} {rows}", statement_name(&statement.body)), batches)
-            }
-            _ => return Err(Error::internal("not a change")),
+        let (rows, batches) = self.change(&statement.body, &context).await?;
+        let tag = match &statement.body {
+            Body::Insert(_) => format!("INSERT 0 {rows}"),
+            body => format!("{} {rows}", statement_name(body)),
         };
         self.finish_command().await?;
         if statement.fields.is_empty() {
@@ -236,9 +222,23 @@ impl Session {
         Ok(Started::Rows(prepared.shared_fields()))
     }
 
+    /// How many rows were changed, and what RETURNING asks for.
+    pub(super) async fn change(&mut self, body: &Body, context: &Arc<Context>) -> Result<(u64, Kept)> {
+        match body {
+            Body::Insert(insert) => self.insert(insert, context).await,
+            Body::Update(update) => self.update(update, context).await,
+            Body::Delete(delete) => self.delete(delete, context).await,
+            Body::ChangeFound(change) => Box::pin(self.change_found(change, context)).await,
+            _ => Err(Error::internal("not a change")),
+        }
+    }
+
     /// The next rows or bytes of the statement just started. With a row limit (`max_rows`, 0 for none, the same in every
     /// call of a run) the answer is `Suspended` once that many rows were given, whether or not there are more.
     pub async fn fetch(&mut self, max_rows: usize) -> Result<Fetch> {
+        if let (Run::Query(query), 1..) = (&mut self.run, max_rows) {
+            query.deadline = None;
+        }
         let left = match max_rows {
             0 => usize::MAX,
             limit if self.rows_in_run >= limit => return Ok(self.suspend()),
@@ -352,6 +352,18 @@ impl Session {
         Ok(())
     }
 
+    /// How long others are to work for the running statement.
+    pub(super) fn time_left(&self) -> Option<Duration> {
+        self.cancel.deadline().map(|deadline| deadline.saturating_sub(self.core.shard.env().now()))
+    }
+
+    /// How long they are to wait for a lock.
+    pub(super) fn patience(&self) -> Option<Duration> {
+        // Zero would mean that a lock is a conflict.
+        let left = self.time_left().map(|left| left.max(Duration::from_millis(1)));
+        self.settings.limits().lock.into_iter().chain(left).min()
+    }
+
     /// Refuses writes in a read-only transaction (25006).
     pub(super) fn check_writable(&self, name: &str) -> Result<()> {
         let read_only = match &self.transaction {
@@ -368,7 +380,7 @@ impl Session {
     }
 
     /// Sets up a plan to be fetched from.
-    pub(super) async fn query(&mut self, node: &crate::sql::plan::Node, context: Arc<Context>) -> Result<Query> {
+    pub(super) fn query(&mut self, node: &crate::sql::plan::Node, context: Arc<Context>) -> Result<Query> {
         let view = self.read_view();
         self.query_at(node, context, view, None)
     }
@@ -385,7 +397,7 @@ impl Session {
         let catalog = self.catalog();
         let place = Place { catalog: &catalog, database: self.database, scratch: self.core.shard.scratch() };
         let mut query = Query::new(node, context, view, snapshot, place, clock)?;
-        query.in_background = self.in_background;
+        (query.in_background, query.deadline) = (self.in_background, self.cancel.deadline());
         query.remember(&mut self.open_transaction().reads);
         Ok(query)
     }

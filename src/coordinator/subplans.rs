@@ -22,7 +22,7 @@ use crate::{
         plan::{Statement, Subplan, SubplanKind, SubplanRuns},
     },
 };
-use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
+use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
 /// The part of an executor's memory that remembered values of one subquery may take.
 const REMEMBERED_PART: usize = 8;
@@ -41,7 +41,7 @@ impl Session {
         for subplan in statement.subplans.iter() {
             let value = match subplan.runs {
                 SubplanRuns::Once => {
-                    let mut query = self.query(&subplan.plan, context.clone()).await?;
+                    let mut query = self.query(&subplan.plan, context.clone())?;
                     let (cancel, core) = (self.cancel.clone(), self.core.clone());
                     cancel.race(value_of(&mut query, subplan.kind, &core, &context)).await?
                 }
@@ -143,6 +143,7 @@ impl Correlated {
         &'a mut self,
         keys: Batch,
         core: &'a Rc<Core>,
+        deadline: Option<Duration>,
     ) -> Pin<Box<dyn Future<Output = Result<Batch>> + 'a>> {
         Box::pin(async move {
             let mut column = Column::new(self.data_type);
@@ -153,7 +154,7 @@ impl Correlated {
                     column.push(value.clone());
                     continue;
                 }
-                let value = self.run(key, core).await?;
+                let value = self.run(key, core, deadline).await?;
                 column.push(value.clone());
                 if !plan_of(&self.context, self.number)?.is_volatile {
                     self.remember(encoded, value);
@@ -163,7 +164,7 @@ impl Correlated {
         })
     }
 
-    async fn run(&self, key: Vec<Value>, core: &Rc<Core>) -> Result<Value> {
+    async fn run(&self, key: Vec<Value>, core: &Rc<Core>, deadline: Option<Duration>) -> Result<Value> {
         let mut context = Context::clone(&self.context);
         for (&slot, value) in self.slots.iter().zip(key) {
             let place = context.subplans.get_mut(slot);
@@ -175,6 +176,7 @@ impl Correlated {
         let place = Place { catalog: &session.catalog, database: session.database_id, scratch: core.shard.scratch() };
         // The query around it keeps what both read.
         let mut query = Query::new(plan, context.clone(), self.view, None, place, None)?;
+        query.deadline = deadline;
         value_of(&mut query, *kind, core, &context).await
     }
 

@@ -311,9 +311,10 @@ impl Chunks {
         self.reply.finish(result.map(|()| (Bytes::new(), self.number)));
     }
 
-    /// For [`Reply::cancelled`] and its like.
-    pub fn reply(&self) -> &Reply {
-        &self.reply
+    /// Resolves when nobody waits any more, with the error that [`Chunks::send`] gives then.
+    pub fn abandoned(&self) -> impl Future<Output = Error> + use<> {
+        let running = self.reply.running.clone();
+        async move { running.changed.until(|| running.over.get().then(abandoned)).await }
     }
 }
 

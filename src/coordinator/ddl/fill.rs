@@ -135,7 +135,9 @@ impl Session {
         let context = self.context(Vec::new());
         let catalog = self.catalog();
         let place = Place { catalog: &catalog, database: self.database, scratch: self.core.shard.scratch() };
-        Query::new(&gather, context, view, Some(snapshot), place, None)
+        let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;
+        query.deadline = self.cancel.deadline();
+        Ok(query)
     }
 
     /// Puts a changed description in place of the old one.

@@ -75,6 +75,8 @@ impl Brought {
                     modify: None,
                     watched: self.watched,
                     in_background: false,
+                    // It ends with the fragment that reads it.
+                    time_left: None,
                 };
                 // A stream of this core holds a driver, and so, in turn, could hold one of these.
                 self.stream = Some(Box::pin(self.tablet.shard.fragment_for_fragment(target, request)).await?);

@@ -43,7 +43,7 @@ pub struct Driver {
 impl Driver {
     /// Makes the transaction it writes for known; nothing is read yet.
     pub fn new(tablet: Tablet, request: FragmentRequest) -> Result<Driver> {
-        let FragmentRequest { plan, context, view, partitions, modify, watched, in_background: _ } = request;
+        let FragmentRequest { plan, context, view, partitions, modify, watched, .. } = request;
         let clock = watched.then(|| {
             let env = tablet.shard.env().clone();
             Rc::new(move || env.now()) as execute::Clock

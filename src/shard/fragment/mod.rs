@@ -51,6 +51,8 @@ pub struct FragmentRequest {
     pub watched: bool,
     /// Nobody waits for it.
     pub in_background: bool,
+    /// After so long another node ends it by itself, also if word from the reader does not get through.
+    pub time_left: Option<Duration>,
 }
 
 /// What to do with the rows of a fragment.

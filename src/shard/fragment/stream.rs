@@ -227,8 +227,8 @@ impl FragmentStream {
                 if let Some(batch) = ready.next().await? {
                     return Ok(Some(batch));
                 }
-            } else if let Some(local) = streams.iter_mut().find(|stream| stream.is_local()) {
-                if let Some(batch) = local.next().await? {
+            } else if let Some(local) = streams.iter().position(FragmentStream::is_local) {
+                if let Some(batch) = FragmentStream::next_unless_failed(streams, local).await? {
                     return Ok(Some(batch));
                 }
             } else if streams.iter().all(|stream| matches!(stream.source, Source::Ended)) {
@@ -236,6 +236,28 @@ impl FragmentStream {
             } else if let Some(batch) = poll_fn(|context| FragmentStream::poll_remote(streams, context)).await? {
                 return Ok(Some(batch));
             }
+        }
+    }
+
+    /// The next batch of one stream, unless another one fails first: then the statement does, and more work would be in vain.
+    pub async fn next_unless_failed(streams: &mut [FragmentStream], at: usize) -> Result<Option<Batch>> {
+        let Some((before, [stream, after @ ..])) = streams.split_at_mut_checked(at) else { return Ok(None) };
+        let failed = poll_fn(|context| {
+            let failure = before.iter().chain(&*after).find_map(|other| other.failure(context));
+            failure.map_or(Poll::Pending, |error| Poll::Ready(Err(error)))
+        });
+        futures_lite::future::or(stream.next(), failed).await
+    }
+
+    /// See [`Distant::failure`].
+    fn failure(&self, context: &Context<'_>) -> Option<Error> {
+        match &self.source {
+            Source::Distant(distant) => distant.failure(context),
+            Source::Remote(remote) => remote.shard.peer(remote.target).ok()?.streams.with(remote.number, |stream| {
+                stream.waker = Some(context.waker().clone());
+                stream.end.as_ref()?.as_ref().err().filter(|_| stream.batches.is_empty()).cloned()
+            })?,
+            Source::Local(_) | Source::Ended => None,
         }
     }
 

@@ -141,6 +141,7 @@ async fn ids(shard: &Shard, scan: Scan, view: ReadView) -> Vec<i64> {
         modify: None,
         watched: false,
         in_background: false,
+        time_left: None,
     };
     let mut ids = Vec::new();
     for (batches, _) in run(shard, request).await {
@@ -196,6 +197,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
             partitions: Vec::new(),
             watched: false,
             in_background: false,
+            time_left: None,
             modify: Some(Modify {
                 table: Arc::new(table()),
                 kind,
@@ -253,6 +255,7 @@ fn a_reader_that_goes_away_stops_the_fragment() {
                 modify: None,
                 watched: false,
                 in_background: false,
+                time_left: None,
             };
             let mut stream = shard.fragment(TabletId(1), request).await.unwrap();
             if round % 2 == 0 {
@@ -286,6 +289,7 @@ fn what_cannot_be_read_is_refused() {
             modify: None,
             watched: false,
             in_background: false,
+            time_left: None,
         };
         let error = shard.fragment(TabletId(1), request).await.unwrap().next().await.unwrap_err();
         assert_eq!((error.state().as_str(), error.effect()), ("54001", crate::error::Effect::NotDone));

@@ -60,8 +60,6 @@ use way::Way;
 
 /// How long a request may be under way before its end counts as not known, besides the time that it may wait for locks.
 const CALL_MAX: Duration = Duration::from_secs(30);
-/// How long a fragment may run: as long as the transport allows. Its statement cancels it when that ends or its own time is up.
-const FRAGMENT_MAX: Duration = Duration::MAX;
 /// How long a piece of a snapshot may take.
 const PART_MAX: Duration = Duration::from_secs(60);
 /// How long a node has to take what is new.
@@ -214,15 +212,16 @@ impl Nodes {
         request: &FragmentRequest,
     ) -> Result<Found> {
         let body = body_of(tablet, request, &shard.catalog())?;
+        let deadline = shard.env().now().saturating_add(request.time_left.unwrap_or(Duration::MAX));
         let attempt = |way: Way| {
-            let body = body.clone();
+            let (body, time) = (body.clone(), deadline.saturating_sub(shard.env().now()));
             async move {
                 if let Some(seat) = self.seat_here(way) {
                     shard.call_core(seat.core, tablet, Request::Confirm).await?;
                     return Ok(Found::Here(seat.core));
                 }
                 let (node, core, body) = Nodes::sent(way, body);
-                let answer = self.0.transport.stream(node, core, Class::Fragments, body, FRAGMENT_MAX).await?;
+                let answer = self.0.transport.stream(node, core, Class::Fragments, body, time).await?;
                 Distant::open(shard, answer).await.map(Found::There)
             }
         };

@@ -4,7 +4,8 @@
 //! request, fragment   tablet u32 · wire form
 //!                     0xFFFFFFFF · one of these, to be passed on to the tablet's leader
 //! answer              wire form
-//! chunks              each part: length u32 · wire form of a batch, or of the end; parts may be cut anywhere
+//! chunks              each part: length u32 · wire form of a batch, or of the end; parts may be cut anywhere;
+//!                     an empty one says that the fragment has begun
 //! message             a message between Raft groups
 //! bulk request        a piece of a snapshot, answered as it is
 //! ```
@@ -24,6 +25,7 @@ use crate::{
     transport::{self, Chunks, Class, Handler, Peer, Reply},
 };
 use bytes::Bytes;
+use futures_lite::future;
 
 /// Takes what comes in.
 pub struct Server(pub Shard);
@@ -127,7 +129,9 @@ fn check_member(shard: &Shard, peer: &Peer) -> Result<()> {
 }
 
 async fn stream(shard: &Shard, request: transport::Request, mut chunks: Chunks) {
-    let end = run(shard, &request, &mut chunks).await;
+    // A fragment may work for long, or wait for a lock, without having anything to send.
+    let abandoned = chunks.abandoned();
+    let end = future::or(async { Err(abandoned.await) }, run(shard, &request, &mut chunks)).await;
     let sent = send::<Result<Box<Summary>>>(&mut chunks, &end).await;
     chunks.finish(sent);
 }
@@ -142,6 +146,8 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
         Some(_) => shard.fragment_passed_on(tablet, fragment).await?,
         None => shard.fragment_on(request.core, tablet, fragment).await?,
     };
+    // The reader has work of its own to begin.
+    chunks.send(Bytes::from_static(&[0; 4])).await?;
     while let Some(batch) = stream.next().await? {
         send::<Batch>(chunks, &batch).await?;
     }

@@ -32,7 +32,7 @@ struct Shared {
 }
 
 impl Distant {
-    /// Reads ahead by itself, up to a window. Fails if the first thing to come is an error.
+    /// Waits until the fragment has begun, or is refused. From then on it reads ahead by itself, up to a window.
     pub async fn open(shard: &Shard, answer: Answer) -> Result<Distant> {
         let shared = Rc::new(Shared::default());
         let reader = shared.clone();
@@ -50,6 +50,13 @@ impl Distant {
     /// Whether something is here already.
     pub fn is_ready(&self) -> bool {
         !self.shared.batches.borrow().is_empty() || self.shared.end.borrow().is_some()
+    }
+
+    /// The error, if that is the next thing to come; else the task is woken when there is news.
+    pub fn failure(&self, context: &Context<'_>) -> Option<Error> {
+        *self.shared.waker.borrow_mut() = Some(context.waker().clone());
+        let end = self.shared.end.borrow();
+        end.as_ref()?.as_ref().err().filter(|_| self.shared.batches.borrow().is_empty()).cloned()
     }
 
     /// The next batch, or the end.
@@ -84,7 +91,9 @@ impl Shared {
             while let Some(length) = whole_part(&buffer)? {
                 let part = &buffer[4..length];
                 // The second byte of a message says what it is: a batch, or the end.
-                if let Ok(batch) = wire::decode::<Batch>(part, None) {
+                if part.is_empty() {
+                    self.wake();
+                } else if let Ok(batch) = wire::decode::<Batch>(part, None) {
                     self.put(batch).await;
                 } else {
                     return wire::decode::<Result<Box<Summary>>>(part, None).and_then(|end| end);

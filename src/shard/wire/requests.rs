@@ -119,7 +119,7 @@ named! {
 }
 
 // The context stands last: see [`super::context`].
-record!(FragmentRequest { plan, view, partitions, modify, watched, in_background, context });
+record!(FragmentRequest { plan, view, partitions, modify, watched, in_background, time_left, context });
 
 record!(Modify { table, kind, transaction, statement, tables, patience, may_move, returning });
 

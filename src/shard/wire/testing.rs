@@ -46,7 +46,16 @@ pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
 pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
     let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3 };
     let partitions = vec![PartitionId(1), PartitionId(500)];
-    FragmentRequest { plan, context: Arc::default(), view, partitions, modify, watched: true, in_background: false }
+    FragmentRequest {
+        plan,
+        context: Arc::default(),
+        view,
+        partitions,
+        modify,
+        watched: true,
+        in_background: false,
+        time_left: None,
+    }
 }
 
 /// Fails unless the plans of a statement arrive as they are sent, both where the tables are known and where they are not.

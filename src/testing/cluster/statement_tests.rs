@@ -9,11 +9,19 @@ use crate::{
     coordinator::{Session, Startup},
     error::Result,
     node::client::run_script,
+    shard::{Response, Shard, wire},
 };
 use futures_lite::future::zip;
 
 /// By then the partitions of a new cluster are led where they shall be.
 const BALANCED: Duration = Duration::from_secs(30);
+
+/// By a request for one row, and by fragments.
+const DELETES: [&str; 2] = ["DELETE FROM late WHERE k = 1", "DELETE FROM late"];
+
+fn shard(machine: &Machine) -> Shard {
+    machine.door(0).expect("it serves").coordinator.shard().clone()
+}
 
 /// Unlike a [`Client`] it never loses patience.
 fn session(machine: &Machine) -> Session {
@@ -95,9 +103,8 @@ fn what_another_node_has_acknowledged_is_seen_by_all_that_begins_later() {
 fn a_lock_on_another_node_is_waited_for_as_long_as_the_session_says() {
     with_table(|Scenario { env, machines, .. }| async move {
         env.sleep(BALANCED).await;
-        for machine in &machines.all {
+        for (machine, delete) in machines.all.iter().flat_map(|machine| DELETES.map(|delete| (machine, delete))) {
             let (mut holder, mut waiter) = (session(machine), session(machine));
-            let delete = "DELETE FROM late WHERE k = 1";
             ask(&mut holder, "INSERT INTO late VALUES (1)").await.unwrap();
             ask(&mut holder, &format!("BEGIN; {delete}")).await.unwrap();
             for (limit, state) in [("statement_timeout", "57014"), ("lock_timeout", "55P03")] {
@@ -112,6 +119,93 @@ fn a_lock_on_another_node_is_waited_for_as_long_as_the_session_says() {
                 ask(&mut holder, "ROLLBACK").await.unwrap();
             };
             assert_eq!(zip(ask(&mut waiter, delete), holding).await.0.unwrap(), "DELETE 1");
+        }
+    });
+}
+
+#[test]
+fn a_statement_ends_at_its_deadline_on_nodes_that_are_not_told() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        ask(&mut session(&machines.all[0]), "INSERT INTO late VALUES (1)").await.unwrap();
+        let waits = |machine: &Machine| !shard(machine).sequencer().shared().waits().oldest().is_empty();
+        for (machine, delete) in machines.all.iter().flat_map(|machine| DELETES.map(|delete| (machine, delete))) {
+            let (mut holder, mut waiter) = (session(machine), session(machine));
+            ask(&mut holder, &format!("BEGIN; {delete}")).await.unwrap();
+            ask(&mut waiter, "SET statement_timeout = 1000").await.unwrap();
+            let cutting = async {
+                env.sleep(Duration::from_millis(950)).await;
+                assert!(machines.all.iter().any(waits));
+                machines.all.iter().for_each(|other| machines.simulation.cut(machine.address, other.address));
+                // Long before anybody is missed.
+                env.sleep(Duration::from_millis(250)).await;
+                assert!(!machines.all.iter().any(waits), "{delete}");
+                machines.simulation.mend_all();
+            };
+            assert_eq!(zip(ask(&mut waiter, delete), cutting).await.0.unwrap_err().state(), SqlState::QUERY_CANCELED);
+            ask(&mut holder, "ROLLBACK").await.unwrap();
+            env.sleep(Duration::from_secs(5)).await;
+        }
+    });
+}
+
+#[test]
+fn a_cursor_outlives_the_deadline_of_the_statement_that_began_it() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let session = &mut session(&machines.all[0]);
+        ask(session, "INSERT INTO late SELECT generate_series(1, 200)").await.unwrap();
+        ask(session, "SET statement_timeout = 1000; BEGIN; DECLARE c CURSOR FOR SELECT k FROM late").await.unwrap();
+        for fetch in ["FETCH 1", "FETCH 199"] {
+            env.sleep(Duration::from_secs(2)).await;
+            assert!(ask(session, &format!("{fetch} FROM c")).await.unwrap().ends_with(fetch));
+        }
+    });
+}
+
+/// One fragment waits for a lock that is never given back, and all others fail.
+#[test]
+fn the_first_error_ends_a_statement_wherever_it_waits() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let holder = &mut session(&machines.all[0]);
+        ask(holder, "INSERT INTO late SELECT generate_series(1, 4)").await.unwrap();
+        for (machine, key) in machines.all.iter().flat_map(|machine| (1..=4).map(move |key| (machine, key))) {
+            ask(holder, &format!("ROLLBACK; BEGIN; DELETE FROM late WHERE k = {key}")).await.unwrap();
+            let delete = format!("DELETE FROM late WHERE 1 / (k = {key})::int = 1");
+            let ended = env.timeout(Duration::from_secs(1), ask(&mut session(machine), &delete)).await;
+            assert_eq!(ended.expect("it ends").unwrap_err().state(), SqlState::DIVISION_BY_ZERO);
+        }
+    });
+}
+
+#[test]
+fn who_does_not_lead_tells_another_node_who_does() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let [leader, other] = [0, 1].map(|at| shard(&machines.all[at]));
+        let refusal = other.replicas().expect("it has some").led_elsewhere(leader.led()[0]);
+        let mut bytes = Vec::new();
+        wire::encode(&Err::<Response, _>(refusal), None, &mut bytes).unwrap();
+        let refusal = wire::decode::<Result<Response>>(&bytes, None).unwrap().unwrap_err();
+        let entry = refusal.not_owner().expect("it names them");
+        assert_eq!((entry.leader.map(|seat| seat.node), entry.replicas.len()), (Some(leader.node()), 3));
+    });
+}
+
+#[test]
+fn who_answers_no_pings_is_suspected_until_it_does() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        let (watcher, other) = (shard(&machines.all[0]), &machines.all[1]);
+        let pulse =
+            || watcher.nodes().and_then(|nodes| nodes.pulse(other.id, watcher.env().now())).expect("it has one");
+        for _ in 0..2 {
+            env.sleep(BALANCED).await;
+            assert!(!pulse().is_suspected && pulse().phi < 1.0 && !pulse().round_trip.is_zero(), "{:?}", pulse());
+            machines.stop(other, false);
+            env.sleep(Duration::from_secs(3)).await;
+            assert!(pulse().is_suspected && pulse().phi > 8.0, "{:?}", pulse());
+            machines.start(other).expect("it starts");
         }
     });
 }
