@@ -43,6 +43,8 @@ const KEEP_ALIVE: Duration = Duration::from_millis(400);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
 /// Entries that a busy follower applies at once.
 const COMMIT_STRIDE: u64 = 32;
+/// Bytes of entries that a group may keep in memory for replicas that lag, however little memory there is.
+const ENTRY_BYTES_MIN: usize = 2 << 20;
 /// Bytes of log that replicas keep before they let go of some.
 const KEPT_LOG_BYTES_MAX: u64 = 256 << 20;
 
@@ -148,6 +150,7 @@ impl Cluster {
         // A cluster that grows has more tablets by and by.
         let usual = self.topology.settings.tablets_per_core * usize::from(config.replication_factor);
         let trees = here.max(all.div_ceil(cores.max(1))).max(usual);
+        let tree_bytes = memory_bytes / trees.max(1);
         let dir = config.data_dir.join(of_shard(shard)).join("tablets");
         replicas::Options {
             node: self.own,
@@ -156,10 +159,11 @@ impl Cluster {
                 // Nobody reads from followers: they may hear later what is committed, and of more at once.
                 announce_commits: false,
                 commit_stride: COMMIT_STRIDE,
+                log_bytes_max: (tree_bytes / 8).clamp(ENTRY_BYTES_MIN, raft::Options::default().log_bytes_max),
                 ..raft::Options::default()
             }),
             tick: TICK,
-            lsm: lsm::Options::new(dir.clone(), memory_bytes / trees.max(1)),
+            lsm: lsm::Options::new(dir.clone(), tree_bytes),
             dir,
             keep_every: Duration::from_secs(5),
             kept_bytes_max: KEPT_LOG_BYTES_MAX,
