@@ -32,7 +32,7 @@ pub(super) fn pin(cpu: usize) -> io::Result<()> {
 
 /// Has the calling thread, when it is woken, wait until whoever runs on its processor is through (SCHED_BATCH); its share stays.
 /// A policy that somebody has chosen for it stays, too.
-pub fn take_turns() -> io::Result<()> {
+pub(super) fn take_turns() -> io::Result<()> {
     // SAFETY: an all-zero sched_param is valid, and is only read. Covered by `lists_and_pins`.
     let failed = unsafe {
         libc::sched_getscheduler(0) == libc::SCHED_OTHER

@@ -214,6 +214,15 @@ impl Env {
         }
     }
 
+    /// For a core that shares its processor with those of other nodes: they would interrupt each other with every message, and
+    /// with every write to their logs.
+    pub fn take_turns(&self) {
+        match self {
+            Env::Glommio(handle) => handle.take_turns(),
+            Env::Sim(_) => {}
+        }
+    }
+
     /// Fills `bytes` with randomness: fit for keys and secrets on glommio, drawn from the seed in the simulator.
     pub fn fill_random(&self, bytes: &mut [u8]) {
         match self {

@@ -174,9 +174,8 @@ impl Node {
     fn spawn(&mut self, cpu: usize, is_crowded: bool, start: serve::Start, mailbox: Mailbox) -> Result<()> {
         let name = format!("shard-{}", start.id);
         let thread = env::glommio::start_shard(Some(cpu), &name, move |env| {
-            // Cores of several nodes on one processor would interrupt each other with every message.
-            if is_crowded && let Err(error) = env::cpu::take_turns() {
-                tracing::debug!(%error, "cores that share a processor interrupt each other");
+            if is_crowded {
+                env.take_turns();
             }
             let options = serve::shard_options(&start, mailbox);
             serve::run(env, start, options)

@@ -19,6 +19,9 @@ use std::{
     rc::Rc,
 };
 
+/// Room for several batches of short frames: a buffer that was taken leaves none, and would grow anew frame by frame.
+const ROOM_BYTES: usize = 4 << 10;
+
 /// The buffer of one class.
 #[derive(Default)]
 pub(super) struct Outbox {
@@ -33,6 +36,9 @@ impl Outbox {
     pub fn put(&self, body: Body) {
         let mut buffer = self.buffer.borrow_mut();
         let was_empty = buffer.is_empty();
+        if buffer.capacity() - buffer.len() < ROOM_BYTES / 8 {
+            buffer.reserve(ROOM_BYTES);
+        }
         frame::put(&mut buffer, body);
         drop(buffer);
         if was_empty {

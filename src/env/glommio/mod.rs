@@ -141,6 +141,16 @@ impl Handle {
         self.0.network.runnable.yield_if_needed().await;
     }
 
+    pub(super) fn take_turns(&self) {
+        let take_turns = || {
+            if let Err(error) = super::cpu::take_turns() {
+                tracing::debug!(%error, "threads that share a processor interrupt each other");
+            }
+        };
+        take_turns();
+        drop(self.0.network.writer.run(take_turns));
+    }
+
     pub(super) fn fill_random(&self, bytes: &mut [u8]) {
         let mut filled = 0;
         while filled < bytes.len() {

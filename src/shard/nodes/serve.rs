@@ -27,6 +27,9 @@ use crate::{
 use bytes::Bytes;
 use futures_lite::future;
 
+/// Enough for an answer without rows.
+const SHORT_ANSWER_BYTES: usize = 32;
+
 /// Takes what comes in.
 pub struct Server(pub Shard);
 
@@ -50,7 +53,7 @@ impl Handler for Server {
         }
         reply.answer_with(TaskClass::Query, async move {
             let answer = answer(&shard, &request).await;
-            let mut bytes = Vec::new();
+            let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
             wire::encode(&answer, None, &mut bytes)?;
             Ok(Bytes::from(bytes))
         });

@@ -70,8 +70,8 @@ impl Nodes {
         let (topology, transport) = (self.topology(), &self.0.transport);
         let last = self.0.leaders.borrow().get(&tablet).copied();
         let seats = topology.places(tablet).map(|place| place.seat);
-        let (lost, near): (Vec<Seat>, Vec<Seat>) = seats.partition(|seat| transport.has_lost(seat.node, seat.core));
-        let mut ways: Vec<Way> = near.into_iter().map(Way::To).collect();
+        let is_lost = |way: &Way| matches!(way, Way::To(seat) if transport.has_lost(seat.node, seat.core));
+        let (lost, mut ways): (Vec<Way>, Vec<Way>) = seats.map(Way::To).partition(is_lost);
         // It may be known from a newer map than this core's.
         ways.extend(last.filter(|way| !ways.contains(way) && matches!(way, Way::To(seat) if self.is_near(*seat))));
         // A replica on this node names the leader without a message.
@@ -88,7 +88,7 @@ impl Nodes {
             ways.extend(helpers);
         }
         // Waiting for one that may be dead holds everybody up.
-        ways.extend(lost.into_iter().map(Way::To));
+        ways.extend(lost);
         Ways { all: ways, tried: 0 }
     }
 
