@@ -3,7 +3,7 @@
 //!
 //! Single-threaded. A statement awaits everything that may be given up through [`Cancel::race`]; commits are not raced,
 //! because once a commit is under way its outcome must be known. What is dropped is cancelled wherever it runs; besides, fragments
-//! and waits for locks take the statement's [deadline](Cancel::deadline) along.
+//! and waits for locks take the statement's [deadline](Cancel::deadline()) along.
 
 use crate::{
     base::sqlstate::SqlState,

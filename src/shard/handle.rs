@@ -267,9 +267,8 @@ impl Tablet {
             }
             Request::Outcome { transaction } => transactions.outcome(transaction).await.map(Response::Outcome),
             Request::Recovered => {
-                let shard = &self.shard.0;
-                while !shard.recovered.get() {
-                    shard.on_recovered.wait().await;
+                while !self.shard.0.recovered.get() {
+                    self.shard.0.on_recovered.wait().await;
                 }
                 Ok(Response::Done)
             }
