@@ -98,10 +98,7 @@ impl Session {
             starting.push(Box::pin(async move { at.fragment(tablet, request).await.map(|stream| (tablet, stream)) }));
         }
         let starting = async { join_all(starting).await.into_iter().collect::<Result<Vec<_>>>() };
-        // A fragment that comes after the end of its transaction is refused; after a rollback to a savepoint it may not be.
-        let may_stop = self.open_transaction().savepoints.is_empty();
-        let streams = if may_stop { self.cancel.race(starting).await } else { starting.await };
-        let streams = streams.map_err(|error| self.named(error))?;
+        let streams = self.cancel.race(starting).await.map_err(|error| self.named(error))?;
         self.end_rows(streams, table, input, context).await
     }
 

@@ -248,6 +248,22 @@ fn a_write_that_comes_after_the_end_of_its_transaction_holds_nothing() {
 }
 
 #[test]
+fn a_first_write_that_was_overtaken_by_its_rollback_is_not_committed() {
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path().into(), |shard| async move {
+        let client = Client::begin(&shard);
+        let rollback = Request::Rollback { transaction: client.id, statements: 1..=2, keep_locks: false };
+        shard.call(TabletId(0), rollback).await.unwrap();
+        assert_eq!(state(client.write(0, 1, vec![put("late", "1")]).await), "40001");
+        client.write(0, 3, vec![put("kept", "3")]).await.unwrap();
+        assert_eq!(state(client.write(0, 2, vec![put("late", "2")]).await), "40001");
+        client.commit(0).await.unwrap();
+        assert_eq!(get(&shard, 0, now(&shard), "late").await, None);
+        assert_eq!(get(&shard, 0, now(&shard), "kept").await.as_deref(), Some("3"));
+    });
+}
+
+#[test]
 fn a_rollback_to_a_savepoint_gives_back_what_was_locked_since() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     base::{
-        hash::{HashMap, HashSet},
+        hash::HashMap,
         ids::{StorageId, TabletId, TransactionId},
         limits::ABORTED_REMEMBERED_MAX,
         time::Timestamp,
@@ -96,30 +96,34 @@ pub enum Ender {
     Participants { are_asked: bool },
 }
 
-/// The transactions aborted last, so that a write of theirs that comes late, by way of another core, does not open them
-/// again: nobody would end them then. Such a write is sent before its sender hears of the end, so it is never late by much.
+/// The transactions and statements aborted last, so that a write of theirs that comes late, by another way, does not open a
+/// transaction: nobody would take it back then. Such a write is sent before its sender hears of the end, so it is never late by much.
 #[derive(Default)]
 pub struct Aborted {
-    known: HashSet<TransactionId>,
-    order: VecDeque<TransactionId>,
+    /// The last statement that is over.
+    known: HashMap<TransactionId, u32>,
+    order: VecDeque<(TransactionId, u32)>,
 }
 
 impl Aborted {
-    /// Remembers one and forgets the oldest.
-    pub fn add(&mut self, transaction: TransactionId) {
-        if self.known.insert(transaction) {
-            self.order.push_back(transaction);
+    /// Remembers that a transaction's statements up to `last` are over, and forgets the oldest such thing.
+    pub fn add(&mut self, transaction: TransactionId, last: u32) {
+        if self.contains(transaction, last) {
+            return;
         }
+        self.known.insert(transaction, last);
+        self.order.push_back((transaction, last));
         if self.order.len() > ABORTED_REMEMBERED_MAX
-            && let Some(oldest) = self.order.pop_front()
+            && let Some((oldest, last)) = self.order.pop_front()
+            && self.known.get(&oldest) == Some(&last)
         {
             self.known.remove(&oldest);
         }
     }
 
-    /// Whether it is one of them.
-    pub fn contains(&self, transaction: TransactionId) -> bool {
-        self.known.contains(&transaction)
+    /// Whether a statement is one of them.
+    pub fn contains(&self, transaction: TransactionId, statement: u32) -> bool {
+        self.known.get(&transaction).is_some_and(|last| statement <= *last)
     }
 }
 

@@ -89,7 +89,7 @@ impl Transactions {
         let now = self.0.env.now();
         let mut state = self.0.state.borrow_mut();
         let is_over = state.prepared.contains_key(&transaction) || state.decided.contains_key(&transaction);
-        if is_over || state.aborted.contains(transaction) {
+        if is_over || state.aborted.contains(transaction, statement) {
             return Err(gone());
         }
         let is_first = !state.open.contains_key(&transaction);
@@ -258,7 +258,10 @@ impl Transactions {
     pub fn rollback(&self, transaction: TransactionId, statements: RangeInclusive<u32>, keep_locks: bool) {
         let mut state = self.0.state.borrow_mut();
         let state = &mut *state;
-        let Some(open) = state.open.get_mut(&transaction) else { return };
+        let Some(open) = state.open.get_mut(&transaction) else {
+            // It may have overtaken their first write.
+            return state.aborted.add(transaction, *statements.end());
+        };
         open.first_alive = open.first_alive.max(statements.end().saturating_add(1));
         let before = open.buffer.bytes();
         open.buffer.rollback(&statements);
@@ -296,7 +299,7 @@ impl Transactions {
 
     /// Ends a transaction that may have writes here, now or on their way by way of another core: those come too late.
     pub fn abort(&self, transaction: TransactionId) {
-        self.0.state.borrow_mut().aborted.add(transaction);
+        self.0.state.borrow_mut().aborted.add(transaction, u32::MAX);
         self.abort_open(transaction);
     }
 
