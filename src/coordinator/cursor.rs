@@ -56,7 +56,9 @@ impl Session {
             Body::Query(node) => {
                 let mut view = self.read_view();
                 view.statement = self.open_transaction().statement + 1;
-                Run::Query(Box::new(self.query_at(node, context, view, None)?))
+                let mut query = self.query_at(node, context, view, None)?;
+                query.deadline = None;
+                Run::Query(Box::new(query))
             }
             Body::PointRead(read) => {
                 let batch = self.point_read(read, &context).await?;
@@ -135,7 +137,6 @@ impl Session {
         let portal = self.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
         let (batch, run) = match portal.suspended.take() {
             Some(Run::Query(mut query)) => {
-                query.deadline = None;
                 let Some(batch) = self.next_of_query(&mut query).await? else { return Ok(None) };
                 let (first, rest) = split(batch, rows_max);
                 query.put_back(rest);
