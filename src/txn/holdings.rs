@@ -16,7 +16,7 @@
 
 use super::{
     Changes, Failure, ReadView, Transactions,
-    failure::{conflict, moved},
+    failure::{conflict, moved, taken_over},
     gate::Gate,
     state::Open,
 };
@@ -278,6 +278,7 @@ impl Transactions {
 
     /// Fails unless the tablet held exactly these partitions at the view's time.
     pub async fn check_holds(&self, view: &ReadView, partitions: &[PartitionId]) -> Result<(), Failure> {
+        self.check_own_writes(view)?;
         match self.holdings(view).await? {
             Some(holdings) if holdings.at(view.snapshot) != partitions => Err(moved()),
             _ => Ok(()),
@@ -286,10 +287,19 @@ impl Transactions {
 
     /// Fails if a key that was read, or found missing, belonged to another tablet at the view's time.
     pub async fn check_read(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        self.check_own_writes(view)?;
         let Some(holdings) = self.holdings(view).await? else { return Ok(()) };
         let held = holdings.at(view.snapshot);
         let is_here = |partition| held.binary_search(&partition).is_ok();
         if keys.iter().filter_map(|key| partition_of(key)).all(is_here) { Ok(()) } else { Err(moved()) }
+    }
+
+    /// Fails if the reader may have written to a former leader: it would miss its own rows, and learn why only at its commit.
+    fn check_own_writes(&self, view: &ReadView) -> Result<(), Failure> {
+        match view.transaction {
+            Some(transaction) if transaction.0 < self.0.led_from.0 => Err(taken_over()),
+            _ => Ok(()),
+        }
     }
 
     /// Whether a writer who has seen everything up to `snapshot` may write a key here; else what it has to wait for, or why not.

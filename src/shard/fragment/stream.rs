@@ -1,4 +1,7 @@
 //! Streams of batches between a fragment and its reader.
+//!
+//! A fragment that only reads, and loses its leader before it has given anything, is run once more with the next one. An aggregate
+//! gives nothing until its end, and leaders move also when all is well.
 
 use super::{FragmentRequest, Summary, driver::Driver};
 use crate::{
@@ -28,6 +31,7 @@ use std::{
     rc::Rc,
     sync::Arc,
     task::{Context, Poll, Waker},
+    time::Duration,
 };
 
 /// The batches that a fragment puts out. Dropping it stops the fragment.
@@ -35,6 +39,26 @@ pub struct FragmentStream {
     source: Source,
     context: Arc<sql::expr::Context>,
     summary: Summary,
+    /// As long as the fragment could be run again without the reader noticing.
+    rerun: Option<Box<Rerun>>,
+}
+
+/// How a fragment was started.
+struct Rerun {
+    shard: Shard,
+    tablet: TabletId,
+    request: FragmentRequest,
+    max: usize,
+    began: Duration,
+}
+
+impl Rerun {
+    async fn start(&self) -> Result<Source> {
+        let passed = self.shard.env().now().saturating_sub(self.began);
+        let time_left = self.request.time_left.map(|left| left.saturating_sub(passed));
+        let request = FragmentRequest { time_left, ..self.request.clone() };
+        Ok(self.shard.fragment_within(self.tablet, Asker::Own, request, self.max).await?.source)
+    }
 }
 
 enum Source {
@@ -43,6 +67,8 @@ enum Source {
     Remote(Remote),
     /// The rows are on another node.
     Distant(Distant),
+    /// The next leader is looked for in the reader's task.
+    Lost(Box<Rerun>),
     Ended,
 }
 
@@ -72,7 +98,7 @@ pub(in crate::shard) struct Stream {
 impl Shard {
     /// Starts a fragment on the tablet that holds its rows.
     pub async fn fragment(&self, tablet: TabletId, request: FragmentRequest) -> Result<FragmentStream> {
-        self.fragment_within(tablet, Asker::Own, request, STATEMENT_FRAGMENTS_PER_PEER_MAX).await
+        self.own_fragment(tablet, request, STATEMENT_FRAGMENTS_PER_PEER_MAX).await
     }
 
     /// Starts a fragment for another one that runs here.
@@ -81,7 +107,14 @@ impl Shard {
         tablet: TabletId,
         request: FragmentRequest,
     ) -> Result<FragmentStream> {
-        self.fragment_within(tablet, Asker::Own, request, FRAGMENTS_PER_PEER_MAX).await
+        self.own_fragment(tablet, request, FRAGMENTS_PER_PEER_MAX).await
+    }
+
+    async fn own_fragment(&self, tablet: TabletId, request: FragmentRequest, max: usize) -> Result<FragmentStream> {
+        let rerun = (tablet.home_shard().is_none() && request.modify.is_none()).then(|| {
+            Box::new(Rerun { shard: self.clone(), tablet, request: request.clone(), max, began: self.env().now() })
+        });
+        Ok(FragmentStream { rerun, ..self.fragment_within(tablet, Asker::Own, request, max).await? })
     }
 
     /// Starts a fragment for another node that does not reach the tablet's leader.
@@ -114,10 +147,7 @@ impl Shard {
         let nodes = self.reach()?;
         match Box::pin(nodes.fragment(self, tablet, asker, &request)).await? {
             Found::Here(core) => self.fragment_core(core, tablet, request, max).await,
-            Found::There(distant) => {
-                let (context, summary) = (request.context.clone(), Summary::default());
-                Ok(FragmentStream { source: Source::Distant(distant), context, summary })
-            }
+            Found::There(distant) => Ok(FragmentStream::new(Source::Distant(distant), request.context)),
         }
     }
 
@@ -140,11 +170,11 @@ impl Shard {
         request: FragmentRequest,
         max: usize,
     ) -> Result<FragmentStream> {
-        let (context, summary) = (request.context.clone(), Summary::default());
+        let context = request.context.clone();
         if target == self.id() {
             count(&self.0.fragments, 1);
             let driver = Driver::new(self.tablet(tablet)?, request)?;
-            return Ok(FragmentStream { source: Source::Local(Box::new(driver)), context, summary });
+            return Ok(FragmentStream::new(Source::Local(Box::new(driver)), context));
         }
         let peer = self.peer(target)?;
         let number = peer
@@ -159,7 +189,7 @@ impl Shard {
         peer.requests.send(ask).await.map_err(|_| stopping())?;
         unsent.number = None;
         let remote = Remote { shard: self.clone(), target, number, serial, taken: 0, ended: false };
-        Ok(FragmentStream { source: Source::Remote(remote), context, summary })
+        Ok(FragmentStream::new(Source::Remote(remote), context))
     }
 
     /// Runs a fragment here for a reader on another core.
@@ -204,19 +234,31 @@ impl Drop for Unsent<'_> {
 }
 
 impl FragmentStream {
+    fn new(source: Source, context: Arc<sql::expr::Context>) -> FragmentStream {
+        FragmentStream { source, context, summary: Summary::default(), rerun: None }
+    }
+
     /// The next batch; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Batch>> {
-        let next = match &mut self.source {
-            Source::Ended => return Ok(None),
-            Source::Local(driver) => match driver.next().await {
-                Ok(Some(batch)) => Next::Batch(batch),
-                Ok(None) => Next::End(Ok(Box::new(driver.take_summary()))),
-                Err(error) => Next::End(Err(error)),
-            },
-            Source::Remote(remote) => poll_fn(|context| remote.poll_next(context)).await,
-            Source::Distant(distant) => poll_fn(|context| distant.poll_next(context)).await,
-        };
-        self.take(next)
+        loop {
+            let next = match &mut self.source {
+                Source::Ended => return Ok(None),
+                Source::Lost(rerun) => {
+                    self.source = Box::pin(rerun.start()).await?;
+                    continue;
+                }
+                Source::Local(driver) => match driver.next().await {
+                    Ok(Some(batch)) => Next::Batch(batch),
+                    Ok(None) => Next::End(Ok(Box::new(driver.take_summary()))),
+                    Err(error) => Next::End(Err(error)),
+                },
+                Source::Remote(remote) => poll_fn(|context| remote.poll_next(context)).await,
+                Source::Distant(distant) => poll_fn(|context| distant.poll_next(context)).await,
+            };
+            if let Some(batch) = self.take(next)? {
+                return Ok(Some(batch));
+            }
+        }
     }
 
     /// The next batch of whichever stream has one; `None` when all have ended. What other cores have sent comes first, so
@@ -251,23 +293,24 @@ impl FragmentStream {
 
     /// See [`Distant::failure`].
     fn failure(&self, context: &Context<'_>) -> Option<Error> {
-        match &self.source {
+        let error = match &self.source {
             Source::Distant(distant) => distant.failure(context),
             Source::Remote(remote) => remote.shard.peer(remote.target).ok()?.streams.with(remote.number, |stream| {
                 stream.waker = Some(context.waker().clone());
                 stream.end.as_ref()?.as_ref().err().filter(|_| stream.batches.is_empty()).cloned()
             })?,
-            Source::Local(_) | Source::Ended => None,
-        }
+            Source::Local(_) | Source::Lost(_) | Source::Ended => None,
+        };
+        error.filter(|error| self.rerun.is_none() || !is_elsewhere(error, false))
     }
 
-    /// The next of any stream from another core; `None` when one has ended.
+    /// The next of any stream from another core; `None` when one has ended or is lost.
     fn poll_remote(streams: &mut [FragmentStream], context: &mut Context<'_>) -> Poll<Result<Option<Batch>>> {
         for stream in streams {
             let next = match &mut stream.source {
                 Source::Remote(remote) => remote.poll_next(context),
                 Source::Distant(distant) => distant.poll_next(context),
-                Source::Local(_) | Source::Ended => Poll::Pending,
+                Source::Local(_) | Source::Lost(_) | Source::Ended => Poll::Pending,
             };
             if let Poll::Ready(next) = next {
                 return Poll::Ready(stream.take(next));
@@ -277,9 +320,13 @@ impl FragmentStream {
     }
 
     fn take(&mut self, next: Next) -> Result<Option<Batch>> {
-        match next {
-            Next::Batch(batch) => Ok(Some(batch)),
-            Next::End(end) => {
+        match (next, self.rerun.take()) {
+            (Next::Batch(batch), _) => Ok(Some(batch)),
+            (Next::End(Err(error)), Some(rerun)) if is_elsewhere(&error, false) => {
+                self.source = Source::Lost(rerun);
+                Ok(None)
+            }
+            (Next::End(end), _) => {
                 self.source = Source::Ended;
                 self.summary = *end?;
                 self.context.add_setting_changes(mem::take(&mut self.summary.setting_changes));
@@ -288,9 +335,9 @@ impl FragmentStream {
         }
     }
 
-    /// Whether the rows are on this core, which reads them only while `next` is awaited.
+    /// Whether the work is this core's, which does it only while `next` is awaited.
     pub fn is_local(&self) -> bool {
-        matches!(self.source, Source::Local(_))
+        matches!(self.source, Source::Local(_) | Source::Lost(_))
     }
 
     /// Whether something from another core is here already.

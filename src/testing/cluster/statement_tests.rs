@@ -163,6 +163,44 @@ fn a_cursor_outlives_the_deadline_of_the_statement_that_began_it() {
     });
 }
 
+/// The fragments of the second count have begun, and those of the session's own node have read nothing yet.
+#[test]
+fn a_fragment_that_has_given_nothing_goes_on_with_the_next_leader() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (own, count) = (&machines.all[0], "SELECT count(*) FROM late");
+        let session = &mut session(own);
+        ask(session, "INSERT INTO late SELECT generate_series(1, 200)").await.unwrap();
+        ask(session, &format!("BEGIN; DECLARE c CURSOR FOR {count} UNION ALL {count}; FETCH 1 FROM c")).await.unwrap();
+        machines.all.iter().for_each(|other| machines.simulation.cut(own.address, other.address));
+        env.sleep(Duration::from_secs(4)).await;
+        machines.simulation.mend_all();
+        env.sleep(Duration::from_secs(4)).await;
+        assert_eq!(ask(session, "FETCH 1 FROM c").await.unwrap(), "Int8(200)\nFETCH 1");
+    });
+}
+
+#[test]
+fn a_transaction_whose_writes_were_lost_with_a_leader_does_not_read_on_without_them() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let mut readers = Vec::new();
+        for key in 0..24 {
+            let mut session = session(&machines.all[0]);
+            ask(&mut session, &format!("BEGIN; INSERT INTO late VALUES ({key})")).await.unwrap();
+            readers.push((session, format!("SELECT k FROM late WHERE {} = {key}", ["k", "k + 0"][key % 2])));
+        }
+        machines.stop(&machines.all[1], false);
+        env.sleep(Duration::from_secs(10)).await;
+        for (session, read) in &mut readers {
+            match ask(session, read).await {
+                Ok(found) => assert!(found.ends_with("SELECT 1"), "{read}: {found}"),
+                Err(error) => assert_eq!(error.state(), SqlState::SERIALIZATION_FAILURE, "{error:?}"),
+            }
+        }
+    });
+}
+
 /// One fragment waits for a lock that is never given back, and all others fail.
 #[test]
 fn the_first_error_ends_a_statement_wherever_it_waits() {
