@@ -112,10 +112,12 @@ pub enum Stage {
     Send,
     /// Records go to the device.
     Write,
+    /// All is sent and handed in: what follows belongs to the next turn.
+    Next,
 }
 
 impl Stage {
-    const COUNT: usize = Stage::Write as usize + 1;
+    const COUNT: usize = Stage::Next as usize + 1;
 }
 
 /// The exit code of a process that stopped because its disk failed it (EX_SOFTWARE).
@@ -145,6 +147,16 @@ impl Env {
     pub fn now(&self) -> Duration {
         match self {
             Env::Glommio(handle) => handle.now(),
+            Env::Sim(handle) => handle.now(),
+        }
+    }
+
+    /// What [`Env::now`] gave last, or would have given when the turn began if that is later. It costs nothing, and lags by as long
+    /// as the core has worked since: good for time limits and statistics, never for a lease.
+    #[inline]
+    pub fn recently(&self) -> Duration {
+        match self {
+            Env::Glommio(handle) => handle.recently(),
             Env::Sim(handle) => handle.now(),
         }
     }
@@ -211,6 +223,14 @@ impl Env {
         match self {
             Env::Glommio(handle) => handle.after_turn(stage).await,
             Env::Sim(_) => {}
+        }
+    }
+
+    /// The number of the turn that runs; the simulator has none.
+    pub fn turn(&self) -> u64 {
+        match self {
+            Env::Glommio(handle) => handle.turn(),
+            Env::Sim(_) => 0,
         }
     }
 

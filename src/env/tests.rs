@@ -430,7 +430,7 @@ fn stages_come_in_their_order_beside_tasks_that_never_wait() {
             })
         });
         env.sleep(Duration::from_millis(5)).await;
-        let waiting = [Stage::Write, Stage::Send, Stage::Replicate].map(|stage| {
+        let waiting = [Stage::Next, Stage::Write, Stage::Send, Stage::Replicate].map(|stage| {
             let (own, order) = (env.clone(), order.clone());
             env.spawn(TaskClass::Query, async move {
                 own.after_turn(stage).await;
@@ -442,7 +442,18 @@ fn stages_come_in_their_order_beside_tasks_that_never_wait() {
         }
         order.take()
     });
-    assert_eq!(order, [Stage::Replicate, Stage::Send, Stage::Write]);
+    assert_eq!(order, [Stage::Replicate, Stage::Send, Stage::Write, Stage::Next]);
+}
+
+#[test]
+fn who_has_slept_is_in_a_later_turn_and_knows_how_late_it_is() {
+    glommio::block_on(|env| async move {
+        env.after_turn(Stage::Next).await;
+        let (turn, began, time) = (env.turn(), env.now(), Duration::from_millis(5));
+        assert_eq!(env.recently(), began);
+        env.sleep(time).await;
+        assert!(env.turn() > turn && env.recently() >= began + time);
+    });
 }
 
 #[test]

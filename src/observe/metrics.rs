@@ -306,6 +306,7 @@ impl Histogram {
     }
 
     /// Counts a duration.
+    #[inline]
     pub fn observe_duration(&self, duration: Duration) {
         self.observe(u64::try_from(duration.as_micros()).unwrap_or(u64::MAX));
     }

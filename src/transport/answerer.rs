@@ -111,7 +111,7 @@ impl Answerer {
             self.out.of(class).put(Body::Failure(failure::to_frame(frame.id, &error)));
             return Ok(());
         }
-        let deadline = deadline(self.env.now(), Duration::from_micros(frame.time_to_live_us));
+        let deadline = deadline(self.env.recently(), Duration::from_micros(frame.time_to_live_us));
         let (id, bytes) = (frame.id, weight(&frame.body));
         let running = Rc::new(Running {
             class,

@@ -42,7 +42,10 @@ pub(super) struct Ask {
     pub core: ShardId,
     pub class: Class,
     pub body: Bytes,
+    pub began: Duration,
     pub time_to_live: Duration,
+    /// Bytes of chunks that may come at once; 0 asks for one answer.
+    pub credit: u64,
 }
 
 /// The asking side of one connection.
@@ -72,7 +75,7 @@ struct Slot {
 enum Answer {
     None,
     Whole(Bytes),
-    Parts(Parts),
+    Parts(Box<Parts>),
     Failed(Error),
 }
 
@@ -117,63 +120,58 @@ impl Caller {
         self.sweep.run(&self.env, |now| self.expire(now)).await;
     }
 
-    /// Asks for one answer.
-    pub async fn call(self: &Rc<Caller>, ask: Ask) -> Result<Bytes> {
-        let ticket = self.ask(ask, 0).await?;
-        poll_fn(|context| self.poll_answer(ticket.id, context)).await
-    }
-
-    /// Asks for an answer in chunks.
-    pub async fn stream(self: &Rc<Caller>, ask: Ask) -> Result<Ticket> {
-        self.ask(ask, limits::CHUNK_WINDOW_BYTES).await
-    }
-
     /// Requests that nobody has answered.
     pub fn under_way(&self) -> usize {
         self.slots.borrow().len()
     }
 
-    /// Sends the request when it has its turn.
-    async fn ask(self: &Rc<Caller>, ask: Ask, credit: u64) -> Result<Ticket> {
-        let begin = self.env.now();
-        let deadline = deadline(begin, ask.time_to_live);
-        let permits = &self.permits[ask.class.index()];
-        let bytes = weight(&ask.body);
-        let mut taken = std::pin::pin!(permits.take(bytes));
-        let turn = match futures_lite::future::poll_once(taken.as_mut()).await {
-            Some(turn) => Some(turn),
-            None => self.env.timeout(deadline - begin, taken).await,
-        };
-        match turn {
-            Some(Ok(())) => {}
-            Some(Err(Crowded)) => return Err(failure::crowded(&self.peer)),
-            None => return Err(failure::timed_out(&self.peer, ask.time_to_live, false)),
+    /// Takes the permit for a request, if that needs no waiting.
+    #[inline]
+    pub fn try_permit(&self, class: Class, body: &Bytes) -> bool {
+        self.permits[class.index()].take_now(weight(body))
+    }
+
+    /// The same, when the request has its turn.
+    pub async fn permit(&self, class: Class, body: &Bytes, time_to_live: Duration) -> Result<()> {
+        let turn = self.permits[class.index()].take(weight(body));
+        match self.env.timeout(deadline(Duration::ZERO, time_to_live), turn).await {
+            Some(Ok(())) => Ok(()),
+            Some(Err(Crowded)) => Err(failure::crowded(&self.peer)),
+            None => Err(failure::timed_out(&self.peer, time_to_live, false)),
         }
+    }
+
+    /// Sends a request that has its permit.
+    pub fn ask(self: Rc<Caller>, ask: Ask) -> Result<Ticket> {
         if let Some(error) = self.out.closed() {
-            permits.give_back(bytes);
+            self.permits[ask.class.index()].give_back(weight(&ask.body));
             return Err(failure::under_way(&error, false));
         }
-        let id = self.insert(&ask, deadline, credit);
-        let rest = deadline.saturating_sub(self.env.now());
+        let deadline = deadline(ask.began, ask.time_to_live);
+        let id = self.insert(&ask, deadline);
         let request = Request {
             id,
             core: u32::from(ask.core.0),
-            time_to_live_us: u64::try_from(rest.as_micros()).unwrap_or(u64::MAX),
+            time_to_live_us: u64::try_from(deadline.saturating_sub(self.env.recently()).as_micros())
+                .unwrap_or(u64::MAX),
             body: ask.body,
-            credit,
+            credit: ask.credit,
         };
         self.out.of(ask.class).put(Body::Request(request));
         self.sweep.note(deadline);
-        Ok(Ticket { caller: self.clone(), id })
+        Ok(Ticket { caller: self, id })
     }
 
-    fn insert(&self, ask: &Ask, deadline: Duration, credit: u64) -> u64 {
+    fn insert(&self, ask: &Ask, deadline: Duration) -> u64 {
         let mut slots = self.slots.borrow_mut();
         let entry = slots.vacant_entry();
         let serial = self.serial.get();
         self.serial.set(serial + 1);
         let id = serial << PLACE_BITS | entry.key() as u64;
-        let answer = if credit > 0 { Answer::Parts(Parts { credit, ..Parts::default() }) } else { Answer::None };
+        let answer = match ask.credit {
+            0 => Answer::None,
+            credit => Answer::Parts(Box::new(Parts { credit, ..Parts::default() })),
+        };
         entry.insert(Slot {
             id,
             class: ask.class,
@@ -196,16 +194,16 @@ impl Caller {
 
     /// Changes the answer of a request and wakes who waits for it.
     fn update(&self, id: u64, change: impl FnOnce(&mut Answer) -> Result<(), Violation>) -> Result<(), Violation> {
-        let Some((result, waker)) = self.with(id, |slot| (change(&mut slot.answer), slot.waker.take())) else {
-            return Ok(());
-        };
-        if let Some(waker) = waker {
-            waker.wake();
-        }
-        result
+        let changed = self.with(id, |slot| {
+            // It stays: a task whose waker nobody keeps has to make a new one.
+            slot.waker.iter().for_each(Waker::wake_by_ref);
+            change(&mut slot.answer)
+        });
+        changed.unwrap_or(Ok(()))
     }
 
     /// An answer, or the end of one in chunks.
+    #[inline]
     pub fn receive_response(&self, response: Response) -> Result<(), Violation> {
         self.update(response.id, |answer| {
             match answer {
@@ -237,24 +235,21 @@ impl Caller {
         })
     }
 
+    #[inline]
     fn poll_answer(&self, id: u64, context: &mut Context<'_>) -> Poll<Result<Bytes>> {
-        let found = self.with(id, |slot| match std::mem::replace(&mut slot.answer, Answer::None) {
-            Answer::Whole(body) => Poll::Ready(Ok(body)),
-            Answer::Failed(error) => Poll::Ready(Err(error)),
-            other => {
-                slot.answer = other;
+        let found = self.with(id, |slot| {
+            if let Answer::None = slot.answer {
                 slot.waker = Some(context.waker().clone());
-                Poll::Pending
+                return Poll::Pending;
             }
+            slot.deadline = None;
+            Poll::Ready(match std::mem::replace(&mut slot.answer, Answer::None) {
+                Answer::Whole(body) => Ok(body),
+                Answer::Failed(error) => Err(error),
+                Answer::None | Answer::Parts(_) => Err(Error::internal("chunks were asked for")),
+            })
         });
-        match found {
-            Some(Poll::Ready(answer)) => {
-                self.remove(id);
-                Poll::Ready(answer)
-            }
-            Some(Poll::Pending) => Poll::Pending,
-            None => Poll::Ready(Err(Error::internal("a request was answered twice"))),
-        }
+        found.unwrap_or_else(|| Poll::Ready(Err(Error::internal("a request was answered twice"))))
     }
 
     fn poll_chunk(&self, id: u64, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>>> {
@@ -283,21 +278,18 @@ impl Caller {
         }
     }
 
-    fn remove(&self, id: u64) -> Option<Slot> {
-        let mut slots = self.slots.borrow_mut();
-        slots.get(place(id)).filter(|slot| slot.id == id)?;
-        let slot = slots.remove(place(id));
-        drop(slots);
-        self.permits[slot.class.index()].give_back(slot.bytes);
-        Some(slot)
+    /// Gives the class of a request that this side has not ended before.
+    fn remove(&self, id: u64) -> Option<Class> {
+        let (class, bytes, is_open) = self.with(id, |slot| (slot.class, slot.bytes, slot.deadline.is_some()))?;
+        self.slots.borrow_mut().remove(place(id));
+        self.permits[class.index()].give_back(bytes);
+        is_open.then_some(class)
     }
 
     /// Nobody waits any more.
     fn abandon(&self, id: u64) {
-        if let Some(slot) = self.remove(id)
-            && slot.deadline.is_some()
-        {
-            self.cancel(slot.class, id);
+        if let Some(class) = self.remove(id) {
+            self.cancel(class, id);
         }
     }
 
@@ -410,6 +402,11 @@ pub(super) struct Ticket {
 }
 
 impl Ticket {
+    /// The one answer.
+    pub fn answer(self) -> impl Future<Output = Result<Bytes>> {
+        poll_fn(move |context| self.caller.poll_answer(self.id, context))
+    }
+
     /// The next chunk; `None` after the last.
     pub async fn next(&mut self) -> Result<Option<Bytes>> {
         poll_fn(|context| self.caller.poll_chunk(self.id, context)).await

@@ -118,6 +118,7 @@ impl Conversation {
 
     /// A frame has come. A kind that does not belong here breaks the protocol; one that this version does not know is
     /// counted.
+    #[inline]
     pub fn receive(&self, class: Class, body: Option<Body>, metrics: &Metrics) -> Result<(), Violation> {
         let Some(body) = body else {
             metrics.unknown_frames.increment();

@@ -115,7 +115,10 @@ impl Credentials {
             return Err(refused(OWN, why));
         }
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| refused("the node's key", error))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let mut provider = rustls::crypto::ring::default_provider();
+        // First the fastest, which is as strong as the keys of the certificates.
+        provider.cipher_suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
+        let provider = Arc::new(provider);
         let server = server_config(&provider, &roots, chain.clone(), key.clone_key());
         let server = server.map_err(|error| refused(OWN, error))?;
         let client = client_config(&provider, &roots, chain, key).map_err(|error| refused(OWN, error))?;

@@ -13,8 +13,12 @@ use std::{
 pub(super) struct Event(RefCell<Vec<Waker>>);
 
 impl Event {
+    #[inline]
     pub fn notify(&self) {
-        self.0.borrow_mut().drain(..).for_each(Waker::wake);
+        let mut wakers = self.0.borrow_mut();
+        if !wakers.is_empty() {
+            wakers.drain(..).for_each(Waker::wake);
+        }
     }
 
     /// Waits until `condition` gives something; it is asked now and after each [`Event::notify`].
@@ -51,9 +55,15 @@ impl Permits {
         Permits { places, bytes, waiting_max, waiting: RefCell::default(), next: Cell::new(0) }
     }
 
-    /// Waits for a place and so many bytes. They come back by [`Permits::give_back`].
+    /// Takes a place and so many bytes, if that needs no waiting. They come back by [`Permits::give_back`].
+    #[inline]
+    pub fn take_now(&self, bytes: usize) -> bool {
+        self.waiting.borrow().is_empty() && self.try_take(bytes)
+    }
+
+    /// The same, when it is the caller's turn.
     pub async fn take(&self, bytes: usize) -> Result<(), Crowded> {
-        if self.waiting.borrow().is_empty() && self.try_take(bytes) {
+        if self.take_now(bytes) {
             return Ok(());
         }
         if self.waiting.borrow().len() >= self.waiting_max {

@@ -164,9 +164,17 @@ impl Transport {
     ) -> Result<Bytes> {
         check_len(&body)?;
         let (caller, metrics) = self.0.caller(node, core)?;
-        let begin = self.0.env.now();
-        let answer = caller.call(Ask { core, class, body, time_to_live }).await;
-        metrics.call_time.observe_duration(self.0.env.now().saturating_sub(begin));
+        let began = self.0.env.recently();
+        let permit = match caller.try_permit(class, &body) {
+            true => Ok(()),
+            // Boxed: it is rare, and every call would have to have room for it.
+            false => Box::pin(caller.permit(class, &body, time_to_live)).await,
+        };
+        let answer = match permit.and_then(|()| caller.ask(Ask { core, class, body, began, time_to_live, credit: 0 })) {
+            Ok(ticket) => ticket.answer().await,
+            Err(error) => Err(error),
+        };
+        metrics.call_time.observe_duration(self.0.env.recently().saturating_sub(began));
         if answer.is_err() {
             metrics.calls_failed.increment();
         }
@@ -184,7 +192,9 @@ impl Transport {
     ) -> Result<Answer> {
         check_len(&body)?;
         let (caller, _) = self.0.caller(node, core)?;
-        Ok(Answer(caller.stream(Ask { core, class, body, time_to_live }).await?))
+        let (began, credit) = (self.0.env.now(), limits::CHUNK_WINDOW_BYTES);
+        caller.permit(class, &body, time_to_live).await?;
+        caller.ask(Ask { core, class, body, began, time_to_live, credit }).map(Answer)
     }
 
     /// Sends a message without waiting. False when it is dropped at once: there is no way, or too much waits.
@@ -228,6 +238,7 @@ fn weight(body: &Bytes) -> usize {
     body.len().min(limits::CALL_BYTES_PER_LINK_MAX)
 }
 
+#[inline]
 fn check_len(body: &Bytes) -> Result<()> {
     match body.len() {
         len if len > limits::FRAME_BODY_BYTES_MAX => Err(failure::too_long(len, limits::FRAME_BODY_BYTES_MAX)),

@@ -43,7 +43,7 @@ pub struct Options {
     pub back_off_max: Duration,
     /// How long [`super::Transport::close`] lets requests under way end.
     pub close_grace: Duration,
-    /// The largest datagram that is tried: 1452 fits every network, 8952 those with jumbo frames.
+    /// The largest datagram that is tried; each connection finds out what its way carries (RFC 8899). 8952 fits jumbo frames.
     pub mtu_max: u16,
     /// Versions of the protocol to offer.
     pub versions: RangeInclusive<u32>,
@@ -74,7 +74,7 @@ impl Options {
             back_off: Duration::from_millis(50),
             back_off_max: Duration::from_secs(5),
             close_grace: Duration::from_secs(5),
-            mtu_max: 1452,
+            mtu_max: 8952,
             versions: VERSIONS,
             metrics,
         }

@@ -13,19 +13,22 @@ use super::{
     frame::{self, Body},
 };
 use crate::error::Error;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
 };
 
-/// Room for several batches of short frames: a buffer that was taken leaves none, and would grow anew frame by frame.
-const ROOM_BYTES: usize = 4 << 10;
+/// The room that a buffer begins with.
+const ROOM_BYTES_MIN: usize = 1 << 10;
+const ROOM_BYTES_MAX: usize = 32 << 10;
 
 /// The buffer of one class.
 #[derive(Default)]
 pub(super) struct Outbox {
-    buffer: RefCell<BytesMut>,
+    buffer: RefCell<Vec<u8>>,
+    /// How long the last one was: the next begins with as much room, or it would grow anew frame by frame.
+    taken_bytes: Cell<usize>,
     /// Buffers taken.
     taken: Cell<u64>,
     filled: Event,
@@ -33,13 +36,14 @@ pub(super) struct Outbox {
 }
 
 impl Outbox {
+    #[inline]
     pub fn put(&self, body: Body) {
         let mut buffer = self.buffer.borrow_mut();
         let was_empty = buffer.is_empty();
-        if buffer.capacity() - buffer.len() < ROOM_BYTES / 8 {
-            buffer.reserve(ROOM_BYTES);
+        if was_empty {
+            buffer.reserve(self.taken_bytes.get().next_power_of_two().clamp(ROOM_BYTES_MIN, ROOM_BYTES_MAX));
         }
-        frame::put(&mut buffer, body);
+        frame::put(&mut buffer, &body);
         drop(buffer);
         if was_empty {
             self.filled.notify();
@@ -57,12 +61,13 @@ impl Outbox {
     }
 
     fn take(&self) -> Option<Bytes> {
-        let mut buffer = self.buffer.borrow_mut();
+        let buffer = self.buffer.take();
         if buffer.is_empty() {
             return None;
         }
         self.taken.set(self.taken.get() + 1);
-        Some(buffer.split().freeze())
+        self.taken_bytes.set(buffer.len());
+        Some(buffer.into())
     }
 }
 

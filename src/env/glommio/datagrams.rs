@@ -1,4 +1,4 @@
-//! Datagrams that leave when a core's tasks have had their turn, as answers to clients do ([`super::outbox`]).
+//! Short datagrams leave when a core's tasks have had their turn, as answers to clients do ([`super::outbox`]).
 //!
 //! Another node on the same machine would be woken by the first one, and take the processor before the next is written.
 //!
@@ -19,6 +19,9 @@ use std::{
 
 /// Enough for one send of the largest kind.
 const KEPT_BYTES_MAX: usize = 64 << 10;
+
+/// So much is worth waking the other side for, and not worth copying.
+const LONG_BYTES: usize = 12 << 10;
 
 /// A UDP socket, and what it is to send.
 pub(super) struct Port {
@@ -53,8 +56,12 @@ impl Port {
         self.sends.borrow().is_empty()
     }
 
-    /// Keeps what one send is to transmit; false if there is no room for it.
+    /// Keeps what one send is to transmit, unless it is long and can leave at once; false if there is no room for it.
     pub(super) fn keep(&self, transmit: &Transmit<'_>) -> bool {
+        let is_long = transmit.contents.len() >= LONG_BYTES;
+        if is_long && self.is_empty() && self.state.send((&self.socket).into(), transmit).is_ok() {
+            return true;
+        }
         let mut bytes = self.bytes.borrow_mut();
         let has_room = bytes.len() + transmit.contents.len() <= KEPT_BYTES_MAX;
         if has_room {

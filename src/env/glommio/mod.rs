@@ -10,6 +10,7 @@
 //!
 //! Invariant: a handle is used only on the thread that made it; it is `Rc` inside, so the compiler sees to that.
 
+mod clock;
 mod datagrams;
 mod doorbell;
 mod file;
@@ -43,7 +44,6 @@ use std::{
     panic::AssertUnwindSafe,
     path::Path,
     rc::Rc,
-    sync::OnceLock,
     time::{Duration, Instant, SystemTime},
 };
 
@@ -52,7 +52,6 @@ use std::{
 pub struct Handle(Rc<Core>);
 
 struct Core {
-    start: Instant,
     queues: [TaskQueueHandle; TaskClass::ALL.len()],
     shares: [Rc<AdjustableShares>; TaskClass::ALL.len()],
     network: Rc<Network>,
@@ -71,12 +70,6 @@ impl SharesManager for AdjustableShares {
     }
 }
 
-/// All cores count from the same instant, so their times can be compared.
-fn process_start() -> Instant {
-    static START: OnceLock<Instant> = OnceLock::new();
-    *START.get_or_init(Instant::now)
-}
-
 impl Handle {
     /// Must be called inside a running executor, once; gives also the task that looks at what the core waits for. Fails when
     /// there are no descriptors or threads left.
@@ -87,19 +80,29 @@ impl Handle {
             let manager: Rc<dyn SharesManager> = shares[class.index()].clone();
             executor().create_task_queue(Shares::Dynamic(manager), Latency::NotImportant, class.name())
         });
-        let core = Core { start: process_start(), queues, shares, network: network.clone() };
+        let core = Core { queues, shares, network: network.clone() };
         // Not by `spawn`: it is not among the tasks that it waits for.
         let pump = executor().spawn_local_into(network.run(), queues[TaskClass::Query.index()])?;
         Ok((Handle(Rc::new(core)), pump))
     }
 
     pub(super) fn now(&self) -> Duration {
-        self.0.start.elapsed()
+        self.0.network.clock.read();
+        self.recently()
+    }
+
+    #[inline]
+    pub(super) fn recently(&self) -> Duration {
+        self.0.network.clock.last()
     }
 
     pub(super) fn wall_micros(&self) -> i64 {
         let since_epoch = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         i64::try_from(since_epoch.as_micros()).unwrap_or(i64::MAX)
+    }
+
+    pub(super) fn turn(&self) -> u64 {
+        self.0.network.turns.get()
     }
 
     pub(super) async fn after_turn(&self, stage: Stage) {

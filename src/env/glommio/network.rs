@@ -13,6 +13,7 @@
 //! Absent: any meaning of the bytes. Start at [`Network::look`].
 
 use super::{
+    clock::Clock,
     datagrams::Port,
     doorbell::Doorbell,
     helper::Helper,
@@ -93,11 +94,14 @@ pub(super) struct Network {
     pub(super) outbox: Outbox,
     /// Who waits for the end of the turn, by stages.
     pub(super) late: [RefCell<Vec<Waker>>; Stage::COUNT],
+    /// Those that are over.
+    pub(super) turns: Cell<u64>,
     /// Nobody sends any more what is kept.
     pub(super) ended: Cell<bool>,
     /// For writes that are on the device when they return ([`super::through`]), and for other slow system calls.
     pub(super) writer: Helper,
     pub(super) helper: Helper,
+    pub(super) clock: Clock,
     pub(super) timers: Rc<Timers>,
     pub(super) alone: RefCell<Alone>,
     pub(super) runnable: Rc<Runnable>,
@@ -147,9 +151,11 @@ impl Network {
             ring,
             outbox: Outbox::new()?,
             late: Default::default(),
+            turns: Cell::new(0),
             ended: Cell::new(false),
             writer: Helper::start("log-writer")?,
             helper: Helper::start("helper")?,
+            clock: Clock::new(),
             timers: Rc::default(),
             alone: RefCell::default(),
             work: Cell::new(0),

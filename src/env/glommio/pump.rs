@@ -44,7 +44,7 @@ impl Network {
                 executor().yield_task_queue_now().await;
                 self.wake_ready();
             }
-            let began = Instant::now();
+            let began = self.clock.read();
             self.timers.fire(began);
             if self.runnable.any_urgent() || self.has_output() {
                 self.turn(began).await;
@@ -64,17 +64,22 @@ impl Network {
     }
 
     async fn turn(&self, began: Instant) {
+        let [stages @ .., next] = &self.late;
+        // Who puts work off to the next turn has found this one full.
+        let has_room = |looks| looks < LOOKS_PER_TURN_MAX && next.borrow().is_empty();
         let mut looks = 0;
-        while self.run_urgent(began).await && looks < LOOKS_PER_TURN_MAX && self.has_output() && self.look() {
+        while self.run_urgent(began).await && has_room(looks) && self.has_output() && self.look() {
             looks += 1;
         }
         self.ring.submit();
-        for late in self.late.iter().filter(|late| !late.borrow().is_empty()) {
+        for late in stages.iter().filter(|late| !late.borrow().is_empty()) {
             late.borrow_mut().drain(..).for_each(Waker::wake);
             self.run_urgent(Instant::now() + LONG_WITH_STAGES).await;
         }
         self.ring.submit();
         self.outbox.send();
+        self.turns.update(|turns| turns + 1);
+        next.borrow_mut().drain(..).for_each(Waker::wake);
     }
 
     /// Lets tasks run until none is left that a client waits for; false if that takes long, counted from `since`.

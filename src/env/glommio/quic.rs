@@ -129,8 +129,8 @@ impl Wake for SendWaiters {
 struct Socket {
     inner: SendWrapper<Inner>,
     waiters: Arc<SendWaiters>,
-    /// Datagrams of one send, at most.
-    segments_max: usize,
+    /// The largest datagram; not 0.
+    mtu_max: u16,
 }
 
 struct Inner {
@@ -153,9 +153,8 @@ impl Socket {
         state.set_send_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES)?;
         state.set_recv_buffer_size((&socket).into(), SOCKET_BUFFER_BYTES)?;
         let (registration, port) = handle.0.network.register_port(state, socket)?;
-        let segments_max = SEND_BYTES_MAX / usize::from(mtu_max.max(1));
         let inner = SendWrapper::new(Inner { registration, port });
-        Ok(Socket { inner, waiters: Arc::default(), segments_max })
+        Ok(Socket { inner, waiters: Arc::default(), mtu_max: mtu_max.max(1) })
     }
 }
 
@@ -219,11 +218,12 @@ impl AsyncUdpSocket for Socket {
 
     fn max_transmit_segments(&self) -> usize {
         // Asked each time: it falls to one when the device turns out not to know how.
-        self.inner.port.state.max_gso_segments().min(self.segments_max).max(1)
+        self.inner.port.state.max_gso_segments().min(SEND_BYTES_MAX / usize::from(self.mtu_max)).max(1)
     }
 
     fn max_receive_segments(&self) -> usize {
-        self.inner.port.state.gro_segments()
+        // quinn makes room for so many of the largest; the kernel joins no more than an IP packet holds.
+        self.inner.port.state.gro_segments().min(usize::from(u16::MAX.div_ceil(self.mtu_max)))
     }
 
     fn may_fragment(&self) -> bool {

@@ -17,80 +17,76 @@ mod generated;
 mod tests;
 
 use crate::base::limits;
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use prost::Message as _;
+use std::{collections::VecDeque, mem};
 
 pub(super) use generated::{
     Cancel, Chunk, Credit, Failure, Frame, Hello, Message, Open, Request, Response, frame::Body,
 };
 
 const LENGTH_BYTES: usize = 4;
-/// What a decoder asks for when it has no room: bodies are slices of it, and keep all of it alive.
-const BUFFER_BYTES: usize = 16 << 10;
 
 /// The peer broke the protocol: how.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation(pub String);
 
 /// Appends a frame.
-pub(super) fn put(out: &mut BytesMut, body: Body) {
-    let frame = Frame { body: Some(body) };
-    let length = frame.encoded_len();
-    out.reserve(LENGTH_BYTES + length);
+pub(super) fn put(out: &mut Vec<u8>, body: &Body) {
+    let start = out.len();
+    out.extend_from_slice(&[0; LENGTH_BYTES]);
+    // A `Frame` is its body and nothing else.
+    body.encode(out);
     // Bodies were checked against their limit, which is far below.
-    out.put_u32_le(u32::try_from(length).unwrap_or(u32::MAX));
-    frame.encode_raw(out);
+    let length = u32::try_from(out.len() - start - LENGTH_BYTES).unwrap_or(u32::MAX);
+    out[start..][..LENGTH_BYTES].copy_from_slice(&length.to_le_bytes());
 }
 
 /// A frame by itself, with its length.
 pub(super) fn encode(body: Body) -> Bytes {
-    let mut out = BytesMut::new();
-    put(&mut out, body);
-    out.freeze()
+    let mut out = Vec::new();
+    put(&mut out, &body);
+    out.into()
 }
 
-/// Cuts what arrives into frames.
+/// Cuts what arrives into frames. Only those that came in several pieces are copied: a body is a slice of its piece, and keeps
+/// all of that alive.
 #[derive(Default)]
 pub struct Decoder {
-    buffer: BytesMut,
+    /// The part of a frame that came before `pieces`.
+    begun: Vec<u8>,
+    pieces: VecDeque<Bytes>,
 }
 
 impl Decoder {
     /// Takes in what has arrived.
-    pub fn extend(&mut self, bytes: &[u8]) {
-        if self.buffer.capacity() - self.buffer.len() < bytes.len() {
-            self.buffer.reserve(BUFFER_BYTES.max(bytes.len()));
-        }
-        self.buffer.extend_from_slice(bytes);
-    }
-
-    /// Takes in what has arrived by itself: it need not be copied if nothing is waited for and nobody else has it.
-    pub(super) fn take(&mut self, bytes: Bytes) {
-        if !self.buffer.is_empty() {
-            return self.buffer.extend_from_slice(&bytes);
-        }
-        self.buffer = bytes.try_into_mut().unwrap_or_else(|shared| shared[..].into());
+    pub(super) fn take(&mut self, piece: Bytes) {
+        self.pieces.push_back(piece);
     }
 
     /// The next frame; `None` until more has arrived. The body is `None` for a kind that this version does not know.
+    #[inline]
     pub(super) fn next(&mut self) -> Result<Option<Option<Body>>, Violation> {
-        let Some(frame) = self.next_bytes()? else { return Ok(None) };
-        let frame = Frame::decode(frame).map_err(|error| Violation(format!("a frame that cannot be read: {error}")))?;
-        Ok(Some(frame.body))
-    }
-
-    /// The next frame, undecoded.
-    pub(super) fn next_bytes(&mut self) -> Result<Option<Bytes>, Violation> {
-        let Some(length) = self.buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-        let length = u32::from_le_bytes(*length) as usize;
-        if length > limits::FRAME_BYTES_MAX {
-            return Err(Violation(format!("a frame of {length} bytes")));
+        while let Some(piece) = self.pieces.front_mut() {
+            if self.begun.is_empty()
+                && let Some(frame) = piece.get(LENGTH_BYTES..needed_bytes(piece)?)
+            {
+                let decoded = Frame::decode(Slice { rest: frame, of: piece });
+                piece.advance(LENGTH_BYTES + frame.len());
+                let unreadable = |error| Violation(format!("a frame that cannot be read: {error}"));
+                return decoded.map(|frame| Some(frame.body)).map_err(unreadable);
+            }
+            let count = piece.len().min(needed_bytes(&self.begun)? - self.begun.len());
+            self.begun.extend_from_slice(&piece[..count]);
+            piece.advance(count);
+            if piece.is_empty() {
+                self.pieces.pop_front();
+            }
+            if self.begun.len() == needed_bytes(&self.begun)? {
+                self.pieces.push_front(mem::take(&mut self.begun).into());
+            }
         }
-        if self.buffer.len() < LENGTH_BYTES + length {
-            return Ok(None);
-        }
-        self.buffer.advance(LENGTH_BYTES);
-        Ok(Some(self.buffer.split_to(length).freeze()))
+        Ok(None)
     }
 
     /// Counts the frames in bytes that nobody vouches for, which come in pieces.
@@ -98,11 +94,49 @@ impl Decoder {
         let mut decoder = Decoder::default();
         let mut count = 0;
         for piece in pieces {
-            decoder.extend(piece);
+            decoder.take(Bytes::copy_from_slice(piece));
             while decoder.next()?.is_some() {
                 count += 1;
             }
         }
         Ok(count)
+    }
+}
+
+/// How long a frame is that begins so, with its length, as far as that can be told yet.
+fn needed_bytes(begin: &[u8]) -> Result<usize, Violation> {
+    match begin.first_chunk().map_or(0, |length| u32::from_le_bytes(*length) as usize) {
+        length if length > limits::FRAME_BYTES_MAX => Err(Violation(format!("a frame of {length} bytes"))),
+        length => Ok(LENGTH_BYTES + length),
+    }
+}
+
+/// Read as cheaply as a slice, and gives out bodies without copying them.
+struct Slice<'a> {
+    rest: &'a [u8],
+    of: &'a Bytes,
+}
+
+impl Buf for Slice<'_> {
+    #[inline]
+    fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
+    #[inline]
+    fn chunk(&self) -> &[u8] {
+        self.rest
+    }
+
+    #[inline]
+    fn advance(&mut self, count: usize) {
+        self.rest.advance(count);
+    }
+
+    #[inline]
+    fn copy_to_bytes(&mut self, count: usize) -> Bytes {
+        let bytes = self.of.slice_ref(&self.rest[..count]);
+        self.advance(count);
+        bytes
     }
 }

@@ -39,9 +39,9 @@ fn some_frames() -> Vec<Body> {
     ]
 }
 
-fn whole() -> BytesMut {
-    let mut bytes = BytesMut::new();
-    some_frames().into_iter().for_each(|frame| put(&mut bytes, frame));
+fn whole() -> Vec<u8> {
+    let mut bytes = Vec::new();
+    some_frames().iter().for_each(|frame| put(&mut bytes, frame));
     bytes
 }
 
@@ -53,11 +53,11 @@ fn all(decoder: &mut Decoder) -> Vec<Option<Body>> {
 fn frames_arrive_whole_however_they_are_cut() {
     let bytes = whole();
     let expected: Vec<_> = some_frames().into_iter().map(Some).collect();
-    for step in [1, 2, 3, 7, bytes.len()] {
+    for step in 1..=bytes.len() {
         let mut decoder = Decoder::default();
         let mut got = Vec::new();
         for part in bytes.chunks(step) {
-            decoder.extend(part);
+            decoder.take(Bytes::copy_from_slice(part));
             got.append(&mut all(&mut decoder));
         }
         assert_eq!(got, expected, "in steps of {step}");
@@ -69,14 +69,14 @@ fn what_is_unknown_is_skipped_and_what_is_too_long_is_refused() {
     // Field 100, a string: a kind of frame of a later version.
     let unknown = [0xA2, 0x06, 0x03, b'n', b'e', b'w'];
     let mut decoder = Decoder::default();
-    decoder.extend(&(unknown.len() as u32).to_le_bytes());
-    decoder.extend(&unknown);
+    decoder.take(Bytes::copy_from_slice(&(unknown.len() as u32).to_le_bytes()));
+    decoder.take(Bytes::copy_from_slice(&unknown));
     assert_eq!(decoder.next(), Ok(Some(None)));
     let mut decoder = Decoder::default();
-    decoder.extend(&(limits::FRAME_BYTES_MAX as u32 + 1).to_le_bytes());
+    decoder.take(Bytes::copy_from_slice(&(limits::FRAME_BYTES_MAX as u32 + 1).to_le_bytes()));
     assert!(decoder.next().is_err());
     let mut decoder = Decoder::default();
-    decoder.extend(&[2, 0, 0, 0, 0xFF, 0xFF]);
+    decoder.take(Bytes::copy_from_slice(&[2, 0, 0, 0, 0xFF, 0xFF]));
     assert!(decoder.next().is_err());
 }
 

@@ -1,8 +1,8 @@
 //! The streams of a connection: a writer and a reader for each class.
 //!
 //! A writer takes all that waits in its outbox and hands it over in one piece; a reader cuts what arrives into frames and
-//! gives them to its side of the connection. Readers never wait for anything but bytes: what they give on is bounded by
-//! credit, so no class and no slow handler holds up another.
+//! gives them to its side of the connection. Readers never wait for anything but bytes and the next turn: what they give on is
+//! bounded by credit, so no class and no slow handler holds up another.
 
 use super::{Code, code, explain};
 use crate::{
@@ -22,6 +22,9 @@ use std::{cell::Cell, rc::Rc, time::Duration};
 
 /// Pieces taken from a stream by one call.
 const PIECES: usize = 32;
+/// Frames that a stream gives on in one turn. What they lead to is sent before more are taken, so that the peer works on that
+/// meanwhile: else all that is under way moves as one batch, and each side waits while the other works.
+const FRAMES_PER_TURN_MAX: usize = 128;
 /// How long the last frames may take to be acknowledged.
 const FLUSH_TIME: Duration = Duration::from_secs(1);
 
@@ -50,7 +53,7 @@ pub(super) async fn read_frame(receive: &mut RecvStream, decoder: &mut Decoder) 
             return Ok(frame);
         }
         match receive.read_chunk(usize::MAX, true).await {
-            Ok(Some(chunk)) => decoder.extend(&chunk.bytes),
+            Ok(Some(chunk)) => decoder.take(chunk.bytes),
             Ok(None) => return Err("the stream ended before its first frame".into()),
             Err(error) => return Err(error.to_string()),
         }
@@ -121,16 +124,25 @@ impl Streams {
 
     async fn read(self: Rc<Streams>, class: Class, mut receive: RecvStream, mut decoder: Decoder) {
         let mut pieces = [const { Bytes::new() }; PIECES];
+        let (mut turn, mut left) = (self.env.turn(), FRAMES_PER_TURN_MAX);
         loop {
-            if let Err(violation) = self.take_frames(class, &mut decoder) {
+            if std::mem::replace(&mut turn, self.env.turn()) != turn {
+                left = FRAMES_PER_TURN_MAX;
+            }
+            if let Err(violation) = self.take_frames(class, &mut decoder, &mut left) {
                 return self.broken(&violation);
+            }
+            if left == 0 {
+                self.env.after_turn(Stage::Next).await;
+                left = FRAMES_PER_TURN_MAX;
+                continue;
             }
             self.env.yield_if_needed().await;
             match receive.read_chunks(&mut pieces).await {
                 Ok(Some(count)) => {
                     for piece in &mut pieces[..count] {
                         self.metrics.received_bytes.add(piece.len() as u64);
-                        decoder.extend(&std::mem::take(piece));
+                        decoder.take(std::mem::take(piece));
                     }
                 }
                 Ok(None) => return self.reader_ended("the peer has said all it had to say"),
@@ -142,8 +154,11 @@ impl Streams {
         }
     }
 
-    fn take_frames(&self, class: Class, decoder: &mut Decoder) -> Result<(), Violation> {
-        while let Some(body) = decoder.next()? {
+    fn take_frames(&self, class: Class, decoder: &mut Decoder, left: &mut usize) -> Result<(), Violation> {
+        while *left > 0
+            && let Some(body) = decoder.next()?
+        {
+            *left -= 1;
             self.conversation.receive(class, body, &self.metrics)?;
         }
         Ok(())

@@ -52,10 +52,14 @@ fn frames_of_any_kind_in_any_order_break_nothing() {
             let answerer = Answerer::new(inner.clone(), from, Rc::new(Shared(Rc::new(handler))), out);
             let conversation = Conversation::new(caller.clone());
             conversation.answer_by(Rc::new(answerer));
-            let ask = |body| Ask { core: ShardId(0), class: Class::Bulk, body, time_to_live: LONG };
-            let asked = caller.clone();
-            let call = inner.spawn(TaskClass::Query, async move { asked.call(ask(Bytes::new())).await.is_ok() });
-            let mut stream = caller.stream(ask(Bytes::new())).await.unwrap();
+            let ask = |credit| {
+                let (class, body) = (Class::Bulk, Bytes::new());
+                assert!(caller.try_permit(class, &body));
+                let ask = Ask { core: ShardId(0), class, body, began: inner.now(), time_to_live: LONG, credit };
+                caller.clone().ask(ask).unwrap()
+            };
+            let (mut stream, asked) = (ask(limits::CHUNK_WINDOW_BYTES), ask(0));
+            let call = inner.spawn(TaskClass::Query, async move { asked.answer().await.is_ok() });
             let (mut violations, mut fine) = (0, 0);
             for _ in 0..100 {
                 match conversation.receive(Class::Bulk, any_frame(&mut random), &metrics) {
