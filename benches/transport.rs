@@ -1,8 +1,8 @@
-//! How many small requests go between two cores over the transport (QUIC, TLS, frames with credit), and how many over plain
-//! TCP with a length and a number in front and nothing else?
+//! How many small requests go between two cores over the transport (QUIC, TLS, deadlines, credit), and how many over plain TCP?
 //!
-//! `cargo bench --bench transport`. Requests and answers have 200 bytes, with 1, 16 and 256 in flight; both ways run in turn in
-//! the same process, so that their ratio means something on any machine. Under `cargo test` it runs a few of each.
+//! `cargo bench --bench transport`. Requests and answers have 200 bytes, with 1, 16 and 256 in flight. TCP runs in two ways: see
+//! [`Framing`]. All take turns in one process and the median of the ratios counts, so that it means something on any machine.
+//! Under `cargo test` it runs a few of each.
 
 use bytes::Bytes;
 use distdb::{
@@ -14,8 +14,9 @@ use distdb::{
     },
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt, io::split};
+use prost::Message;
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, LazyCell, RefCell},
     future::poll_fn,
     net::SocketAddr,
     rc::Rc,
@@ -23,14 +24,20 @@ use std::{
     time::{Duration, Instant},
 };
 
+/// As in the server.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const BODY_BYTES: usize = 200;
 const IN_FLIGHT: [usize; 3] = [1, 16, 256];
+const WAYS: [&str; 3] = ["transport", "TCP, protobuf", "TCP, bare"];
+const TURNS: usize = 21;
 const TIME_TO_LIVE: Duration = Duration::from_secs(10);
 const LENGTH_BYTES: usize = 4;
 
 fn main() {
     let measured = std::env::args().any(|argument| argument == "--bench");
-    let time = if measured { Duration::from_secs(3) } else { Duration::from_millis(20) };
+    let time = if measured { Duration::from_millis(300) } else { Duration::from_millis(1) };
     let now = distdb::env::wall_seconds();
     let root = authority::create("bench", authority::Validity::days(now, 1)).expect("an authority");
     let credentials = |node: &str| {
@@ -93,63 +100,60 @@ async fn answer(
     let listener = env.listen(SocketAddr::from(([127, 0, 0, 1], 0))).await.expect("a port");
     let tcp = listener.local_addr().expect("an address");
     tell.send((transport.local_addr().expect("an address"), tcp)).expect("somebody waits");
-    let inner = env.clone();
-    let echo = env.spawn(TaskClass::Replication, async move {
-        loop {
-            let stream = listener.accept().await.expect("a connection");
-            stream.set_nodelay(true).expect("a socket");
-            let serve = Rc::new(Mux::default()).serve(inner.clone(), stream, true);
-            inner.spawn(TaskClass::Replication, serve).detach();
-        }
-    });
+    let mut echoes = Vec::new();
+    for framing in Framing::ALL {
+        echoes.push(Mux::start(&env, listener.accept().await.expect("a connection"), framing, true));
+    }
     stopped.recv_many(&mut Vec::new()).await;
-    drop(echo);
+    drop(echoes);
     transport.close().await;
 }
 
 async fn ask(env: Env, credentials: Credentials, (quic, tcp): (SocketAddr, SocketAddr), time: Duration) -> Vec<String> {
     let transport = open(&env, 1, credentials).await;
     transport.set_peer(NodeId(2), PeerAddress { name: "node2".into(), cores: vec![quic] });
-    let stream = env.connect(tcp).await.expect("a connection");
-    stream.set_nodelay(true).expect("a socket");
-    let mux = Rc::new(Mux::default());
-    let serving = env.spawn(TaskClass::Replication, mux.clone().serve(env.clone(), stream, false));
-    let body = Bytes::from(vec![7; BODY_BYTES]);
-    let mut lines = Vec::new();
-    for in_flight in IN_FLIGHT {
-        let over_tcp = rate(&env, in_flight, time, {
-            let (mux, body) = (mux.clone(), body.clone());
-            move || {
-                let (mux, body) = (mux.clone(), body.clone());
-                async move { mux.call(&body).await }
-            }
-        });
-        let over_tcp = over_tcp.await;
-        let over_quic = rate(&env, in_flight, time, {
-            let (transport, body) = (transport.clone(), body.clone());
-            move || {
-                let (transport, body) = (transport.clone(), body.clone());
-                async move {
-                    let call = transport.call(NodeId(2), ShardId(0), Class::Operations, body, TIME_TO_LIVE);
-                    call.await.expect("an answer").len()
-                }
-            }
-        });
-        let over_quic = over_quic.await;
-        lines.push(format!(
-            "{in_flight:>4} in flight: transport {:>9.0}/s p50 {:>4} us p99 {:>4} us   tcp {:>9.0}/s p50 {:>4} us p99 {:>4} us   {:>3.0} %",
-            over_quic.per_second,
-            over_quic.p50,
-            over_quic.p99,
-            over_tcp.per_second,
-            over_tcp.p50,
-            over_tcp.p99,
-            100.0 * over_quic.per_second / over_tcp.per_second
-        ));
+    let mut muxes = Vec::new();
+    for framing in Framing::ALL {
+        muxes.push(Mux::start(&env, env.connect(tcp).await.expect("a connection"), framing, false));
     }
-    drop(serving);
+    let body = Bytes::from(vec![7; BODY_BYTES]);
+    let mut lines =
+        vec![format!("in flight  {:<13} {:>9} {:>7} {:>7}  transport's share", "", "per s", "p50 us", "p99 us")];
+    for in_flight in IN_FLIGHT {
+        let mut rates: [Vec<Rate>; WAYS.len()] = Default::default();
+        for _ in 0..TURNS {
+            let (transport, asked) = (transport.clone(), body.clone());
+            let call = async move || {
+                let call = transport.call(NodeId(2), ShardId(0), Class::Operations, asked.clone(), TIME_TO_LIVE);
+                call.await.expect("an answer").len()
+            };
+            rates[0].push(rate(&env, in_flight, time, call).await);
+            for (rates, (mux, _)) in rates[1..].iter_mut().zip(&muxes) {
+                let (mux, body) = (mux.clone(), body.clone());
+                rates.push(rate(&env, in_flight, time, async move || mux.call(&body).await).await);
+            }
+        }
+        lines.extend(WAYS.iter().zip(&rates).map(|(way, its)| line(in_flight, way, its, &rates[0])));
+    }
+    drop(muxes);
     transport.close().await;
     lines
+}
+
+/// The medians of a way's turns.
+fn line(in_flight: usize, way: &str, rates: &[Rate], transport: &[Rate]) -> String {
+    let median = |of: &dyn Fn(usize) -> f64| {
+        let mut values: Vec<f64> = (0..TURNS).map(of).collect();
+        values.sort_by(f64::total_cmp);
+        values[TURNS / 2]
+    };
+    format!(
+        "{in_flight:>9}  {way:<13} {:>9.0} {:>7.0} {:>7.0}  {:>3.0} %",
+        median(&|turn| rates[turn].per_second),
+        median(&|turn| rates[turn].p50 as f64),
+        median(&|turn| rates[turn].p99 as f64),
+        median(&|turn| 100.0 * transport[turn].per_second / rates[turn].per_second),
+    )
 }
 
 struct Rate {
@@ -159,19 +163,14 @@ struct Rate {
 }
 
 /// Keeps so many calls in flight for so long.
-async fn rate<F: Future<Output = usize> + 'static>(
-    env: &Env,
-    in_flight: usize,
-    time: Duration,
-    call: impl Fn() -> F + Clone + 'static,
-) -> Rate {
+async fn rate(env: &Env, in_flight: usize, time: Duration, call: impl AsyncFn() -> usize + Clone + 'static) -> Rate {
     let begin = Instant::now();
     let tasks: Vec<Task<Vec<Duration>>> = (0..in_flight)
         .map(|_| {
             let call = call.clone();
             env.spawn(TaskClass::Replication, async move {
                 let mut times = Vec::new();
-                while begin.elapsed() < time {
+                while times.is_empty() || begin.elapsed() < time {
                     let asked = Instant::now();
                     assert_eq!(call().await, BODY_BYTES);
                     times.push(asked.elapsed());
@@ -182,17 +181,41 @@ async fn rate<F: Future<Output = usize> + 'static>(
         .collect();
     let mut times = Vec::new();
     for task in tasks {
-        times.append(&mut task.await.expect("a task"));
+        times.push(task.await.expect("a task"));
     }
     let elapsed = begin.elapsed();
+    let mut times = times.concat();
     times.sort_unstable();
     let at = |share: usize| times[(times.len() - 1) * share / 100].as_micros();
     Rate { per_second: times.len() as f64 / elapsed.as_secs_f64(), p50: at(50), p99: at(99) }
 }
 
+/// What follows the length of a frame over TCP.
+#[derive(Clone, Copy, Default)]
+enum Framing {
+    /// The same RPC: a protobuf message, of which the body can be kept.
+    #[default]
+    Protobuf,
+    /// The limit: a number and bytes that nobody looks at.
+    Bare,
+}
+
+impl Framing {
+    const ALL: [Framing; 2] = [Framing::Protobuf, Framing::Bare];
+}
+
+#[derive(Message)]
+struct Frame {
+    #[prost(uint32, tag = "1")]
+    number: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    body: Bytes,
+}
+
 /// Requests by number over one TCP connection: a buffer that one task empties, and one that reads.
 #[derive(Default)]
 struct Mux {
+    framing: Framing,
     out: RefCell<Vec<u8>>,
     filled: Cell<Option<Waker>>,
     slots: RefCell<Vec<Slot>>,
@@ -206,22 +229,36 @@ struct Slot {
 }
 
 impl Mux {
-    fn put(&self, number: u32, body: &[u8]) {
+    fn start(env: &Env, stream: Socket, framing: Framing, echo: bool) -> (Rc<Mux>, Task<()>) {
+        stream.set_nodelay(true).expect("a socket");
+        let mux = Rc::new(Mux { framing, ..Mux::default() });
+        (mux.clone(), env.spawn(TaskClass::Replication, mux.serve(env.clone(), stream, echo)))
+    }
+
+    fn put(&self, write: impl FnOnce(&mut Vec<u8>)) {
         let mut out = self.out.borrow_mut();
-        out.extend_from_slice(&(body.len() as u32).to_le_bytes());
-        out.extend_from_slice(&number.to_le_bytes());
-        out.extend_from_slice(body);
+        out.extend_from_slice(&[0; LENGTH_BYTES]);
+        let start = out.len();
+        write(&mut out);
+        let len = (out.len() - start) as u32;
+        out[start - LENGTH_BYTES..start].copy_from_slice(&len.to_le_bytes());
         if let Some(waker) = self.filled.take() {
             waker.wake();
         }
     }
 
-    async fn call(&self, body: &[u8]) -> usize {
+    async fn call(&self, body: &Bytes) -> usize {
         let number = self.free.borrow_mut().pop().unwrap_or_else(|| {
             self.slots.borrow_mut().push(Slot::default());
             self.slots.borrow().len() - 1
         });
-        self.put(number as u32, body);
+        self.put(|out| match self.framing {
+            Framing::Protobuf => Frame { number: number as u32, body: body.clone() }.encode_raw(out),
+            Framing::Bare => {
+                out.extend_from_slice(&(number as u32).to_le_bytes());
+                out.extend_from_slice(body);
+            }
+        });
         let answer = poll_fn(|context| {
             let slot = &mut self.slots.borrow_mut()[number];
             match slot.answer.take() {
@@ -265,24 +302,29 @@ impl Mux {
         drop(writing);
     }
 
+    /// Gives how many bytes were whole frames.
     fn take_frames(&self, bytes: &[u8], echo: bool) -> usize {
-        let mut at = 0;
-        let word =
-            |at: usize| bytes.get(at..at + LENGTH_BYTES).and_then(|word| word.try_into().ok()).map(u32::from_le_bytes);
-        while let (Some(len), Some(number)) = (word(at), word(at + LENGTH_BYTES)) {
-            let body = at + 2 * LENGTH_BYTES;
-            let Some(body) = bytes.get(body..body + len as usize) else { break };
-            if echo {
-                self.put(number, body);
-            } else {
-                let slot = &mut self.slots.borrow_mut()[number as usize];
-                slot.answer = Some(body.len());
-                if let Some(waker) = slot.waker.take() {
-                    waker.wake();
-                }
+        let (mut at, shared) = (0, LazyCell::new(|| Bytes::copy_from_slice(bytes)));
+        let word = |at: usize| bytes[at..].first_chunk().copied().map(u32::from_le_bytes);
+        while let Some(len) = word(at) {
+            let frame = at + LENGTH_BYTES..at + LENGTH_BYTES + len as usize;
+            let Some(contents) = bytes.get(frame.clone()) else { break };
+            at = frame.end;
+            match self.framing {
+                Framing::Protobuf => match Frame::decode(shared.slice(frame)).expect("a frame") {
+                    frame if echo => self.put(|out| frame.encode_raw(out)),
+                    frame => self.answered(frame.number, frame.body.len()),
+                },
+                Framing::Bare if echo => self.put(|out| out.extend_from_slice(contents)),
+                Framing::Bare => self.answered(word(frame.start).expect("a number"), contents.len() - size_of::<u32>()),
             }
-            at += 2 * LENGTH_BYTES + len as usize;
         }
         at
+    }
+
+    fn answered(&self, number: u32, len: usize) {
+        let slot = &mut self.slots.borrow_mut()[number as usize];
+        slot.answer = Some(len);
+        slot.waker.iter().for_each(Waker::wake_by_ref);
     }
 }
