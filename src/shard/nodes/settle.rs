@@ -93,6 +93,10 @@ pub(super) async fn place(replicas: &Replicas, nodes: &Nodes, topology: &Topolog
         let all: Vec<ReplicaId> = tablet.places().map(|place| id_of(place.id())).collect();
         if tablet.is_as_founded() {
             replicas.host(id, &all).await?;
+            // Else who started first would lead nearly all, and handing over is slow on purpose.
+            if let Some(replica) = replicas.replica(id).filter(|_| tablet.wanted.first() != Some(place)) {
+                replica.group.borrow_mut().hold_back();
+            }
             continue;
         }
         // Who comes later must not take itself for a voter before the group says so.

@@ -218,6 +218,14 @@ fn the_first_error_ends_a_statement_wherever_it_waits() {
 }
 
 #[test]
+fn the_first_leaders_are_spread_evenly() {
+    with_table(|Scenario { machines, .. }| async move {
+        let shown = ask(&mut session(&machines.all[0]), "EXPLAIN ANALYZE SELECT count(*) FROM late").await.unwrap();
+        assert_eq!(shown.matches("fragments=4").count(), 3, "{shown}");
+    });
+}
+
+#[test]
 fn who_does_not_lead_tells_another_node_who_does() {
     with_table(|Scenario { env, machines, .. }| async move {
         env.sleep(BALANCED).await;
