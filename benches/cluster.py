@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
 """Measures a cluster of three nodes on this machine, beside three members of etcd 3.4, and prints the figures.
 
-    benches/cluster.py [--seconds 20] [--faults 24] [--only insert,resume,scatter,idle] [--bin target/release] [--keep]
-                       [--real-time]
+    benches/cluster.py [--seconds 20] [--faults 24] [--only insert,resume,scatter,scaling,idle] [--bin target/release]
+                       [--keep] [--real-time]
 
 insert   durable single-row INSERTs by 64 clients, spread over the nodes, against as many Puts spread over etcd's members,
          by the same load tester; both answer after a majority has synced. They take turns, and the median of the ratios counts
@@ -10,13 +10,15 @@ resume   a node is killed with -9 or stands still (SIGSTOP), while a client for 
          or after nobody did anything for a while; the time from then until each row's first update that was begun after it
          is acknowledged. In the end each row must count all that was acknowledged, and nothing that was refused
 scatter  the processor time that each node spends on counts of a whole table, against a third of the sum
+scaling  how many times as fast as on one core such a count is with more cores or nodes, as far as there are processors for them
 idle     the processor time of each node when nobody asks for anything
 
 It needs `cargo build --release --workspace` and, for insert, Debian's etcd-server.
 --real-time gives servers and clients real-time priority, so that other work on the machine does not count. But the kernel's
 own workers, which flush disks, then wait until a processor is idle.
 """
-import argparse, collections, json, os, shutil, signal, socket, statistics, struct, subprocess, sys, tempfile, threading, time
+import argparse, collections, contextlib, json, os, shutil, signal, socket, statistics, struct, subprocess, sys, tempfile, threading
+import time, timeit
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 sys.path.insert(0, os.path.join(ROOT, 'tests'))
@@ -38,6 +40,9 @@ FAULTS = {
     'SIGSTOP while idle': (signal.SIGSTOP, True),
 }
 SCATTER_ROWS = 300000
+COUNT = 'SELECT count(*), sum(n) FROM scatter'
+# Nodes, and cores of each. The others are compared with the first.
+SHAPES = [(1, 1), (1, 2), (2, 1), (3, 1)]
 
 
 class Refused(Exception):
@@ -244,16 +249,29 @@ def again(client, statement):
                 raise
 
 
-def scatter(cluster, options):
+def with_rows(cluster):
+    """A client of each node, once there is a table to count."""
     clients = [Client(node) for node in cluster.nodes]
     clients[0].run('CREATE TABLE scatter (id int PRIMARY KEY, n int NOT NULL)')
     again(clients[0], 'INSERT INTO scatter SELECT n, n %% 100 FROM generate_series(1, %d) n' % SCATTER_ROWS)
     again(clients[0], 'ANALYZE scatter')
     time.sleep(5)  # what the load has left to do
+    return clients
+
+
+def scatter(cluster, options):
+    clients = with_rows(cluster)
+    processors = os.sched_getaffinity(0)
+    if len(processors) < NODES:
+        # A second on a processor that is shared is not worth the same as one on another that is not: all get all of them.
+        for node in cluster.nodes:
+            for thread in os.listdir('/proc/%d/task' % node.process.pid):
+                with contextlib.suppress(OSError):  # it has ended, or is the kernel's
+                    os.sched_setaffinity(int(thread), processors)
     before, begin, count = [processor_time(node) for node in cluster.nodes], time.monotonic(), 0
     while time.monotonic() < begin + options.seconds:
         for client in clients:
-            again(client, 'SELECT count(*), sum(n) FROM scatter')
+            again(client, COUNT)
             count += 1
     spent = [processor_time(node) - earlier for node, earlier in zip(cluster.nodes, before)]
     share = sum(spent) / NODES
@@ -261,6 +279,24 @@ def scatter(cluster, options):
     print('%d counts of %d rows; processor seconds by node: %s' % (count, SCATTER_ROWS, ', '.join('%.2f' % s for s in spent)))
     return [('count(*) of %d rows' % SCATTER_ROWS, None, count / options.seconds, 'per s', None, None),
             ('  a node\'s work off its share', None, off, '%', '<10', off < 10)]
+
+
+def scaling(cluster, options):
+    shapes = [(nodes, cores) for nodes, cores in SHAPES if nodes * cores <= len(os.sched_getaffinity(0))]
+    cluster.stop()
+    with contextlib.ExitStack() as running:
+        clients = []
+        for shape in shapes:
+            shaped = Cluster(tempfile.mkdtemp(dir=cluster.folder), options.bin, *shape)
+            running.callback(shaped.stop)
+            shaped.start()
+            clients.append(with_rows(shaped)[0])
+        turns, end = [], time.monotonic() + options.seconds
+        while time.monotonic() < end:
+            turns.append([timeit.timeit(lambda: again(client, COUNT), number=TURNS) for client in clients])
+    gains = [statistics.median(turn[0] / turn[at] for turn in turns) for at in range(len(shapes))]
+    return [('count(*), %d node(s) of %d core(s)' % (nodes, cores), None, gain, 'x', '~%d' % (nodes * cores), None)
+            for (nodes, cores), gain in zip(shapes, gains)]
 
 
 def idle(cluster, options):
@@ -281,7 +317,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument('--seconds', type=float, default=20)
     parser.add_argument('--faults', type=int, default=24)
-    parser.add_argument('--only', default='insert,resume,scatter,idle')
+    parser.add_argument('--only', default='insert,resume,scatter,scaling,idle')
     parser.add_argument('--bin', default=os.path.join(ROOT, 'target', 'release'), help='where distdb and loadtest are')
     parser.add_argument('--keep', action='store_true', help='keep data and logs')
     parser.add_argument('--real-time', action='store_true', help='run with real-time priority; takes root')
@@ -296,7 +332,7 @@ def main():
         cluster = Cluster(os.path.join(folder, name), options.bin, NODES)
         try:
             cluster.start()
-            results += {'insert': insert, 'resume': resume, 'scatter': scatter, 'idle': idle}[name](cluster, options)
+            results += {'insert': insert, 'resume': resume, 'scatter': scatter, 'scaling': scaling, 'idle': idle}[name](cluster, options)
         finally:
             cluster.stop()
     print('\n%-36s %12s %12s  %-8s %7s  %s' % ('', 'etcd', 'distdb', '', 'wanted', ''))

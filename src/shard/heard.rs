@@ -67,7 +67,7 @@ impl Heard {
 impl Shard {
     /// A core of another node has said something.
     pub(super) fn hear(&self, from: &Peer) {
-        let has_restarted = self.0.heard.note((from.node, from.core), from.boot, self.0.env.now());
+        let has_restarted = self.0.heard.note((from.node, from.core), from.boot, self.0.env.recently());
         if let Some(replicas) = self.replicas().filter(|_| has_restarted) {
             replicas.has_restarted(from.node);
         }

@@ -477,7 +477,8 @@ impl Group {
 
     /// Lets another replica stand first, even if that was begun a while later. Holds until this one hears of a leader or votes.
     pub fn hold_back(&mut self) {
-        self.core.election_timeout += 2 * self.core.options.election_ticks;
+        const TIMEOUTS: u32 = 5;
+        self.core.election_timeout += TIMEOUTS * self.core.options.election_ticks;
     }
 
     /// A node is held for dead: a sleeping group that misses it wakes, and nobody waits for a leader there any longer.

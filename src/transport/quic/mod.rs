@@ -60,6 +60,9 @@ pub(super) struct Quic {
 const DATAGRAMS_PER_ACKNOWLEDGEMENT: u32 = 8;
 const ACKNOWLEDGEMENT_DELAY_MAX: Duration = Duration::from_millis(5);
 
+/// Assumed until it is measured. By quinn's own guess a node that was not up yet is tried again only after a second.
+const FIRST_ROUND_TRIP: Duration = Duration::from_millis(50);
+
 fn transport_config(options: &Options) -> Result<quinn::TransportConfig> {
     let idle = quinn::IdleTimeout::try_from(options.idle_timeout).map_err(|_| {
         let message = format!("the idle timeout {:?} is too long", options.idle_timeout);
@@ -81,6 +84,7 @@ fn transport_config(options: &Options) -> Result<quinn::TransportConfig> {
         .receive_window(VarInt::from_u32(all))
         // Twice: what was read but not acknowledged counts too.
         .send_window(u64::from(all) * 2)
+        .initial_rtt(FIRST_ROUND_TRIP)
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(options.keep_alive))
         .mtu_discovery_config(Some(discovery))
