@@ -40,6 +40,8 @@ FAULTS = {
     'SIGSTOP while idle': (signal.SIGSTOP, True),
 }
 SCATTER_ROWS = 300000
+# So many that the round trips of a statement count little.
+SCALING_ROWS = 2000000
 COUNT = 'SELECT count(*), sum(n) FROM scatter'
 # Nodes, and cores of each. The others are compared with the first.
 SHAPES = [(1, 1), (1, 2), (2, 1), (3, 1)]
@@ -249,18 +251,18 @@ def again(client, statement):
                 raise
 
 
-def with_rows(cluster):
+def with_rows(cluster, rows):
     """A client of each node, once there is a table to count."""
     clients = [Client(node) for node in cluster.nodes]
     clients[0].run('CREATE TABLE scatter (id int PRIMARY KEY, n int NOT NULL)')
-    again(clients[0], 'INSERT INTO scatter SELECT n, n %% 100 FROM generate_series(1, %d) n' % SCATTER_ROWS)
+    again(clients[0], 'INSERT INTO scatter SELECT n, n %% 100 FROM generate_series(1, %d) n' % rows)
     again(clients[0], 'ANALYZE scatter')
     time.sleep(5)  # what the load has left to do
     return clients
 
 
 def scatter(cluster, options):
-    clients = with_rows(cluster)
+    clients = with_rows(cluster, SCATTER_ROWS)
     processors = os.sched_getaffinity(0)
     if len(processors) < NODES:
         # A second on a processor that is shared is not worth the same as one on another that is not: all get all of them.
@@ -290,7 +292,7 @@ def scaling(cluster, options):
             shaped = Cluster(tempfile.mkdtemp(dir=cluster.folder), options.bin, *shape)
             running.callback(shaped.stop)
             shaped.start()
-            clients.append(with_rows(shaped)[0])
+            clients.append(with_rows(shaped, SCALING_ROWS)[0])
         turns, end = [], time.monotonic() + options.seconds
         while time.monotonic() < end:
             turns.append([timeit.timeit(lambda: again(client, COUNT), number=TURNS) for client in clients])
