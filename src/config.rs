@@ -24,7 +24,7 @@ use crate::{Error, Result, base::sqlstate::SqlState, cluster::Reads};
 use std::{
     collections::BTreeMap,
     fs::{File, OpenOptions},
-    net::{IpAddr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -57,7 +57,13 @@ pub const SETTINGS: &[Setting] = &[
         help: "Name of this node, unique in its cluster; kept in the data folder",
         default: "node1",
     },
-    Setting { key: "host", flag: "host", value: "ADDRESS", help: "Address to listen on", default: "127.0.0.1" },
+    Setting {
+        key: "host",
+        flag: "host",
+        value: "ADDRESS",
+        help: "Address to listen on. One that other machines reach is for nodes with certificates; clients stay on 127.0.0.1",
+        default: "127.0.0.1",
+    },
     Setting {
         key: "port",
         flag: "port",
@@ -140,14 +146,15 @@ pub const SETTINGS: &[Setting] = &[
         key: "cluster_nodes",
         flag: "cluster-nodes",
         value: "NODES",
-        help: "The nodes that a new cluster begins with: node_id@host:port, with commas; it begins when all have met",
+        help: "In place of --join, the nodes of a new cluster with their names: node_id@host:port, with commas",
         default: "this node",
     },
     Setting {
         key: "join",
         flag: "join",
         value: "ADDRESSES",
-        help: "Become a member of the cluster that these nodes are of: host:port, with commas; for the first start",
+        help: "The nodes that a new cluster begins with, the same on each of them; with --token, some of one that runs. \
+               Each as host:port, with commas. It counts at the first start only",
         default: "none",
     },
     Setting {
@@ -204,7 +211,7 @@ pub fn last_words(log: &Path) -> String {
 pub struct NodeConfig {
     /// Name of this node: 1 to 63 letters, digits, `-`, `_` or `.`.
     pub node_id: String,
-    /// Address of all listeners.
+    /// Where other nodes reach it, and clients, too, if it is loopback; see [`NodeConfig::client_host`].
     pub host: IpAddr,
     /// First UDP port of peers and drivers; core n listens on `port + n`.
     pub port: u16,
@@ -231,8 +238,8 @@ pub struct NodeConfig {
     /// The nodes that a new cluster begins with, this one included; empty: this one alone. A node that was one of several
     /// before knows the others by itself.
     pub cluster_nodes: Vec<ClusterNode>,
-    /// First ports of nodes whose cluster this one is to join, if it is not a member yet.
-    pub join: Vec<SocketAddr>,
+    /// If it is no member of a cluster yet: nodes that it begins one with or, with a token, nodes of the one that it joins.
+    pub join: Vec<NodeAddress>,
     /// Lets it join, once.
     pub token: String,
     /// After so much silence a node's copies are made anew on others.
@@ -252,10 +259,42 @@ pub struct NodeConfig {
 pub struct ClusterNode {
     /// Its name.
     pub node_id: String,
+    pub address: NodeAddress,
+}
+
+/// Where another node is: `host:port`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NodeAddress {
     /// Its host, a name or an address.
     pub host: String,
     /// Its first UDP port.
     pub port: u16,
+}
+
+impl NodeAddress {
+    /// Asks the machine's resolver, and waits for it. Only a node that is no member yet has to: the cluster keeps addresses.
+    pub fn look_up(&self) -> Result<SocketAddr> {
+        let host = parse::look_up(&self.host).ok_or_else(|| {
+            invalid(format!("no address found for \"{}\"", self.host))
+                .with_hint("Name other nodes by a host that this machine can look up, or by their IP addresses.")
+        })?;
+        Ok(SocketAddr::new(host, self.port))
+    }
+}
+
+impl From<SocketAddr> for NodeAddress {
+    fn from(address: SocketAddr) -> NodeAddress {
+        NodeAddress { host: address.ip().to_string(), port: address.port() }
+    }
+}
+
+impl std::fmt::Display for NodeAddress {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self.host.contains(':') {
+            true => write!(f, "[{}]:{}", self.host, self.port),
+            false => write!(f, "{}:{}", self.host, self.port),
+        }
+    }
 }
 
 /// Where a value was found, as an error names it.
@@ -298,6 +337,12 @@ impl NodeConfig {
     /// Refuses what a node cannot run with, by the rules that flags are held to.
     pub fn check(&self) -> Result<()> {
         check::check(self, &Machine::read(), &str::to_string)
+    }
+
+    /// Where PostgreSQL and HTTP are served. Nodes show each other certificates; clients have nothing to show, so they must be of
+    /// this machine.
+    pub fn client_host(&self) -> IpAddr {
+        if self.host.is_loopback() { self.host } else { Ipv4Addr::LOCALHOST.into() }
     }
 
     /// The folder of the logs.

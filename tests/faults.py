@@ -59,13 +59,15 @@ class Node:
         return 'postgresql://postgres@%s:%d/distdb' % (self.host, self.pg_port)
 
     def start(self):
-        nodes = ','.join('%s@%s:%d' % (node.name, node.host, node.port) for node in self.cluster.nodes)
+        nodes = ','.join('%s:%d' % (node.host, node.port) for node in self.cluster.nodes)
+        # A single one is a node that is alone, not a cluster of one.
+        join = ['--join', nodes] if len(self.cluster.nodes) > 1 else []
         log = open(os.path.join(self.cluster.folder, self.name + '.log'), 'ab')
         self.process = subprocess.Popen([
             self.cluster.binary('distdb'), 'start', '--node-id', self.name, '--data-dir', os.path.join(self.folder, 'data'),
             '--host', self.host, '--port', str(self.port), '--pg-port', str(self.pg_port), '--http-port',
             str(self.http_port), '--cores', str(self.cluster.cores), '--memory', '512MiB', '--certs-dir', self.cluster.certs,
-            '--cluster-nodes', nodes, *self.cluster.flags], stdout=log, stderr=log)
+            *join, *self.cluster.flags], stdout=log, stderr=log)
 
     def wait(self):
         """Until it says that it is ready."""

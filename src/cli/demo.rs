@@ -6,7 +6,7 @@ use super::{http, show};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    config::{self, ClusterNode, NodeConfig, certificates},
+    config::{self, NodeAddress, NodeConfig, certificates},
     env::shutdown,
     error::Effect,
     node::{Client, Node, cluster::Cluster},
@@ -150,11 +150,7 @@ impl Demo {
     }
 
     fn config(&self, number: u16) -> NodeConfig {
-        let nodes = (1..=NODES).map(|number| ClusterNode {
-            node_id: Demo::name(number),
-            host: "127.0.0.1".into(),
-            port: self.udp_port(number),
-        });
+        let address = |number| NodeAddress { host: "127.0.0.1".into(), port: self.udp_port(number) };
         NodeConfig {
             node_id: Demo::name(number),
             host: IpAddr::from([127, 0, 0, 1]),
@@ -164,20 +160,16 @@ impl Demo {
             data_dir: self.dir.join(Demo::name(number)),
             cores: usize::from(self.cores),
             memory_bytes: MEMORY_BYTES,
-            cluster_nodes: nodes.collect(),
+            join: (1..=NODES).map(address).collect(),
             certs_dir: Some(self.certs()),
             ..NodeConfig::default()
         }
     }
 
-    /// The command that starts a node of the demo, as a person would write it. Those beyond the first few have to join.
+    /// The command that starts a node of the demo, as a person would write it. Those beyond the first few need a token as well.
     fn command(&self, number: u16) -> Vec<String> {
         let config = self.config(number);
-        let nodes = config.cluster_nodes.iter().map(|node| format!("{}@{}:{}", node.node_id, node.host, node.port));
-        let (flag, nodes) = match number <= NODES {
-            true => ("--cluster-nodes", nodes.collect::<Vec<_>>().join(",")),
-            false => ("--join", format!("127.0.0.1:{}", self.udp_port(1))),
-        };
+        let nodes: Vec<String> = config.join.iter().map(NodeAddress::to_string).collect();
         let words = [
             ("--node-id", config.node_id.clone()),
             ("--data-dir", config.data_dir.display().to_string()),
@@ -187,7 +179,7 @@ impl Demo {
             ("--pg-port", config.pg_port.to_string()),
             ("--http-port", config.http_port.to_string()),
             ("--certs-dir", self.certs().display().to_string()),
-            (flag, nodes),
+            ("--join", nodes.join(",")),
         ];
         let words = words.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]);
         std::iter::once("start".to_owned()).chain(words).collect()

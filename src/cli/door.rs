@@ -20,8 +20,10 @@ pub struct Door {
 impl Door {
     /// As flags, variables and defaults say.
     pub fn address(self) -> Result<SocketAddr> {
+        let is_named = self.host.is_some();
         let config = config::load_some([("host", self.host), ("http_port", self.http_port)])?;
-        Ok(SocketAddr::new(config.host, config.http_port))
+        // Variables and files are shared with the node, for which the host may be where other nodes find it.
+        Ok(SocketAddr::new(if is_named { config.host } else { config.client_host() }, config.http_port))
     }
 
     /// Has the node carry something out, with these words. They are names: what no name has in it is refused.

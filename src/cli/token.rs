@@ -8,7 +8,7 @@ const EXAMPLES: &str = "\
 Example: a fourth node for the cluster of node1
   distdb cert node --certs-dir certs --node-id node4 --host 10.0.0.4
   distdb token create --http-port 8000
-  distdb start --node-id node4 --certs-dir certs --join 10.0.0.1:5000 --token TOKEN";
+  distdb start --node-id node4 --host 10.0.0.4 --certs-dir certs --join 10.0.0.1:5000 --token TOKEN";
 
 /// The arguments of `token`.
 #[derive(Args)]

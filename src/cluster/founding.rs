@@ -40,9 +40,13 @@ impl Topology {
 
     /// What the nodes that a cluster begins with must agree on, in words.
     pub fn terms(&self) -> String {
-        let cores = self.members.values().next().map_or(0, |member| member.cores);
+        let cores: Vec<String> = self.members.values().map(|member| member.cores.to_string()).collect();
+        let cores = match &cores[..] {
+            [first, others @ ..] if others.iter().all(|other| other == first) => format!("{first} cores each"),
+            _ => format!("{} cores", cores.join(", ")),
+        };
         let reads = if self.settings.reads == Reads::Lease { ", read by lease" } else { "" };
-        format!("{} with {cores} cores each and {} copies{reads}", self.list(), self.copies)
+        format!("{} with {cores} and {} copies{reads}", self.list(), self.copies)
     }
 
     /// Those whose data folders a new cluster does not know.

@@ -1,6 +1,6 @@
 //! What a node can run with: one set of rules, whether flags, a file or a program around the node said it.
 
-use super::{Machine, NodeConfig, invalid, machine::MEMORY_PER_CORE_BYTES_MIN};
+use super::{ClusterNode, Machine, NodeConfig, invalid, machine::MEMORY_PER_CORE_BYTES_MIN};
 use crate::{
     Result,
     base::limits::{REPLACE_AFTER_SECONDS, SHARDS_MAX, TRANSFER_BYTES_PER_SECOND_MIN},
@@ -135,17 +135,22 @@ fn check_together(config: &NodeConfig) -> Result<()> {
         return Err(invalid(format!("port {} leaves no room for {} cores above it", config.port, config.cores))
             .with_hint("Core n listens on port + n; choose a lower port."));
     }
-    if !config.host.is_loopback() {
-        return Err(invalid(format!(
-            "host {} can be reached by others, and there are no credentials yet",
-            config.host
-        ))
-        .with_hint("Listen on 127.0.0.1 or ::1; others may come in through a tunnel (ssh -L 5433:127.0.0.1:5433)."));
+    if !config.host.is_loopback() && config.certs_dir.is_none() {
+        let message = format!("host {} can be reached by others, and there are no credentials yet", config.host);
+        return Err(invalid(message).with_hint(
+            "Listen on 127.0.0.1 or ::1; others may come in through a tunnel (ssh -L 5433:127.0.0.1:5433). \
+             Nodes of a cluster may listen for each other there, with --certs-dir.",
+        ));
     }
-    if let Some(node) = config.cluster_nodes.iter().find(|node| !has_room(node.port)) {
-        let message =
-            format!("port {} of {} leaves no room for {} cores above it", node.port, node.node_id, config.cores);
-        return Err(invalid(message).with_hint("All nodes of a new cluster have as many cores; choose a lower port."));
+    if config.host.is_unspecified() {
+        return Err(invalid(format!("host {} does not say where other nodes find this one", config.host))
+            .with_hint("Give the address of this machine that they reach, as --host 10.0.0.1."));
+    }
+    if let Some(ClusterNode { node_id, address }) =
+        config.cluster_nodes.iter().find(|node| !has_room(node.address.port))
+    {
+        let message = format!("port {} of {node_id} leaves no room for {} cores above it", address.port, config.cores);
+        return Err(invalid(message).with_hint("All nodes of that list have as many cores; choose a lower port."));
     }
     let others = config.cluster_nodes.iter().filter(|node| node.node_id != config.node_id).count();
     if others > 0 && others == config.cluster_nodes.len() {
@@ -154,7 +159,7 @@ fn check_together(config: &NodeConfig) -> Result<()> {
     }
     if others > 0 && !config.join.is_empty() {
         return Err(invalid("both --cluster-nodes and --join are given")
-            .with_hint("--cluster-nodes begins a new cluster, --join is for one that runs; leave one of them out."));
+            .with_hint("Either can name the nodes of a new cluster, and --join is for one that runs; leave one out."));
     }
     if !config.token.is_empty() && config.join.is_empty() {
         return Err(invalid("--token is given without --join")

@@ -1,14 +1,14 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, Machine, NodeConfig, Origin, Reads, SETTINGS, Value,
+    ClusterNode, Machine, NodeAddress, NodeConfig, Origin, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
 use crate::Result;
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr, ToSocketAddrs},
+    net::{IpAddr, Ipv4Addr, ToSocketAddrs},
     path::PathBuf,
     str::FromStr,
     time::Duration,
@@ -121,18 +121,23 @@ fn port(value: &Value) -> Result<u16> {
     }
 }
 
-/// `localhost` is 127.0.0.1: its other meaning, ::1, is a frequent reason why a client finds nobody.
 fn host(value: &Value) -> Result<IpAddr> {
-    let text = value.text.trim().trim_start_matches('[').trim_end_matches(']');
-    if text.eq_ignore_ascii_case("localhost") {
-        return Ok(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    }
-    if let Ok(address) = text.parse() {
-        return Ok(address);
-    }
-    let resolved = (text, 0).to_socket_addrs().ok().and_then(|mut found| found.next());
+    let text = without_brackets(value.text.trim());
     let hint = "Give an address of this machine, as 127.0.0.1, or localhost.";
-    resolved.map(|address| address.ip()).ok_or_else(|| value.refuse(format!("no address found for \"{text}\""), hint))
+    look_up(text).ok_or_else(|| value.refuse(format!("no address found for \"{text}\""), hint))
+}
+
+fn without_brackets(host: &str) -> &str {
+    host.trim_start_matches('[').trim_end_matches(']')
+}
+
+/// `localhost` is 127.0.0.1: its other meaning, ::1, is a frequent reason why a client finds nobody. Of several addresses the
+/// lowest counts, IPv4 before IPv6, so that all nodes take the same.
+pub fn look_up(host: &str) -> Option<IpAddr> {
+    if host.eq_ignore_ascii_case("localhost") {
+        return Some(Ipv4Addr::LOCALHOST.into());
+    }
+    (host, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min()
 }
 
 fn number<T: FromStr>(value: &Value) -> Result<T> {
@@ -180,26 +185,27 @@ pub fn bytes(text: &str) -> Option<u64> {
 }
 
 fn cluster_nodes(value: &Value) -> Result<Vec<ClusterNode>> {
-    let entries = value.text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-    let mut nodes: Vec<ClusterNode> = Vec::new();
-    for entry in entries {
-        let parts = entry.split_once('@').and_then(|(id, address)| Some((id, address.rsplit_once(':')?)));
-        let parsed = parts.and_then(|(id, (host, port))| Some((id, host, port.parse::<u16>().ok()?)));
-        let Some((id, host, port)) = parsed.filter(|(_, host, port)| !host.is_empty() && *port > 0) else {
-            let hint = "Write node_id@host:port with commas between, as node1@10.0.0.1:5000,node2@10.0.0.2:5000.";
-            return Err(value.refuse(format!("\"{entry}\" is not a node"), hint));
-        };
-        nodes.push(ClusterNode { node_id: id.to_string(), host: host.to_string(), port });
-    }
-    Ok(nodes)
+    let node = |entry: &str| {
+        let node = entry.split_once('@');
+        let node = node.and_then(|(id, rest)| Some(ClusterNode { node_id: id.to_string(), address: address(rest)? }));
+        let hint = "Write node_id@host:port with commas between, as node1@10.0.0.1:5000,node2@10.0.0.2:5000.";
+        node.ok_or_else(|| value.refuse(format!("\"{entry}\" is not a node"), hint))
+    };
+    entries(value).map(node).collect()
 }
 
-fn addresses(value: &Value) -> Result<Vec<SocketAddr>> {
-    let entries = value.text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
-    let address = |entry: &str| {
-        let found = entry.to_socket_addrs().ok().and_then(|mut found| found.find(|address| address.port() > 0));
-        let hint = "Write host:port with commas between, as 10.0.0.1:5000,10.0.0.2:5000: the --port of each node.";
-        found.ok_or_else(|| value.refuse(format!("\"{entry}\" is not the address of a node"), hint))
-    };
-    entries.map(address).collect()
+fn addresses(value: &Value) -> Result<Vec<NodeAddress>> {
+    let hint = "Write host:port with commas between, as 10.0.0.1:5000,10.0.0.2:5000: the --port of each node.";
+    let refuse = |entry| value.refuse(format!("\"{entry}\" is not the address of a node"), hint);
+    entries(value).map(|entry| address(entry).ok_or_else(|| refuse(entry))).collect()
+}
+
+fn entries(value: &Value) -> impl Iterator<Item = &str> {
+    value.text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
+}
+
+fn address(text: &str) -> Option<NodeAddress> {
+    let (host, port) = text.rsplit_once(':')?;
+    let address = NodeAddress { host: without_brackets(host).to_string(), port: port.parse().ok()? };
+    (!address.host.is_empty() && !address.host.contains(['@', '/', ' ']) && address.port > 0).then_some(address)
 }

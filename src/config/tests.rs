@@ -50,7 +50,8 @@ fn the_names_of_the_mission() {
     assert_eq!((config.host.to_string(), config.port, config.replication_factor), ("127.0.0.1".into(), 6000, 1));
     assert_eq!((config.wal_dir(), config.data_dir, notes.len()), ("/w".into(), "/d".into(), 0));
     assert_eq!(config.max_transfer_rate, 2 << 20);
-    assert_eq!(config.cluster_nodes[0], ClusterNode { node_id: "a".into(), host: "127.0.0.1".into(), port: 6000 });
+    let address = NodeAddress { host: "127.0.0.1".into(), port: 6000 };
+    assert_eq!(config.cluster_nodes[0], ClusterNode { node_id: "a".into(), address });
 }
 
 #[test]
@@ -94,6 +95,8 @@ fn every_complaint_says_what_to_do() {
         ("cluster_nodes", "a:1", "--cluster-nodes: \"a:1\" is not a node | Write node_id@host:port"),
         ("cluster_nodes", "a@h:1,a@h:2", "--cluster-nodes: a stands in it twice | Give each node a name"),
         ("cluster_nodes", "node1@h:1,b@h:65535", "port 65535 of b leaves no room for"),
+        ("join", "db1", "--join: \"db1\" is not the address of a node | Write host:port"),
+        ("join", "a@db1:5000", "--join: \"a@db1:5000\" is not the address of a node | Write host:port"),
         ("token", "secret", "--token is given without --join | A token lets a node into a cluster"),
         ("cluster_nodes", "b@h:1", "cluster_nodes does not name this node, node1 | List all nodes"),
         (
@@ -122,6 +125,16 @@ fn a_program_is_held_to_the_same_rules() {
     assert_eq!(refused(NodeConfig::embedded("")), "data_dir: it is empty");
     let open = NodeConfig { host: IpAddr::from([0, 0, 0, 0]), ..NodeConfig::default() };
     assert_eq!(refused(open), "host 0.0.0.0 can be reached by others, and there are no credentials yet");
+}
+
+#[test]
+fn only_nodes_with_certificates_are_served_beyond_loopback() {
+    let at = |host: [u8; 4]| NodeConfig { host: host.into(), certs_dir: Some("certs".into()), ..NodeConfig::default() };
+    assert!(at([10, 0, 0, 1]).check().is_ok());
+    assert_eq!(at([10, 0, 0, 1]).client_host(), IpAddr::from([127, 0, 0, 1]));
+    assert_eq!(at([127, 0, 0, 2]).client_host(), IpAddr::from([127, 0, 0, 2]));
+    let refused = at([0, 0, 0, 0]).check().expect_err("refused");
+    assert_eq!(refused.message(), "host 0.0.0.0 does not say where other nodes find this one");
 }
 
 #[test]

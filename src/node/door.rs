@@ -24,6 +24,8 @@ pub enum Stage {
     Opening,
     /// It looks for the others of its cluster, which are these.
     Meeting(String),
+    /// It asks these nodes to take it into their cluster.
+    Joining(String),
     /// They can be asked; what tables there are is not known yet.
     Waiting(Shard),
     Serving(Shard),
@@ -34,7 +36,7 @@ impl Stage {
     /// The first core, if it can be asked.
     fn shard(&self) -> Option<&Shard> {
         match self {
-            Stage::Opening | Stage::Meeting(_) => None,
+            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) => None,
             Stage::Waiting(shard) | Stage::Serving(shard) | Stage::Stopping(shard) => Some(shard),
         }
     }
@@ -43,7 +45,7 @@ impl Stage {
     async fn statuses(&self) -> Vec<Status> {
         match self {
             Stage::Waiting(shard) | Stage::Serving(shard) => metrics::collect(shard).await,
-            Stage::Opening | Stage::Meeting(_) | Stage::Stopping(_) => Vec::new(),
+            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Stopping(_) => Vec::new(),
         }
     }
 
@@ -52,6 +54,7 @@ impl Stage {
         match self {
             Stage::Opening => Err("the node reads its log".into()),
             Stage::Meeting(nodes) => Err(format!("waits until all nodes of its cluster are there: {nodes}")),
+            Stage::Joining(nodes) => Err(format!("asks to join the cluster of {nodes}")),
             Stage::Waiting(shard) => Err(manage::awaited(shard)),
             // Where one of a cluster has no room for writes, others lead.
             Stage::Serving(shard) if shard.nodes().is_some() => {

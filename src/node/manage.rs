@@ -40,7 +40,7 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
             "node": member.name,
             "ping_ms": pulse.map(|pulse| rounded(pulse.round_trip.as_secs_f64() * 1000.0)),
             "phi": pulse.map(|pulse| rounded(pulse.phi)),
-            "address": format!("{}:{}", member.host, member.port),
+            "address": member.address().to_string(),
             "cores": member.cores,
             "replicas": replicas.filter(|place| place.seat.node == *node).count(),
             "state": match (member.is_leaving, nodes.reaches(*node)) {

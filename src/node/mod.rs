@@ -300,7 +300,8 @@ pub fn run(config: NodeConfig) -> Result<()> {
         started => started?,
     };
     tracing::warn!("no credentials are set up: every user name is taken as superuser, and only loopback is served");
-    tracing::info!(shards = node.shards(), "serving: psql -h {} -p {} distdb", node.config.host, node.config.pg_port);
+    let (host, port) = (node.config.client_host(), node.config.pg_port);
+    tracing::info!(shards = node.shards(), "serving: psql -h {host} -p {port} distdb");
     if let Some(folder) = &node.config.socket_dir {
         tracing::info!(
             "serving clients of this machine: psql -h {} -p {} distdb",

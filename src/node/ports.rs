@@ -4,14 +4,19 @@
 
 use crate::{
     config::NodeConfig,
-    env::{HeldPort, Transport, hold_port, path_is_free, port_is_free},
+    env::{Env, HeldPort, Transport, hold_port, path_is_free, port_is_free},
     error::{Error, Result},
 };
 use std::{
     io::{self, ErrorKind},
     net::SocketAddr,
     path::Path,
+    time::Duration,
 };
+
+/// How long connections that were closed may keep their port, and how often that is looked at.
+const RELEASE_MAX: Duration = Duration::from_secs(10);
+const LOOK_EVERY: Duration = Duration::from_millis(5);
 
 /// Says which port cannot be had, and why; else gives those for clients, to be kept until the doors are open. Ports of 0 are doors
 /// that stay shut; a node with both shut, inside another program, talks to nobody and needs none.
@@ -22,7 +27,7 @@ pub fn claim(config: &NodeConfig) -> Result<Vec<HeldPort>> {
     let mut held = Vec::new();
     for (name, flag, port) in [("PostgreSQL", "--pg-port", config.pg_port), ("HTTP", "--http-port", config.http_port)] {
         if port != 0 {
-            let address = SocketAddr::new(config.host, port);
+            let address = SocketAddr::new(config.client_host(), port);
             held.push(hold_port(address).map_err(|cause| taken(address, name, flag, Transport::Tcp, cause))?);
         }
     }
@@ -36,6 +41,15 @@ pub fn claim(config: &NodeConfig) -> Result<Vec<HeldPort>> {
             .map_err(|cause| taken(address, "peers and drivers", "--port", Transport::Udp, cause))?;
     }
     Ok(held)
+}
+
+/// Waits until a transport that was closed has let go of the node's first port: quinn does when its last task has ended, and does
+/// not tell. If it takes too long, who opens the port next says so.
+pub async fn until_released(env: &Env, config: &NodeConfig) {
+    let until = env.now() + RELEASE_MAX;
+    while port_is_free(SocketAddr::new(config.host, config.port), Transport::Udp).is_err() && env.now() < until {
+        env.sleep(LOOK_EVERY).await;
+    }
 }
 
 /// Why there can be no Unix socket at a path.

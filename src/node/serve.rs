@@ -4,7 +4,7 @@ use super::{
     Report,
     at_work::AtWork,
     call::Command,
-    cluster::Cluster,
+    cluster::{Cluster, Identity},
     door::{self, Stage},
     ports,
 };
@@ -89,7 +89,9 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     let Start { id, config, cluster, registry, commands, receiver, reports, at_work, local, .. } = start;
     let mut orders = Orders { receiver, waiting: VecDeque::new() };
     let stage = Rc::new(RefCell::new(Stage::default()));
-    let http = match open_http(&env, &config, id, cluster.as_deref(), &registry, &stage).await {
+    let identity = cluster.as_ref().map(|cluster| &cluster.identity);
+    let http = if id == ShardId(0) { open_http(&env, &config, identity, &registry, &stage).await } else { Ok(None) };
+    let http = match http {
         Ok(http) => http,
         Err(error) => return report_failure(&reports, error),
     };
@@ -191,7 +193,7 @@ async fn stop_when_removed(shard: Shard, commands: Vec<Sender<Command>>) {
 }
 
 /// Waits for other nodes, until somebody has no patience.
-async fn unless_shut_down<T>(env: &Env, waiting: impl Future<Output = Result<T>>) -> Result<T> {
+pub(super) async fn unless_shut_down<T>(env: &Env, waiting: impl Future<Output = Result<T>>) -> Result<T> {
     let stopped = async {
         env.shutdown_requested().await;
         Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node was stopped while it waited for others of its cluster"))
@@ -204,20 +206,19 @@ fn report_failure(reports: &mpsc::Sender<Report>, error: Error) -> Result<()> {
     Ok(())
 }
 
-/// The door for HTTP, on the first core. A port of 0 leaves a door shut: a node inside another program needs none.
-async fn open_http(
+/// The door for HTTP. A port of 0 leaves a door shut: a node inside another program needs none.
+pub(super) async fn open_http(
     env: &Env,
     config: &NodeConfig,
-    id: ShardId,
-    cluster: Option<&Cluster>,
+    identity: Option<&Identity>,
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<http::Server>> {
-    if config.http_port == 0 || id != ShardId(0) {
+    if config.http_port == 0 {
         return Ok(None);
     }
-    let address = SocketAddr::new(config.host, config.http_port);
-    let certificate_until = cluster.and_then(|cluster| cluster.certificate_until(env, &config.node_id));
+    let address = SocketAddr::new(config.client_host(), config.http_port);
+    let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
     let answers = door::answers(stage, env, registry.clone(), config, certificate_until);
     http::Server::open(env, answers, http::Options::at(address)).await.map(Some)
 }
@@ -284,7 +285,7 @@ impl Core {
         if self.config.pg_port == 0 {
             return Ok(None);
         }
-        let address = SocketAddr::new(self.config.host, self.config.pg_port);
+        let address = SocketAddr::new(self.config.client_host(), self.config.pg_port);
         let message_bytes_max = self.config.memory_bytes as usize / self.config.cores / 8;
         let defaults = pg::Options::at(address);
         // Half of the descriptors are for files; a few connections beyond the sessions are told that there are too many.

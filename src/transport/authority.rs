@@ -13,7 +13,7 @@ use rcgen::{
     SanType,
 };
 use rustls::pki_types::{CertificateDer, DnsName, pem::PemObject};
-use std::{net::IpAddr, time::Duration};
+use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 /// Clocks of machines differ: a certificate holds from this much before it was made.
 const EARLIER: Duration = Duration::from_secs(3600);
@@ -77,15 +77,21 @@ pub fn issue(authority: &Pair, node: &str, hosts: &[String], validity: Validity)
     let issuer_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
     let issuer = Issuer::new(authority_params(&cluster)?, issuer_key);
     let mut params = CertificateParams::new(vec![identity::node_name(node, &cluster)?]).map_err(failed)?;
+    // People write either for the other.
+    let here = ["localhost", "127.0.0.1"];
+    let mut hosts: BTreeSet<&str> = hosts.iter().map(String::as_str).collect();
+    if here.iter().any(|name| hosts.contains(name)) {
+        hosts.extend(here);
+    }
     for host in hosts {
         params.subject_alt_names.push(match host.parse::<IpAddr>() {
             Ok(address) => SanType::IpAddress(address),
-            Err(_) if DnsName::try_from(host.as_str()).is_err() => {
+            Err(_) if DnsName::try_from(host).is_err() => {
                 let message = format!("\"{host}\" is no name or address of a machine");
                 return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
                     .with_hint("Write it as db1.example or 10.0.0.1."));
             }
-            Err(_) => SanType::DnsName(host.as_str().try_into().map_err(failed)?),
+            Err(_) => SanType::DnsName(host.try_into().map_err(failed)?),
         });
     }
     params.distinguished_name.push(DnType::CommonName, format!("distdb node {node} of {cluster}"));

@@ -25,6 +25,7 @@ pub(super) fn hello(options: &Options, boot: u64, own: &Affiliation, to: (NodeId
         folder: options.folder,
         cluster_id: own.cluster.0,
         terms: own.terms.to_string(),
+        cores: u32::from(options.cores),
     }
 }
 
@@ -59,6 +60,9 @@ pub(super) fn check_answer(
     hello: &Hello,
 ) -> Result<(Peer, u32), Refusal> {
     let peer = check_speaker(options, own, hello)?;
+    if node != ANYBODY && peer.node == ANYBODY {
+        return Err(Refusal(format!("node \"{}\" has not met all nodes of its new cluster yet", peer.name)));
+    }
     if (node != ANYBODY && peer.node != node) || peer.core != core {
         let message = format!("core {} of node {} is there, not core {core} of node {node}", peer.core, peer.node);
         return Err(Refusal(message));
@@ -94,7 +98,8 @@ fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<
         );
         return Err(Refusal(message));
     }
-    let is_meant = [options.node, ANYBODY].contains(&NodeId(hello.to_node));
+    // Who has no number yet says so in its answer.
+    let is_meant = options.node == ANYBODY || [options.node, ANYBODY].contains(&NodeId(hello.to_node));
     if !is_meant || hello.to_core != u32::from(options.core.0) {
         let message = format!(
             "node \"{}\" looks for core {} of node {}, but this is core {} of node {}",
@@ -103,12 +108,14 @@ fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<
         return Err(Refusal(message));
     }
     let core = u16::try_from(hello.core).map_err(|_| Refusal(format!("there is no core {}", hello.core)))?;
+    let cores = u16::try_from(hello.cores).map_err(|_| Refusal(format!("no node has {} cores", hello.cores)))?;
     Ok(Peer {
         node: NodeId(hello.node),
         name: hello.name.as_str().into(),
         core: ShardId(core),
         boot: hello.boot,
         folder: hello.folder,
+        cores,
         affiliation: Affiliation { cluster: ClusterId(hello.cluster_id), terms: theirs.into() },
     })
 }

@@ -81,6 +81,8 @@ pub(super) struct Link {
     knocked: Cell<Option<Duration>>,
     /// When this side last began to connect.
     began: Cell<Duration>,
+    /// When it began the first of the attempts that have failed since it was connected last.
+    failing_since: Cell<Option<Duration>>,
     /// When the log last said that the peer cannot be reached, if that is how it is.
     lamented: Cell<Option<Duration>>,
     /// Who was met last.
@@ -105,6 +107,7 @@ impl Link {
             failures: Cell::new(0),
             knocked: Cell::new(None),
             began: Cell::default(),
+            failing_since: Cell::new(None),
             lamented: Cell::new(None),
             peer: RefCell::default(),
             round_trip: RefCell::default(),
@@ -148,10 +151,12 @@ impl Link {
         self.ended(ended);
     }
 
-    /// Tells the log that the peer cannot be reached, but not at every attempt.
+    /// Tells the log that the peer cannot be reached, but not at every attempt, nor of one that refuses for a moment as it starts.
     fn lament(&self, why: &str) {
-        let now = self.local.env.now();
-        if self.lamented.get().is_some_and(|last| now.saturating_sub(last) < REMIND) {
+        let (now, since) = (self.local.env.now(), self.failing_since.get().unwrap_or(self.began.get()));
+        self.failing_since.set(Some(since));
+        let is_brief = now < since + self.local.options.connect_timeout;
+        if is_brief || self.lamented.get().is_some_and(|last| now.saturating_sub(last) < REMIND) {
             return;
         }
         self.lamented.set(Some(now));
@@ -174,6 +179,7 @@ impl Link {
         if self.lamented.take().is_some() {
             tracing::info!(node = %self.target.name, core = %self.target.core, "connected again");
         }
+        self.failing_since.set(None);
         *self.round_trip.borrow_mut() = Some(Box::new(round_trip));
         self.failures.set(0);
         self.metrics.connects.increment();

@@ -170,7 +170,7 @@ impl Local {
         let mut refusals = self.refusals.borrow_mut();
         refusals.retain(|_, last| now.saturating_sub(*last) < REMIND);
         let refusal = (from, why.to_owned());
-        if refusals.len() < limits::REFUSALS_MAX && !refusals.contains_key(&refusal) {
+        if !self.closing.get() && refusals.len() < limits::REFUSALS_MAX && !refusals.contains_key(&refusal) {
             tracing::warn!(%from, "refused a connection: {why}");
             refusals.insert(refusal, now);
         }
@@ -269,6 +269,8 @@ impl Local {
         if let Some(accepting) = accepting {
             accepting.cancel().await;
         }
+        // Links point back here: with them the port would stay taken.
+        self.book.borrow_mut().values_mut().for_each(|entry| entry.links.clear());
     }
 }
 

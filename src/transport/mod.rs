@@ -71,6 +71,8 @@ pub struct Peer {
     pub boot: u64,
     /// Names its data folder; 0: it did not say.
     pub folder: u64,
+    /// How many cores it has; 0: it did not say.
+    pub cores: u16,
     pub affiliation: Affiliation,
 }
 

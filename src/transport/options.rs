@@ -22,6 +22,8 @@ pub struct Options {
     pub name: String,
     /// Names the data folder, as long as the node has the same; 0: not known.
     pub folder: u64,
+    /// How many cores it has; 0: not known.
+    pub cores: u16,
     /// This core.
     pub core: ShardId,
     /// The cluster; nodes of another are refused.
@@ -64,6 +66,7 @@ impl Options {
             node,
             name: name.to_owned(),
             folder: 0,
+            cores: 0,
             core,
             cluster: cluster.to_owned(),
             address,

@@ -70,6 +70,11 @@ impl Plan {
         nodes.collect::<Vec<_>>().join(",")
     }
 
+    /// The same, as `--join` wants them.
+    pub fn addresses(&self) -> String {
+        self.ports.iter().map(|port| format!("localhost:{port}")).collect::<Vec<_>>().join(",")
+    }
+
     /// Starts a node; it serves once a majority runs.
     pub fn start(&self, number: usize) -> JoinHandle<Node> {
         let (nodes, port) = (self.nodes(), self.ports[number].to_string());
@@ -88,14 +93,19 @@ impl Plan {
 /// All nodes, with the tables that the clients write to.
 pub fn start_all(plan: &Plan) -> Vec<Node> {
     let starting: Vec<JoinHandle<Node>> = (0..NODES).map(|number| plan.start(number)).collect();
-    let nodes: Vec<Node> = starting.into_iter().map(|node| node.join().expect("a node")).collect();
+    with_tables(starting.into_iter().map(|node| node.join().expect("a node")).collect())
+}
+
+/// Makes those tables.
+pub fn with_tables(nodes: Vec<Node>) -> Vec<Node> {
     let mut client = nodes[0].connect();
     client.batch_execute("CREATE TABLE kept (id int8 PRIMARY KEY, twice int8 NOT NULL, note text)").unwrap();
     client.batch_execute("CREATE INDEX ON kept (twice)").unwrap();
     client.batch_execute("CREATE TABLE accounts (id int PRIMARY KEY, balance int8 NOT NULL)").unwrap();
     let accounts: Vec<String> = (0..ACCOUNTS).map(|id| format!("({id}, {BALANCE})")).collect();
     // Through another node: what one has made, all know.
-    nodes[1].connect().batch_execute(&format!("INSERT INTO accounts VALUES {}", accounts.join(","))).unwrap();
+    let mut client = nodes[1 % nodes.len()].connect();
+    client.batch_execute(&format!("INSERT INTO accounts VALUES {}", accounts.join(","))).unwrap();
     nodes
 }
 
@@ -123,12 +133,12 @@ impl Told {
 }
 
 /// Inserts rows through one node, over and over; whatever happens to the node.
-pub fn insert(port: u16, writer: i64, told: Arc<Told>) {
+pub fn insert(door: &str, writer: i64, told: Arc<Told>) {
     let mut client: Option<Client> = None;
     let mut id = writer * 10_000_000;
     while !told.stop.load(Ordering::Acquire) {
         let Some(connected) = &mut client else {
-            client = connect(port).ok();
+            client = connect(door).ok();
             thread::sleep(Duration::from_millis(10));
             continue;
         };
@@ -147,12 +157,12 @@ pub fn insert(port: u16, writer: i64, told: Arc<Told>) {
 }
 
 /// Moves money between accounts, in transactions over several nodes.
-pub fn transfer(port: u16, told: Arc<Told>) {
+pub fn transfer(door: &str, told: Arc<Told>) {
     let mut client: Option<Client> = None;
     let mut round = 0;
     while !told.stop.load(Ordering::Acquire) {
         let Some(connected) = &mut client else {
-            client = connect(port).ok();
+            client = connect(door).ok();
             thread::sleep(Duration::from_millis(10));
             continue;
         };
@@ -173,9 +183,8 @@ fn move_money(client: &mut Client, from: i32, to: i32) -> Result<(), postgres::E
     transaction.commit()
 }
 
-fn connect(port: u16) -> Result<Client, postgres::Error> {
-    let settings = format!("host=127.0.0.1 port={port} user=test dbname=distdb connect_timeout=5");
-    Client::connect(&settings, postgres::NoTls)
+fn connect(door: &str) -> Result<Client, postgres::Error> {
+    Client::connect(&format!("{door} connect_timeout=5"), postgres::NoTls)
 }
 
 /// Runs a query until it is answered: leaders may just be changing.
@@ -212,12 +221,12 @@ fn what_three_nodes_acknowledged_outlives_each_of_them() {
         let told = Arc::new(Told::default());
         let mut clients = Vec::new();
         for (number, node) in nodes.iter().enumerate() {
-            let (port, told) = (node.pg_port, told.clone());
+            let (door, told) = (node.door.clone(), told.clone());
             let writer = (victim * NODES + number) as i64 + 1;
-            clients.push(thread::spawn(move || insert(port, writer, told)));
+            clients.push(thread::spawn(move || insert(&door, writer, told)));
         }
-        let (port, moved) = (nodes[(victim + 1) % NODES].pg_port, told.clone());
-        clients.push(thread::spawn(move || transfer(port, moved)));
+        let (door, moved) = (nodes[(victim + 1) % NODES].door.clone(), told.clone());
+        clients.push(thread::spawn(move || transfer(&door, moved)));
         told.wait_for_more(ROWS_PER_STEP);
         nodes.remove(victim).kill();
         // The others go on.
@@ -310,7 +319,12 @@ fn start_waiting(
     let mut waiting = Command::new(env!("CARGO_BIN_EXE_distdb"))
         .args(["start", "--node-id", &format!("node{number}"), "--cores", "2", "--memory", "256MiB"])
         .args(["--data-dir".as_ref(), data.as_os_str(), "--certs-dir".as_ref(), plan.certs().as_os_str()])
-        .args(["--cluster-nodes", nodes, "--port", &plan.ports[number].to_string()])
+        .args([
+            if nodes.contains('@') { "--cluster-nodes" } else { "--join" },
+            nodes,
+            "--port",
+            &plan.ports[number].to_string(),
+        ])
         .args(["--http-port", &first_port.to_string(), "--pg-port", &(first_port + 1).to_string()])
         .stderr(Stdio::piped())
         .spawn()
@@ -323,12 +337,15 @@ fn start_waiting(
 fn a_node_with_a_certificate_of_another_authority_is_refused_and_the_log_says_so() {
     let plan = Plan::new();
     let stranger = Plan { ports: plan.ports.clone(), ..Plan::new() };
-    let (mut first, mut lines) = start_waiting(&plan, 0, &plan.nodes(), free_ports(2));
-    let (mut second, _lines) = start_waiting(&stranger, 1, &plan.nodes(), free_ports(2));
-    assert!(lines.any(|line| line.contains("the certificate is not of this cluster's authority")), "nobody is told");
-    for node in [&mut first, &mut second] {
-        node.kill().expect("SIGKILL");
-        node.wait().expect("its end");
+    for nodes in [plan.nodes(), plan.addresses()] {
+        let (mut first, mut lines) = start_waiting(&plan, 0, &nodes, free_ports(2));
+        let (mut second, _lines) = start_waiting(&stranger, 1, &nodes, free_ports(2));
+        let tells = |line: String| line.contains("the certificate is not of this cluster's authority");
+        assert!(lines.any(tells), "nobody is told");
+        for node in [&mut first, &mut second] {
+            node.kill().expect("SIGKILL");
+            node.wait().expect("its end");
+        }
     }
 }
 
@@ -353,8 +370,13 @@ fn nodes_that_mean_different_clusters_begin_none() {
 #[test]
 fn a_node_that_waits_for_others_says_so_and_can_be_stopped() {
     let plan = Plan::new();
+    wait_and_stop(&plan, &plan.addresses(), "localhost:");
+    wait_and_stop(&plan, &plan.nodes(), "node0@");
+}
+
+fn wait_and_stop(plan: &Plan, nodes: &str, first: &str) {
     let http_port = free_ports(2);
-    let (mut waiting, mut lines) = start_waiting(&plan, 0, &plan.nodes(), http_port);
+    let (mut waiting, mut lines) = start_waiting(plan, 0, nodes, http_port);
     assert!(lines.any(|line| line.contains("waiting for other nodes")), "it does not wait");
     // Its clients come to no other process meanwhile.
     let pg_port = (http_port + 1).to_string();
@@ -366,7 +388,7 @@ fn a_node_that_waits_for_others_says_so_and_can_be_stopped() {
     let (said, complained) = (String::from_utf8_lossy(&status.stdout), String::from_utf8_lossy(&status.stderr));
     assert_eq!(status.status.code(), Some(1), "{complained}");
     assert!(
-        said.contains("node0") && complained.contains("until all nodes of its cluster are there: node0@"),
+        said.contains("node0") && complained.contains(&format!("until all nodes of its cluster are there: {first}")),
         "{complained}"
     );
     Command::new("kill").args(["-INT", &waiting.id().to_string()]).status().expect("kill");

@@ -19,33 +19,33 @@ use std::{
 const INSIDE: &str = "DISTDB_TEST_INSIDE";
 
 /// Clients at work on a cluster.
-struct Work {
+pub struct Work {
     told: Arc<Told>,
     clients: Vec<JoinHandle<()>>,
 }
 
 impl Work {
     /// Inserts through every node, and transfers through one; `series` tells the rows of several runs apart.
-    fn begin(nodes: &[Node], series: usize) -> Work {
+    pub fn begin(nodes: &[Node], series: usize) -> Work {
         let told = Arc::new(Told::default());
         let mut clients = Vec::new();
         for (number, node) in nodes.iter().enumerate() {
-            let (port, told, writer) = (node.pg_port, told.clone(), (series * NODES + number) as i64 + 1);
-            clients.push(thread::spawn(move || insert(port, writer, told)));
+            let (door, told, writer) = (node.door.clone(), told.clone(), (series * NODES + number) as i64 + 1);
+            clients.push(thread::spawn(move || insert(&door, writer, told)));
         }
-        let (port, moved) = (nodes[series % NODES].pg_port, told.clone());
-        clients.push(thread::spawn(move || transfer(port, moved)));
+        let (door, moved) = (nodes[series % NODES].door.clone(), told.clone());
+        clients.push(thread::spawn(move || transfer(&door, moved)));
         told.wait_for_more(ROWS_PER_STEP);
         Work { told, clients }
     }
 
     /// Waits until clients have been answered so often that the cluster must be at work.
-    fn goes_on(&self) {
+    pub fn goes_on(&self) {
         self.told.wait_for_more(ROWS_PER_STEP);
     }
 
     /// Ends the clients and compares; `acknowledged` has the rows of all runs.
-    fn end(self, nodes: &[Node], acknowledged: &mut Vec<i64>) {
+    pub fn end(self, nodes: &[Node], acknowledged: &mut Vec<i64>) {
         self.told.stop.store(true, Ordering::Release);
         for client in self.clients {
             client.join().expect("a client");
@@ -57,7 +57,7 @@ impl Work {
     }
 }
 
-fn stop_all(nodes: Vec<Node>) {
+pub fn stop_all(nodes: Vec<Node>) {
     for node in nodes {
         let (code, log) = node.terminate();
         assert_eq!(code, Some(0), "{log}");
@@ -89,14 +89,18 @@ fn a_node_may_stand_still_and_each_be_started_again() {
 
 #[test]
 fn a_node_that_is_cut_off_loses_nothing_and_invents_nothing() {
+    in_own_network("faults::a_node_that_is_cut_off_loses_nothing_and_invents_nothing", cut_off_each);
+}
+
+/// Runs this test again in a network of its own, which ends with the process: rules for packets harm nobody there.
+pub fn in_own_network(test: &str, body: fn()) {
     if std::env::var_os(INSIDE).is_some() {
-        return cut_off_each();
+        return body();
     }
-    // In a network of its own, which ends with the process, rules for packets harm nobody.
-    let begin = "ip link set lo up && iptables -L INPUT > /dev/null && echo may && exec \"$0\" \"$@\"";
-    let test = "faults::a_node_that_is_cut_off_loses_nothing_and_invents_nothing";
+    // Names of further networks lie in /run.
+    let begin = "mount -t tmpfs none /run && ip link set lo up && iptables -L INPUT > /dev/null && echo may && exec \"$0\" \"$@\"";
     let mut inside = Command::new("unshare");
-    inside.args(["--net", "sh", "-c", begin]).arg(std::env::current_exe().expect("this program"));
+    inside.args(["--net", "--mount", "sh", "-c", begin]).arg(std::env::current_exe().expect("this program"));
     let ran = inside.args(["--exact", test, "--nocapture"]).env(INSIDE, "1").output();
     let Ok(output) = ran else { return eprintln!("skipped: there is no unshare (util-linux)") };
     let (said, complained) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));

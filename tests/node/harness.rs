@@ -52,6 +52,8 @@ impl Folder {
 /// A running node.
 pub struct Node {
     child: Child,
+    /// What a driver connects with.
+    pub door: String,
     pub pg_port: u16,
     pub http_port: u16,
     log: Arc<Mutex<String>>,
@@ -96,7 +98,14 @@ impl Node {
 
     /// The same, under limits as a shell sets them.
     pub fn start_under(limits: &str, data: PathBuf, flags: &[&str]) -> Result<Node, String> {
+        Node::start_by(&format!("{limits} exec"), data, flags)
+    }
+
+    /// The same, by the words of a shell that stand before the program's name.
+    pub fn start_by(words: &str, data: PathBuf, flags: &[&str]) -> Result<Node, String> {
         let (pg_port, http_port) = (free_port(), free_port());
+        let socket_dir = flags.iter().skip_while(|flag| **flag != "--socket-dir").nth(1);
+        let door = format!("host={} port={pg_port} user=test dbname=distdb", socket_dir.unwrap_or(&"127.0.0.1"));
         let wal = data.join("wal").display().to_string();
         let own = [
             ("--memory", "256MiB".to_string()),
@@ -108,7 +117,7 @@ impl Node {
         ];
         let own = own.iter().filter(|(flag, _)| !flags.contains(flag));
         let mut child = Command::new("sh")
-            .args(["-c", &format!("{limits} exec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_distdb")])
+            .args(["-c", &format!("{words} \"$0\" \"$@\""), env!("CARGO_BIN_EXE_distdb")])
             .arg("start")
             .arg("--data-dir")
             .arg(&data)
@@ -151,7 +160,7 @@ impl Node {
                 log.push('\n');
             }
         });
-        Ok(Node { child, pg_port, http_port, log, reader: Some(reader) })
+        Ok(Node { child, door, pg_port, http_port, log, reader: Some(reader) })
     }
 
     /// A driver's connection to the database `distdb`.
@@ -160,7 +169,7 @@ impl Node {
     }
 
     pub fn try_connect(&self) -> Result<Client, postgres::Error> {
-        Client::connect(&format!("host=127.0.0.1 port={} user=test dbname=distdb", self.pg_port), NoTls)
+        Client::connect(&self.door, NoTls)
     }
 
     /// A bare connection.

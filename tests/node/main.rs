@@ -9,6 +9,7 @@ mod demo;
 mod encoded;
 mod faults;
 mod fences;
+mod founding;
 mod full_disk;
 mod harness;
 mod inspect;

@@ -14,7 +14,7 @@ use std::{
 };
 
 /// Runs the command line against a node; what it printed, or complained of.
-fn distdb(node: &Node, arguments: &[&str]) -> Result<String, String> {
+pub fn distdb(node: &Node, arguments: &[&str]) -> Result<String, String> {
     let port = node.http_port.to_string();
     let mut command = Command::new(env!("CARGO_BIN_EXE_distdb"));
     let output = command.args(arguments).args(["--http-port", &port]).output().expect("the binary runs");
@@ -32,17 +32,17 @@ fn join(plan: &Plan, name: &str, token: &str) -> Result<Node, String> {
 }
 
 /// What a node says of the cluster.
-fn health(node: &Node) -> Value {
+pub fn health(node: &Node) -> Value {
     serde_json::from_str(&node.http("GET", "/health").1).expect("JSON")
 }
 
-fn replicas(health: &Value, name: &str) -> Option<u64> {
+pub fn replicas(health: &Value, name: &str) -> Option<u64> {
     let nodes = health["nodes"].as_array()?;
     nodes.iter().find(|node| node["node"] == name)?["replicas"].as_u64()
 }
 
 /// Waits until a node says that this is so.
-fn wait_until(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) {
+pub fn wait_until(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) {
     let deadline = Instant::now() + 2 * PATIENCE;
     loop {
         let health = health(node);
@@ -55,12 +55,12 @@ fn wait_until(node: &Node, what: &str, is_so: impl Fn(&Value) -> bool) {
 }
 
 /// All partitions, and where they are.
-fn partitions(node: &Node) -> Vec<Value> {
+pub fn partitions(node: &Node) -> Vec<Value> {
     let places: Value = serde_json::from_str(&node.http("GET", "/cluster").1).expect("JSON");
     places["partitions"].as_array().expect("a list").clone()
 }
 
-fn is_at_rest(health: &Value) -> bool {
+pub fn is_at_rest(health: &Value) -> bool {
     health["jobs"].as_array().is_some_and(Vec::is_empty)
 }
 
@@ -78,11 +78,11 @@ fn nodes_come_and_go_under_load() {
     let told = Arc::new(Told::default());
     let mut clients = Vec::new();
     for (writer, node) in nodes.iter().enumerate() {
-        let (port, told) = (node.pg_port, told.clone());
-        clients.push(thread::spawn(move || insert(port, writer as i64 + 1, told)));
+        let (door, told) = (node.door.clone(), told.clone());
+        clients.push(thread::spawn(move || insert(&door, writer as i64 + 1, told)));
     }
-    let (port, moved) = (nodes[2].pg_port, told.clone());
-    clients.push(thread::spawn(move || transfer(port, moved)));
+    let (door, moved) = (nodes[2].door.clone(), told.clone());
+    clients.push(thread::spawn(move || transfer(&door, moved)));
     told.wait_for_more(ROWS_PER_STEP);
 
     let token = distdb(&nodes[2], &["token", "create"]).unwrap();
@@ -157,8 +157,8 @@ fn the_copies_of_a_dead_node_are_made_anew() {
     wait_until(&nodes[0], "spreading the replicas", |health| is_at_rest(health) && replicas(health, "node3") > Some(5));
 
     let told = Arc::new(Told::default());
-    let (port, writing) = (nodes[1].pg_port, told.clone());
-    let client = thread::spawn(move || insert(port, 1, writing));
+    let (door, writing) = (nodes[1].door.clone(), told.clone());
+    let client = thread::spawn(move || insert(&door, 1, writing));
     nodes.remove(0).kill();
     wait_until(&nodes[0], "replacing the dead node", |health| {
         is_at_rest(health) && replicas(health, "node0") == Some(0)

@@ -17,7 +17,7 @@ use std::{
 };
 
 /// How soon it is looked again who is there.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 impl Nodes {
     /// Waits until the cluster has begun. If it is new, the first core has the nodes meet, and tells the others by `begun`.

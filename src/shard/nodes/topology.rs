@@ -138,7 +138,7 @@ impl Shard {
         if self.nodes().is_none() {
             let message = "this node is alone";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("A cluster begins with --cluster-nodes; `distdb start --help` says more."));
+                .with_hint("A cluster begins with --join, in empty folders; `distdb start --help` says how."));
         }
         match self.call(CLUSTER_SYSTEM_TABLET, Request::ChangeTopology(change)).await? {
             Response::Topology(topology) => Ok(topology),

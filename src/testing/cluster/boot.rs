@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::ids::{NodeId, ShardId},
-    cluster::Topology,
+    cluster::{Settings, Topology},
     config::NodeConfig,
     env::{
         Env, TaskClass,
@@ -18,7 +18,7 @@ use crate::{
         Report,
         at_work::AtWork,
         call::{Command, Work},
-        cluster::{self, Cluster},
+        cluster::{Cluster, Identity, entry},
         serve::{self, Start},
     },
     observe::metrics::Registry,
@@ -74,13 +74,17 @@ pub struct Boot {
 }
 
 impl Boot {
-    /// Asks the cluster to take the node in, and then starts its cores.
-    pub async fn join(self, mailboxes: Mailboxes) {
+    fn identity(&self) -> Identity {
+        Identity { cluster: CLUSTER.into(), folder: self.folder, credentials: None }
+    }
+
+    /// Finds the cluster by the addresses of its nodes, and then starts the cores. A new one has these settings.
+    pub async fn join(self, settings: Settings, mailboxes: Mailboxes) {
         let env = self.node.env();
         let joining = async {
             let folder = env.create_dir_all(&self.config.data_dir).await;
             folder.map_err(|error| Error::io("the data folder cannot be made", error))?;
-            let topology = cluster::join(&env, &self.config, self.folder, None, CLUSTER).await?;
+            let topology = entry::by_addresses(&env, &self.config, &self.identity(), settings).await?;
             self.begin(topology, mailboxes)
         };
         if let Err(error) = joining.await {
@@ -92,7 +96,7 @@ impl Boot {
     pub fn begin(&self, topology: Topology, mailboxes: Mailboxes) -> Result<()> {
         let Mailboxes { senders: commands, receivers } = mailboxes;
         let cores = self.config.cores as u16;
-        let cluster = Arc::new(Cluster::new(&self.config, CLUSTER.into(), topology, None, self.folder)?);
+        let cluster = Arc::new(Cluster::new(&self.config, self.identity(), topology)?);
         if cluster.own() != self.id {
             return Err(Error::internal(format!("it is node {} for the cluster", cluster.own())));
         }

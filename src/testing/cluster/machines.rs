@@ -19,7 +19,7 @@ use crate::{
         sim::{Disk, Faults, Node, Simulation, WallClock},
     },
     error::{Error, Result},
-    node::{call::Command, cluster::plan_with},
+    node::{call::Command, cluster::entry},
     shard::{self, nodes::kept},
 };
 use std::{
@@ -56,6 +56,8 @@ pub struct Machines {
     /// First those that the cluster begins with.
     pub all: Vec<Machine>,
     founders: usize,
+    /// See [`Plan::by_address`].
+    by_address: bool,
     pub cores: u16,
     /// See [`Plan::sync_latency`].
     sync_latency: Duration,
@@ -112,21 +114,17 @@ impl Machines {
             token: RefCell::default(),
             is_tainted: Rc::default(),
         });
-        let Plan { cores, sync_latency, sleep_ticks, settings, adjust, .. } = *plan;
-        let founders = plan.nodes as usize;
-        Machines { simulation, trace, all: all.collect(), founders, cores, sync_latency, sleep_ticks, settings, adjust }
+        let Plan { by_address, cores, sync_latency, sleep_ticks, settings, adjust, .. } = *plan;
+        let (all, founders) = (all.collect(), plan.nodes as usize);
+        Machines { simulation, trace, all, founders, by_address, cores, sync_latency, sleep_ticks, settings, adjust }
     }
 
     /// The settings of a machine's node.
     pub fn config(&self, machine: &Machine) -> NodeConfig {
         let founders = &self.all[..self.founders];
-        let nodes = founders.iter().map(|machine| ClusterNode {
-            node_id: machine.name(),
-            host: machine.address.to_string(),
-            port: PORT,
-        });
-        let doors = founders.iter().map(|machine| SocketAddr::new(machine.address, PORT));
-        let is_founder = machine.id.0 as usize <= self.founders;
+        let address = |machine: &Machine| SocketAddr::new(machine.address, PORT).into();
+        let nodes = founders.iter().map(|machine| ClusterNode { node_id: machine.name(), address: address(machine) });
+        let is_listed = machine.id.0 as usize <= self.founders && !self.by_address;
         NodeConfig {
             node_id: machine.name(),
             host: machine.address,
@@ -134,8 +132,8 @@ impl Machines {
             cores: usize::from(self.cores),
             memory_bytes: u64::from(self.cores) * (64 << 20),
             replication_factor: 3,
-            cluster_nodes: if is_founder { nodes.collect() } else { Vec::new() },
-            join: if is_founder { Vec::new() } else { doors.collect() },
+            cluster_nodes: if is_listed { nodes.collect() } else { Vec::new() },
+            join: if is_listed { Vec::new() } else { founders.iter().map(address).collect() },
             token: machine.token.borrow().clone(),
             // Where there are more nodes than copies, those of one that is away for a moment are made anew.
             replace_after: Duration::from_secs(2),
@@ -153,7 +151,7 @@ impl Machines {
         let (config, folder) = (self.config(machine), u64::from(machine.id.0));
         let topology = match kept {
             Some(bytes) => Some(kept::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged"))?),
-            None if config.join.is_empty() => Some(plan_with(&config, folder, self.settings)?),
+            None if config.join.is_empty() => Some(entry::listed(&config, folder, self.settings)?),
             None => None,
         };
         if let Some(Err(error)) = topology.as_ref().map(|topology| topology.own(&config.node_id, folder))
@@ -191,7 +189,7 @@ impl Machines {
         };
         match topology {
             Some(topology) => boot.begin(topology, mailboxes)?,
-            None => node.env().spawn(TaskClass::Query, boot.join(mailboxes)).detach(),
+            None => node.env().spawn(TaskClass::Query, boot.join(self.settings, mailboxes)).detach(),
         }
         *machine.state.borrow_mut() = State::On(process);
         Ok(())

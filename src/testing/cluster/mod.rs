@@ -58,6 +58,8 @@ pub struct Plan {
     pub seed: u64,
     pub nodes: u32,
     pub cores: u16,
+    /// They begin with `--join`, not with `--cluster-nodes`.
+    pub by_address: bool,
     pub clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
@@ -100,6 +102,7 @@ impl Plan {
             seed,
             nodes,
             cores,
+            by_address: Random::new(seed, 7).one_in(4),
             clients,
             sync_latency,
             faults,

@@ -24,7 +24,7 @@ const LOST: &[&str] = &[" 0 times, and its client was told Done", "is there: fal
 const TORN: &[&str] = &["accounts that do not add up"];
 
 pub(super) fn plan(seed: u64) -> Plan {
-    Plan { nodes: 3, cores: 1, away: None, settings: Settings::default(), ..Plan::of(seed) }
+    Plan { nodes: 3, cores: 1, by_address: false, away: None, settings: Settings::default(), ..Plan::of(seed) }
 }
 
 #[test]
@@ -44,13 +44,36 @@ fn nodes_come_and_go() {
     assert!(count("nodes joined") > 0 && count("nodes removed") > 0, "{:#?}", outcome.counts);
 }
 
+/// Whenever the nodes of a new cluster are started, and killed before they have all met or just as they do: they begin one cluster.
+#[test]
+fn nodes_that_know_only_addresses_begin_one_cluster() {
+    for seed in 0..40 {
+        let plan = Plan { by_address: true, nodes: 2 + seed as u32 % 3, errands: Vec::new(), ..plan(seed) };
+        with_machines_of(plan, move |scenario| async move {
+            let (Scenario { env, machines, .. }, mut random) = (&scenario, Random::new(seed, 8));
+            for _ in 0..12 {
+                let machine = &machines.all[random.below(machines.all.len() as u64) as usize];
+                machines.stop(machine, random.one_in(2));
+                machines.start(machine).expect("it starts");
+                env.sleep(Duration::from_millis(random.below(300))).await;
+            }
+            scenario.begin_with_table().await;
+            let count = ["SELECT count(*) FROM late".to_string()];
+            assert!(scenario.within(START_MAX, &count, "every partition").await, "seed {seed}");
+            let cluster = |machine: &Machine| Some(machine.door(0)?.coordinator.shard().nodes()?.topology().id);
+            assert!(machines.all.iter().all(|machine| cluster(machine) == cluster(&machines.all[0])), "seed {seed}");
+        });
+    }
+}
+
 /// The control of what is looked for in the end.
 #[test]
 fn what_is_not_done_is_found_out() {
     let plan = Plan { errands: vec![Errand::Join], ..plan(1) };
     let simulation = Simulation::new(plan.seed);
     let machines = Machines::new(simulation.clone(), Trace::new(simulation), &plan);
-    let topology = node::cluster::plan(&machines.config(&machines.all[0]), 1).expect("it is one");
+    let topology =
+        node::cluster::entry::listed(&machines.config(&machines.all[0]), 1, plan.settings).expect("it is one");
     let found = |topology: &Topology| members::unfinished(topology, &machines).join("; ");
     assert_eq!(found(&topology), "");
     let tablet = *topology.tablets.keys().next_back().expect("there are some");
@@ -165,18 +188,28 @@ pub(super) fn with_table<F: Future<Output = ()> + 'static>(test: impl FnOnce(Sce
 }
 
 pub(super) fn with_table_of<F: Future<Output = ()> + 'static>(plan: Plan, test: impl FnOnce(Scenario) -> F + 'static) {
+    with_machines_of(plan, |scenario| async move {
+        scenario.begin_with_table().await;
+        test(scenario).await;
+    });
+}
+
+/// Runs a test on machines that are still switched off.
+fn with_machines_of<F: Future<Output = ()> + 'static>(plan: Plan, test: impl FnOnce(Scenario) -> F + 'static) {
     let simulation = Simulation::new(plan.seed);
     let trace = Trace::new(simulation.clone());
     let machines = Rc::new(Machines::new(simulation.clone(), trace.clone(), &plan));
     let outside = simulation.node(Disk::new());
-    let scenario = Scenario { env: outside.env(), plan, machines: machines.clone(), trace };
-    let test = async move {
-        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+    let scenario = Scenario { env: outside.env(), plan, machines, trace };
+    assert!(simulation.block_on(&outside.env(), STEPS_MAX, test(scenario)).is_some(), "it hangs");
+}
+
+impl Scenario {
+    async fn begin_with_table(&self) {
+        self.machines.all.iter().for_each(|machine| self.machines.start(machine).expect("it starts"));
         let statement = ["CREATE TABLE IF NOT EXISTS late (k INT PRIMARY KEY)".to_string()];
-        assert!(scenario.within(START_MAX, &statement, "a new cluster").await);
-        test(scenario).await;
-    };
-    assert!(simulation.block_on(&outside.env(), STEPS_MAX, test).is_some(), "it hangs");
+        assert!(self.within(START_MAX, &statement, "a new cluster").await, "{:#?}", self.trace.take());
+    }
 }
 
 /// Requests can arrive when their session is over. What they lock then must not stay locked.

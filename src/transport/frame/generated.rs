@@ -63,6 +63,9 @@ pub struct Hello {
     /// What the speaker thinks that a new cluster begins with; empty if it is of one.
     #[prost(string, tag = "12")]
     pub terms: ::prost::alloc::string::String,
+    /// How many cores the speaker's node has. 0: not told.
+    #[prost(uint32, tag = "13")]
+    pub cores: u32,
 }
 /// The class of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

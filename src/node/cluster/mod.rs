@@ -1,8 +1,9 @@
 //! What makes a node one of a cluster: who the others are, and the way to reach them.
 //!
-//! A node that was a member before finds the others in its data folder. At its first start it joins the cluster that `join`
-//! names, or begins one with those that `cluster_nodes` lists: the same on each of them; their numbers are their places in
-//! the order of their names, and they have the same number of cores. The cluster begins when all of them have met.
+//! A node that was a member before finds the others in its data folder. At its first start it begins a cluster with others, or
+//! joins one that runs (`entry.rs`).
+
+pub mod entry;
 
 use super::folder::{Opened, of_shard};
 use crate::{
@@ -11,7 +12,7 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::Catalog,
-    cluster::{Member, Newcomer, Reads, Seat, Settings, Topology},
+    cluster::{Member, Reads, Seat, Topology},
     config::{NodeConfig, certificates},
     env::{self, Env, TaskClass},
     error::{Error, Result},
@@ -19,14 +20,14 @@ use crate::{
     replication::raft,
     shard::{
         Shard,
-        nodes::{self, Nodes, Server, kept, newcomer},
+        nodes::{self, Nodes, Server, kept},
         replicas,
     },
     storage::lsm,
-    transport::{self, ANYBODY, Credentials, Transport},
+    transport::{self, Credentials, Transport},
 };
 use std::{
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, SocketAddr},
     rc::Rc,
     sync::{Arc, OnceLock},
     time::Duration,
@@ -48,18 +49,53 @@ const ENTRY_BYTES_MIN: usize = 2 << 20;
 /// Bytes of log that replicas keep before they let go of some.
 const KEPT_LOG_BYTES_MAX: u64 = 256 << 20;
 
+/// What a node shows to others, besides its settings.
+#[derive(Clone)]
+pub struct Identity {
+    /// The name of the cluster, as certificates have it.
+    pub cluster: String,
+    /// Names the data folder.
+    pub folder: u64,
+    /// Only simulated ones do without.
+    pub credentials: Option<Credentials>,
+}
+
+impl Identity {
+    /// The last day of the node's certificate.
+    pub fn certificate_until(&self, env: &Env, node: &str) -> Option<String> {
+        certificates::last_day(self.credentials.as_ref()?, node, seconds(env)).ok()
+    }
+
+    /// Those of a core that listens at this port.
+    fn transport_options(
+        &self,
+        config: &NodeConfig,
+        Seat { node, core }: Seat,
+        port: u16,
+        registry: &Registry,
+    ) -> transport::Options {
+        let (own, address) = ((node, config.node_id.as_str()), SocketAddr::new(config.host, port));
+        transport::Options {
+            credentials: self.credentials.clone(),
+            folder: self.folder,
+            cores: config.cores as u16,
+            // A dead node must not hold statements up for longer than its groups take to elect others.
+            keep_alive: KEEP_ALIVE,
+            idle_timeout: IDLE_MAX,
+            connect_timeout: IDLE_MAX,
+            ..transport::Options::new(own, core, &self.cluster, address, registry.shard(core.0))
+        }
+    }
+}
+
 /// See the module.
 pub struct Cluster {
-    name: String,
+    pub identity: Identity,
     own: NodeId,
-    /// Names the data folder.
-    folder: u64,
     /// As it was when the node started.
     topology: Arc<Topology>,
     /// As it began, if that was after the node started.
     begun: OnceLock<Arc<Topology>>,
-    /// Only simulated ones do without.
-    credentials: Option<Credentials>,
 }
 
 impl Cluster {
@@ -76,23 +112,16 @@ impl Cluster {
             .with_hint("Start it with the same --certs-dir as before.")
         };
         let certs_dir = config.certs_dir.as_ref().ok_or_else(missing)?;
-        let (credentials, name) = certificates::load(certs_dir, &config.node_id)?;
-        let topology = match (known(config)?, &config.join[..]) {
-            (Some(topology), _) => {
+        let (credentials, cluster) = certificates::load(certs_dir, &config.node_id)?;
+        let identity = Identity { cluster, folder: folder.folder, credentials: Some(credentials) };
+        let topology = match known(config)? {
+            Some(topology) => {
                 warn_of_other_nodes(config, &topology);
                 topology
             }
-            (None, []) => plan(config, folder.folder)?,
-            (None, _) => {
-                tracing::info!(at = ?config.join, "asking to join the cluster");
-                let (config, number, credentials, name) =
-                    (config.clone(), folder.folder, credentials.clone(), name.clone());
-                env::glommio::block_on(move |env| async move {
-                    join(&env, &config, number, Some(credentials), &name).await
-                })?
-            }
+            None => entry::first_topology(config, &identity)?,
         };
-        Cluster::new(config, name, topology, Some(credentials), folder.folder).map(Some)
+        Cluster::new(config, identity, topology).map(Some)
     }
 
     /// The port by which the others know a node, if its cluster has begun. For commands, which run on no core.
@@ -100,19 +129,13 @@ impl Cluster {
         Ok(known(config)?.and_then(|topology| Some(topology.member(&config.node_id)?.1.port)))
     }
 
-    /// A cluster of that name, as a member of it.
-    pub fn new(
-        config: &NodeConfig,
-        name: String,
-        topology: Topology,
-        credentials: Option<Credentials>,
-        folder: u64,
-    ) -> Result<Cluster> {
-        let own = topology.own(&config.node_id, folder)?;
+    /// A cluster, as a member of it.
+    pub fn new(config: &NodeConfig, identity: Identity, topology: Topology) -> Result<Cluster> {
+        let own = topology.own(&config.node_id, identity.folder)?;
         if config.reads == Reads::Lease && topology.settings.reads != Reads::Lease {
             tracing::warn!("--reads has no effect: the cluster has begun without leases");
         }
-        Ok(Cluster { name, own, folder, topology: Arc::new(topology), begun: OnceLock::new(), credentials })
+        Ok(Cluster { identity, own, topology: Arc::new(topology), begun: OnceLock::new() })
     }
 
     /// This node's number.
@@ -129,11 +152,6 @@ impl Cluster {
     /// All nodes, as far as this one knew when it started.
     pub fn nodes(&self) -> String {
         self.topology.list()
-    }
-
-    /// The last day of this node's certificate.
-    pub fn certificate_until(&self, env: &Env, node: &str) -> Option<String> {
-        certificates::last_day(self.credentials.as_ref()?, node, seconds(env)).ok()
     }
 
     /// The catalog that a new cluster begins with.
@@ -173,15 +191,13 @@ impl Cluster {
 
     /// Opens a core's way to the others and begins to keep its replicas.
     pub async fn connect(&self, env: &Env, shard: &Shard, config: &NodeConfig, registry: &Registry) -> Result<()> {
-        let address = SocketAddr::new(config.host, config.port + shard.id().0);
-        let mut options =
-            transport_options(self.own, config, shard.id(), address, &self.name, self.credentials.clone(), registry);
-        options.folder = self.folder;
+        let seat = Seat { node: self.own, core: shard.id() };
+        let options = self.identity.transport_options(config, seat, config.port + shard.id().0, registry);
         let transport = Transport::open(env.clone(), options, Rc::new(Server(shard.clone()))).await?;
         let options = nodes::Options {
             own: self.own,
             name: config.node_id.clone(),
-            identity: self.folder,
+            identity: self.identity.folder,
             host: config.host,
             port: config.port,
             folder: config.data_dir.clone(),
@@ -197,7 +213,7 @@ impl Cluster {
         if shard.id() == ShardId(0) {
             let follower = shard.clone();
             env.spawn(TaskClass::Background, async move { follow(follower).await }).detach();
-            if let Some(credentials) = self.credentials.clone() {
+            if let Some(credentials) = self.identity.credentials.clone() {
                 let reminding = remind(env.clone(), credentials, config.node_id.clone());
                 env.spawn(TaskClass::Background, reminding).detach();
             }
@@ -206,86 +222,14 @@ impl Cluster {
     }
 }
 
-fn transport_options(
-    own: NodeId,
-    config: &NodeConfig,
-    core: ShardId,
-    address: SocketAddr,
-    cluster: &str,
-    credentials: Option<Credentials>,
-    registry: &Registry,
-) -> transport::Options {
-    let own = (own, config.node_id.as_str());
-    let mut options = transport::Options::new(own, core, cluster, address, registry.shard(core.0));
-    options.credentials = credentials;
-    // A dead node must not hold statements up for longer than its groups take to elect others.
-    (options.keep_alive, options.idle_timeout) = (KEEP_ALIVE, IDLE_MAX);
-    options.connect_timeout = IDLE_MAX;
-    options
-}
-
 /// Nodes that are listed when a cluster has begun do nothing: a correction must not seem to work.
 fn warn_of_other_nodes(config: &NodeConfig, topology: &Topology) {
     let nodes = topology.list();
-    if let Ok(listed) = plan(config, 0).map(|plan| plan.list())
+    if let Ok(listed) = entry::listed(config, 0, topology.settings).map(|plan| plan.list())
         && listed != nodes
     {
         tracing::warn!("--cluster-nodes has no effect: it says {listed}, but the cluster has begun, and is of {nodes}");
     }
-}
-
-/// What a new cluster shall begin with, by the settings of a node that has this data folder.
-pub fn plan(config: &NodeConfig, folder: u64) -> Result<Topology> {
-    plan_with(config, folder, Settings { reads: config.reads, ..Settings::default() })
-}
-
-/// The same with settings that no flag gives.
-pub fn plan_with(config: &NodeConfig, folder: u64, settings: Settings) -> Result<Topology> {
-    let mut nodes = config.cluster_nodes.clone();
-    nodes.sort_by(|one, other| one.node_id.cmp(&other.node_id));
-    if nodes.len() < 2 {
-        let message = "this node is to be one of a cluster, and does not know which";
-        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message)
-            .with_hint("Its first start did not come far: start it with the same --join or --cluster-nodes again."));
-    }
-    let cores = config.cores as u16;
-    let members = nodes.iter().map(|node| {
-        let host = address(&node.host)?;
-        let folder = if node.node_id == config.node_id { folder } else { 0 };
-        Ok(Member { name: node.node_id.clone(), host, port: node.port, cores, is_leaving: false, folder })
-    });
-    let members: Vec<Member> = members.collect::<Result<_>>()?;
-    let tablets = Catalog::tablets_of_cluster((settings.tablets_per_core * config.cores * members.len()) as u32);
-    let mut topology = Topology::first(members, tablets, usize::from(config.replication_factor));
-    topology.settings = settings;
-    Ok(topology)
-}
-
-/// Asks the cluster to take this node in, and keeps what it says.
-pub async fn join(
-    env: &Env,
-    config: &NodeConfig,
-    folder: u64,
-    credentials: Option<Credentials>,
-    cluster: &str,
-) -> Result<Topology> {
-    let member = Member {
-        name: config.node_id.clone(),
-        host: config.host,
-        port: config.port,
-        cores: config.cores as u16,
-        is_leaving: false,
-        folder,
-    };
-    let newcomer = Newcomer { token: config.token.clone(), member };
-    let (address, registry) = (SocketAddr::new(config.host, 0), Registry::new());
-    let options = transport_options(ANYBODY, config, ShardId(0), address, cluster, credentials, &registry);
-    let transport = Transport::open(env.clone(), options, Rc::new(newcomer::Nobody)).await?;
-    let joined = newcomer::join(env, &transport, &config.join, &newcomer).await;
-    transport.close().await;
-    let joined = joined?;
-    kept::write(env, &config.data_dir, &joined).await?;
-    Ok(joined)
 }
 
 /// The cluster as the node's data folder has it, if it was a member before.
@@ -322,14 +266,4 @@ async fn remind(env: Env, credentials: Credentials, node: String) {
         }
         env.sleep(REMIND_EVERY).await;
     }
-}
-
-fn address(host: &str) -> Result<IpAddr> {
-    if host.eq_ignore_ascii_case("localhost") {
-        return Ok(IpAddr::V4(Ipv4Addr::LOCALHOST));
-    }
-    host.trim_start_matches('[').trim_end_matches(']').parse().map_err(|_| {
-        Error::new(SqlState::CONFIG_FILE_ERROR, format!("cluster_nodes names the host \"{host}\""))
-            .with_hint("Write IP addresses there: names are not looked up yet.")
-    })
 }
