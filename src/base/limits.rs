@@ -26,6 +26,8 @@ pub const PARAMETERS_MAX: usize = 65_535;
 pub const STATEMENT_DEPTH_MAX: usize = 200;
 /// File operations that one core may have under way; further ones wait.
 pub const FILE_OPERATIONS_MAX: u32 = 1024;
+/// Slow system calls (open, rename, remove) that wait for a core's helper thread; with more, the core itself waits.
+pub const HELPER_CALLS_MAX: usize = 1 << 14;
 /// Requests that wait in one core's mailbox before senders wait.
 pub const MAILBOX_REQUESTS_MAX: usize = 16_384;
 /// Requests of one core that another core may have unanswered; further callers wait.

@@ -4,18 +4,18 @@
 //! Invariants: calls are made one after the other, in the order in which they were handed over, also if nobody waits any more. A
 //! call owns all that it uses.
 
-use crate::env::queue;
+use crate::{base::limits::HELPER_CALLS_MAX, env::queue};
 use std::{io, sync::mpsc, thread};
 
 type Job = Box<dyn FnOnce() + Send>;
 
 /// The thread's desk; it ends when this is dropped.
-pub(super) struct Helper(mpsc::Sender<Job>);
+pub(super) struct Helper(mpsc::SyncSender<Job>);
 
 impl Helper {
     /// Before the core's thread is bound to a CPU, which this one would be, too.
     pub(super) fn start(name: &str) -> io::Result<Helper> {
-        let (sender, jobs) = mpsc::channel::<Job>();
+        let (sender, jobs) = mpsc::sync_channel::<Job>(HELPER_CALLS_MAX);
         thread::Builder::new().name(name.into()).spawn(move || jobs.into_iter().for_each(|job| job()))?;
         Ok(Helper(sender))
     }
