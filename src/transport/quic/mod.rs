@@ -63,6 +63,10 @@ const ACKNOWLEDGEMENT_DELAY_MAX: Duration = Duration::from_millis(5);
 /// Assumed until it is measured. By quinn's own guess a node that was not up yet is tried again only after a second.
 const FIRST_ROUND_TRIP: Duration = Duration::from_millis(50);
 
+/// Datagrams of the largest kind that may be under way at first. By quinn's own window, which is for small ones, a handshake and one
+/// probe for jumbo frames leave no room even for the reason why a connection is refused.
+const FIRST_WINDOW_DATAGRAMS: u64 = 10;
+
 fn transport_config(options: &Options) -> Result<quinn::TransportConfig> {
     let idle = quinn::IdleTimeout::try_from(options.idle_timeout).map_err(|_| {
         let message = format!("the idle timeout {:?} is too long", options.idle_timeout);
@@ -75,8 +79,11 @@ fn transport_config(options: &Options) -> Result<quinn::TransportConfig> {
     acknowledgements
         .ack_eliciting_threshold(VarInt::from_u32(DATAGRAMS_PER_ACKNOWLEDGEMENT - 1))
         .max_ack_delay(Some(ACKNOWLEDGEMENT_DELAY_MAX));
+    let mut congestion = quinn::congestion::CubicConfig::default();
+    congestion.initial_window(FIRST_WINDOW_DATAGRAMS * u64::from(options.mtu_max));
     let mut config = quinn::TransportConfig::default();
     config
+        .congestion_controller_factory(Arc::new(congestion))
         .max_concurrent_bidi_streams(VarInt::from_u32(Class::ALL.len() as u32))
         .max_concurrent_uni_streams(VarInt::from_u32(0))
         .datagram_receive_buffer_size(None)
