@@ -19,7 +19,7 @@ use super::{
 use crate::{
     base::{hash::HashMap, ids::ShardId, limits, sqlstate::SqlState},
     env::{Env, TaskClass},
-    error::{Error, Result},
+    error::{Effect, Error, Result},
 };
 use bytes::Bytes;
 use std::{
@@ -210,7 +210,9 @@ impl Reply {
     /// Answers. If nobody waits any more, nothing happens.
     pub fn send(self, answer: Result<Bytes>) {
         let answer = answer.and_then(|body| match body.len() {
-            len if len > limits::FRAME_BODY_BYTES_MAX => Err(failure::too_long(len, limits::FRAME_BODY_BYTES_MAX)),
+            len if len > limits::FRAME_BODY_BYTES_MAX => {
+                Err(failure::too_long(len, limits::FRAME_BODY_BYTES_MAX).with_effect(Effect::Unknown))
+            }
             _ => Ok(body),
         });
         self.finish(answer.map(|body| (body, 0)));
@@ -225,7 +227,7 @@ impl Reply {
         let answer = answer.and_then(|(body, chunks)| {
             if outbox.len() > limits::ANSWER_QUEUE_BYTES_MAX {
                 let error = Error::new(SqlState::OUT_OF_MEMORY, "too many answers wait for a node that does not read");
-                return Err(error.with_effect(crate::error::Effect::Unknown));
+                return Err(error.with_effect(Effect::Unknown));
             }
             Ok(Response { id, body, chunks })
         });
@@ -275,7 +277,8 @@ impl Reply {
 impl Drop for Reply {
     fn drop(&mut self) {
         if !self.is_cancelled() {
-            self.finish(Err(Error::internal("the request was dropped without an answer")));
+            // As when its handler has panicked, at whatever point.
+            self.finish(Err(Error::internal("the request was dropped without an answer").with_effect(Effect::Unknown)));
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
     catalog::CLUSTER_SYSTEM_TABLET,
     cluster::Change,
     env::TaskClass,
-    error::{Error, Result},
+    error::{Effect, Error, Result},
     shard::{FragmentRequest, Request, Response, Shard, Summary},
     transport::{self, Chunks, Class, Handler, Peer, Reply},
 };
@@ -54,7 +54,7 @@ impl Handler for Server {
         reply.answer_with(TaskClass::Query, async move {
             let answer = answer(&shard, &request).await;
             let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
-            wire::encode(&answer, None, &mut bytes)?;
+            wire::encode(&answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
             Ok(Bytes::from(bytes))
         });
     }

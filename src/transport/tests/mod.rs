@@ -167,7 +167,8 @@ async fn story(env: &Env, one: &Node) {
     assert_eq!(one.call(2, "who").await.unwrap(), "0 node1");
     let failed = one.call(2, "fail").await.unwrap_err();
     assert_eq!((failed.state(), failed.message(), failed.hint()), (SqlState::LOCK_NOT_AVAILABLE, "no", Some("Wait.")));
-    assert_eq!(one.call(2, "drop").await.unwrap_err().state(), SqlState::INTERNAL_ERROR);
+    let dropped = one.call(2, "drop").await.unwrap_err();
+    assert_eq!((dropped.state(), dropped.effect()), (SqlState::INTERNAL_ERROR, Effect::Unknown));
     assert_eq!(one.call(2, "large").await.unwrap_err().state(), SqlState::PROGRAM_LIMIT_EXCEEDED);
     let large = Bytes::from(vec![0; limits::FRAME_BODY_BYTES_MAX + 1]);
     let refused = one.transport.call(NodeId(2), ShardId(0), Class::Bulk, large.clone(), LONG).await.unwrap_err();
