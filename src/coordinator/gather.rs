@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
     shard::{
         FragmentRequest, FragmentStream, ReadView, Snapshot,
-        fragment::join_all,
+        fragment::try_join_all,
         scratch::{Scratch, ScratchFile},
     },
     sql::{
@@ -222,7 +222,7 @@ impl Query {
                 };
                 Box::pin(core.shard.fragment(target.tablet, request))
             });
-            let streams = join_all(starting.collect()).await.into_iter().collect::<Result<Vec<FragmentStream>>>()?;
+            let streams = try_join_all(starting.collect()).await?;
             *feed = match merge.take() {
                 Some(keys) if streams.len() > 1 => {
                     let merge = Merge::new(keys, streams.len(), self.context.clone());

@@ -17,7 +17,8 @@ use crate::{
     catalog::{Catalog, Table},
     error::{Error, Result},
     shard::{
-        FragmentRequest, FragmentStream, Modify, ModifyKind, Request, Response, Summary, TableUse, fragment::join_all,
+        FragmentRequest, FragmentStream, Modify, ModifyKind, Request, Response, Summary, TableUse,
+        fragment::try_join_all,
     },
     sql::{
         expr::{Context, Expr},
@@ -97,8 +98,7 @@ impl Session {
             let (at, request) = (&core.shard, request(partitions));
             starting.push(Box::pin(async move { at.fragment(tablet, request).await.map(|stream| (tablet, stream)) }));
         }
-        let starting = async { join_all(starting).await.into_iter().collect::<Result<Vec<_>>>() };
-        let streams = self.cancel.race(starting).await.map_err(|error| self.named(error))?;
+        let streams = self.cancel.race(try_join_all(starting)).await.map_err(|error| self.named(error))?;
         self.end_rows(streams, table, input, context).await
     }
 

@@ -6,6 +6,7 @@
 mod brought;
 mod covered;
 mod driver;
+mod join;
 mod lanes;
 mod modify;
 mod ranges;
@@ -16,7 +17,7 @@ mod stream;
 #[cfg(test)]
 pub(super) mod tests;
 
-pub use source::join_all;
+pub use join::{join_all, try_join_all};
 pub use stream::FragmentStream;
 pub(super) use stream::{Next, Producers, Stream};
 

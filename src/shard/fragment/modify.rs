@@ -4,7 +4,7 @@
 //! cores (entries of unique indexes, rows that get another primary key) are returned with the summary, or sent there from
 //! here when they are many. The scan does not see any of them: they belong to the statement that reads.
 
-use super::{Modify, ModifyKind, Summary, source::join_all};
+use super::{Modify, ModifyKind, Summary, join_all};
 use crate::{
     base::{
         batch::{Batch, Column},

@@ -258,23 +258,6 @@ impl Source {
     }
 }
 
-/// Awaits all at the same time.
-pub async fn join_all<F: Future + Unpin>(mut futures: Vec<F>) -> Vec<F::Output> {
-    let mut outputs: Vec<Option<F::Output>> = futures.iter().map(|_| None).collect();
-    std::future::poll_fn(|context| {
-        let mut waiting = false;
-        for (future, output) in futures.iter_mut().zip(&mut outputs).filter(|(_, output)| output.is_none()) {
-            match std::pin::Pin::new(future).poll(context) {
-                std::task::Poll::Ready(value) => *output = Some(value),
-                std::task::Poll::Pending => waiting = true,
-            }
-        }
-        if waiting { std::task::Poll::Pending } else { std::task::Poll::Ready(()) }
-    })
-    .await;
-    outputs.into_iter().flatten().collect()
-}
-
 /// Type of each column that a scan puts out, and its value in rows that are older than the column.
 pub(super) fn wanted(plan: &plan::Scan) -> Result<Vec<(DataType, Value)>> {
     let wanted = plan.columns.iter().map(|position| {
