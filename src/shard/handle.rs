@@ -124,7 +124,7 @@ impl Tablet {
             Begun::Writes(writer, writes, tables) => self.write(&writer, writes, &tables).await,
             Begun::Changes(writer, key, change) => Box::pin(self.change_row(writer, key, *change)).await,
             Begun::Loads(writer, pack, tables, step) => {
-                self.confirm_first(&writer).await?;
+                self.confirm_for(writer.transaction).await?;
                 let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
                 loaded.map(|()| Response::Done).map_err(|failure| self.error(failure))
             }
@@ -133,21 +133,16 @@ impl Tablet {
                     false => self.transactions.fence(waiting).await.map(Response::Holders),
                     true => self.transactions.drain(waiting).await.map(|()| Response::Done),
                 };
+                self.confirm().await?;
                 done.map_err(|failure| self.error(failure))
             }
         }
     }
 
     async fn write(&self, writer: &Writer, writes: Vec<Write>, tables: &[TableUse]) -> Result<Response> {
-        self.confirm_first(writer).await?;
+        self.confirm_for(writer.transaction).await?;
         let written = self.transactions.write(writer, writes, tables).await;
         written.map(|()| Response::Done).map_err(|failure| self.error(failure))
-    }
-
-    /// Before a transaction's first write is taken. Later leaders refuse transactions that are older than they are; so
-    /// what one has written is with the leader that it commits with, or it does not commit.
-    async fn confirm_first(&self, writer: &Writer) -> Result<()> {
-        if writer.is_first { self.confirm().await } else { Ok(()) }
     }
 
     /// The part of a request that takes effect at once, in the order of arrival.
@@ -190,8 +185,11 @@ impl Tablet {
                 }
                 return Begun::Waits(request);
             }
-            Request::Rollback { transaction, statements, keep_locks } => {
-                transactions.rollback(transaction, statements, keep_locks);
+            Request::Rollback { transaction, ref statements, keep_locks } => {
+                transactions.rollback(transaction, statements.clone(), keep_locks);
+                if self.is_replicated() {
+                    return Begun::Waits(request);
+                }
             }
             Request::Forget { transactions: over } => transactions.forget(&over),
             Request::Unfence { transaction, only } => transactions.unfence(transaction, only),
@@ -239,18 +237,25 @@ impl Tablet {
         let transactions = &self.transactions;
         if request.needs_leader() {
             self.confirm().await?;
+        } else if let Some(transaction) = request.needs_leader_of() {
+            self.confirm_for(transaction).await?;
         }
         let done = match request {
-            Request::Confirm => Ok(Response::Done),
+            Request::Confirm | Request::Rollback { .. } => Ok(Response::Done),
             Request::Draw => return Box::pin(self.draw()).await.map(Response::Drawn),
             Request::TimeOf { key } => Box::pin(self.time_of(key)).await.map(Response::Drawn),
             Request::Get { view, key } => self.read(&view, vec![key]).await.map(one_value),
             Request::GetMany { view, keys } => self.read(&view, keys).await.map(Response::Values),
             Request::CommitOne { snapshot, writes, tables } => {
-                transactions.commit_one(snapshot, writes, &tables).await.map(|whole| match whole {
-                    Whole::Committed(at) => Response::Committed(at),
-                    Whole::Locked(writes) => Response::Locked(writes),
-                })
+                match transactions.commit_one(snapshot, writes, &tables).await {
+                    Ok(Whole::Committed(at)) => Ok(Response::Committed(at)),
+                    Ok(Whole::Locked(writes)) => Ok(Response::Locked(writes)),
+                    // That a row is there was read.
+                    Err(duplicate @ Failure::Duplicate { .. }) => {
+                        Box::pin(self.confirm()).await.map(|()| Err(duplicate))?
+                    }
+                    Err(failure) => Err(failure),
+                }
             }
             Request::Reread { reads, from, to } => {
                 // Boxed like all that is rare and large: every request would have to have room for it.
@@ -291,7 +296,6 @@ impl Tablet {
             Request::Write { .. }
             | Request::ChangeRow { .. }
             | Request::Load { .. }
-            | Request::Rollback { .. }
             | Request::Forget { .. }
             | Request::Fence { .. }
             | Request::LetFinish { .. }

@@ -149,9 +149,20 @@ impl Request {
                 | Request::Outcome { .. }
                 | Request::Holdings
                 | Request::Page(_)
+                | Request::Sweep { .. }
                 | Request::TimeOf { .. }
                 | Request::Confirm
         )
+    }
+
+    /// The transaction whose writes must be here if they are anywhere: who has none would say "done", and write nothing.
+    pub(super) fn needs_leader_of(&self) -> Option<TransactionId> {
+        match self {
+            Request::Rollback { transaction, .. }
+            | Request::CommitTransaction { transaction }
+            | Request::Decide { transaction, decision: Decision::Commit(_), .. } => Some(*transaction),
+            _ => None,
+        }
     }
 
     /// How long it may wait for other transactions.
@@ -165,11 +176,17 @@ impl Request {
         patience.unwrap_or(Duration::MAX)
     }
 
-    /// The same once more, of what is small and only reads.
+    /// The same once more, of what is small and may be done twice.
     pub(super) fn to_repeat(&self) -> Option<Request> {
         match self {
             Request::Get { view, key } => Some(Request::Get { view: *view, key: key.clone() }),
             Request::Draw => Some(Request::Draw),
+            &Request::Decide { transaction, decision, hurry } => Some(Request::Decide { transaction, decision, hurry }),
+            &Request::Fence { table, transaction } => Some(Request::Fence { table, transaction }),
+            &Request::Drain { table, transaction } => Some(Request::Drain { table, transaction }),
+            &Request::Rollback { transaction, ref statements, keep_locks } => {
+                Some(Request::Rollback { transaction, statements: statements.clone(), keep_locks })
+            }
             Request::LoadCatalog => Some(Request::LoadCatalog),
             _ => None,
         }

@@ -1,10 +1,19 @@
 //! A tablet on the core that serves it.
 //!
 //! Requests and fragments are for one tablet; they work on its transactions and never on another's.
+//!
+//! Invariant: a replica may have been deposed without knowing, and then knows nothing of what has happened since. So an answer
+//! that others act upon has a record behind it, which a majority has taken, or is given after [`Tablet::confirm`]; once is
+//! enough for a transaction that writes, which no later leader takes. What only lets go of something needs neither.
 
 use super::Shard;
 use crate::{
-    base::{ids::TabletId, key, sqlstate::SqlState, time::Timestamp},
+    base::{
+        ids::{TabletId, TransactionId},
+        key,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
     catalog::{self, Catalog},
     error::{Error, Result},
     storage::lsm::Direction,
@@ -32,6 +41,15 @@ impl Tablet {
             Some(replicas) if self.is_replicated() => replicas.confirm(self.id).await,
             _ => Ok(()),
         }
+    }
+
+    /// The same, once for each transaction: see [`Transactions::is_confirmed`].
+    pub async fn confirm_for(&self, transaction: TransactionId) -> Result<()> {
+        if self.is_replicated() && !self.transactions.is_confirmed(transaction) {
+            self.confirm().await?;
+            self.transactions.confirm(transaction);
+        }
+        Ok(())
     }
 
     /// The same after a read, if what was certain before it may not be any more.

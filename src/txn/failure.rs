@@ -131,7 +131,7 @@ pub(super) fn too_long_ago() -> Failure {
 pub(super) fn taken_over() -> Failure {
     Failure::Error(
         Error::new(SqlState::SERIALIZATION_FAILURE, "a partition was taken over by another replica")
-            .with_detail("What the transaction had written there before is lost.")
+            .with_detail("Whatever the transaction had written there before is lost.")
             .with_hint("Run the transaction again."),
     )
 }

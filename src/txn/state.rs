@@ -69,6 +69,8 @@ pub struct Open {
     pub used: Duration,
     /// It is a session's, and not one that a single request makes here and ends.
     pub has_session: bool,
+    /// See [`Transactions::is_confirmed`](super::Transactions::is_confirmed).
+    pub is_confirmed: bool,
     /// Opens when it is not open any more, if somebody wants to know.
     pub ended: Option<Gate>,
 }
@@ -250,6 +252,7 @@ impl Open {
             doomed: None,
             used: now,
             has_session: true,
+            is_confirmed: false,
             ended: None,
         }
     }

@@ -62,8 +62,6 @@ pub struct Writer {
     pub statement: u32,
     /// How long it waits for a lock; `None`: as long as it takes; nothing: it is stale instead.
     pub patience: Option<Duration>,
-    /// Nothing was known of its transaction before.
-    pub is_first: bool,
 }
 
 impl Writer {
@@ -92,15 +90,29 @@ impl Transactions {
         if is_over || state.aborted.contains(transaction, statement) {
             return Err(gone());
         }
-        let is_first = !state.open.contains_key(&transaction);
-        if is_first && transaction.0 < self.0.led_from.0 {
+        if transaction.0 < self.0.led_from.0 && !state.open.contains_key(&transaction) {
             // What it may have written to the former leader is lost: the rest must not be committed alone.
             return Err(taken_over());
         }
         let open = state.open.entry(transaction).or_insert_with(|| Open::new(snapshot, &self.0.no_versions, now));
         open.used = now;
         open.snapshot = snapshot;
-        Ok(Writer { transaction, statement, patience, is_first })
+        Ok(Writer { transaction, statement, patience })
+    }
+
+    /// Whether this replica is known to have led after a transaction began. Later leaders refuse transactions that are older
+    /// than they are: so what it has written, or promised, to this tablet is here, or it does not commit.
+    pub fn is_confirmed(&self, transaction: TransactionId) -> bool {
+        let state = self.0.state.borrow();
+        match state.open.get(&transaction) {
+            Some(open) => open.is_confirmed,
+            None => state.prepared.contains_key(&transaction) || state.decided.contains_key(&transaction),
+        }
+    }
+
+    /// Notes that it is, of one that is open.
+    pub fn confirm(&self, transaction: TransactionId) {
+        self.0.state.borrow_mut().open.entry(transaction).and_modify(|open| open.is_confirmed = true);
     }
 
     /// Buffers writes of an open transaction that [`Transactions::begin`] made known.

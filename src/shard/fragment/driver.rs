@@ -41,7 +41,7 @@ pub struct Driver {
 }
 
 impl Driver {
-    /// Makes the transaction it writes for known; nothing is read yet.
+    /// Makes the transaction it writes for known; nothing is read yet. The tablet was confirmed to be led here.
     pub fn new(tablet: Tablet, request: FragmentRequest) -> Result<Driver> {
         let FragmentRequest { plan, context, view, partitions, modify, watched, .. } = request;
         let clock = watched.then(|| {
@@ -70,6 +70,7 @@ impl Driver {
                 let Modify { transaction, statement, patience, .. } = modify;
                 let writer = tablet.transactions.begin(transaction, statement, view.snapshot, patience);
                 let writer = writer.map_err(|failure| tablet.error(failure))?;
+                tablet.transactions.confirm(transaction);
                 let Some(execute::Source::Scan(scan)) = executor.sources().first() else {
                     return Err(Error::internal("a change of rows without a scan"));
                 };
@@ -114,6 +115,7 @@ impl Driver {
     /// The next batch; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         let batch = self.run().await?;
+        self.tablet.confirm_again().await?;
         if let (Some(sent), Some(batch)) = (&mut self.sent, &batch) {
             sent.rows += batch.rows as u64;
             sent.bytes += batch.bytes() as u64;

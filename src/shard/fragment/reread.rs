@@ -51,6 +51,7 @@ impl Tablet {
             }
             self.shard.env().yield_if_needed().await;
         }
+        self.confirm_again().await?;
         Ok(true)
     }
 

@@ -23,6 +23,7 @@ impl Tablet {
             return Err(Error::internal("a row is to be changed that is not read by its key"));
         };
         self.confirm().await?;
+        self.transactions.confirm(writer.transaction);
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
         let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
         let wanted = source::wanted(scan)?;
@@ -32,6 +33,7 @@ impl Tablet {
         read.map_err(|failure| self.error(failure))?.unwrap_or(Ok(()))?;
         let checked = self.transactions.check_read(&view, std::slice::from_ref(&key)).await;
         checked.map_err(|failure| self.error(failure))?;
+        self.confirm_again().await?;
         let is_wanted = match &scan.filter {
             Some(filter) if batch.rows > 0 => predicate(filter, &batch, &context)? == [true],
             _ => batch.rows > 0,
