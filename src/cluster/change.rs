@@ -12,7 +12,7 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 use sha2::Digest;
-use std::net::IpAddr;
+use std::{collections::BTreeSet, net::IpAddr};
 
 /// Tokens that may be open at the same time.
 const TOKENS_MAX: usize = 1000;
@@ -111,6 +111,42 @@ impl Topology {
         Ok(Some(next))
     }
 
+    /// Fails if a change, which has led to this, would not come to an end while these nodes do not answer. A removal cannot be taken
+    /// back, and would keep the dead node from being removed.
+    pub fn check_reach(&self, change: &Change, silent: &BTreeSet<NodeId>) -> Result<()> {
+        match change {
+            Change::Move { to, .. } if silent.contains(&to.node) => {
+                let message = format!("\"{}\" does not answer", self.name_of(to.node));
+                Err(refused(message, "Start it, or choose another node."))
+            }
+            Change::Leave { name } => {
+                let staying = self.members.iter().filter(|(_, member)| member.name != *name && !member.is_leaving);
+                let (missing, left): (Vec<_>, Vec<_>) = staying.partition(|(node, _)| silent.contains(node));
+                let Err(error) = self.check_copies(name, left.len()) else { return Ok(()) };
+                let missing: Vec<&str> = missing.iter().map(|(_, member)| member.name.as_str()).collect();
+                let error = error.with_detail(format!("Not counted, as they do not answer: {}.", missing.join(", ")));
+                Err(error.with_hint("Start these again, or add a node first: distdb start --join."))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if so many nodes are too few for the copies that there are, without the one of this name.
+    fn check_copies(&self, name: &str, left: usize) -> Result<()> {
+        let needed = |(id, tablet): (&TabletId, &Tablet)| match *id {
+            // It may shrink.
+            TabletId::FIRST_REPLICATED => tablet.wanted.len().min(copies_of(*id, self.copies, left)),
+            _ => tablet.wanted.len(),
+        };
+        let copies = self.tablets.iter().map(needed).max().unwrap_or(1);
+        if left < copies.max(1) {
+            let message =
+                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} copies of each partition");
+            return Err(refused(message, "Add a node first: distdb start --join."));
+        }
+        Ok(())
+    }
+
     fn tablet(&mut self, id: TabletId) -> Result<&mut Tablet> {
         self.tablets
             .get_mut(&id)
@@ -158,17 +194,7 @@ impl Topology {
         let (node, _) = self.member(name).ok_or_else(|| no_member(&format!("\"{name}\"")))?;
         self.tablets.values_mut().for_each(|tablet| tablet.stop_growing_on(node));
         let left = self.members.iter().filter(|(other, member)| **other != node && !member.is_leaving).count();
-        let needed = |(id, tablet): (&TabletId, &Tablet)| match *id {
-            // It may shrink.
-            TabletId::FIRST_REPLICATED => tablet.wanted.len().min(copies_of(*id, self.copies, left)),
-            _ => tablet.wanted.len(),
-        };
-        let copies = self.tablets.iter().map(needed).max().unwrap_or(1);
-        if left < copies.max(1) {
-            let message =
-                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} copies of each partition");
-            return Err(refused(message, "Add a node first: distdb start --join."));
-        }
+        self.check_copies(name, left)?;
         self.members.entry(node).and_modify(|member| member.is_leaving = true);
         let copies = self.copies_of(TabletId::FIRST_REPLICATED);
         if let Some(system) = self.tablets.get_mut(&TabletId::FIRST_REPLICATED)

@@ -164,22 +164,26 @@ impl Load {
     }
 }
 
-/// Has another replica lead where one node leads more than its share.
+/// Has the replica lead that does most to even out what cores and nodes lead. Each such change lowers the sum of the squares of
+/// both, a node's divided by its cores, so there is an end to them.
 fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
-    let mut leads: BTreeMap<NodeId, usize> = load.cores.keys().map(|seat| (seat.node, 0)).collect();
-    let settled: Vec<(&TabletId, &Tablet)> =
-        topology.tablets.iter().filter(|(_, tablet)| !tablet.is_moving()).collect();
-    for first in settled.iter().filter_map(|(_, tablet)| tablet.wanted.first()) {
-        *leads.entry(first.seat.node).or_default() += 1;
+    let mut leads = Load { cores: load.cores.keys().map(|seat| (*seat, 0)).collect() };
+    let settled = || topology.tablets.iter().filter(|(_, tablet)| !tablet.is_moving());
+    for first in settled().filter_map(|(_, tablet)| tablet.wanted.first()) {
+        leads.cores.entry(first.seat).and_modify(|led| *led += 1);
     }
-    let share = |node: &NodeId, more: usize| {
-        let led = leads.get(node).copied().unwrap_or(0) + more;
-        led * 1000 / load.of_node(*node).1.max(1)
+    let by_node: BTreeMap<NodeId, _> = topology.members.keys().map(|node| (*node, leads.of_node(*node))).collect();
+    // By how much that sum grows if a core leads one more, or falls if it leads one less; in thousandths.
+    let cost = |seat: &Seat, step: isize| {
+        let (of_core, (of_node, cores)) = (*leads.cores.get(seat)?, by_node.get(&seat.node)?);
+        let square = |led: usize| (2 * led).saturating_add_signed(step) * 1000;
+        Some(square(of_core) + square(*of_node) / cores)
     };
-    settled.into_iter().find_map(|(id, tablet)| {
+    let gains = settled().filter_map(|(id, tablet)| {
         let (first, others) = tablet.wanted.split_first()?;
-        let usable = others.iter().map(|place| place.seat.node).filter(|node| load.of_node(*node).1 > 0);
-        let node = usable.min_by_key(|node| share(node, 0))?;
-        (share(&node, 1) < share(&first.seat.node, 0)).then_some(Change::Lead { tablet: *id, node })
-    })
+        let (more, node) = others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
+        let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
+        Some((gain, std::cmp::Reverse(*id), node))
+    });
+    gains.max().map(|(_, std::cmp::Reverse(tablet), node)| Change::Lead { tablet, node })
 }

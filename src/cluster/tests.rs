@@ -20,7 +20,9 @@ struct Script {
 
 impl Script {
     fn change(&mut self, change: &Change) -> String {
-        match self.topology.changed(change, NOW) {
+        let checked =
+            |next: Option<Topology>| next.map(|next| next.check_reach(change, &self.gone).map(|()| next)).transpose();
+        match self.topology.changed(change, NOW).and_then(checked) {
             Ok(Some(next)) => {
                 assert_eq!(next.version, self.topology.version + 1);
                 self.topology = next;
@@ -75,12 +77,20 @@ impl Script {
         panic!("it never ends:\n{}", self.show());
     }
 
+    fn leads(&self, seat: Seat) -> usize {
+        self.topology
+            .tablets
+            .values()
+            .filter(|tablet| tablet.wanted.first().is_some_and(|first| first.seat == seat))
+            .count()
+    }
+
     fn show(&self) -> String {
         let load = self.topology.load();
         let lines = self.topology.members.iter().map(|(node, member)| {
             let cores = load.iter().filter(|(seat, _)| seat.node == *node).map(|(_, count)| count.to_string());
-            let firsts = self.topology.tablets.values().filter_map(|tablet| tablet.wanted.first());
-            let leads = firsts.filter(|place| place.seat.node == *node).count();
+            let leads = (0..member.cores).map(|core| self.leads(Seat { node: *node, core: ShardId(core) }).to_string());
+            let leads = leads.collect::<Vec<_>>().join("+");
             format!("{node} {}: {} on its cores, leads {leads}\n", member.name, cores.collect::<Vec<_>>().join("+"))
         });
         lines.collect()
@@ -131,7 +141,7 @@ impl Script {
             ["leave", name] => self.change(&Change::Leave { name: name.into() }),
             ["gone", name] => {
                 self.gone.insert(self.node(name));
-                String::new()
+                "noted\n".into()
             }
             ["move", tablet, from, to] => {
                 let (from, to) = (self.seat(from), self.seat(to));
@@ -179,6 +189,8 @@ fn every_cluster_comes_to_rest_in_balance() {
             let nodes: BTreeSet<NodeId> = tablet.wanted.iter().map(|place| place.seat.node).collect();
             assert_eq!(nodes.len(), 3);
         }
+        let leads = || script.topology.load().into_keys().map(|seat| script.leads(seat));
+        assert!(leads().max() <= leads().min().map(|least| least + 2), "seed {seed}:\n{}", script.show());
     }
 }
 

@@ -16,11 +16,15 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeSet,
     net::IpAddr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
+
+/// A node that was silent for so long gets no replicas.
+const SILENT: Duration = Duration::from_secs(4);
 
 /// Settings.
 #[derive(Clone, Debug)]
@@ -235,8 +239,19 @@ impl Nodes {
         now.saturating_sub(self.0.known.heard.borrow_mut().entry(node).or_insert((now, false)).0)
     }
 
+    /// The other nodes that are not known to answer. Who looked after the nodes before may have known that one is dead.
+    pub(super) fn silent(&self, topology: &Topology, now: Duration) -> BTreeSet<NodeId> {
+        let is_silent = |node: &NodeId| self.silence_of(*node, now) >= SILENT || !self.has_heard_of(*node);
+        topology.members.keys().copied().filter(|node| *node != self.own() && is_silent(node)).collect()
+    }
+
+    /// Whether some of them are silent only because they have not had the time to say something.
+    pub(super) fn expects_some(&self, topology: &Topology, now: Duration) -> bool {
+        self.silent(topology, now).into_iter().any(|node| self.silence_of(node, now) < SILENT)
+    }
+
     /// Whether a node was heard of at all since this core looks after the nodes.
-    pub(super) fn has_heard_of(&self, node: NodeId) -> bool {
+    fn has_heard_of(&self, node: NodeId) -> bool {
         self.0.known.heard.borrow().get(&node).is_some_and(|(_, is_certain)| *is_certain)
     }
 

@@ -16,10 +16,7 @@ use crate::{
         replicas::{Replica, Replicas},
     },
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 /// How often a core looks around while replicas are on their way, and while none are.
 const BUSY: Duration = Duration::from_millis(50);
@@ -32,8 +29,6 @@ const QUIET_MAX: Duration = Duration::from_secs(10);
 const HAND_OVER_EVERY: Duration = Duration::from_secs(2);
 /// How soon it asks again for the same tablet: the other one may not want to.
 const HAND_OVER_AGAIN: Duration = Duration::from_secs(30);
-/// A node that was silent for so long gets no replicas.
-const SILENT: Duration = Duration::from_secs(4);
 
 /// What a core remembers of the leaders here that shall lead no more.
 #[derive(Default)]
@@ -211,12 +206,9 @@ async fn plan(shard: &Shard, nodes: &Nodes) -> Result<()> {
     if topology.id == ClusterId::default() {
         return system.change_topology(&Change::Name(ClusterId(shard.env().random_u64()))).await.map(drop);
     }
-    let others = || topology.members.keys().copied().filter(|node| *node != nodes.own());
-    let gone: BTreeSet<NodeId> =
-        others().filter(|node| nodes.silence_of(*node, now) >= nodes.replace_after()).collect();
-    // Who led the system tablet before may have known that a node is dead: none gets anything before it is heard of.
-    let is_silent = |node: &NodeId| !nodes.has_heard_of(*node) || nodes.silence_of(*node, now) >= SILENT;
-    let silent: BTreeSet<NodeId> = others().filter(is_silent).collect();
+    let silent = nodes.silent(&topology, now);
+    let others = topology.members.keys().copied().filter(|node| *node != nodes.own());
+    let gone = others.filter(|node| nodes.silence_of(*node, now) >= nodes.replace_after()).collect();
     match cluster::plan(&topology, &gone, &silent) {
         Some(change) => {
             tracing::info!("replicas are spread anew: {}", topology.describe_change(&change));

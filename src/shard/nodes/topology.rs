@@ -52,6 +52,14 @@ impl Tablet {
             let at = self.transactions.sequencer().last();
             let before = self.stored_topology(at).await?;
             let Some(after) = before.changed(change, now)? else { return Ok(before) };
+            let (nodes, env) = (self.shard.reach()?, self.shard.env());
+            match after.check_reach(change, &nodes.silent(&before, env.now())) {
+                Err(_) if nodes.expects_some(&before, env.now()) => {
+                    env.sleep(ANNOUNCE / 4).await;
+                    continue;
+                }
+                checked => checked?,
+            }
             let row = rmp_serde::to_vec_named(&after)
                 .map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
             let write = Write { key: row_key(), kind: WriteKind::Put(row) };
