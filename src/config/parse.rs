@@ -132,7 +132,7 @@ fn without_brackets(host: &str) -> &str {
 }
 
 /// `localhost` is 127.0.0.1: its other meaning, ::1, is a frequent reason why a client finds nobody. Of several addresses the
-/// lowest counts, IPv4 before IPv6, so that all nodes take the same.
+/// lowest counts, IPv4 before IPv6, in whatever order a resolver gives them.
 pub fn look_up(host: &str) -> Option<IpAddr> {
     if host.eq_ignore_ascii_case("localhost") {
         return Some(Ipv4Addr::LOCALHOST.into());

@@ -116,9 +116,11 @@ fn on_hosts() {
         ip(&format!("-n host{number} address add {}/24 dev eth0", host(number)));
         ["lo", "eth0"].iter().for_each(|link| ip(&format!("-n host{number} link set {link} up")));
     }
-    let all: Vec<String> = (0..NODES).map(|number| format!("{}:5000", host(number))).collect();
-    let (all, sockets) = (all.join(","), plan.folder.path().display().to_string());
+    let sockets = plan.folder.path().display().to_string();
     let start = |number| {
+        // A machine's own name may stand for loopback there.
+        let name = |other| if other == number { "localhost".into() } else { host(other) };
+        let all = (0..NODES).map(|other| format!("{}:5000", name(other))).collect::<Vec<_>>().join(",");
         let flags = ["--host", &host(number), "--join", &all, "--socket-dir", &sockets];
         starting(&plan, number, &format!("exec ip netns exec host{number}"), &flags)
     };

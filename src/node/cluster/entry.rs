@@ -115,10 +115,14 @@ fn own(config: &NodeConfig, folder: u64) -> Member {
     Member { name, host: config.host, port: config.port, cores, is_leaving: false, folder }
 }
 
-/// The address of another node, if the two can reach each other at all.
+/// The address of a node, if it and this one can reach each other at all.
 fn look_up(config: &NodeConfig, node: &NodeAddress) -> Result<SocketAddr> {
     let address = node.look_up()?;
-    if (config.host.is_loopback() && !address.ip().is_loopback()) || config.host.is_ipv4() != address.is_ipv4() {
+    // Debian gives a machine's own name a loopback address.
+    if address.ip().is_loopback() && !config.host.is_loopback() && address.port() == config.port {
+        return Ok(SocketAddr::new(config.host, config.port));
+    }
+    if config.host.is_loopback() != address.ip().is_loopback() || config.host.is_ipv4() != address.is_ipv4() {
         let message = format!("this node listens on {}, where a node at {address} cannot reach it", config.host);
         return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message)
             .with_hint("Give --host the address of this machine in the network of the other nodes."));
