@@ -290,6 +290,7 @@ def scaling(cluster, options):
         clients = []
         for shape in shapes:
             shaped = Cluster(tempfile.mkdtemp(dir=cluster.folder), options.bin, *shape)
+            shaped.is_alone = False  # rows lie otherwise there
             running.callback(shaped.stop)
             shaped.start()
             clients.append(with_rows(shaped, SCALING_ROWS)[0])

@@ -60,8 +60,7 @@ class Node:
 
     def start(self):
         nodes = ','.join('%s:%d' % (node.host, node.port) for node in self.cluster.nodes)
-        # A single one is a node that is alone, not a cluster of one.
-        join = ['--join', nodes] if len(self.cluster.nodes) > 1 else []
+        join = [] if self.cluster.is_alone else ['--join', nodes]
         log = open(os.path.join(self.cluster.folder, self.name + '.log'), 'ab')
         self.process = subprocess.Popen([
             self.cluster.binary('distdb'), 'start', '--node-id', self.name, '--data-dir', os.path.join(self.folder, 'data'),
@@ -97,6 +96,8 @@ class Failure(Exception):
 class Cluster:
     def __init__(self, folder, binaries, nodes, cores=1, flags=()):
         self.cores, self.flags = cores, flags
+        # Else a single node is a cluster of one.
+        self.is_alone = nodes == 1
         self.folder, self.binaries, self.certs = folder, binaries, os.path.join(folder, 'certs')
         self.nodes = [Node(self, number) for number in range(nodes)]
         subprocess.run([self.binary('distdb'), 'cert', 'init', '--certs-dir', self.certs], check=True, stdout=subprocess.DEVNULL)
