@@ -164,7 +164,9 @@ fn a_cluster_keeps_its_word_whatever_happens() {
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
     let count = |what: &str| total.get(what).copied().unwrap_or(0);
-    let rarest = Fault::EACH.iter().map(|fault| count(fault.name())).min().unwrap_or(0);
+    let kinds = Fault::EACH.iter().map(|fault| fault.name());
+    let kinds = kinds.chain(["frames dropped", "frames repeated", "frames delayed", "frames reordered"]);
+    let rarest = kinds.map(count).min().unwrap_or(0);
     println!("{} fresh clusters tried, with {rarest} faults of the rarest kind", count("seeds") - kept as u64);
     assert!(rarest >= variable("DISTDB_CLUSTER_FAULTS_MIN").unwrap_or(0), "too few faults have struck");
 }

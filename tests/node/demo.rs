@@ -87,6 +87,9 @@ fn the_demo_leaves_nobody_behind_and_says_who_is_missing() {
     let demo = ports.run(&folder);
     let said = &demo.said;
     assert!(said.contains(&node3) && said.contains("kill -9") && !said.contains("has ended"), "{said}");
+    let door = format!("host=127.0.0.1 port={} user=demo dbname=distdb", ports.0[0] + 2);
+    let mut client = postgres::Client::connect(&door, postgres::NoTls).expect("a connection");
+    assert_eq!(client.query_one("SELECT count(*) FROM places", &[]).unwrap().get::<_, i64>(0), 1000);
     // Killed without warning.
     drop(demo);
     ports.wait_for_the_end();

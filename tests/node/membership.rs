@@ -5,6 +5,7 @@ use crate::{
     cluster::{PATIENCE, Plan, ROWS_PER_STEP, Told, ask, cert, check, insert, start_all, transfer},
     harness::{Node, free_ports},
 };
+use postgres::SimpleQueryMessage;
 use serde_json::Value;
 use std::{
     process::Command,
@@ -121,7 +122,8 @@ fn nodes_come_and_go_under_load() {
     let begun = distdb(&nodes[1], &["node", "remove", "node0"]).unwrap();
     assert!(begun.contains("remove node node0"), "{begun}");
     let shown = nodes[1].connect().simple_query("SHOW JOBS").unwrap();
-    assert!(shown.len() > 1, "the removal is not among the jobs");
+    let is_removal = |told: &SimpleQueryMessage| matches!(told, SimpleQueryMessage::Row(row) if row.get(0) == Some("remove node node0"));
+    assert!(shown.iter().any(is_removal), "the removal is not among the jobs: {shown:?}");
     wait_until(&nodes[1], "the removal", |health| replicas(health, "node0").is_none() && is_at_rest(health));
     let first = nodes.remove(0);
     assert_eq!(first.wait(), Some(0), "a node that was removed stops by itself");

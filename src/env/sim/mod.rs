@@ -43,6 +43,8 @@ use std::{
 /// Wall clock at the start of every simulation: the first second of 2025.
 const WALL_START_MICROS: i64 = 1_735_689_600_000_000;
 
+const MILLION: u128 = 1_000_000;
+
 /// A world of simulated nodes. Clones share it.
 #[derive(Clone)]
 pub struct Simulation(Rc<World>);
@@ -83,6 +85,7 @@ impl Simulation {
                 halted: Cell::new(false),
                 reason: RefCell::new(None),
                 clock: Cell::default(),
+                pace: Cell::new(MILLION),
                 sync_latency: Cell::default(),
             }),
         }
@@ -176,6 +179,8 @@ struct NodeState {
     halted: Cell<bool>,
     reason: RefCell<Option<String>>,
     clock: Cell<WallClock>,
+    /// How much passes for its timers while a million does in truth.
+    pace: Cell<u128>,
     sync_latency: Cell<Duration>,
 }
 
@@ -207,6 +212,21 @@ impl Node {
     /// Sets its wall clock. Its timers are not touched.
     pub fn set_clock(&self, clock: WallClock) {
         self.state.clock.set(clock);
+    }
+
+    /// Has its timers, and the clock that they go by, gain so many microseconds in every second. Before it runs anything.
+    pub fn set_drift(&self, gains_micros: i32) {
+        self.state.pace.set(MILLION.saturating_add_signed(gains_micros.into()).max(1));
+    }
+
+    /// Has the process stand still, as SIGSTOP does: time passes, and frames wait at its ports.
+    pub fn pause(&self) {
+        self.world.scheduler.pause_node(self.state.number);
+    }
+
+    /// Lets it go on.
+    pub fn resume(&self) {
+        self.world.scheduler.resume_node(self.state.number);
     }
 
     /// Sets how much longer than anything else its disk may take to make something safe. Without this a sync is over
@@ -256,17 +276,19 @@ pub struct Handle {
 
 impl Handle {
     pub(super) fn now(&self) -> Duration {
-        self.world.scheduler.now()
+        Duration::from_nanos_u128(self.world.scheduler.now().as_nanos() * self.node.pace.get() / MILLION)
     }
 
     pub(super) fn wall_micros(&self) -> i64 {
         let WallClock { ahead_micros, gains_micros } = self.node.clock.get();
-        let passed = i64::try_from(self.now().as_micros()).unwrap_or(i64::MAX / 2);
+        let passed = i64::try_from(self.world.scheduler.now().as_micros()).unwrap_or(i64::MAX / 2);
         WALL_START_MICROS + passed + ahead_micros + passed * gains_micros / 1_000_000
     }
 
     pub(super) fn sleep(&self, duration: Duration) -> Sleep<'_> {
-        self.world.scheduler.sleep(duration)
+        // Rounded up: afterwards so much has passed by its own clock.
+        let nanos = (duration.as_nanos() * MILLION).div_ceil(self.node.pace.get());
+        self.world.scheduler.sleep(Duration::from_nanos_u128(nanos.min(Duration::MAX.as_nanos())))
     }
 
     pub(super) fn spawn<T: 'static>(&self, future: BoxedLocal<T>) -> Task<T> {

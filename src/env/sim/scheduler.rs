@@ -66,6 +66,8 @@ pub(super) struct Scheduler {
     timers: RefCell<BTreeMap<(Duration, u64), Waker>>,
     next_timer: Cell<u64>,
     halted: RefCell<BTreeSet<u32>>,
+    /// Nodes that stand still, with their tasks that could run.
+    paused: RefCell<BTreeMap<u32, Vec<Name>>>,
     /// The node whose task ran last, or runs.
     running: Cell<u32>,
     steps: Cell<u64>,
@@ -84,6 +86,7 @@ impl Scheduler {
             timers: RefCell::default(),
             next_timer: Cell::new(0),
             halted: RefCell::default(),
+            paused: RefCell::default(),
             running: Cell::new(0),
             steps: Cell::new(0),
             hash: Cell::new(0xCBF2_9CE4_8422_2325),
@@ -118,6 +121,14 @@ impl Scheduler {
 
     pub(super) fn halt_node(&self, node: u32) {
         self.halted.borrow_mut().insert(node);
+    }
+
+    pub(super) fn pause_node(&self, node: u32) {
+        self.paused.borrow_mut().entry(node).or_default();
+    }
+
+    pub(super) fn resume_node(&self, node: u32) {
+        self.ready.borrow_mut().extend(self.paused.borrow_mut().remove(&node).unwrap_or_default());
     }
 
     /// Drops all tasks of a node.
@@ -176,6 +187,9 @@ impl Scheduler {
             let Some(entry) = tasks.get_mut(place).filter(|entry| entry.id == id) else { return };
             if self.halted.borrow().contains(&entry.node) {
                 return;
+            }
+            if let Some(waiting) = self.paused.borrow_mut().get_mut(&entry.node) {
+                return waiting.push(Name { place, id });
             }
             let Some(future) = entry.future.take() else { return };
             self.running.set(entry.node);

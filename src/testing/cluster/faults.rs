@@ -20,6 +20,8 @@ pub enum Fault {
     PowerLostEverywhere,
     /// What the kernel has taken is kept.
     ProcessKilled,
+    /// It stands still, and then goes on with all that it believed.
+    ProcessPaused,
     /// From all others, in both directions.
     CutOff,
     /// It hears nobody, or nobody hears it.
@@ -43,6 +45,7 @@ impl Fault {
         Fault::PowerLostEverywhere,
         Fault::ProcessKilled,
         Fault::ProcessKilled,
+        Fault::ProcessPaused,
         Fault::CutOff,
         Fault::CutOneWay,
         Fault::CutInPart,
@@ -59,6 +62,7 @@ impl Fault {
         Fault::PowerLost,
         Fault::PowerLostEverywhere,
         Fault::ProcessKilled,
+        Fault::ProcessPaused,
         Fault::CutOff,
         Fault::CutOneWay,
         Fault::CutInPart,
@@ -75,6 +79,7 @@ impl Fault {
             Fault::PowerLost => "power lost",
             Fault::PowerLostEverywhere => "power lost everywhere",
             Fault::ProcessKilled => "process killed",
+            Fault::ProcessPaused => "process paused",
             Fault::CutOff => "cut off",
             Fault::CutOneWay => "cut off one way",
             Fault::CutInPart => "cut off in part",
@@ -185,6 +190,13 @@ impl Nemesis<'_> {
                 self.machines.stop(victim, fault == Fault::PowerLost);
                 self.pass(2500).await;
                 self.start(victim);
+            }
+            Fault::ProcessPaused => {
+                let Some(node) = victim.node() else { return };
+                node.pause();
+                // Without haste: others must have time to do without it.
+                self.env.sleep(Duration::from_millis(self.random.below(2500))).await;
+                node.resume();
             }
             Fault::PowerLostEverywhere => {
                 self.until_most_write().await;

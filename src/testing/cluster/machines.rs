@@ -21,6 +21,7 @@ use crate::{
     error::{Error, Result},
     node::{call::Command, cluster::entry},
     shard::{self, nodes::kept},
+    testing::random::Random,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -72,6 +73,8 @@ pub struct Machine {
     pub address: IpAddr,
     state: RefCell<State>,
     clock: Cell<WallClock>,
+    /// See [`Node::set_drift`].
+    drift_micros: i32,
     pub part: Rc<Cell<Part>>,
     /// What it shows to be taken in.
     token: RefCell<String>,
@@ -105,11 +108,13 @@ pub struct Door {
 impl Machines {
     /// A plan's machines with empty disks, switched off.
     pub fn new(simulation: Simulation, trace: Trace, plan: &Plan) -> Machines {
+        let mut random = Random::new(plan.seed, 9);
         let all = (1..=plan.nodes + plan.newcomers()).map(|number| Machine {
             id: NodeId(number),
             address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, number as u8)),
             state: RefCell::new(State::Off(Disk::new())),
             clock: Cell::default(),
+            drift_micros: random.below(2 * u64::from(plan.drift_micros) + 1) as i32 - i32::from(plan.drift_micros),
             part: Rc::new(Cell::new(if number <= plan.nodes { Part::Member } else { Part::Outside })),
             token: RefCell::default(),
             is_tainted: Rc::default(),
@@ -163,6 +168,7 @@ impl Machines {
         let node = self.simulation.node(disk);
         self.trace.begins(node.number(), machine.id);
         node.set_clock(machine.clock.get());
+        node.set_drift(machine.drift_micros);
         node.set_sync_latency(self.sync_latency * (machine.id.0 - 1));
         machine.is_tainted.set(false);
         let boot = Boot {
@@ -257,6 +263,14 @@ impl Machine {
         match &*self.state.borrow() {
             State::On(process) if !process.node.is_halted() => process.doors.borrow().get(usize::from(core)).cloned(),
             _ => None,
+        }
+    }
+
+    /// Its process, while it is switched on.
+    pub fn node(&self) -> Option<Node> {
+        match &*self.state.borrow() {
+            State::On(process) => Some(process.node.clone()),
+            State::Off(_) => None,
         }
     }
 

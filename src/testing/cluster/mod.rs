@@ -11,6 +11,8 @@
 mod boot;
 mod client;
 mod connection;
+#[cfg(test)]
+mod deposed_tests;
 mod faults;
 mod linearizable;
 mod machines;
@@ -63,6 +65,8 @@ pub struct Plan {
     pub clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
+    /// The timers of a machine gain or lose up to so much in every second.
+    pub drift_micros: u16,
     /// Faults, one after the other, and which there may be.
     pub faults: u64,
     pub kinds: &'static [Fault],
@@ -105,6 +109,7 @@ impl Plan {
             by_address: Random::new(seed, 7).one_in(4),
             clients,
             sync_latency,
+            drift_micros: 10_000,
             faults,
             kinds,
             errands,
@@ -127,7 +132,7 @@ impl Plan {
         };
         let (away, settings) =
             (self.away.filter(|away| away.0 <= nodes), Settings { tablets_per_core: 1, ..self.settings });
-        Plan { nodes, cores, errands, away, settings, faults: 6, kinds: Fault::EACH, haste: 3, ..self }
+        Plan { nodes, cores, errands, away, settings, faults: 7, kinds: Fault::EACH, haste: 3, ..self }
     }
 
     /// In every other run nodes come and go. Seeds that were kept before there was such a thing go on without.

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     base::{time::Timestamp, value::Value},
+    cluster::Change,
     coordinator::{Session, Startup},
     error::Result,
     node::client::run_script,
@@ -14,23 +15,23 @@ use crate::{
 use futures_lite::future::zip;
 
 /// By then the partitions of a new cluster are led where they shall be.
-const BALANCED: Duration = Duration::from_secs(30);
+pub(super) const BALANCED: Duration = Duration::from_secs(30);
 
 /// By a request for one row, and by fragments.
 const DELETES: [&str; 2] = ["DELETE FROM late WHERE k = 1", "DELETE FROM late"];
 
-fn shard(machine: &Machine) -> Shard {
+pub(super) fn shard(machine: &Machine) -> Shard {
     machine.door(0).expect("it serves").coordinator.shard().clone()
 }
 
 /// Unlike a [`Client`] it never loses patience.
-fn session(machine: &Machine) -> Session {
+pub(super) fn session(machine: &Machine) -> Session {
     let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
     machine.door(0).expect("it serves").coordinator.open_session(startup).expect("a session")
 }
 
 /// The first column of each row, a line each, and the tag.
-async fn ask(session: &mut Session, text: &str) -> Result<String> {
+pub(super) async fn ask(session: &mut Session, text: &str) -> Result<String> {
     let outcome = run_script(session, text).await;
     if let Err(error) = &outcome {
         session.fail(error).await;
@@ -300,5 +301,51 @@ fn who_reads_by_lease_asks_nobody_until_it_has_run_out() {
         // Nobody else can be elected sooner.
         env.sleep(Duration::from_millis(400)).await;
         assert!(ask(&mut session(leader), read).await.is_err());
+    });
+}
+
+/// The fragments of the second count have begun under a lease, and read when it is over.
+#[test]
+fn a_lease_is_looked_at_again_after_a_fragment_has_read() {
+    let settings = Settings { reads: Reads::Lease, ..Settings::default() };
+    with_table_of(Plan { settings, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let own = &machines.all[0];
+        let (session, count) = (&mut session(own), "SELECT count(*) FROM late");
+        ask(session, &format!("BEGIN; DECLARE c CURSOR FOR {count} UNION ALL {count}; FETCH 1 FROM c")).await.unwrap();
+        env.sleep(Duration::from_millis(50)).await;
+        machines.all.iter().for_each(|other| machines.simulation.cut(other.address, own.address));
+        env.sleep(Duration::from_millis(400)).await;
+        assert_eq!(ask(session, "FETCH 1 FROM c").await.unwrap_err().state(), SqlState::CANNOT_CONNECT_NOW);
+    });
+}
+
+/// Tables with the same key are joined where their rows are: no node is sent any, and each sends one.
+#[test]
+fn tables_that_lie_together_are_joined_on_each_node() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let session = &mut session(&machines.all[0]);
+        ask(session, "CREATE TABLE other (k INT PRIMARY KEY, n INT)").await.unwrap();
+        ask(session, "INSERT INTO late SELECT generate_series(1, 200)").await.unwrap();
+        ask(session, "INSERT INTO other SELECT n, n FROM generate_series(101, 300) n").await.unwrap();
+        let sum = "SELECT sum(n) FROM late JOIN other USING (k)";
+        assert_eq!(ask(session, sum).await.unwrap(), "Int8(15050)\nSELECT 1");
+        let shown = ask(session, &format!("EXPLAIN ANALYZE {sum}")).await.unwrap();
+        assert_eq!((shown.matches("Gather").count(), shown.matches("Shard 0: rows=4 ").count()), (1, 3), "{shown}");
+    });
+}
+
+#[test]
+fn a_node_is_not_removed_while_another_that_is_needed_is_dead() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        // It leads the system tablet: who follows it has heard of nobody yet.
+        machines.stop(&machines.all[0], false);
+        env.sleep(Duration::from_secs(2)).await;
+        let (shard, leave) = (shard(&machines.all[3]), |name: &str| Change::Leave { name: name.into() });
+        let refused = shard.change_topology(leave("n2")).await.unwrap_err();
+        assert_eq!(refused.detail(), Some("Not counted, as they do not answer: n1."), "{refused:?}");
+        shard.change_topology(leave("n1")).await.unwrap();
     });
 }

@@ -24,7 +24,15 @@ const LOST: &[&str] = &[" 0 times, and its client was told Done", "is there: fal
 const TORN: &[&str] = &["accounts that do not add up"];
 
 pub(super) fn plan(seed: u64) -> Plan {
-    Plan { nodes: 3, cores: 1, by_address: false, away: None, settings: Settings::default(), ..Plan::of(seed) }
+    Plan {
+        nodes: 3,
+        cores: 1,
+        by_address: false,
+        drift_micros: 0,
+        away: None,
+        settings: Settings::default(),
+        ..Plan::of(seed)
+    }
 }
 
 #[test]
@@ -96,7 +104,7 @@ fn found(broken: impl Fn(u64) -> Plan, expected: &[&str]) {
     assert!(whole.violations.is_empty(), "seed {seed}, with no rule left out: {:#?}", whole.violations);
 }
 
-fn adjust_raft(options: &mut shard::Options, adjust: impl FnOnce(&mut raft::Options)) {
+pub(super) fn adjust_raft(options: &mut shard::Options, adjust: impl FnOnce(&mut raft::Options)) {
     if let Some(replication) = &mut options.replication {
         adjust(Arc::make_mut(&mut replication.raft));
     }
@@ -275,7 +283,7 @@ fn who_is_not_served_for_now_is_to_try_again() {
 }
 
 /// The transactions of the tablets that a machine leads, each with its tablet.
-fn led(machine: &Machine) -> Vec<(TabletId, Transactions)> {
+pub(super) fn led(machine: &Machine) -> Vec<(TabletId, Transactions)> {
     let shard = machine.door(0).map(|door| door.coordinator.shard().clone());
     let replicas = shard.iter().filter_map(|shard| shard.replicas()).flat_map(|replicas| replicas.all());
     replicas.filter_map(|replica| Some((replica.tablet, replica.transactions()?))).collect()

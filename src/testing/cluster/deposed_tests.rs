@@ -1,0 +1,102 @@
+//! What a leader answers that was deposed and does not know. A process that has stood still is one for a moment; here it stays one,
+//! as it never steps down by itself.
+
+use super::{
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::{adjust_raft, led, plan, with_table_of},
+    *,
+};
+use crate::{
+    base::{
+        ids::{IndexId, PartitionId, TabletId},
+        key,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    error::{Effect, Result},
+    shard::{Decision, Request, Response},
+};
+use futures_lite::future::zip;
+
+/// Runs a test once the first machine hears nobody and is heard by nobody, and others lead in its place. It gets one of its tablets.
+fn with_deposed<F: Future<Output = ()> + 'static>(test: impl FnOnce(Scenario, TabletId) -> F + 'static) {
+    let adjust: Adjust = |options| adjust_raft(options, |raft| raft.check_quorum = false);
+    with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
+        let Scenario { env, machines, .. } = &scenario;
+        env.sleep(BALANCED).await;
+        let deposed = &machines.all[0];
+        ask(&mut session(deposed), "INSERT INTO late SELECT generate_series(1, 24)").await.unwrap();
+        env.sleep(Duration::from_secs(1)).await;
+        let (tablet, _) = led(deposed).pop().expect("it leads some");
+        for other in &machines.all[1..] {
+            machines.simulation.cut(deposed.address, other.address);
+            machines.simulation.cut(other.address, deposed.address);
+        }
+        env.sleep(Duration::from_secs(10)).await;
+        assert_eq!(ask(&mut session(&machines.all[1]), "DELETE FROM late").await.unwrap(), "DELETE 24");
+        assert!(led(deposed).iter().any(|(led, _)| *led == tablet), "it still believes that it leads");
+        test(scenario, tablet).await;
+    });
+}
+
+#[track_caller]
+fn assert_sends_elsewhere(answer: Result<Response>) {
+    let error = answer.expect_err("it speaks for a tablet that others lead");
+    assert_eq!((error.state(), error.effect()), (SqlState::CANNOT_CONNECT_NOW, Effect::NotDone), "{error:?}");
+}
+
+/// The other participants would forget the commit, and the leader, who has the promise, would take it for aborted.
+#[test]
+fn it_does_not_take_a_commit_that_it_never_heard_of_for_forgotten() {
+    with_deposed(|Scenario { machines, .. }, tablet| async move {
+        let (shard, decision) = (shard(&machines.all[0]), Decision::Commit(Timestamp(1)));
+        let transaction = shard.begin_transaction().id();
+        assert_sends_elsewhere(shard.call(tablet, Request::Decide { transaction, decision, hurry: true }).await);
+    });
+}
+
+/// The rest of the transaction would be committed with the leader.
+#[test]
+fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
+    with_deposed(|Scenario { machines, .. }, tablet| async move {
+        let shard = shard(&machines.all[0]);
+        let (begun, snapshot, catalog) = (shard.begin_transaction(), shard.begin_snapshot(), shard.catalog());
+        let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
+        let partition: PartitionId = catalog.keyspace(table.keyspace).expect("it has one").held_by(tablet)[0];
+        let (transaction, snapshot) = (begun.id(), snapshot.timestamp());
+        let write = |last: u8| {
+            let key = [&key::prefix(table.storage, IndexId::PRIMARY, partition)[..], &[last]].concat();
+            let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+            shard.call(tablet, Request::Write { transaction, snapshot, statement, writes, tables, patience: None })
+        };
+        let (first, second) = zip(write(1), write(2)).await;
+        assert_sends_elsewhere(first);
+        assert_sends_elsewhere(second);
+        let rollback = Request::Rollback { transaction, statements: 1..=1, keep_locks: false };
+        assert_sends_elsewhere(shard.call(tablet, rollback).await);
+        assert_sends_elsewhere(shard.call(tablet, Request::CommitTransaction { transaction }).await);
+    });
+}
+
+/// The leader would let writers in while an index is made.
+#[test]
+fn it_does_not_say_that_a_fence_stands() {
+    with_deposed(|Scenario { machines, .. }, tablet| async move {
+        let shard = shard(&machines.all[0]);
+        let (begun, catalog) = (shard.begin_transaction(), shard.catalog());
+        let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
+        assert_sends_elsewhere(shard.call(tablet, Request::Fence { table, transaction }).await);
+        assert_sends_elsewhere(shard.call(tablet, Request::Drain { table, transaction }).await);
+    });
+}
+
+#[test]
+fn it_does_not_say_that_a_row_is_there_which_was_deleted() {
+    with_deposed(|Scenario { machines, .. }, _| async move {
+        let session = &mut session(&machines.all[0]);
+        for key in 1..=24 {
+            let refused = ask(session, &format!("INSERT INTO late VALUES ({key})")).await.unwrap_err();
+            assert_eq!(refused.state(), SqlState::CANNOT_CONNECT_NOW, "{refused:?}");
+        }
+    });
+}
