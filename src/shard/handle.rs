@@ -187,9 +187,7 @@ impl Tablet {
             }
             Request::Rollback { transaction, ref statements, keep_locks } => {
                 transactions.rollback(transaction, statements.clone(), keep_locks);
-                if self.is_replicated() {
-                    return Begun::Waits(request);
-                }
+                return if self.is_replicated() { Begun::Waits(request) } else { Begun::Answered(Ok(Response::Done)) };
             }
             Request::Forget { transactions: over } => transactions.forget(&over),
             Request::Unfence { transaction, only } => transactions.unfence(transaction, only),
@@ -246,17 +244,7 @@ impl Tablet {
             Request::TimeOf { key } => Box::pin(self.time_of(key)).await.map(Response::Drawn),
             Request::Get { view, key } => self.read(&view, vec![key]).await.map(one_value),
             Request::GetMany { view, keys } => self.read(&view, keys).await.map(Response::Values),
-            Request::CommitOne { snapshot, writes, tables } => {
-                match transactions.commit_one(snapshot, writes, &tables).await {
-                    Ok(Whole::Committed(at)) => Ok(Response::Committed(at)),
-                    Ok(Whole::Locked(writes)) => Ok(Response::Locked(writes)),
-                    // That a row is there was read.
-                    Err(duplicate @ Failure::Duplicate { .. }) => {
-                        Box::pin(self.confirm()).await.map(|()| Err(duplicate))?
-                    }
-                    Err(failure) => Err(failure),
-                }
-            }
+            Request::CommitOne { snapshot, writes, tables } => self.commit_one(snapshot, writes, &tables).await,
             Request::Reread { reads, from, to } => {
                 // Boxed like all that is rare and large: every request would have to have room for it.
                 return Box::pin(self.reread(&reads, from, to)).await.map(Response::Unchanged);
@@ -308,6 +296,23 @@ impl Tablet {
             | Request::Cancel { .. } => Err(Error::internal("a request was begun and not ended").into()),
         };
         done.map_err(|failure| self.error(failure))
+    }
+
+    async fn commit_one(
+        &self,
+        snapshot: Timestamp,
+        writes: Vec<Write>,
+        tables: &[TableUse],
+    ) -> std::result::Result<Response, Failure> {
+        let committed = self.transactions.commit_one(snapshot, writes, tables).await;
+        // That a row is there was read.
+        if let Err(Failure::Duplicate { .. }) = committed {
+            Box::pin(self.confirm()).await?;
+        }
+        Ok(match committed? {
+            Whole::Committed(at) => Response::Committed(at),
+            Whole::Locked(writes) => Response::Locked(writes),
+        })
     }
 
     async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> std::result::Result<Vec<Option<Vec<u8>>>, Failure> {
