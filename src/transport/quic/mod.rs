@@ -245,11 +245,14 @@ impl Serving {
         let time = local.options.connect_timeout * PATIENCE;
         let slow = || Refusal(format!("it did not introduce itself within {time:?}"));
         let connecting = incoming.accept().map_err(|error| Refusal(explain(&error)))?;
-        let connection = local.env.timeout(time, connecting).await.ok_or_else(slow)?;
-        let connection = connection.map_err(|error| Refusal(explain(&error)))?;
+        let connection = match local.env.timeout(time, connecting).await.ok_or_else(slow)? {
+            Err(end) if has_given_up(&end) => return Ok(()),
+            connection => connection.map_err(|error| Refusal(explain(&error)))?,
+        };
         let welcomed = local.env.timeout(time, quic.welcome(local, &connection)).await.ok_or_else(slow);
         let (peer, version, control) = match welcomed.and_then(|welcomed| welcomed) {
             Ok(welcomed) => welcomed,
+            Err(_) if connection.close_reason().is_some_and(|end| has_given_up(&end)) => return Ok(()),
             Err(refusal) => {
                 connection.close(code(Code::Refused), refusal.0.as_bytes());
                 return Err(refusal);
@@ -301,6 +304,16 @@ pub(super) async fn until_ended(connection: &quinn::Connection, out: &Outboxes) 
     let why = out.until_closed().await;
     connection.close(code(Code::Done), b"");
     why
+}
+
+/// Whether the peer has closed a connection in peace: nobody has refused anything. During the handshake QUIC tells no more than that
+/// it was closed on purpose (RFC 9000, 10.2.3).
+fn has_given_up(end: &ConnectionError) -> bool {
+    match end {
+        ConnectionError::ConnectionClosed(close) => close.error_code == quinn::TransportErrorCode::APPLICATION_ERROR,
+        ConnectionError::ApplicationClosed(close) => close.error_code == code(Code::Done),
+        _ => false,
+    }
 }
 
 /// Why a connection ended, in words for the log.
