@@ -286,10 +286,13 @@ impl Nodes {
     fn greet_all(&self) {
         let topology = self.topology();
         for (node, member) in topology.members.iter().filter(|(node, _)| **node != self.own()) {
-            for core in (0..member.cores).map(ShardId) {
-                self.0.transport.send(*node, core, Class::Operations, Bytes::new());
-            }
+            (0..member.cores).for_each(|core| self.greet(Seat { node: *node, core: ShardId(core) }));
         }
+    }
+
+    /// Connects to a core, if there is no connection and it is time to try again.
+    fn greet(&self, seat: Seat) {
+        self.0.transport.send(seat.node, seat.core, Class::Operations, Bytes::new());
     }
 
     /// Asks the other nodes for something of the system tablet, one after the other, until one knows an answer.

@@ -70,8 +70,9 @@ impl Nodes {
         let (topology, transport) = (self.topology(), &self.0.transport);
         let last = self.0.leaders.borrow().get(&tablet).copied();
         let seats = topology.places(tablet).map(|place| place.seat);
-        let is_lost = |way: &Way| matches!(way, Way::To(seat) if transport.has_lost(seat.node, seat.core));
-        let (lost, mut ways): (Vec<Way>, Vec<Way>) = seats.map(Way::To).partition(is_lost);
+        let is_lost = |seat: &Seat| seat.node != self.own() && transport.has_lost(seat.node, seat.core);
+        let (lost, near): (Vec<Seat>, Vec<Seat>) = seats.partition(is_lost);
+        let mut ways: Vec<Way> = near.into_iter().map(Way::To).collect();
         // It may be known from a newer map than this core's.
         ways.extend(last.filter(|way| !ways.contains(way) && matches!(way, Way::To(seat) if self.is_near(*seat))));
         // A replica on this node names the leader without a message.
@@ -87,8 +88,8 @@ impl Nodes {
             helpers.sort_by_key(|way| Some(*way) != last);
             ways.extend(helpers);
         }
-        // Waiting for one that may be dead holds everybody up.
-        ways.extend(lost);
+        // Who waited for one that may be dead would miss the next leader. It is a way again as soon as it has answered.
+        lost.into_iter().for_each(|seat| self.greet(seat));
         Ways { all: ways, tried: 0 }
     }
 

@@ -10,7 +10,7 @@ use crate::{
     coordinator::{Session, Startup},
     error::Result,
     node::client::run_script,
-    shard::{Response, Shard, wire},
+    shard::{Response, Shard, fragment::join_all, wire},
 };
 use futures_lite::future::zip;
 
@@ -348,4 +348,23 @@ fn a_node_is_not_removed_while_another_that_is_needed_is_dead() {
         assert_eq!(refused.detail(), Some("Not counted, as they do not answer: n1."), "{refused:?}");
         shard.change_topology(leave("n1")).await.unwrap();
     });
+}
+
+/// Also where an election takes a second round, and so longer than it takes to find the connection dead.
+#[test]
+fn every_row_can_be_written_within_three_seconds_of_a_kill() {
+    for seed in 0..60 {
+        with_table_of(Plan { errands: Vec::new(), ..plan(seed) }, move |Scenario { env, machines, .. }| async move {
+            env.sleep(Duration::from_millis(5000 + 7 * seed)).await;
+            let [victim, other] = [seed, seed + 1].map(|number| &machines.all[number as usize % 3]);
+            machines.stop(victim, false);
+            let (killed, delete) = (env.now(), |key| format!("DELETE FROM late WHERE k = {key}"));
+            let write = async |key| {
+                let session = &mut session(other);
+                while ask(session, &delete(key)).await.is_err() {}
+            };
+            join_all((0..24).map(|key| Box::pin(write(key))).collect()).await;
+            assert!(env.now() - killed < Duration::from_secs(3), "seed {seed}: {:?}", env.now() - killed);
+        });
+    }
 }
