@@ -5,9 +5,9 @@ use crate::{
     cluster::{PATIENCE, Plan, ROWS_PER_STEP, Told, ask, cert, check, insert, start_all, transfer},
     harness::{Node, free_ports},
 };
-use postgres::SimpleQueryMessage;
 use serde_json::Value;
 use std::{
+    cell::RefCell,
     process::Command,
     sync::{Arc, atomic::Ordering},
     thread,
@@ -119,11 +119,14 @@ fn nodes_come_and_go_under_load() {
     wait_until(&nodes[0], "the merge", |health| is_at_rest(health) && is_empty());
     told.wait_for_more(ROWS_PER_STEP);
 
+    let client = RefCell::new(nodes[1].connect());
     let begun = distdb(&nodes[1], &["node", "remove", "node0"]).unwrap();
     assert!(begun.contains("remove node node0"), "{begun}");
-    let shown = nodes[1].connect().simple_query("SHOW JOBS").unwrap();
-    let is_removal = |told: &SimpleQueryMessage| matches!(told, SimpleQueryMessage::Row(row) if row.get(0) == Some("remove node node0"));
-    assert!(shown.iter().any(is_removal), "the removal is not among the jobs: {shown:?}");
+    // Each core hears of it a moment after it was decided.
+    wait_until(&nodes[1], "showing the removal", |_| {
+        let jobs = client.borrow_mut().query("SHOW JOBS", &[]).unwrap();
+        jobs.iter().any(|job| job.get::<_, &str>(0) == "remove node node0")
+    });
     wait_until(&nodes[1], "the removal", |health| replicas(health, "node0").is_none() && is_at_rest(health));
     let first = nodes.remove(0);
     assert_eq!(first.wait(), Some(0), "a node that was removed stops by itself");
