@@ -81,8 +81,10 @@ pub struct Engine {
     /// Something was sealed, or work has become possible otherwise.
     pub flush_wanted: Signal,
     pub compaction_wanted: Signal,
-    /// Nothing has been flushed for a while.
+    /// Nothing has been flushed for a while, and nothing will be soon.
     pub at_rest: Cell<bool>,
+    /// Of all keys and values that were put into memtables.
+    pub applied_bytes: Cell<usize>,
     /// A flush, a compaction or a failure took place.
     pub changed: Signal,
     /// Why flushing does not get on, while it does not.
@@ -124,6 +126,7 @@ impl Engine {
             flush_wanted: Signal::new(),
             compaction_wanted: Signal::new(),
             at_rest: Cell::new(false),
+            applied_bytes: Cell::new(0),
             changed: Signal::new(),
             failure: RefCell::default(),
             compaction_failure: RefCell::default(),
@@ -174,6 +177,7 @@ impl Engine {
             }
             for (key, value) in writes {
                 active.insert(key, at, value);
+                self.applied_bytes.update(|bytes| bytes + key.len() + value.map_or(0, <[u8]>::len));
             }
             let log_bytes = position.0.saturating_sub(self.sealed_at.get().0);
             active.bytes() >= self.options.memtable_bytes || log_bytes > self.options.log_bytes_max

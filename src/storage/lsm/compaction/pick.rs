@@ -68,7 +68,7 @@ pub struct Situation {
     pub gone: Rc<Gone>,
     /// Tables with provisional versions that are decided, so that writing the table anew settles them.
     pub settled: BTreeSet<u64>,
-    /// Nothing has been written out for a while.
+    /// Nothing has been written out for a while, and nothing will be soon.
     pub at_rest: bool,
     /// Tables that cannot be read as they should.
     pub damaged: BTreeSet<u64>,

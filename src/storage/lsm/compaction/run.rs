@@ -30,8 +30,11 @@ use std::time::Duration;
 const RETRY: Duration = Duration::from_secs(5);
 /// How often it looks whether the horizon or a decision has made something worth rewriting.
 const LOOK: Duration = Duration::from_secs(10);
-/// A tree that nothing was written to tables of for so long is at rest.
+/// A tree that nothing was written to tables of for so long is at rest …
 const REST: Duration = Duration::from_secs(1);
+/// … unless its memtable would be full after so many such times. Of a core's many trees each is flushed seldom, however busy the core
+/// is, and each flush would be merged with all that there is.
+const RESTS_PER_MEMTABLE_MIN: usize = 100;
 
 /// Compacts until the engine closes.
 pub async fn run(engine: Rc<Engine>) {
@@ -64,7 +67,10 @@ pub async fn run(engine: Rc<Engine>) {
                 continue;
             }
             let pause = if engine.at_rest.get() { LOOK } else { REST };
-            if engine.env.timeout(pause, wanted).await.is_none() {
+            let before = engine.applied_bytes.get();
+            let is_slow =
+                || (engine.applied_bytes.get() - before) * RESTS_PER_MEMTABLE_MIN < engine.options.memtable_bytes;
+            if engine.env.timeout(pause, wanted).await.is_none() && is_slow() {
                 engine.at_rest.set(true);
             }
             continue;

@@ -140,3 +140,27 @@ fn files_go_when_the_last_reader_of_a_tree_at_rest_lets_go() {
     });
     assert!(done.is_some());
 }
+
+#[test]
+fn a_tree_that_is_written_steadily_is_not_at_rest_between_flushes() {
+    let simulation = Simulation::new(7);
+    let env = simulation.node(Disk::new()).env();
+    let own = env.clone();
+    let done = simulation.block_on(&env, 10_000_000, async move {
+        let options = Options::new("/lsm", 1 << 20);
+        options.retention.horizon.set(Timestamp(1));
+        let lsm = Lsm::open(&own, options).await.unwrap();
+        let mut at = 1u64;
+        while lsm.statistics().flushes < 3 {
+            at += 1;
+            lsm.apply([(&at.to_le_bytes()[..], Some(&[7; 400][..]))], Timestamp(at), LogPosition(at));
+            own.sleep(Duration::from_millis(20)).await;
+        }
+        assert!(own.now() > Duration::from_secs(9));
+        assert_eq!(lsm.statistics().compaction_bytes_written, 0);
+        own.sleep(Duration::from_secs(3)).await;
+        assert!(lsm.statistics().compaction_bytes_written > 0);
+        lsm.close().await.unwrap();
+    });
+    assert!(done.is_some());
+}
