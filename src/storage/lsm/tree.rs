@@ -20,6 +20,8 @@ use crate::base::time::Timestamp;
 use std::cmp::Ordering;
 
 const FAN_OUT: usize = 64;
+/// Runs of keys that are told apart; see [`Tree::recent`].
+const RUNS: usize = 16;
 const NO_PLACE: u32 = u32::MAX;
 
 /// The keys of a node, in order.
@@ -67,6 +69,9 @@ pub struct Tree {
     height: usize,
     root: u32,
     last_leaf: u32,
+    /// Where the last key of each run has gone, a run being the keys of an index in a partition. They often come in order, as
+    /// serial numbers and times do, and then the next one needs no descent. RocksDB calls it an insert hint.
+    recent: [u32; RUNS],
     generation: u64,
 }
 
@@ -103,9 +108,13 @@ impl Tree {
             self.leaves.push(Box::new(Leaf { keys: Keys::default(), previous: NO_PLACE, next: NO_PLACE }));
         }
         let mut path = Path::default();
-        let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
+        let run = run_of(key);
+        let (leaf, slot) = self.room_in(self.recent[run], memtable, key, timestamp).unwrap_or_else(|| {
+            let leaf = self.descend(memtable, key, timestamp, Some(&mut path));
+            (leaf, self.leaves[leaf as usize].keys.lower_bound(memtable, key, timestamp))
+        });
+        self.recent[run] = leaf;
         let keys = &mut self.leaves[leaf as usize].keys;
-        let slot = keys.lower_bound(memtable, key, timestamp);
         if keys.holds(memtable, slot, key, timestamp) {
             keys.places[slot] = Some(place);
             return false;
@@ -122,9 +131,22 @@ impl Tree {
             false => (leaf, slot),
         };
         self.leaves[target as usize].keys.insert(memtable, at, key, place);
+        self.recent[run] = target;
         let Some(first) = self.leaves[right as usize].keys.places[0] else { return true };
         self.add_child(memtable, &path, first, right);
         true
+    }
+
+    /// The leaf and the slot for (key, timestamp), if that is behind the first entry of this leaf, and it need not split.
+    #[inline]
+    fn room_in(&self, number: u32, memtable: &Memtable, key: &[u8], timestamp: Timestamp) -> Option<(u32, usize)> {
+        let leaf = self.leaves.get(number as usize).filter(|leaf| leaf.keys.len < FAN_OUT)?;
+        let slot = leaf.keys.lower_bound(memtable, key, timestamp);
+        let is_before_next = || {
+            let next = self.leaves.get(leaf.next as usize);
+            next.is_none_or(|next| next.keys.compare(memtable, 0, key, timestamp).is_gt())
+        };
+        (slot > 0 && (slot < leaf.keys.len || is_before_next())).then_some((number, slot))
     }
 
     /// The leaf whose range holds (key, timestamp), noting the way there.
@@ -267,6 +289,12 @@ impl Tree {
     pub fn bytes(&self) -> usize {
         self.leaves.len() * size_of::<Leaf>() + self.inners.len() * size_of::<Inner>()
     }
+}
+
+fn run_of(key: &[u8]) -> usize {
+    /// 2^64 divided by the golden ratio: numbers that lie side by side, as those of partitions do, end up far apart.
+    const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
+    (head_of(key, 0).wrapping_mul(SPREAD) >> (u64::BITS - RUNS.ilog2())) as usize
 }
 
 /// Makes a tree of entries that come in order, all different.

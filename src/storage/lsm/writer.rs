@@ -30,7 +30,9 @@ impl TableWriter {
         let path = store.table_path(number);
         let file = store.env.open(&path, OpenOptions::replacing()).await;
         let file = file.map_err(|error| Error::io(format_args!("creating table {}", path.display()), error))?;
-        let builder = TableBuilder::new(shape, number, store.env.random_u64());
+        let mut builder = TableBuilder::new(shape, number, store.env.random_u64());
+        // Else it is copied each time that it grows.
+        builder.output().reserve(WRITE_BYTES + WRITE_BYTES / 8);
         Ok(TableWriter { store: store.clone(), number, file, builder, written: 0 })
     }
 
