@@ -25,6 +25,8 @@ pub mod table;
 mod token;
 mod version;
 
+pub use crate::env::allocator::Allocator;
+
 use crate::{Error, base::sqlstate::SqlState};
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;

@@ -15,6 +15,7 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "this is where they may be called"))]
 
+pub mod allocator;
 pub mod code;
 pub mod cpu;
 mod file;
