@@ -71,10 +71,7 @@ impl Message {
         whole(bytes, "a message", SqlState::PROTOCOL_VIOLATION, |reader| {
             reader.version()?;
             let kind = reader.u8()?;
-            let group = GroupId(reader.number()?);
-            let (from, to, term) = (reader.replica()?, reader.replica()?, Term(reader.number()?));
-            let body = reader.body(kind)?;
-            Some(Message { group, from, to, term, body }).filter(Message::is_sound)
+            reader.message(kind)
         })
     }
 
@@ -104,33 +101,21 @@ pub(super) fn encode_beats(beats: &[Message], into: &mut Vec<u8>) {
     }
 }
 
-/// Reads beats, and all of the bytes.
-pub(super) fn decode_beats(bytes: Bytes) -> Result<Vec<Message>> {
-    whole(bytes, "heartbeats", SqlState::PROTOCOL_VIOLATION, |reader| {
-        reader.version()?;
-        if reader.u8()? != BEATS {
-            return None;
+/// Reads what was written one after the other by [`Message::encode`] and for a [`Coalescer`](super::Coalescer).
+pub fn decode(bytes: Bytes) -> Result<Vec<Message>> {
+    /// As many as a core has groups that are busy, as a rule.
+    const USUAL: usize = 8;
+    whole(bytes, "a message", SqlState::PROTOCOL_VIOLATION, |reader| {
+        let mut messages = Vec::with_capacity(USUAL);
+        while !reader.0.is_empty() {
+            reader.version()?;
+            match reader.u8()? {
+                BEATS => reader.beats(&mut messages)?,
+                kind => messages.push(reader.message(kind)?),
+            }
         }
-        let (from, to) = (reader.node()?, reader.node()?);
-        let count = reader.count(RAFT_HEARTBEATS_PER_FRAME_MAX)?;
-        let mut group = 0u64;
-        let mut beats = Vec::with_capacity(count);
-        for _ in 0..count {
-            let kind = reader.u8()?;
-            let difference = reader.number()?;
-            group = group.wrapping_add((difference >> 1) ^ (difference & 1).wrapping_neg());
-            let (from, to) = (reader.incarnation_of(from)?, reader.incarnation_of(to)?);
-            let term = Term(reader.number()?);
-            let beat = Message { group: GroupId(group), from, to, term, body: reader.body(kind)? };
-            beats.push(Some(beat).filter(|beat| beat.is_beat() && beat.is_sound())?);
-        }
-        Some(beats)
+        Some(messages)
     })
-}
-
-/// Whether bytes are those of beats, and not of one message.
-pub(super) fn holds_beats(bytes: &[u8]) -> bool {
-    bytes.get(1) == Some(&BEATS)
 }
 
 impl Write {
@@ -289,9 +274,10 @@ fn put_body(into: &mut Vec<u8>, body: &Body) {
             put_id(into, *last);
             into.push(u8::from(*transfer));
         }
-        Body::Append { previous, commit, entries } => {
+        Body::Append { previous, commit, everywhere, entries } => {
             put_id(into, *previous);
             put(into, commit.0);
+            put(into, everywhere.0);
             put_entries(into, entries);
         }
         Body::AppendAccepted { last } => put(into, last.0),
@@ -397,7 +383,11 @@ impl Reader {
 
     fn entries(&mut self, max: usize) -> Option<Vec<Entry>> {
         let count = self.count(max)?;
-        (0..count).map(|_| self.entry()).collect()
+        let mut entries = Vec::with_capacity(count.min(RAFT_APPEND_ENTRIES_MAX));
+        for _ in 0..count {
+            entries.push(self.entry()?);
+        }
+        Some(entries)
     }
 
     fn entry(&mut self) -> Option<Entry> {
@@ -414,6 +404,27 @@ impl Reader {
         Some(Entry { id, payload })
     }
 
+    fn message(&mut self, kind: u8) -> Option<Message> {
+        let group = GroupId(self.number()?);
+        let (from, to, term) = (self.replica()?, self.replica()?, Term(self.number()?));
+        Some(Message { group, from, to, term, body: self.body(kind)? }).filter(Message::is_sound)
+    }
+
+    fn beats(&mut self, into: &mut Vec<Message>) -> Option<()> {
+        let (from, to) = (self.node()?, self.node()?);
+        let mut group = 0u64;
+        for _ in 0..self.count(RAFT_HEARTBEATS_PER_FRAME_MAX)? {
+            let kind = self.u8()?;
+            let difference = self.number()?;
+            group = group.wrapping_add((difference >> 1) ^ (difference & 1).wrapping_neg());
+            let (from, to) = (self.incarnation_of(from)?, self.incarnation_of(to)?);
+            let term = Term(self.number()?);
+            let beat = Message { group: GroupId(group), from, to, term, body: self.body(kind)? };
+            into.push(Some(beat).filter(|beat| beat.is_beat() && beat.is_sound())?);
+        }
+        Some(())
+    }
+
     fn body(&mut self, kind: u8) -> Option<Body> {
         Some(match kind {
             PRE_VOTE => Body::PreVote { last: self.id()? },
@@ -421,8 +432,8 @@ impl Reader {
             VOTE => Body::Vote { last: self.id()?, transfer: self.flag()? },
             VOTE_ANSWER => Body::VoteAnswer { granted: self.flag()? },
             APPEND => {
-                let (previous, commit) = (self.id()?, Index(self.number()?));
-                Body::Append { previous, commit, entries: self.entries(RAFT_APPEND_ENTRIES_MAX)? }
+                let (previous, commit, everywhere) = (self.id()?, Index(self.number()?), Index(self.number()?));
+                Body::Append { previous, commit, everywhere, entries: self.entries(RAFT_APPEND_ENTRIES_MAX)? }
             }
             APPEND_ACCEPTED => Body::AppendAccepted { last: Index(self.number()?) },
             APPEND_REFUSED => Body::AppendRefused { previous: Index(self.number()?), hint: self.id()? },

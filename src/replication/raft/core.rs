@@ -24,6 +24,8 @@ pub(super) struct Core {
     pub log: Log,
     pub members: History,
     pub writes: Writes,
+    /// Up to here all replicas have the log, as far as is known: only a newcomer will ask for it.
+    pub everywhere: Index,
     /// Ticks since the leader was heard of, a vote was given, or an election began.
     pub elapsed: u32,
     /// Ticks since a leader was heard of: what leases rest upon.
@@ -51,6 +53,7 @@ impl Core {
             log,
             members: History::new(base),
             writes: Writes::default(),
+            everywhere: Index(0),
             elapsed: 0,
             // Before a crash it may have promised to elect nobody for a while.
             contact: 0,

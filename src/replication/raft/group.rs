@@ -194,7 +194,10 @@ impl Group {
         }
         let from = message.from;
         match message.body {
-            Body::Append { previous, commit, entries } => self.core.on_append(from, previous, commit, entries),
+            Body::Append { previous, commit, everywhere, entries } => {
+                self.core.everywhere = everywhere;
+                self.core.on_append(from, previous, commit, entries);
+            }
             Body::Heartbeat { commit, round } => self.core.on_heartbeat(from, commit, round),
             Body::Sleep { last } => self.core.on_sleep(from, last),
             Body::Install(snapshot) => self.core.on_install(from, snapshot),
@@ -424,6 +427,7 @@ impl Group {
         self.core.log.applied_to(index);
         let keep = self.needed_from();
         self.core.log.shrink(self.core.options.log_bytes_max, keep);
+        self.core.log.shrink(self.core.options.spread_bytes_max, keep.min(self.core.everywhere));
     }
 
     /// Entries behind this should not be let go: a follower that is there is about to get them.

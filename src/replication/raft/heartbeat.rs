@@ -8,19 +8,12 @@ use super::codec;
 use super::message::Message;
 use crate::base::ids::NodeId;
 use crate::base::limits::RAFT_HEARTBEATS_PER_FRAME_MAX;
-use crate::error::Result;
-use bytes::Bytes;
 use std::collections::BTreeMap;
 
 /// Keeps heartbeats by the nodes that they go to. One node's own; made once and used for ever.
 #[derive(Debug, Default)]
 pub struct Coalescer {
     waiting: BTreeMap<NodeId, Vec<Message>>,
-}
-
-/// What bytes from another node hold.
-pub fn decode(bytes: Bytes) -> Result<Vec<Message>> {
-    if codec::holds_beats(&bytes) { codec::decode_beats(bytes) } else { Message::decode(bytes).map(|one| vec![one]) }
 }
 
 impl Coalescer {
@@ -33,7 +26,7 @@ impl Coalescer {
         None
     }
 
-    /// Gives out what was kept, as the bytes of frames; [`decode`] takes them apart.
+    /// Gives out what was kept, as the bytes of frames; [`codec::decode`] takes them apart.
     pub fn flush(&mut self, mut send: impl FnMut(NodeId, Vec<u8>)) {
         for (node, messages) in &mut self.waiting {
             for frame in messages.chunks(RAFT_HEARTBEATS_PER_FRAME_MAX) {
@@ -55,7 +48,7 @@ impl Coalescer {
 mod tests {
     use super::super::entry::{EntryId, GroupId, Index, ReplicaId, Term};
     use super::super::message::Body;
-    use super::*;
+    use super::{codec::decode, *};
 
     fn beat(group: u64, to: u32, body: Body) -> Message {
         Message { group: GroupId(group), from: ReplicaId::first(1), to: ReplicaId::first(to), term: Term(7), body }

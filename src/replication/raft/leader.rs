@@ -189,7 +189,7 @@ impl Leader {
         peer.sent(last, entries.iter().map(|entry| entry.size()).sum());
         let stride = if entries.is_empty() { 1 } else { options.commit_stride };
         let (id, commit) = (peer.id, Index(core.log.commit().0 / stride * stride));
-        core.send(id, Body::Append { previous, commit, entries });
+        core.send(id, Body::Append { previous, commit, everywhere: core.everywhere, entries });
         true
     }
 
@@ -234,6 +234,7 @@ impl Leader {
     /// Tells whether this is news.
     pub fn commit(&mut self, core: &mut Core) -> bool {
         let index = Index(self.agreed(core, core.log.durable().0, |peer| peer.matched.0));
+        core.everywhere = self.peers.iter().map(|peer| peer.matched).fold(index, Index::min);
         let of_this_term = core.log.term_at(index) == Some(core.term);
         #[cfg(test)]
         let of_this_term = of_this_term || core.options.is_broken(Broken::CommitOfEarlierTerm);

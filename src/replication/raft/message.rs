@@ -32,10 +32,11 @@ pub enum Body {
     VoteAnswer {
         granted: bool,
     },
-    /// Entries that follow `previous`, and how far the sender knows the log to be committed.
+    /// Entries that follow `previous`, and how far the sender knows the log to be committed, and to be durable `everywhere`.
     Append {
         previous: EntryId,
         commit: Index,
+        everywhere: Index,
         entries: Vec<Entry>,
     },
     /// The log agrees with the leader's up to `last`, and is durable there.

@@ -49,10 +49,11 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+pub use codec::decode;
 pub use duties::{Duties, Event, HardState, ReadReady, Snapshot, Write, WriteNumber};
 pub use entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};
 pub use group::{Group, RoleName, Status, Stored};
-pub use heartbeat::{Coalescer, decode};
+pub use heartbeat::Coalescer;
 pub use membership::{Change, Membership};
 pub use message::{Body, Message};
 #[cfg(test)]

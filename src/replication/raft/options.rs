@@ -37,6 +37,8 @@ pub struct Options {
     /// Bytes of entries in memory; beyond it applied ones are let go, and who still needs them gets a snapshot. For followers
     /// that are there and lag behind, a leader keeps a few times as much.
     pub log_bytes_max: usize,
+    /// The same for entries that all replicas have. What is let go of soon is used again while it is in the processor's caches.
+    pub spread_bytes_max: usize,
     /// Reads that wait for their round; further ones are refused.
     pub reads_waiting_max: usize,
     /// A rule that is left out, to show that the checks in `tests` find out.
@@ -76,6 +78,7 @@ impl Default for Options {
             apply_bytes_max: 1 << 20,
             uncommitted_bytes_max: 16 << 20,
             log_bytes_max: 16 << 20,
+            spread_bytes_max: 8 << 10,
             reads_waiting_max: 4096,
             #[cfg(test)]
             broken: None,

@@ -49,7 +49,7 @@ impl Display for Message {
             Body::PreVoteAnswer { granted } => write!(f, "pre-vote {}", verdict(granted)),
             Body::Vote { last, transfer } => write!(f, "vote? last {last}{}", if *transfer { " transfer" } else { "" }),
             Body::VoteAnswer { granted } => write!(f, "vote {}", verdict(granted)),
-            Body::Append { previous, commit, entries } => {
+            Body::Append { previous, commit, entries, .. } => {
                 write!(f, "append after {previous} commit {}", commit.0)?;
                 entries.iter().try_for_each(|entry| write!(f, " [{entry}]"))
             }

@@ -272,6 +272,7 @@ fn translate(message: &TheirMessage) -> Message {
         Kind::MsgAppend => Body::Append {
             previous: at,
             commit: Index(message.commit),
+            everywhere: Index(0),
             entries: message.entries.iter().map(our_entry).collect(),
         },
         Kind::MsgAppendResponse if message.reject => Body::AppendRefused {

@@ -62,7 +62,10 @@ fn message(random: &mut Random) -> Message {
         1 => Body::PreVoteAnswer { granted: random.below(2) == 0 },
         2 => Body::Vote { last: id(random), transfer: random.below(2) == 0 },
         3 => Body::VoteAnswer { granted: random.below(2) == 0 },
-        4 | 5 => Body::Append { previous, commit: Index(number(random)), entries: entries(random, previous) },
+        4 | 5 => {
+            let (commit, everywhere) = (Index(number(random)), Index(number(random)));
+            Body::Append { previous, commit, everywhere, entries: entries(random, previous) }
+        }
         6 => Body::AppendAccepted { last: Index(number(random)) },
         7 => Body::AppendRefused { previous: Index(number(random)), hint: id(random) },
         8 => Body::Heartbeat { commit: Index(number(random)), round: number(random) },
@@ -117,7 +120,7 @@ fn messages_come_back() {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         assert_eq!(Message::decode(bytes.clone().into()).unwrap(), message);
-        assert_eq!(decode(bytes.clone().into()).unwrap(), [message]);
+        assert_eq!(decode(bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
         let short = Bytes::from(bytes.clone()).slice(..bytes.len() - 1);
         assert!(Message::decode(short).is_err());
         damage(&mut random, &bytes, |bytes| drop(decode(bytes)));
@@ -194,7 +197,7 @@ fn senseless_messages_stop_nobody() {
                 assert_eq!(group.status().term, status.term);
                 continue;
             }
-            if let Body::Append { previous, commit, entries } = &mut message.body {
+            if let Body::Append { previous, commit, entries, .. } = &mut message.body {
                 *previous = EntryId {
                     term: status.last.term,
                     index: Index(status.last.index.0.saturating_sub(random.below(3))),

@@ -1,4 +1,4 @@
-//! An idle group is small, and its tick takes no memory.
+//! An idle group is small, and a busy one keeps no more than somebody may need.
 
 use super::super::{Duties, Group, GroupId, Membership, Message, Options, ReplicaId, RoleName, Stored};
 use std::sync::Arc;
@@ -12,17 +12,21 @@ fn the_structures_are_small() {
     assert!(size_of::<Message>() <= 128, "{}", size_of::<Message>());
 }
 
-/// Three replicas elect a leader, then nothing happens: all fall asleep with nothing under way.
-#[test]
-fn idle_groups_sleep_and_wake() {
+fn three() -> Vec<Group> {
     let members = Arc::new(Membership::new(&[1, 2, 3].map(ReplicaId::first), &[]));
     let options = Arc::new(Options::default());
-    let mut groups: Vec<Group> = (1..=3u32)
+    (1..=3u32)
         .map(|id| {
             let stored = Stored { membership: members.clone(), ..Stored::default() };
             Group::new(options.clone(), GroupId(1), ReplicaId::first(id), id.into(), stored).unwrap()
         })
-        .collect();
+        .collect()
+}
+
+/// Three replicas elect a leader, then nothing happens: all fall asleep with nothing under way.
+#[test]
+fn idle_groups_sleep_and_wake() {
+    let mut groups = three();
     let mut duties = Duties::default();
     let mut quiet_ticks = 0;
     for _ in 0..200 {
@@ -42,6 +46,27 @@ fn idle_groups_sleep_and_wake() {
     assert!(groups.iter().all(|group| !group.status().asleep));
 }
 
+#[test]
+fn entries_are_kept_until_all_have_them() {
+    let (mut groups, mut duties, few) = (three(), Duties::default(), 2 * Options::default().spread_bytes_max);
+    while groups[0].status().role != RoleName::Leader {
+        groups[0].tick();
+        while settle(&mut groups, &mut duties) {}
+    }
+    let mut write = |groups: &mut [Group]| {
+        for _ in 0..200 {
+            groups[0].tick();
+            groups[0].propose(vec![0; 1000].into()).unwrap();
+            while settle(groups, &mut duties) {}
+        }
+        groups.iter().map(|group| group.status().log_bytes).collect::<Vec<_>>()
+    };
+    assert!(write(&mut groups).iter().all(|kept| *kept < few));
+    assert!(write(&mut groups[..2]).iter().all(|kept| *kept > 200_000), "the third may want them of either");
+    assert!(write(&mut groups).iter().all(|kept| *kept < few));
+    assert_eq!(groups[2].status().last, groups[0].status().last);
+}
+
 /// Carries out all duties once; tells whether there were any.
 fn settle(groups: &mut [Group], duties: &mut Duties) -> bool {
     let mut messages: Vec<Message> = Vec::new();
@@ -58,7 +83,9 @@ fn settle(groups: &mut [Group], duties: &mut Duties) -> bool {
         duties.clear();
     }
     for message in messages {
-        groups[message.to.node.0 as usize - 1].step(message);
+        if let Some(group) = groups.get_mut(message.to.node.0 as usize - 1) {
+            group.step(message);
+        }
     }
     any
 }

@@ -39,6 +39,7 @@ impl Plan {
             uncommitted_bytes_max: 4000,
             apply_bytes_max: 200,
             log_bytes_max: 8000,
+            spread_bytes_max: 500,
             reads_waiting_max: 16,
             ..Options::default()
         };
