@@ -100,6 +100,33 @@ impl Session {
             // Boxed: it is much larger than the rest, and rarer.
             return Box::pin(self.upsert(insert, on_conflict, context)).await;
         }
+        if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
+            && let [row] = &rows[..]
+        {
+            let mut router = self.route_row(&insert.table, row, context)?;
+            return self.deliver(&mut router).await.map(|()| (1, Kept::default()));
+        }
+        // Boxed: a single row needs none of it.
+        Box::pin(self.insert_many(insert, context)).await
+    }
+
+    /// The short path: the writes of one row of constant expressions.
+    fn route_row(&mut self, table: &Table, row: &[Expr], context: &Context) -> Result<Router> {
+        self.begin_statement();
+        let (mut live, mut values) = (row.iter(), Vec::with_capacity(table.columns.len()));
+        for column in &table.columns {
+            let expression = if column.dropped { None } else { live.next() };
+            values.push(expression.map_or(Ok(Value::Null), |expression| sql::expr::constant(expression, context))?);
+        }
+        let mut router = self.router(table);
+        let layout = layout(&router.catalog, table)?;
+        for write in layout.insert(&values, self.row_id_nearby(table, &layout, &router.catalog)?)? {
+            router.push(write)?;
+        }
+        Ok(router)
+    }
+
+    async fn insert_many(&mut self, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
         let mut input = self.insert_input(&insert.input, context)?;
         self.begin_statement();

@@ -56,7 +56,7 @@ use bytes::Bytes;
 use known::Known;
 use patience::Patience;
 use std::{cell::RefCell, pin::Pin, rc::Rc, sync::Arc, time::Duration};
-use way::Way;
+use way::{Way, Ways};
 
 /// How long a request may be under way before its end counts as not known, besides the time that it may wait for locks.
 const CALL_MAX: Duration = Duration::from_secs(30);
@@ -132,20 +132,21 @@ impl Nodes {
         changes: bool,
         attempt: impl Fn(Way) -> F,
     ) -> Result<T> {
-        let began = shard.env().now();
+        let began = shard.env().recently();
         let (until, mut help_at) = (began + SEARCH_MAX, began);
         loop {
-            let (mut last, now) = (None, shard.env().now());
+            let (mut last, now) = (None, shard.env().recently());
             let needs_help = now >= help_at;
             if needs_help {
                 help_at = now + HELP_AGAIN;
             }
-            let mut ways = self.ways(tablet, asker, needs_help);
-            while let Some(way) = ways.next() {
+            let mut ways = Ways::usual(self.usual_way(tablet));
+            while let Some(way) = ways.next(|| self.ways(tablet, asker, needs_help)) {
                 match attempt(way).await {
                     Err(error) if is_elsewhere(&error, changes) => {
                         self.missed(tablet, way);
                         if let Some(entry) = error.not_owner() {
+                            ways.complete(|| self.ways(tablet, asker, needs_help));
                             ways.follow(entry, |seat| self.is_near(seat));
                         }
                         last = Some(error);

@@ -26,13 +26,31 @@ pub(super) enum Way {
 
 /// Ways in the order to try them, each once.
 pub(super) struct Ways {
+    /// Nearly always it is the only one that is needed.
+    usual: Option<Way>,
     all: Vec<Way>,
     tried: usize,
 }
 
 impl Ways {
-    pub(super) fn next(&mut self) -> Option<Way> {
-        self.all.get(self.tried).copied().inspect(|_| self.tried += 1)
+    pub(super) fn usual(usual: Option<Way>) -> Ways {
+        Ways { usual, all: Vec::new(), tried: 0 }
+    }
+
+    pub(super) fn next(&mut self, all: impl FnOnce() -> Vec<Way>) -> Option<Way> {
+        let next = self.usual.filter(|_| self.tried == 0).or_else(|| {
+            self.complete(all);
+            self.all.get(self.tried).copied()
+        });
+        next.inspect(|_| self.tried += 1)
+    }
+
+    /// Finds the others, unless it has.
+    pub(super) fn complete(&mut self, all: impl FnOnce() -> Vec<Way>) {
+        if self.all.is_empty() {
+            let others = all().into_iter().filter(|way| Some(*way) != self.usual);
+            self.all = self.usual.into_iter().chain(others).collect();
+        }
     }
 
     /// Puts the leader first that somebody has named, and then replicas that were not known here.
@@ -65,8 +83,14 @@ pub(super) fn to_pass_on(body: &Bytes) -> Option<Bytes> {
 }
 
 impl Nodes {
+    /// The way that led straight to a tablet's leader the last time, unless it has broken since.
+    pub(super) fn usual_way(&self, tablet: TabletId) -> Option<Way> {
+        let last = self.0.leaders.borrow().get(&tablet).copied();
+        last.filter(|way| matches!(way, Way::To(seat) if self.is_near(*seat)))
+    }
+
     /// The ways to a tablet, in the order to try them; with help of others if it is needed, or was the last time.
-    pub(super) fn ways(&self, tablet: TabletId, asker: Asker, needs_help: bool) -> Ways {
+    pub(super) fn ways(&self, tablet: TabletId, asker: Asker, needs_help: bool) -> Vec<Way> {
         let (topology, transport) = (self.topology(), &self.0.transport);
         let last = self.0.leaders.borrow().get(&tablet).copied();
         let seats = topology.places(tablet).map(|place| place.seat);
@@ -78,7 +102,7 @@ impl Nodes {
         // A replica on this node names the leader without a message.
         ways.sort_by_key(|way| (Some(*way) != last, self.seat_here(*way).is_none()));
         if asker == Asker::Other {
-            return Ways { all: ways, tried: 0 };
+            return ways;
         }
         let was_helped = matches!(last, Some(Way::By(_)));
         if !lost.is_empty() && (needs_help || was_helped) {
@@ -90,7 +114,7 @@ impl Nodes {
         }
         // Who waited for one that may be dead would miss the next leader. It is a way again as soon as it has answered.
         lost.into_iter().for_each(|seat| self.greet(seat));
-        Ways { all: ways, tried: 0 }
+        ways
     }
 
     /// Whether there is such a core, and the way there is not known to be broken.
@@ -126,11 +150,13 @@ mod tests {
             (Some(4), [4, 5, 3], &[4, 5, 2, 3]),
             (Some(lost), [lost, 2, 3], &[2, 3]),
         ] {
-            let mut ways = Ways { all: [1, 2, 3].map(seat).map(Way::To).into(), tried: 1 };
+            let mut ways = Ways::usual(Some(Way::To(seat(1))));
+            assert_eq!(ways.next(Vec::new), Some(Way::To(seat(1))));
+            ways.complete(|| [2, 1, 3].map(seat).map(Way::To).into());
             let entry = NotOwner { leader: leader.map(seat), replicas: replicas.map(seat).into() };
             ways.follow(&entry, |named| named != seat(lost));
             let expected = expected.iter().map(|node| Way::To(seat(*node)));
-            assert!(std::iter::from_fn(|| ways.next()).eq(expected), "{entry:?}");
+            assert!(std::iter::from_fn(|| ways.next(Vec::new)).eq(expected), "{entry:?}");
         }
     }
 }
