@@ -22,7 +22,7 @@
 //! many who change one row, each would be overtaken by the others.
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
-use super::{insert::all, session::Session, transaction::Transaction};
+use super::{insert::all, newer::Made, session::Session, transaction::Transaction};
 use crate::{
     base::{ids::TabletId, limits::READS_REMEMBERED_MAX, time::Timestamp},
     error::Result,
@@ -105,24 +105,36 @@ impl Session {
         if !transaction.reads.go_back(mark) {
             return Ok(false);
         }
-        let Some(old) = transaction.snapshot.clone() else { return Ok(true) };
+        if transaction.snapshot.is_none() {
+            return Ok(true);
+        }
         let statements = mark.statement + 1..=transaction.statement;
         transaction.earlier_runs = Some(statements.clone()).filter(|runs| !runs.is_empty());
-        self.cancel.clone().race(core.shard.catch_up()).await?;
-        let (from, new) = (old.timestamp(), core.shard.begin_snapshot());
+        self.catch_up_with_writes().await?;
+        self.cancel.clone().race(self.open_transaction().take_back(&core, statements, true)).await?;
+        self.move_snapshot_to_now(made).await
+    }
+
+    /// The same between two statements. `made` is what was made before the clock was brought up to date.
+    pub(super) async fn move_snapshot_to_now(&mut self, made: Made) -> Result<bool> {
+        let (core, cancel) = (self.core.clone(), self.cancel.clone());
+        let transaction = self.open_transaction();
+        let Some(old) = transaction.snapshot.clone() else { return Ok(true) };
+        if transaction.reads.unknown || transaction.definition.is_some() {
+            return Ok(false);
+        }
+        let new = core.shard.begin_snapshot();
+        let (from, to) = (old.timestamp(), new.timestamp());
         let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
         for (shard, read) in &transaction.reads.list {
             by_tablet.entry(*shard).or_default().push(read.clone());
         }
-        let to = new.timestamp();
         let rereads = by_tablet.into_iter();
         let rereads =
             rereads.map(|(shard, reads)| core.shard.call(shard, Request::Reread { reads, from, to })).collect();
-        let cancel = self.cancel.clone();
-        cancel.race(transaction.take_back(&core, statements, true)).await?;
         let answers = cancel.race(all(rereads)).await?;
         let same = answers.iter().all(|answer| matches!(answer, Response::Unchanged(true)));
-        if same && let Some(transaction) = &mut self.transaction {
+        if same {
             (transaction.snapshot, transaction.made) = (Some(Rc::new(new)), made);
         }
         Ok(same)

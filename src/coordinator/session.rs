@@ -147,6 +147,8 @@ pub struct Session {
     pub(super) facts: Option<(u64, Arc<SessionFacts>)>,
     /// What there was when the running statement was planned.
     pub(super) made: Made,
+    /// The transaction's snapshot may lack what was acknowledged before it; see `catch_up.rs`.
+    pub(super) lags: bool,
     /// Of the statement that runs: what it leaves behind is taken from here.
     pub(super) context: Option<Arc<Context>>,
     pub(super) notices: Vec<Notice>,
@@ -193,6 +195,7 @@ impl Session {
             rows_in_run: 0,
             facts: None,
             made: Made::default(),
+            lags: false,
             context: None,
             notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
             cancel,

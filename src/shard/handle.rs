@@ -129,6 +129,10 @@ impl Tablet {
                 loaded.map(|()| Response::Done).map_err(|failure| self.error(failure))
             }
             Begun::Fences(waiting, drains) => {
+                // First: it may take so long that another one leads meanwhile, and then this one again, without the fence.
+                if drains {
+                    Box::pin(self.shard.tell_of_fence(self.id)).await?;
+                }
                 let done = match drains {
                     false => self.transactions.fence(waiting).await.map(Response::Holders),
                     true => self.transactions.drain(waiting).await.map(|()| Response::Done),
@@ -323,15 +327,15 @@ impl Tablet {
         Ok(values)
     }
 
-    async fn time_of(&self, key: Vec<u8>) -> std::result::Result<Timestamp, Failure> {
+    async fn time_of(&self, key: Option<Vec<u8>>) -> std::result::Result<Timestamp, Failure> {
         // Waits for a commit that was acknowledged, and whose time is not known here yet.
-        self.read(&ReadView::at(Timestamp::MAX), vec![key]).await?;
+        self.read(&ReadView::at(Timestamp::MAX), key.into_iter().collect()).await?;
         Ok(self.transactions.sequencer().last())
     }
 
     /// What is about partitions that go from one tablet to another.
     async fn finish_for_partition(&self, request: Request) -> Result<Response> {
-        let transactions = &self.transactions;
+        let (transactions, tells_time) = (&self.transactions, matches!(request, Request::Holdings | Request::Page(_)));
         let done = match request {
             Request::Holdings => {
                 let holdings = transactions.holdings(&ReadView::at(Timestamp::MAX)).await;
@@ -345,6 +349,10 @@ impl Tablet {
             Request::Sweep { partition, from } => transactions.sweep_from(partition, from).await.map(Response::Value),
             _ => return Err(Error::internal("a request was taken for one about partitions")),
         };
+        if tells_time {
+            // So that the next leader hears of it.
+            self.confirm().await?;
+        }
         done.map_err(|failure| self.error(failure))
     }
 

@@ -33,6 +33,7 @@ mod request;
 pub mod scratch;
 mod sessions;
 mod slots;
+mod succession;
 mod tablet;
 mod upkeep;
 mod values;
@@ -41,6 +42,7 @@ pub mod wire;
 pub use fragment::{FragmentRequest, FragmentStream, Modify, ModifyKind, Summary};
 pub use mailbox::{Mailbox, connect};
 pub use open::Options;
+pub use oracle::OVERDUE;
 pub use recovery::tree_missing;
 pub use request::{Closure, Decision, LoadStep, Outcome, ReadView, Request, Reread, Response, Status, Stop, TableUse};
 pub use sessions::Begun;
@@ -51,7 +53,7 @@ use crate::{
         ids::{NodeId, ShardId, TabletId},
         time::Timestamp,
     },
-    catalog::{self, Catalog},
+    catalog::Catalog,
     env::{Env, Task, signal::Signal},
     error::Error,
     sql,
@@ -72,11 +74,7 @@ use std::{
     cell::{Cell, RefCell},
     rc::Rc,
     sync::Arc,
-    time::Duration,
 };
-
-/// How long a replica that was elected waits for the catalog as it is now before it serves without.
-const FETCH_MAX: Duration = Duration::from_millis(200);
 
 /// A core. Cheap to clone; never leaves its thread.
 #[derive(Clone)]
@@ -161,19 +159,8 @@ impl Shard {
             replicas.before_leading(Rc::new(move |tablet| {
                 let shard = shard.upgrade().map(Shard);
                 Box::pin(async move {
-                    match shard {
-                        // The system tablet itself says what time it is, and has no tables.
-                        Some(shard) if tablet != catalog::system_tablet(&shard.catalog()) => {
-                            shard.catch_up().await?;
-                            // Changes of tables may have passed this node by. But one that is not decided yet may be waiting
-                            // for this very tablet.
-                            match shard.env().timeout(FETCH_MAX, shard.fetch_catalog()).await {
-                                Some(fetched) => fetched.map(|()| replicas::Tables::Known),
-                                None => Ok(replicas::Tables::Changing),
-                            }
-                        }
-                        _ => Ok(replicas::Tables::Known),
-                    }
+                    let Some(shard) = shard else { return Ok(replicas::Tables::Known) };
+                    shard.before_leading(tablet).await
                 })
             }));
         }

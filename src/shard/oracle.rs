@@ -15,7 +15,7 @@
 use super::{ReadView, Request, Response, Shard, tablet::Tablet};
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, TabletId},
+        ids::{IndexId, PartitionId},
         key,
         limits::OWN_EPOCHS_MAX,
         time::Timestamp,
@@ -26,7 +26,6 @@ use crate::{
     error::{Error, Result},
     txn::{Sequencer, Whole},
 };
-use futures_lite::future;
 use std::{
     cell::{Cell, RefCell},
     rc::Rc,
@@ -39,7 +38,7 @@ const PROMISE: u64 = 3_000;
 /// See the module. Rounding may take half of what lapses; and it is slower than the wall clock, which so catches up.
 const LAPSE: Duration = Duration::from_millis(Sequencer::OWN_EPOCH_MILLIS / 16);
 /// After so long without an epoch, who can do without one does.
-const OVERDUE: Duration = Duration::from_millis(100);
+pub const OVERDUE: Duration = Duration::from_millis(100);
 
 /// What the leader of the system tablet knows.
 #[derive(Default)]
@@ -185,22 +184,12 @@ impl Shard {
         }
     }
 
-    /// The same, or, if no epoch comes and a `row` is all that will be read, with what was acknowledged of that row.
-    pub async fn catch_up_or_with(&self, row: impl FnOnce() -> Option<(TabletId, Vec<u8>)>) -> Result<()> {
-        let by_row = async {
-            let missed = self.0.catching_up.missed_since.get().map(|since| self.env().now().saturating_sub(since));
-            if let Some(left) = OVERDUE.checked_sub(missed.unwrap_or_default()) {
-                self.env().sleep(left).await;
-            }
-            if let Some((tablet, key)) = row()
-                && let Ok(Response::Drawn(at)) = Box::pin(self.call(tablet, Request::TimeOf { key })).await
-            {
-                self.sequencer().shared().observe(at);
-                return Ok(());
-            }
-            future::pending().await
-        };
-        future::or(self.catch_up(), by_row).await
+    /// Beside [`Shard::catch_up`]: resolves when epochs have been asked for in vain for so long, unless that does before.
+    pub async fn without_epoch_for(&self, time: Duration) {
+        let missed = self.0.catching_up.missed_since.get().map(|since| self.env().now().saturating_sub(since));
+        if let Some(left) = time.checked_sub(missed.unwrap_or_default()) {
+            self.env().sleep(left).await;
+        }
     }
 
     /// Goes on with the catalog as its rows are now. Waits if somebody is about to change them.

@@ -120,8 +120,9 @@ pub enum Request {
     Confirm,
     /// A time after all that were drawn before, of the system tablet → [`Response::Drawn`].
     Draw,
-    /// A time at which all is seen that was acknowledged of one user key → [`Response::Drawn`].
-    TimeOf { key: Vec<u8> },
+    /// A time after all that the tablet has committed or proposed, at which all is seen that was acknowledged of one user key →
+    /// [`Response::Drawn`].
+    TimeOf { key: Option<Vec<u8>> },
     /// A piece of a snapshot of a replicated tablet → [`Response::TookPart`]. To the home tablet of the core that keeps it.
     TakePart(Vec<u8>),
     /// Writes all memtables out → [`Response::Done`].
@@ -162,6 +163,17 @@ impl Request {
             | Request::CommitTransaction { transaction }
             | Request::Decide { transaction, decision: Decision::Commit(_), .. } => Some(*transaction),
             _ => None,
+        }
+    }
+
+    /// The latest time that it reads at, or that names a transaction which no later leader may take.
+    pub(super) fn time(&self) -> Timestamp {
+        match self {
+            Request::Get { view, .. } | Request::GetMany { view, .. } => view.snapshot,
+            Request::Reread { to, .. } => *to,
+            Request::Write { transaction, .. } | Request::Load { transaction, .. } => Timestamp(transaction.0),
+            Request::ChangeRow { change, .. } => change.time(),
+            _ => self.needs_leader_of().map_or(Timestamp::MIN, |transaction| Timestamp(transaction.0)),
         }
     }
 

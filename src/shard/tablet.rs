@@ -47,7 +47,7 @@ impl Tablet {
     pub async fn confirm_for(&self, transaction: TransactionId) -> Result<()> {
         if self.is_replicated() && !self.transactions.is_confirmed(transaction) {
             self.confirm().await?;
-            self.transactions.confirm(transaction);
+            self.transactions.note_confirmed(transaction);
         }
         Ok(())
     }

@@ -233,7 +233,7 @@ impl Follower {
 
     /// Begins to take transactions; `journal` is where their records go from now on.
     pub fn lead(self, common: &Common, journal: Journal) -> Transactions {
-        let led_from = if journal.is_replicated() { common.sequencer.last() } else { Timestamp::default() };
+        let led_from = if journal.is_replicated() { common.sequencer.last().next() } else { Timestamp::default() };
         let inner = super::Inner {
             led_from,
             env: common.env.clone(),

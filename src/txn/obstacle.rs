@@ -49,8 +49,8 @@ impl Transactions {
         if !may_move {
             return Err(self.conflicts(stale()));
         }
-        // Later than all commits so far, so than this one.
-        let moved = self.0.sequencer.last();
+        // The later, the fewer commits it will be too old for. But the next leader may not hear of this one's clock any more.
+        let moved = if self.0.journal.is_replicated() { committed } else { self.0.sequencer.last() };
         writer.open(&mut self.0.state.borrow_mut())?.snapshot = moved;
         Ok(moved)
     }

@@ -70,11 +70,16 @@ impl Sequencer {
         }
     }
 
-    /// The node was handed the epoch that begins with `first`; `now` is of the monotonic clock.
+    /// The node was handed the epoch that begins with `first`, or hears that another one was; `now` is of the monotonic clock.
     pub fn hand(&self, first: Timestamp, now: Duration) {
         self.handed_at_millis.fetch_max(now.as_millis() as u64, Ordering::SeqCst);
         self.handed.fetch_max(first.millis(), Ordering::SeqCst);
         self.observe(first);
+    }
+
+    /// The first timestamp of the last epoch that the node was handed.
+    pub fn handed(&self) -> Timestamp {
+        Timestamp::from_millis(self.handed.load(Ordering::SeqCst))
     }
 
     /// The last epoch that will certainly not be handed out any more.
@@ -150,7 +155,8 @@ impl Sequencer {
 
     /// A reader at this snapshot has come: what is drawn from now on is later. On a node that is alone it was drawn here.
     pub fn saw(&self, snapshot: Timestamp) {
-        if self.follows && snapshot != Timestamp::MAX {
+        // Mostly it is no news, and then other cores keep their copy of the clock.
+        if self.follows && snapshot != Timestamp::MAX && snapshot > self.last() {
             self.observe(snapshot);
         }
     }

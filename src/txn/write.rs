@@ -111,7 +111,7 @@ impl Transactions {
     }
 
     /// Notes that it is, of one that is open.
-    pub fn confirm(&self, transaction: TransactionId) {
+    pub fn note_confirmed(&self, transaction: TransactionId) {
         self.0.state.borrow_mut().open.entry(transaction).and_modify(|open| open.is_confirmed = true);
     }
 

@@ -19,7 +19,7 @@ use crate::{
     },
     env::TaskClass,
     error::{Effect, Error, Result},
-    shard::{Decision, Request, Response},
+    shard::{Decision, ReadView, Request, Response},
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -98,9 +98,8 @@ async fn prepare_guarded(
     definition: &Definition,
     system: TabletId,
 ) -> Result<Timestamp> {
-    if transaction.writers.len() == 1
-        && let Some(witness) = every_tablet(core).into_iter().find(|tablet| *tablet != system)
-    {
+    let has_rows = transaction.writers.len() > 1;
+    if !has_rows && let Some(witness) = every_tablet(core).into_iter().find(|tablet| *tablet != system) {
         transaction.writers.insert(witness);
         core.shard.call(witness, write(transaction, definition.read_at, Vec::new())).await?;
     }
@@ -108,6 +107,12 @@ async fn prepare_guarded(
     let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
     let first = prepare_some(core, transaction.id, &[system], &participants).await?;
     check_fences(core, transaction, &definition.base).await?;
+    if let Some(&other) = others.first().filter(|_| has_rows) {
+        // It proposes a later time than it was read at: who cannot ask the system tablet must find the commit's time elsewhere.
+        core.shard.sequencer().shared().observe(first);
+        let read = Request::GetMany { view: ReadView::at(first), keys: Vec::new() };
+        core.shard.call(other, read).await.map_err(|error| error.with_effect(Effect::NotDone))?;
+    }
     Ok(first.max(prepare_some(core, transaction.id, &others, &participants).await?))
 }
 

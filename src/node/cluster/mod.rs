@@ -244,7 +244,9 @@ async fn follow(shard: Shard) {
     loop {
         shard.env().sleep(FOLLOW).await;
         let now = shard.sequencer().now();
+        // An epoch that another node was handed, and has told of, is no reason to ask for one.
         if now != last
+            && now.counter() > 0
             && let Err(error) = shard.catch_up().await
         {
             tracing::debug!(%error, "the system partition does not say what time it is");

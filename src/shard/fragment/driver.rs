@@ -70,7 +70,7 @@ impl Driver {
                 let Modify { transaction, statement, patience, .. } = modify;
                 let writer = tablet.transactions.begin(transaction, statement, view.snapshot, patience);
                 let writer = writer.map_err(|failure| tablet.error(failure))?;
-                tablet.transactions.confirm(transaction);
+                tablet.transactions.note_confirmed(transaction);
                 let Some(execute::Source::Scan(scan)) = executor.sources().first() else {
                     return Err(Error::internal("a change of rows without a scan"));
                 };

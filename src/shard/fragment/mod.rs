@@ -56,6 +56,13 @@ pub struct FragmentRequest {
     pub time_left: Option<Duration>,
 }
 
+impl FragmentRequest {
+    /// The later of its snapshot and the name of the transaction that writes by it.
+    pub(super) fn time(&self) -> Timestamp {
+        self.modify.iter().map(|modify| Timestamp(modify.transaction.0)).fold(self.view.snapshot, Timestamp::max)
+    }
+}
+
 /// What to do with the rows of a fragment.
 #[derive(Clone, Debug)]
 pub struct Modify {

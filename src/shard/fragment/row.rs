@@ -23,7 +23,7 @@ impl Tablet {
             return Err(Error::internal("a row is to be changed that is not read by its key"));
         };
         self.confirm().await?;
-        self.transactions.confirm(writer.transaction);
+        self.transactions.note_confirmed(writer.transaction);
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
         let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
         let wanted = source::wanted(scan)?;

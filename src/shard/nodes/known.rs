@@ -7,7 +7,7 @@ use crate::{
         ids::{NodeId, ShardId},
         sqlstate::SqlState,
     },
-    cluster::{Member, Seat, Topology},
+    cluster::{Member, Reads, Seat, Topology},
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
     shard::Shard,
@@ -149,6 +149,9 @@ impl Nodes {
     pub fn begin(&self, shard: &Shard) {
         let settling = super::settle::run(shard.clone(), self.clone());
         shard.keep(TaskClass::Background, settling);
+        if self.topology().settings.reads != Reads::Lease {
+            shard.keep(TaskClass::Background, shard.clone().stay_informed());
+        }
         if shard.id() == ShardId(0) {
             shard.keep(TaskClass::Background, super::topology::announce(shard.clone(), self.clone()));
             shard.keep(TaskClass::Background, super::deadlocks::run(shard.clone(), self.clone()));

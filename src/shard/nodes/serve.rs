@@ -98,7 +98,9 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
     if let Some(body) = to_pass_on(&asked.body) {
         check_member(shard, &asked.from)?;
         let (tablet, rest) = split(&body)?;
-        return Box::pin(shard.call_leader(tablet, Asker::Other, read(shard, &rest)?)).await;
+        let request: Request = read(shard, &rest)?;
+        shard.sequencer().shared().saw(request.time());
+        return Box::pin(shard.call_leader(tablet, Asker::Other, request)).await;
     }
     let (tablet, rest) = split(&asked.body)?;
     let request: Request = read(shard, &rest)?;
@@ -111,7 +113,11 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
             let newer = shard.nodes().map(|nodes| nodes.topology()).filter(|topology| topology.version > known);
             answer.or_else(|error| newer.map(Response::Topology).ok_or(error))
         }
-        (Ok(()), _) => shard.call_core(asked.core, tablet, request).await,
+        (Ok(()), _) => {
+            // Before the leader makes sure of being it, by which its replicas hear of the time.
+            shard.sequencer().shared().saw(request.time());
+            shard.call_core(asked.core, tablet, request).await
+        }
         // It does not know yet, or any more, where the system tablet is.
         (Err(_), Request::ChangeTopology(change)) if is_own(change) => {
             Box::pin(shard.call(CLUSTER_SYSTEM_TABLET, request)).await
@@ -144,6 +150,7 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     let to_pass_on = to_pass_on(&request.body);
     let (tablet, rest) = split(to_pass_on.as_ref().unwrap_or(&request.body))?;
     let fragment: FragmentRequest = read(shard, &rest)?;
+    shard.sequencer().shared().saw(fragment.time());
     let context = fragment.context.clone();
     let mut stream = match to_pass_on {
         Some(_) => shard.fragment_passed_on(tablet, fragment).await?,

@@ -4,16 +4,16 @@
 //! out, writes go into the core's log, committed entries are applied, reads are answered, roles change. A second task waits
 //! for the log and tells groups what is durable; a third one makes time pass.
 
-use super::{Inner, Kind, Replicas, Tables, record, replica::Proposer, replica::Replica, watch};
+use super::{Inner, Replicas, Tables, record, replica::Proposer, replica::Replica};
 use crate::{
-    base::ids::TabletId,
     env::{Stage, TaskClass},
-    replication::raft::{Body, Duties, Entry, Event, Message, Term, WriteNumber},
+    replication::raft::{Duties, Event, Term, WriteNumber},
     storage::log::LogPosition,
 };
-use bytes::Bytes;
 use std::{rc::Rc, time::Duration};
 
+/// What groups have said is sent after so many, also while more keep coming.
+const GROUPS_PER_PARCEL_MAX: u64 = 256;
 /// How long to wait before an elected replica tries again to serve.
 const PREPARE_AGAIN: Duration = Duration::from_millis(50);
 /// How long those who wait for a replica that led wait to hear from the next leader what became of their records.
@@ -50,11 +50,10 @@ impl Replicas {
 
     async fn drive(&self) {
         let mut duties = Duties::default();
-        loop {
+        for round in 1u64.. {
             let next = self.0.queue.borrow_mut().pop_front();
             let Some(replica) = next else {
-                // Readers wait for some of them.
-                self.flush_beats();
+                self.send_parcels();
                 self.0.queued.wait().await;
                 // What else comes for a group in this turn goes into the same append, and the same record.
                 self.0.common.env.after_turn(Stage::Replicate).await;
@@ -68,6 +67,9 @@ impl Replicas {
                 duties.clear();
                 replica.begin_reads();
             }
+            if round.is_multiple_of(GROUPS_PER_PARCEL_MAX) {
+                self.send_parcels();
+            }
             self.0.common.env.yield_if_needed().await;
         }
     }
@@ -75,7 +77,7 @@ impl Replicas {
     /// One round of duties of a group.
     pub(super) fn carry_out(&self, replica: &Rc<Replica>, duties: &mut Duties) {
         for message in duties.messages.drain(..) {
-            self.send(replica.tablet, message);
+            self.post(replica.tablet, message);
         }
         // Entries that are applied after it led may be others than its own at the same places.
         if duties.events.iter().any(|event| matches!(event, Event::SteppedDown { .. })) {
@@ -170,29 +172,16 @@ impl Replicas {
                 // It may have been elected and replaced before anybody looked.
                 self.step_down(replica);
             }
-            Event::MembershipChanged(_) => self.0.members_changed.set(true),
+            Event::MembershipChanged(_) => {
+                self.0.members_changed.set(true);
+                self.0.hearsay.note_gap();
+            }
             Event::Follows { .. } => {}
             Event::Contradiction { index } => {
                 let message = format!("what is committed at {} contradicts the leader's log", index.0);
                 let error = crate::error::Error::corrupt(message);
                 self.0.broken(replica, &error);
             }
-        }
-    }
-
-    fn send(&self, tablet: TabletId, message: Message) {
-        let Some(link) = self.0.link.borrow().clone() else { return };
-        let node = message.to.node;
-        let Some(core) = link.core_of(message.to, tablet) else { return };
-        let kept = self.0.beats.borrow_mut().entry(core).or_default().keep(message);
-        if let Some(message) = kept {
-            let (kind, size) = match &message.body {
-                Body::Append { entries, .. } => (Kind::Entries, entries.iter().map(Entry::size).sum()),
-                _ => (Kind::Signal, 0),
-            };
-            let mut bytes = Vec::with_capacity(128 + size);
-            message.encode(&mut bytes);
-            link.send(node, core, kind, Bytes::from(bytes));
         }
     }
 
@@ -259,40 +248,6 @@ impl Replicas {
                     self.push(&replica);
                     env.yield_if_needed().await;
                 }
-            }
-        }
-    }
-
-    /// Sends heartbeats of many groups together.
-    fn flush_beats(&self) {
-        let Some(link) = self.0.link.borrow().clone() else { return };
-        for (core, beats) in self.0.beats.borrow_mut().iter_mut() {
-            beats.flush(|node, bytes| link.send(node, *core, Kind::Signal, Bytes::from(bytes)));
-        }
-    }
-
-    /// Takes what another node's replicas say.
-    pub fn receive(&self, bytes: Bytes) {
-        if let Some(node) = watch::sign_of(&bytes) {
-            return self.0.detector.borrow_mut().hear(node, self.0.common.env.now());
-        }
-        let messages = match crate::replication::raft::decode(bytes) {
-            Ok(messages) => messages,
-            Err(error) => return tracing::warn!(%error, "a message between replicas was dropped"),
-        };
-        for message in messages {
-            let Ok(tablet) = u32::try_from(message.group.0).map(TabletId) else { continue };
-            let counts = |replica: &Rc<Replica>| match &message.body {
-                // Its bytes are here; they come another way.
-                Body::Install(snapshot) => replica.has_arrived(snapshot.handle),
-                // It could not serve writes.
-                Body::TimeoutNow => !replica.is_full(),
-                _ => true,
-            };
-            let replica = self.replica(tablet).filter(|replica| replica.id == message.to);
-            if let Some(replica) = replica.filter(counts) {
-                replica.group.borrow_mut().step(message);
-                self.push(&replica);
             }
         }
     }

@@ -13,15 +13,17 @@
 //! - Positions in a replica's tree are indexes of its group.
 //! - The log lets go of nothing that a replica, or the home tablet, needs at a restart; a file says from where on that is.
 //!
-//! Start with `replica.rs`, then `drive.rs`, `due.rs`, `keep.rs` and `record.rs`; `send.rs` and `arrive.rs` are the two ends of a
-//! snapshot.
+//! Start with `replica.rs`, then `drive.rs`, `post.rs`, `due.rs`, `keep.rs` and `record.rs`; `send.rs` and `arrive.rs` are the two
+//! ends of a snapshot, `hearsay.rs` is for leaders that hear nothing of the system tablet.
 
 mod ailing;
 mod arrive;
 mod drive;
 mod due;
+mod hearsay;
 mod keep;
 mod part;
+mod post;
 mod record;
 mod recover;
 mod replica;
@@ -47,7 +49,7 @@ use crate::{
     cluster::detector::Detector,
     env::{Task, signal::Signal},
     error::{Error, NotOwner, Result},
-    replication::raft::{self, Coalescer, EntryId, Group, GroupId, Membership, ReplicaId, Snapshot, Write},
+    replication::raft::{self, EntryId, Group, GroupId, Membership, ReplicaId, Snapshot, Write},
     storage::{
         log::Log,
         lsm::{self, Retention},
@@ -57,6 +59,8 @@ use crate::{
 use arrive::Slot;
 use bytes::Bytes;
 use drive::Writing;
+use hearsay::Hearsay;
+use post::Post;
 use recover::Kept;
 use send::Sending;
 use std::{
@@ -91,7 +95,7 @@ pub struct Options {
 }
 
 /// What a message says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Something short that must not be late.
     Signal,
@@ -167,8 +171,8 @@ struct Inner {
     /// Writes that the log has, in its order.
     writing: RefCell<VecDeque<Writing>>,
     written: Signal,
-    /// Heartbeats, by the core that they go to.
-    beats: RefCell<BTreeMap<ShardId, Coalescer>>,
+    post: RefCell<Post>,
+    hearsay: Hearsay,
     sending: Sending,
     out_of_service: RefCell<BTreeMap<TabletId, OutOfService>>,
     /// The home tablet needs the log, too.
@@ -201,7 +205,8 @@ impl Replicas {
             detector: RefCell::new(Detector::new(watch::WATCHING)),
             writing: RefCell::default(),
             written: Signal::new(),
-            beats: RefCell::default(),
+            post: RefCell::default(),
+            hearsay: Hearsay::default(),
             sending: Sending::default(),
             out_of_service: RefCell::default(),
             tasks: RefCell::default(),

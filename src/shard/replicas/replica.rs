@@ -4,7 +4,10 @@
 //! journal how far it has come. It begins to lead when its first own entry is applied: then everything that was ever
 //! acknowledged is, too.
 
-use super::arrive::{Arrival, Slot};
+use super::{
+    arrive::{Arrival, Slot},
+    hearsay::Witnesses,
+};
 use crate::{
     base::{ids::TabletId, limits, sqlstate::SqlState},
     env::signal::Signal,
@@ -42,6 +45,7 @@ pub struct Replica {
     pub placed: RefCell<VecDeque<(u64, LogPosition)>>,
     /// It gets ready to serve.
     pub is_preparing: Cell<bool>,
+    pub witnesses: RefCell<Witnesses>,
     /// Which folder its tree is in.
     pub slot: Cell<Slot>,
     /// What has come of a snapshot.
@@ -109,6 +113,7 @@ impl Replica {
             reads: RefCell::default(),
             placed: RefCell::default(),
             is_preparing: Cell::new(false),
+            witnesses: RefCell::default(),
             slot: Cell::new(slot),
             arrival: RefCell::default(),
             is_receiving: Cell::new(false),

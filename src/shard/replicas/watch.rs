@@ -3,10 +3,6 @@
 //! Every core lets the cores that it shares groups with hear of it, whatever its groups do. When a node falls silent, the
 //! groups that it leads or belongs to are woken, and elect another leader if they need one. Partitions that cannot be written
 //! here, as the disk is full, are handed over.
-//!
-//! ```text
-//! sign of life   0xFF · node u32
-//! ```
 
 use super::{Kind, Link, Replica, Replicas};
 use crate::{
@@ -17,9 +13,6 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
-
-/// The first byte of a sign of life; no message between groups begins like this.
-const SIGN: u8 = 0xFF;
 
 /// How nodes are watched: whoever is silent for a second is missed, as in a group that is awake.
 pub const WATCHING: detector::Options = detector::Options {
@@ -34,18 +27,10 @@ const SIGNS_PER_LOOK_AT_ALL: usize = 50;
 /// How soon partitions that cannot be written here are handed to others.
 const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
 
-/// Whose sign of life this is, if it is one.
-pub fn sign_of(bytes: &[u8]) -> Option<NodeId> {
-    let (&SIGN, node) = bytes.split_first()? else { return None };
-    Some(NodeId(u32::from_le_bytes(node.try_into().ok()?)))
-}
-
 impl Replicas {
     /// Sends signs of life, and wakes groups when others give none.
     pub(super) async fn watch(&self) {
         let env = &self.0.common.env;
-        let own = self.0.options.node.0.to_le_bytes();
-        let sign = Bytes::from([&[SIGN][..], &own].concat());
         let (mut others, mut signs) = (BTreeSet::new(), 0);
         loop {
             env.sleep(WATCHING.every).await;
@@ -60,6 +45,7 @@ impl Replicas {
                 self.0.detector.borrow_mut().keep(&others.iter().map(|(node, _)| *node).collect());
             }
             signs += 1;
+            let sign = Bytes::copy_from_slice(&self.preface().encode());
             for (node, core) in &others {
                 link.send(*node, *core, Kind::Signal, sign.clone());
             }

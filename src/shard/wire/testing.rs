@@ -238,7 +238,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::InstallTopology(topology()),
         Request::Holdings,
         Request::Ping { topology: 7 },
-        Request::TimeOf { key: vec![1, 2] },
+        Request::TimeOf { key: Some(vec![1, 2]) },
         Request::Page(Wanted {
             partition: PartitionId(3),
             since: snapshot,

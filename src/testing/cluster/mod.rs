@@ -17,6 +17,9 @@ mod faults;
 mod linearizable;
 mod machines;
 mod members;
+mod outage;
+#[cfg(test)]
+mod outage_tests;
 #[cfg(test)]
 mod statement_tests;
 #[cfg(test)]
@@ -72,6 +75,8 @@ pub struct Plan {
     pub kinds: &'static [Fault],
     /// By how much they, and the times between them, are shorter than usual.
     pub haste: u32,
+    /// From when on the system tablet has no majority, until all heals.
+    pub outage_after: Option<Duration>,
     /// What is done to the cluster's nodes meanwhile, in any order.
     pub errands: Vec<Errand>,
     /// The machine that stays off when the others have healed: first they must do without it.
@@ -112,6 +117,7 @@ impl Plan {
             drift_micros: 10_000,
             faults,
             kinds,
+            outage_after: Plan::outage_after(seed),
             errands,
             away,
             sleep_ticks,
@@ -143,6 +149,12 @@ impl Plan {
         }
         let (joins, removals) = (1 + random.below(2) as usize, random.below(3) as usize);
         [vec![Errand::Join; joins], vec![Errand::Remove; removals], vec![Errand::Lead; 2]].concat()
+    }
+
+    /// In every fifth run; seeds that were kept before go on without, as above.
+    fn outage_after(seed: u64) -> Option<Duration> {
+        let mut random = Random::new(seed, 10);
+        (seed >= 1000 && random.one_in(5)).then(|| Duration::from_millis(random.below(2000)))
     }
 
     /// Machines that join.
@@ -239,11 +251,7 @@ impl Scenario {
             let operating = self.operator(5).run(self.plan.errands.clone(), has_healed.clone());
             self.env.spawn(TaskClass::Query, operating)
         });
-        let random = Random::new(self.plan.seed, 2);
-        let (env, machines, faults) = (&self.env, &self.machines, self.plan.kinds);
-        Nemesis { env, machines, random, faults, haste: self.plan.haste }
-            .strike(self.plan.faults, self.plan.away)
-            .await;
+        self.strike().await;
         self.trace.note("all has healed");
         reshaping.cancel().await;
         has_healed.set(true);
@@ -266,6 +274,18 @@ impl Scenario {
                 workload.read_all(&mut client).await;
             }
             workload.check();
+        }
+    }
+
+    /// All faults, and then their end.
+    async fn strike(&self) {
+        let Scenario { env, machines, plan, .. } = self;
+        let outage = |after| env.spawn(TaskClass::Query, outage::keep_up(env.clone(), machines.clone(), after));
+        let (outage, random) = (plan.outage_after.map(outage), Random::new(plan.seed, 2));
+        Nemesis { env, machines, random, faults: plan.kinds, haste: plan.haste }.strike(plan.faults, plan.away).await;
+        if let Some(outage) = outage {
+            outage.cancel().await;
+            outage::set(machines, false);
         }
     }
 

@@ -27,6 +27,9 @@ pub fn probes() -> Vec<String> {
 
 impl Accounts {
     pub async fn step(&self, transfer: i64, client: &mut Client, trace: &Trace) {
+        if client.random.one_in(8) {
+            return audit(client, trace).await;
+        }
         if client.random.one_in(3) {
             if let Ok((rows, _)) = client.run("SELECT sum(balance)::BIGINT, count(*) FROM accounts").await {
                 check_sum(&rows[0], client, trace);
@@ -92,6 +95,22 @@ impl Accounts {
             }
         }
     }
+}
+
+/// Reads one account after the other, in one transaction.
+async fn audit(client: &mut Client, trace: &Trace) {
+    let mut sum = 0;
+    for account in 0..ACCOUNTS {
+        let begin = if account == 0 { "BEGIN; " } else { "" };
+        match client.run(&format!("{begin}SELECT balance FROM accounts WHERE id = {account}")).await {
+            Ok((rows, _)) => sum += rows.first().map_or(0, |row| number(row, 0)),
+            Err(_) => return client.disconnect(),
+        }
+    }
+    if sum != ACCOUNTS * OPENING {
+        trace.violation(format!("{} saw accounts that do not add up: {sum}, one by one", client.who()));
+    }
+    client.disconnect();
 }
 
 fn check_sum(row: &[crate::base::value::Value], client: &Client, trace: &Trace) {

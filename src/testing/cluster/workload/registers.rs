@@ -35,7 +35,9 @@ impl Registers {
         let key = client.random.below(KEYS as u64) as i64;
         let known = self.last.borrow().get(&key).copied().unwrap_or(0);
         let (text, action) = match client.random.below(6) {
-            0..3 => (format!("SELECT v FROM registers WHERE k = {key}"), Action::Read(0)),
+            0 | 1 => (format!("SELECT v FROM registers WHERE k = {key}"), Action::Read(0)),
+            // By a snapshot.
+            2 => (format!("SELECT v FROM registers WHERE k + 0 = {key}"), Action::Read(0)),
             3 | 4 => (format!("UPDATE registers SET v = {fresh} WHERE k = {key}"), Action::Write(fresh)),
             _ => (
                 format!("UPDATE registers SET v = {fresh} WHERE k = {key} AND v = {known}"),

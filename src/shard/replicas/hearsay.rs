@@ -1,0 +1,199 @@
+//! What a replica that was elected must know before it serves, as the other replicas can tell it.
+//!
+//! It must draw no timestamp that a former leader has served a snapshot at, and let nobody write by a catalog that has been
+//! replaced. As a rule the system tablet tells it both. So that it need not wait for that, all that cores say to each other about
+//! their groups begins with their clock, and with when a table was last fenced. A leader serves a snapshot, or vouches for a fence,
+//! after a round of messages that a majority has answered; one of these is in every majority that follows the next leader.
+//!
+//! ```text
+//! node u32 · clock u64 · epoch u64 · fenced u64 · is_whole u8
+//! ```
+//!
+//! Nothing of it is on disk. A core that has started, or has seen the members of a group change, may lack what others have heard: it
+//! does not count until it has been handed an epoch again. Nor is it of any use where leaders read by lease, without a round.
+
+use super::{Replica, Replicas};
+use crate::{
+    base::{
+        ids::{NodeId, TabletId},
+        time::Timestamp,
+    },
+    env::signal::Signal,
+    replication::raft::{Body, Message, ReplicaId, Term},
+    txn::Common,
+};
+use std::cell::Cell;
+
+/// What a core says before all else.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Preface {
+    pub node: NodeId,
+    pub clock: Timestamp,
+    /// The last one that is known to have been handed out: those that lapse are counted from there.
+    pub epoch: Timestamp,
+    pub fenced: Timestamp,
+    /// It has missed nothing.
+    pub is_whole: bool,
+}
+
+impl Preface {
+    pub const BYTES: usize = 29;
+
+    pub fn encode(&self) -> [u8; Preface::BYTES] {
+        let mut bytes = [0; Preface::BYTES];
+        bytes[..4].copy_from_slice(&self.node.0.to_le_bytes());
+        bytes[4..12].copy_from_slice(&self.clock.0.to_le_bytes());
+        bytes[12..20].copy_from_slice(&self.epoch.0.to_le_bytes());
+        bytes[20..28].copy_from_slice(&self.fenced.0.to_le_bytes());
+        bytes[28] = self.is_whole.into();
+        bytes
+    }
+
+    /// Reads the one that bytes begin with.
+    pub fn decode(bytes: &[u8]) -> Option<Preface> {
+        let (node, rest) = bytes.split_first_chunk()?;
+        let (clock, rest) = rest.split_first_chunk()?;
+        let (epoch, rest) = rest.split_first_chunk()?;
+        let (fenced, rest) = rest.split_first_chunk()?;
+        let [clock, epoch, fenced] = [clock, epoch, fenced].map(|time| Timestamp(u64::from_le_bytes(*time)));
+        let is_whole = *rest.first().filter(|flag| **flag <= 1)? == 1;
+        let preface = Preface { node: NodeId(u32::from_le_bytes(*node)), clock, epoch, fenced, is_whole };
+        // A clock never goes back, and after such a time there would soon be none left.
+        (epoch.max(fenced) <= clock && clock.millis() < Timestamp::MAX.millis()).then_some(preface)
+    }
+}
+
+/// See the module. One core's.
+#[derive(Default)]
+pub struct Hearsay {
+    /// Changes of the catalog that were under way at this time may have been committed.
+    fenced: Cell<Timestamp>,
+    /// What that was when the catalog was last asked for, and came.
+    settled: Cell<Timestamp>,
+    /// How often the core has had reason to think that it missed something, and at which count it last made up for it.
+    gaps: Cell<u64>,
+    closed: Cell<Option<u64>>,
+    news: Signal,
+}
+
+impl Hearsay {
+    /// A table is fenced at a time that is of a later epoch than all before the fence was asked for.
+    pub fn note_fence(&self, at: Timestamp) {
+        if at > self.fenced.get() {
+            self.fenced.set(at);
+            self.news.set();
+        }
+    }
+
+    pub(super) fn note_gap(&self) {
+        self.gaps.update(|gaps| gaps + 1);
+        self.news.set();
+    }
+
+    fn is_whole(&self) -> bool {
+        self.closed.get() == Some(self.gaps.get())
+    }
+
+    /// Whether the core knows as much of time and tables as it has heard that there is to know.
+    fn is_certain(&self) -> bool {
+        self.is_whole() && self.settled.get() == self.fenced.get()
+    }
+
+    /// Waits until the core is in doubt, and has the system tablet end it: `epoch` gives a time of a new epoch, `catalog` fetches
+    /// the catalog and tells whether it came.
+    pub async fn renew(&self, epoch: impl Future<Output = Option<Timestamp>>, catalog: impl Future<Output = bool>) {
+        while self.is_certain() {
+            self.news.wait().await;
+        }
+        if !self.is_whole() {
+            let gaps = self.gaps.get();
+            let Some(now) = epoch.await else { return };
+            // It may have been the only one to hear of a fence.
+            self.note_fence(now);
+            self.closed.set(Some(gaps));
+        }
+        let fenced = self.fenced.get();
+        if catalog.await {
+            self.settled.set(fenced);
+        }
+    }
+}
+
+/// Followers that have answered a leader, and had missed nothing.
+#[derive(Default)]
+pub struct Witnesses {
+    term: Term,
+    replicas: Vec<ReplicaId>,
+}
+
+impl Replica {
+    /// A message has come from a core that has missed nothing.
+    pub(super) fn note_witness(&self, message: &Message) {
+        if !matches!(message.body, Body::AppendAccepted { .. } | Body::HeartbeatAnswer { .. }) {
+            return;
+        }
+        let mut witnesses = self.witnesses.borrow_mut();
+        if message.term > witnesses.term {
+            *witnesses = Witnesses { term: message.term, replicas: Vec::new() };
+        }
+        let is_new = message.term == witnesses.term && !witnesses.replicas.contains(&message.from);
+        if is_new && self.group.borrow().membership().is_voter(message.from) {
+            witnesses.replicas.push(message.from);
+        }
+    }
+}
+
+impl Replicas {
+    /// What this core has heard.
+    pub fn hearsay(&self) -> &Hearsay {
+        &self.0.hearsay
+    }
+
+    /// Whether the replica of a tablet, which was elected, has heard all that it must know.
+    pub fn is_informed(&self, tablet: TabletId) -> bool {
+        let Some(replica) = self.replica(tablet) else { return false };
+        let (group, witnesses) = (replica.group.borrow(), replica.witnesses.borrow());
+        let has_told =
+            |id| id == replica.id || witnesses.term == group.status().term && witnesses.replicas.contains(&id);
+        self.0.hearsay.is_certain() && group.membership().agreed(|id| has_told(id).into()) == 1
+    }
+
+    pub(super) fn preface(&self) -> Preface {
+        let (hearsay, sequencer) = (&self.0.hearsay, &self.0.common.sequencer);
+        let (epoch, fenced) = (sequencer.handed(), hearsay.fenced.get());
+        // Another core may be amid noting the epoch.
+        let clock = sequencer.last().max(epoch);
+        Preface { node: self.0.options.node, clock, epoch, fenced, is_whole: hearsay.is_whole() }
+    }
+
+    pub(super) fn hear(&self, preface: Preface) {
+        let Common { sequencer, env, .. } = &self.0.common;
+        if preface.epoch > sequencer.handed() {
+            sequencer.hand(preface.epoch, env.now());
+        }
+        sequencer.saw(preface.clock);
+        self.0.hearsay.note_fence(preface.fenced);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_preface_comes_back_and_a_senseless_one_is_refused() {
+        let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp::from_millis);
+        let preface = Preface { node: NodeId(70_000), clock, epoch, fenced, is_whole: true };
+        let bytes = preface.encode();
+        assert_eq!(Preface::decode(&bytes), Some(preface));
+        assert!((0..bytes.len()).all(|end| Preface::decode(&bytes[..end]).is_none()));
+        let later = clock.next();
+        for senseless in [
+            Preface { epoch: later, ..preface },
+            Preface { fenced: later, ..preface },
+            Preface { clock: Timestamp::MAX, ..preface },
+        ] {
+            assert_eq!(Preface::decode(&senseless.encode()), None);
+        }
+    }
+}

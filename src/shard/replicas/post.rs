@@ -1,0 +1,118 @@
+//! What the groups of a core say to those of another one in one turn travels together: there are many groups, and each says little.
+//!
+//! ```text
+//! parcel   preface (`hearsay.rs`) · messages of groups, none in a sign of life
+//! ```
+//!
+//! Invariant: the preface is written when a parcel leaves, so it is never older than a message behind it.
+
+use super::{Kind, Replica, Replicas, hearsay::Preface};
+use crate::{
+    base::ids::{NodeId, ShardId, TabletId},
+    replication::raft::{self, Body, Coalescer, Entry, Message},
+};
+use bytes::Bytes;
+use std::{collections::BTreeMap, mem, rc::Rc};
+
+/// A parcel takes no message that would make it longer than this. An empty one takes any.
+const PARCEL_BYTES_MAX: usize = 32 << 10;
+/// The room that one begins with.
+const PARCEL_BYTES_MIN: usize = 256;
+
+/// What waits to be sent.
+#[derive(Default)]
+pub(super) struct Post {
+    /// Heartbeats, by the core that they go to.
+    beats: BTreeMap<ShardId, Coalescer>,
+    parcels: BTreeMap<Address, Parcel>,
+}
+
+type Address = (NodeId, ShardId, Kind);
+
+#[derive(Default)]
+struct Parcel {
+    bytes: Vec<u8>,
+    /// How long the last one was.
+    sent_bytes: usize,
+}
+
+impl Replicas {
+    /// Has a message of a tablet's group sent, by [`Replicas::send_parcels`] at the latest.
+    pub(super) fn post(&self, tablet: TabletId, message: Message) {
+        let Some(core) = self.0.link.borrow().as_ref().and_then(|link| link.core_of(message.to, tablet)) else {
+            return;
+        };
+        let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
+        let Some(message) = beats.entry(core).or_default().keep(message) else { return };
+        let (kind, size) = match &message.body {
+            Body::Append { entries, .. } => (Kind::Entries, entries.iter().map(Entry::size).sum()),
+            _ => (Kind::Signal, 0),
+        };
+        message.encode(self.room(parcels, (message.to.node, core, kind), size));
+    }
+
+    /// The parcel into which about so many more bytes go.
+    fn room<'p>(&self, parcels: &'p mut BTreeMap<Address, Parcel>, to: Address, bytes: usize) -> &'p mut Vec<u8> {
+        let parcel = parcels.entry(to).or_default();
+        if parcel.bytes.len() + bytes > PARCEL_BYTES_MAX {
+            self.send_parcel(to, parcel);
+        }
+        if parcel.bytes.is_empty() {
+            let usual = parcel.sent_bytes.next_power_of_two().clamp(PARCEL_BYTES_MIN, PARCEL_BYTES_MAX);
+            parcel.bytes.reserve(usual.max(bytes + PARCEL_BYTES_MIN));
+            parcel.bytes.resize(Preface::BYTES, 0);
+        }
+        &mut parcel.bytes
+    }
+
+    /// Sends all that was posted.
+    pub(super) fn send_parcels(&self) {
+        let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
+        for (core, beats) in beats {
+            beats.flush(|node, bytes| self.room(parcels, (node, *core, Kind::Signal), bytes.len()).extend(bytes));
+        }
+        parcels.iter_mut().for_each(|(to, parcel)| self.send_parcel(*to, parcel));
+    }
+
+    fn send_parcel(&self, (node, core, kind): Address, parcel: &mut Parcel) {
+        let mut bytes = mem::take(&mut parcel.bytes);
+        if let (Some(preface), Some(link)) = (bytes.first_chunk_mut(), &*self.0.link.borrow()) {
+            *preface = self.preface().encode();
+            parcel.sent_bytes = bytes.len();
+            link.send(node, core, kind, bytes.into());
+        }
+    }
+
+    /// Takes a parcel of another node.
+    pub fn receive(&self, parcel: Bytes) {
+        let Some(preface) = Preface::decode(&parcel) else {
+            return tracing::warn!("a message between replicas was dropped: it does not say whose it is");
+        };
+        self.hear(preface);
+        if parcel.len() == Preface::BYTES {
+            return self.0.detector.borrow_mut().hear(preface.node, self.0.common.env.now());
+        }
+        match raft::decode(parcel.slice(Preface::BYTES..)) {
+            Ok(messages) => messages.into_iter().for_each(|message| self.step(message, preface.is_whole)),
+            Err(error) => tracing::warn!(%error, "a message between replicas was dropped"),
+        }
+    }
+
+    fn step(&self, message: Message, is_witness: bool) {
+        let Ok(tablet) = u32::try_from(message.group.0).map(TabletId) else { return };
+        let counts = |replica: &Rc<Replica>| match &message.body {
+            // Its bytes are here; they come another way.
+            Body::Install(snapshot) => replica.has_arrived(snapshot.handle),
+            // It could not serve writes.
+            Body::TimeoutNow => !replica.is_full(),
+            _ => true,
+        };
+        let replica = self.replica(tablet).filter(|replica| replica.id == message.to);
+        let Some(replica) = replica.filter(counts) else { return };
+        if is_witness {
+            replica.note_witness(&message);
+        }
+        replica.group.borrow_mut().step(message);
+        self.push(&replica);
+    }
+}
