@@ -6,7 +6,7 @@
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
 //! if it has changed the snapshot moves (`refresh.rs`), or the statement fails (40001).
 
-use super::{insert::all_answers, modify::only_row, point::user_key, session::Session};
+use super::{insert::all, modify::only_row, point::locate, session::Session};
 use crate::{
     base::{ids::TabletId, value::Value},
     catalog::system_tablet,
@@ -44,8 +44,8 @@ impl Session {
         if has_snapshot && !self.lags || needs_none || self.core.shard.nodes().is_none() {
             return Ok(());
         }
-        // Boxed: every statement would have to have room for them.
         let cancel = self.cancel.clone();
+        // Boxed, here and below: every statement would have to have room for them.
         if has_snapshot {
             return cancel.race(Box::pin(self.catch_up_again(statement, values))).await;
         }
@@ -125,8 +125,8 @@ impl Session {
     async fn ask_for_times(&self, asked: impl IntoIterator<Item = (TabletId, Option<Vec<u8>>)>) -> Result<()> {
         let shard = &self.core.shard;
         let calls = asked.into_iter().map(|(tablet, key)| shard.call(tablet, Request::TimeOf { key }));
-        for answer in all_answers(calls.collect()).await {
-            if let Response::Drawn(at) = answer? {
+        for answer in all(calls.collect()).await? {
+            if let Response::Drawn(at) = answer {
                 shard.sequencer().shared().observe(at);
             }
         }
@@ -139,7 +139,7 @@ impl Session {
             _ if !statement.subplans.is_empty() => return Reach::Anything,
             Body::Query(node) if table_of(node).is_none() => return Reach::Nothing,
             Body::Insert(insert) if reads_nothing(insert) => return Reach::Nothing,
-            Body::PointRead(read) => user_key(read, &catalog, &self.context(values.to_vec())),
+            Body::PointRead(read) => locate(&read.table, &read.key, &catalog, &self.context(values.to_vec())),
             Body::Update(update) => only_row(&update.input, &catalog, &self.context(values.to_vec())),
             Body::Delete(delete) => only_row(&delete.input, &catalog, &self.context(values.to_vec())),
             _ => return Reach::Anything,

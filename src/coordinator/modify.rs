@@ -8,8 +8,9 @@
 use super::{
     commit::every_tablet,
     gather::{Target, targets_of},
-    insert::{Router, layout},
+    insert::Router,
     kept::Kept,
+    point::locate,
     session::Session,
 };
 use crate::{
@@ -23,7 +24,6 @@ use crate::{
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Node, Targets, Update},
-        point,
     },
 };
 use std::sync::Arc;
@@ -189,7 +189,5 @@ impl Session {
 /// The only row that can be changed, and where it is, if its whole primary key is given.
 pub(super) fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
     let (Node::Scan(scan), Targets::PartitionOf(values)) = (&*input.input, &input.targets) else { return Ok(None) };
-    let Some(key) = point::encode_key(&scan.table, values, context)? else { return Ok(None) };
-    let key = layout(catalog, &scan.table)?.primary_key_from(&key)?;
-    Ok(catalog.tablet_of_key(&key).map(|tablet| (tablet, key)))
+    locate(&scan.table, values, catalog, context)
 }

@@ -3,17 +3,23 @@
 use super::session::Session;
 use crate::{
     base::{batch::Batch, ids::TabletId, row, time::Timestamp},
-    catalog::Catalog,
+    catalog::{Catalog, Table},
     error::{Error, Result},
     shard::{ReadView, Request, Response, Snapshot},
-    sql::{self, expr::Context, plan::PointRead},
+    sql::{
+        self,
+        expr::{Context, Expr},
+        plan::PointRead,
+    },
 };
 use std::sync::Arc;
 
 impl Session {
     /// Reads one row; the batch has one row or none.
     pub(super) async fn point_read(&mut self, read: &PointRead, context: &Arc<Context>) -> Result<Batch> {
-        let Some((shard, user_key)) = user_key(read, &self.catalog(), context)? else { return Ok(read.no_rows()) };
+        let Some((shard, user_key)) = locate(&read.table, &read.key, &self.catalog(), context)? else {
+            return Ok(read.no_rows());
+        };
         let guard: Option<Snapshot>;
         let view = match self.transaction {
             // Outside a transaction the snapshot lasts as long as the read.
@@ -54,10 +60,14 @@ impl Session {
     }
 }
 
-/// Where the row is, and its key there; `None` if no row can have that key.
-pub(super) fn user_key(read: &PointRead, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
-    let table = &read.table;
-    let Some(key) = sql::point::encode_key(table, &read.key, context)? else { return Ok(None) };
+/// Where the row with this primary key is, and its user key; `None` if no row can have it.
+pub(super) fn locate(
+    table: &Table,
+    key: &[Expr],
+    catalog: &Catalog,
+    context: &Context,
+) -> Result<Option<(TabletId, Vec<u8>)>> {
+    let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(None) };
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
     let key = sql::modify::row_key_of(table, keyspace.partitions.len() as u16, &key)?;
     let tablet = catalog.tablet_of_key(&key).ok_or_else(|| Error::internal("a key without a shard"))?;

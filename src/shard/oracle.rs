@@ -10,7 +10,8 @@
 //!
 //! An epoch has a few thousand timestamps, and writes must go on when nobody hands out any. So epochs *lapse*: a leader skips one
 //! every [`LAPSE`], and a new leader skips [`OWN_EPOCHS_MAX`]. A node that runs out goes on into those that have certainly lapsed
-//! since it was last handed one. That is all that rests on clocks: none runs eight times as fast as another.
+//! since it was last handed one, or heard of one that was. That is all that rests on clocks: none runs eight times as fast as
+//! another.
 
 use super::{ReadView, Request, Response, Shard, tablet::Tablet};
 use crate::{

@@ -17,7 +17,7 @@ pub struct Coalescer {
 }
 
 impl Coalescer {
-    /// Keeps a heartbeat; gives any other message back, to be sent alone.
+    /// Keeps a heartbeat; gives any other message back.
     pub fn keep(&mut self, message: Message) -> Option<Message> {
         if !message.is_beat() {
             return Some(message);

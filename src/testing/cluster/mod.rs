@@ -151,7 +151,7 @@ impl Plan {
         [vec![Errand::Join; joins], vec![Errand::Remove; removals], vec![Errand::Lead; 2]].concat()
     }
 
-    /// In every fifth run; seeds that were kept before go on without, as above.
+    /// In every fifth run, but for the lowest seeds: those of tests and controls.
     fn outage_after(seed: u64) -> Option<Duration> {
         let mut random = Random::new(seed, 10);
         (seed >= 1000 && random.one_in(5)).then(|| Duration::from_millis(random.below(2000)))

@@ -120,6 +120,7 @@ fn messages_come_back() {
         let mut bytes = Vec::new();
         message.encode(&mut bytes);
         assert_eq!(Message::decode(bytes.clone().into()).unwrap(), message);
+        assert_eq!(decode(bytes.clone().into()).unwrap(), std::slice::from_ref(&message));
         assert_eq!(decode(bytes.repeat(2).into()).unwrap(), [message.clone(), message]);
         let short = Bytes::from(bytes.clone()).slice(..bytes.len() - 1);
         assert!(Message::decode(short).is_err());
