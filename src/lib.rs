@@ -1,24 +1,38 @@
 #![doc = include_str!("README.md")]
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
+#[doc(hidden)]
 pub mod base;
+#[doc(hidden)]
 pub mod catalog;
+#[doc(hidden)]
 pub mod cli;
+#[doc(hidden)]
 pub mod cluster;
 pub mod config;
+#[doc(hidden)]
 pub mod coordinator;
+#[doc(hidden)]
 pub mod env;
 pub mod error;
 pub mod node;
+#[doc(hidden)]
 pub mod observe;
+#[doc(hidden)]
 pub mod replication;
+#[doc(hidden)]
 pub mod server;
+#[doc(hidden)]
 pub mod shard;
+#[doc(hidden)]
 pub mod sql;
+#[doc(hidden)]
 pub mod storage;
 #[doc(hidden)]
 pub mod testing;
+#[doc(hidden)]
 pub mod transport;
+#[doc(hidden)]
 pub mod txn;
 
 // What a program that embeds a node needs; see [`node`].

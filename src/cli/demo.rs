@@ -97,7 +97,6 @@ impl Demo {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
                 .with_hint("Mend what keeps the others from running, or begin anew with another --dir."));
         }
-        super::start::use_huge_pages();
         let mut node = Node::start(self.config(1))?;
         self.await_others(&mut others, "/ready", |_, answer| answer["ready"] == true)?;
         fill(&node)?;

@@ -25,7 +25,8 @@ pub mod table;
 mod token;
 mod version;
 
-pub use crate::env::allocator::Allocator;
+/// The allocator of the `distdb` program.
+pub use mimalloc::MiMalloc as Allocator;
 
 use crate::{Error, base::sqlstate::SqlState};
 use clap::{Parser, Subcommand};

@@ -3,7 +3,6 @@
 use crate::{
     Result,
     config::{self, SETTINGS},
-    env,
 };
 use clap::{Arg, ArgMatches, Args, FromArgMatches, parser::ValueSource};
 use std::{collections::BTreeMap, path::PathBuf};
@@ -46,17 +45,9 @@ pub struct Start {
     /// TOML file with settings [env: DISTDB_CONFIG]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Leave the program's code on small pages: slower, but perf finds the names of its functions
-    #[arg(long)]
+    /// Accepted for compatibility: the program's code is always on small pages
+    #[arg(long, hide = true)]
     small_pages: bool,
-}
-
-/// Gives the program's code huge pages, if there are any.
-pub fn use_huge_pages() {
-    match env::code::onto_huge_pages() {
-        Ok(bytes) => tracing::debug!(bytes, "code is on huge pages"),
-        Err(error) => tracing::debug!(%error, "the program's code stays on small pages"),
-    }
 }
 
 impl Start {
@@ -64,9 +55,6 @@ impl Start {
     pub fn run(self) -> Result<()> {
         let (config, notes) = config::load(self.settings.0, self.config)?;
         crate::observe::logging::init(&config.log)?;
-        if !self.small_pages {
-            use_huge_pages();
-        }
         for note in notes {
             tracing::warn!("{note}");
         }

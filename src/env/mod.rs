@@ -15,8 +15,6 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "this is where they may be called"))]
 
-pub mod allocator;
-pub mod code;
 pub mod cpu;
 mod file;
 pub mod folder;

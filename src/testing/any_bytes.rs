@@ -1,5 +1,5 @@
 //! Entries for bytes that nobody vouches for: each takes any bytes, hands them to one decoder of the system, and panics only
-//! when the decoder breaks a promise. The fuzz targets in `fuzz/` and the brief tests beside this file call the same ones.
+//! when the decoder breaks a promise. The fuzz targets in `tools/fuzz/` and the brief tests beside this file call the same ones.
 //!
 //! Where a first byte chooses (a type, a format), it is taken modulo the choices, so that every input is a valid one.
 

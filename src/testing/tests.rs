@@ -261,7 +261,7 @@ fn deleted_ranges_are_bounded() {
 
 /// Where the fuzz targets keep a folder for each of them.
 fn fuzz_folder(kind: &str, entry: &str) -> std::path::PathBuf {
-    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz").join(kind).join(entry)
+    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/fuzz").join(kind).join(entry)
 }
 
 /// Runs an entry over every file of a folder; gives how many there were.

@@ -60,10 +60,6 @@ async fn run<F: Future>(
     }
     // Before this thread is bound to a CPU, which those it starts would be, too.
     let (handle, pump) = Handle::new().unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
-    if cpu.is_some() {
-        // Others are for a piece of work, and end.
-        super::super::allocator::keep_freed();
-    }
     // glommio reads the CPUs from sysfs and so ignores cgroups; the list in `cpu.rs` does not.
     if let Some(cpu) = cpu
         && let Err(error) = super::super::cpu::pin(cpu)

@@ -17,7 +17,7 @@ fn the_generated_code_is_current() {
     let path = root.join("src/transport/frame/generated.rs");
     if std::env::var_os("DISTDB_REWRITE").is_some() {
         std::fs::write(&path, &made).unwrap();
-        let seeds = root.join("fuzz/seeds/frames");
+        let seeds = root.join("tools/fuzz/seeds/frames");
         std::fs::create_dir_all(&seeds).unwrap();
         std::fs::write(seeds.join("every-kind"), whole()).unwrap();
     }
