@@ -1,17 +1,25 @@
 //! Bounded queues between cores: the only thing here that crosses threads.
 //!
-//! A mutex, a vector and the receiver's waker. The receiver takes the whole vector at once, so at load the lock is
-//! taken once per batch on its side and held for a push on the other. Measured against flume and glommio's own
-//! channels this is the fastest shape for many small messages. The lock is never held while anything waits or is
-//! woken. Works unchanged in the simulator.
+//! A flume channel carries the messages and wakes the receiver, which drains it in batches. Works unchanged in the simulator.
+//! Three of flume's habits are kept from callers:
+//!
+//! - Dropping a `recv_async` future withdraws its waker, so the wake-up is lost. The [`Receiver`] owns one stream for its whole
+//!   life instead: the waker of the last poll stays registered, whatever happens to the future that was polled.
+//! - A cancelled `send_async` may have delivered its message. Senders wait for room here instead, and then use `try_send`.
+//! - Queued messages outlive the receiver until the last sender is gone. Here they are dropped with the receiver, which is how
+//!   a caller learns that its request will get no reply.
 //!
 //! Invariants: at most `capacity` messages are queued; order is kept per sender; a message accepted while the receiver
-//! lives is seen by it or dropped with it.
+//! lives is seen by it or dropped with it; a [`Sender::send`] that is dropped before it completes has sent nothing.
 
+use flume::r#async::RecvStream;
+use futures_lite::StreamExt;
 use std::{
-    future::{Future, poll_fn},
-    pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    future::poll_fn,
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
     task::{Context, Poll, Waker},
 };
 
@@ -29,199 +37,145 @@ pub enum TrySendError<T> {
 }
 
 /// A queue for at most `capacity` messages.
-pub fn bounded<T: Send>(capacity: usize) -> (Sender<T>, Receiver<T>) {
+pub fn bounded<T: Send + 'static>(capacity: usize) -> (Sender<T>, Receiver<T>) {
     assert!(capacity > 0, "a queue needs room for at least one message");
-    let shared = Arc::new(Shared {
-        capacity,
-        state: Mutex::new(State {
-            messages: Vec::new(),
-            receiver_waker: None,
-            sender_wakers: Vec::new(),
-            senders: 1,
-            receiver_alive: true,
-        }),
-    });
-    (Sender { shared: shared.clone() }, Receiver { shared })
+    let (channel, messages) = flume::bounded(capacity);
+    let stream = messages.clone().into_stream();
+    let shared = Arc::new(Shared { messages, closed: AtomicBool::new(false), blocked_senders: Mutex::default() });
+    (Sender { channel, shared: shared.clone() }, Receiver { stream, shared })
 }
 
 struct Shared<T> {
-    capacity: usize,
-    state: Mutex<State<T>>,
-}
-
-struct State<T> {
-    messages: Vec<T>,
-    receiver_waker: Option<Waker>,
-    sender_wakers: Vec<Waker>,
-    senders: usize,
-    receiver_alive: bool,
+    /// For draining; it is never waited on. A sender uses it to drop a message that raced with the receiver's end.
+    messages: flume::Receiver<T>,
+    closed: AtomicBool,
+    blocked_senders: Mutex<Vec<Waker>>,
 }
 
 impl<T> Shared<T> {
     /// No code under this lock can panic half-way through a change, so a poisoned lock is still good.
-    fn lock(&self) -> MutexGuard<'_, State<T>> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    fn blocked_senders(&self) -> MutexGuard<'_, Vec<Waker>> {
+        self.blocked_senders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wake_senders(&self) {
+        let wakers = std::mem::take(&mut *self.blocked_senders());
+        wakers.into_iter().for_each(Waker::wake);
     }
 }
 
 /// Puts messages in. Clone it for more senders.
 pub struct Sender<T> {
+    channel: flume::Sender<T>,
     shared: Arc<Shared<T>>,
 }
 
 impl<T> Sender<T> {
     /// Puts a message in without waiting.
     pub fn try_send(&self, message: T) -> Result<(), TrySendError<T>> {
-        let waker = {
-            let mut state = self.shared.lock();
-            if !state.receiver_alive {
-                return Err(TrySendError::Closed(message));
-            }
-            if state.messages.len() >= self.shared.capacity {
-                return Err(TrySendError::Full(message));
-            }
-            state.messages.push(message);
-            state.receiver_waker.take()
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+        if self.is_closed() {
+            return Err(TrySendError::Closed(message));
+        }
+        self.channel.try_send(message).map_err(|error| match error {
+            flume::TrySendError::Full(message) => TrySendError::Full(message),
+            flume::TrySendError::Disconnected(message) => TrySendError::Closed(message),
+        })?;
+        if self.is_closed() {
+            // The receiver may have emptied the queue for the last time just before this message arrived.
+            drop(self.shared.messages.drain());
         }
         Ok(())
     }
 
     /// Puts a message in, waiting for room.
-    pub async fn send(&self, message: T) -> Result<(), Closed> {
-        let mut message = match self.try_send(message) {
-            Ok(()) => return Ok(()),
-            Err(TrySendError::Closed(_)) => return Err(Closed),
-            Err(TrySendError::Full(message)) => Some(message),
-        };
-        poll_fn(|context| self.poll_send(&mut message, context)).await
+    pub async fn send(&self, mut message: T) -> Result<(), Closed> {
+        loop {
+            message = match self.try_send(message) {
+                Ok(()) => return Ok(()),
+                Err(TrySendError::Closed(_)) => return Err(Closed),
+                Err(TrySendError::Full(message)) => message,
+            };
+            poll_fn(|context| self.poll_room(context)).await;
+        }
     }
 
-    fn poll_send(&self, message: &mut Option<T>, context: &mut Context<'_>) -> Poll<Result<(), Closed>> {
-        let waker = {
-            let mut state = self.shared.lock();
-            if !state.receiver_alive {
-                return Poll::Ready(Err(Closed));
-            }
-            if state.messages.len() >= self.shared.capacity {
-                if !state.sender_wakers.iter().any(|waker| waker.will_wake(context.waker())) {
-                    state.sender_wakers.push(context.waker().clone());
-                }
-                return Poll::Pending;
-            }
-            state.messages.extend(message.take());
-            state.receiver_waker.take()
-        };
-        if let Some(waker) = waker {
-            waker.wake();
+    fn poll_room(&self, context: &mut Context<'_>) -> Poll<()> {
+        // The receiver takes this lock after it has made room: either the check sees the room, or the receiver sees the waker.
+        let mut blocked = self.shared.blocked_senders();
+        if !self.channel.is_full() || self.is_closed() {
+            return Poll::Ready(());
         }
-        Poll::Ready(Ok(()))
+        if !blocked.iter().any(|waker| waker.will_wake(context.waker())) {
+            blocked.push(context.waker().clone());
+        }
+        Poll::Pending
     }
 
     /// Messages waiting now.
     pub fn len(&self) -> usize {
-        self.shared.lock().messages.len()
+        self.channel.len()
     }
 
     /// Whether nothing waits now.
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.channel.is_empty()
     }
 
     /// Whether the receiver is gone.
     pub fn is_closed(&self) -> bool {
-        !self.shared.lock().receiver_alive
+        self.shared.closed.load(Ordering::SeqCst)
     }
 }
 
 impl<T> Clone for Sender<T> {
     fn clone(&self) -> Sender<T> {
-        self.shared.lock().senders += 1;
-        Sender { shared: self.shared.clone() }
-    }
-}
-
-impl<T> Drop for Sender<T> {
-    fn drop(&mut self) {
-        let waker = {
-            let mut state = self.shared.lock();
-            state.senders -= 1;
-            if state.senders == 0 { state.receiver_waker.take() } else { None }
-        };
-        if let Some(waker) = waker {
-            waker.wake();
-        }
+        Sender { channel: self.channel.clone(), shared: self.shared.clone() }
     }
 }
 
 /// Takes messages out. Give it one permanent task.
-pub struct Receiver<T> {
+pub struct Receiver<T: 'static> {
+    stream: RecvStream<'static, T>,
     shared: Arc<Shared<T>>,
 }
 
 impl<T> Receiver<T> {
     /// Waits for messages and appends all there are to `into`; false when the senders are gone and nothing is left.
     pub async fn recv_many(&mut self, into: &mut Vec<T>) -> bool {
-        RecvMany { receiver: self, into }.await
+        let Some(first) = poll_fn(|context| self.poll_first(context)).await else { return false };
+        into.push(first);
+        self.try_recv_many(into);
+        true
+    }
+
+    fn poll_first(&mut self, context: &mut Context<'_>) -> Poll<Option<T>> {
+        loop {
+            match self.stream.poll_next(context) {
+                // A stream that was woken before registers its waker again only after it has found the queue empty. A message
+                // that arrives in between wakes no task.
+                Poll::Pending if !self.shared.messages.is_empty() => {}
+                polled => return polled,
+            }
+        }
     }
 
     /// Appends what is there now, without waiting; how many there were.
     pub fn try_recv_many(&mut self, into: &mut Vec<T>) -> usize {
-        let (taken, wakers) = self.take(&mut self.shared.lock(), into);
-        wakers.into_iter().for_each(Waker::wake);
-        taken
-    }
-
-    fn take(&self, state: &mut State<T>, into: &mut Vec<T>) -> (usize, Vec<Waker>) {
-        let taken = state.messages.len();
-        if into.is_empty() {
-            // Both vectors keep their capacity and trade places: no copy and no allocation.
-            std::mem::swap(&mut state.messages, into);
-        } else {
-            into.append(&mut state.messages);
+        let before = into.len();
+        // `drain` takes the channel's buffer with it, and the next sender would have to allocate another one.
+        if !self.shared.messages.is_empty() {
+            into.extend(self.shared.messages.drain());
         }
-        (taken, std::mem::take(&mut state.sender_wakers))
-    }
-}
-
-struct RecvMany<'a, T> {
-    receiver: &'a Receiver<T>,
-    into: &'a mut Vec<T>,
-}
-
-impl<T> Future for RecvMany<'_, T> {
-    type Output = bool;
-
-    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<bool> {
-        let receiver = self.receiver;
-        let mut state = receiver.shared.lock();
-        if state.messages.is_empty() {
-            if state.senders == 0 {
-                return Poll::Ready(false);
-            }
-            state.receiver_waker = Some(context.waker().clone());
-            return Poll::Pending;
-        }
-        let (_, wakers) = receiver.take(&mut state, self.into);
-        drop(state);
-        wakers.into_iter().for_each(Waker::wake);
-        Poll::Ready(true)
+        self.shared.wake_senders();
+        into.len() - before
     }
 }
 
 impl<T> Drop for Receiver<T> {
     fn drop(&mut self) {
-        let (messages, wakers) = {
-            let mut state = self.shared.lock();
-            state.receiver_alive = false;
-            state.receiver_waker = None;
-            (std::mem::take(&mut state.messages), std::mem::take(&mut state.sender_wakers))
-        };
-        // Messages may hold anything, so they are dropped outside the lock.
-        drop(messages);
-        wakers.into_iter().for_each(Waker::wake);
+        self.shared.closed.store(true, Ordering::SeqCst);
+        drop(self.shared.messages.drain());
+        self.shared.wake_senders();
     }
 }
 
@@ -262,5 +216,63 @@ mod tests {
         assert!(block_on(poll_once(&mut waiting)).is_none());
         drop(receiver);
         assert_eq!(block_on(waiting), Err(Closed));
+    }
+
+    #[test]
+    fn a_cancelled_send_delivers_nothing() {
+        let (sender, mut receiver) = bounded(1);
+        sender.try_send(1).unwrap();
+        let mut second = Box::pin(sender.send(2));
+        assert!(block_on(poll_once(&mut second)).is_none());
+        let mut got = Vec::new();
+        receiver.try_recv_many(&mut got);
+        drop(second);
+        receiver.try_recv_many(&mut got);
+        assert_eq!(got, [1]);
+    }
+
+    #[test]
+    fn a_cancelled_receive_loses_no_message_and_no_wake_up() {
+        const MESSAGES: u32 = 20_000;
+        let (sender, mut receiver) = bounded(2);
+        let producer = std::thread::spawn(move || (0..MESSAGES).for_each(|n| block_on(sender.send(n)).unwrap()));
+        let mut got = Vec::new();
+        // Every other wait is cancelled after its first poll. A lost wake-up would hang the one that follows.
+        while block_on(poll_once(receiver.recv_many(&mut got))) != Some(false) && block_on(receiver.recv_many(&mut got))
+        {
+        }
+        producer.join().unwrap();
+        assert!(got.into_iter().eq(0..MESSAGES));
+    }
+
+    #[test]
+    fn the_waker_of_a_dropped_receive_is_still_woken() {
+        struct Flag(AtomicBool);
+        impl std::task::Wake for Flag {
+            fn wake(self: Arc<Self>) {
+                self.0.store(true, Ordering::SeqCst);
+            }
+        }
+        let (sender, mut receiver) = bounded(1);
+        let flag = Arc::new(Flag(AtomicBool::new(false)));
+        let waker = Waker::from(flag.clone());
+        let mut got = Vec::new();
+        for round in 0..3 {
+            assert!(
+                Box::pin(receiver.recv_many(&mut got)).as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
+            );
+            sender.try_send(round).unwrap();
+            assert!(flag.0.swap(false, Ordering::SeqCst));
+            assert_eq!(receiver.try_recv_many(&mut got), 1);
+        }
+    }
+
+    #[test]
+    fn queued_messages_are_dropped_with_the_receiver() {
+        let (sender, receiver) = bounded(1);
+        let message = Arc::new(());
+        sender.try_send(message.clone()).unwrap();
+        drop(receiver);
+        assert_eq!(Arc::strong_count(&message), 1);
     }
 }
