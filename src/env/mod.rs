@@ -38,6 +38,7 @@ pub use net::{HeldPort, Listener, Socket, Transport, UdpSocket, hold_port, port_
 pub use peer::{FramePort, PeerSocket, QuicOptions};
 pub use task::Task;
 
+use crate::base::fiber;
 use std::{future::Future, io, net::SocketAddr, path::Path, pin::pin, task::Poll, time::Duration};
 
 /// What a task is for. Each class has its own queue on a core; when the core is busy its time is divided by shares.
@@ -213,6 +214,18 @@ impl Env {
         match self {
             Env::Glommio(handle) => handle.yield_if_needed().await,
             Env::Sim(handle) => handle.yield_if_needed().await,
+        }
+    }
+
+    /// Runs synchronous work that may take long, and gives other tasks a turn wherever it calls [`fiber::charge`]. Dropping the
+    /// future stops the work.
+    pub(crate) async fn run_preemptible<T>(&self, work: impl FnOnce() -> crate::Result<T>) -> crate::Result<T> {
+        let mut fiber = fiber::Fiber::new(work)?;
+        loop {
+            match fiber.resume() {
+                Some(result) => return result,
+                None => self.yield_if_needed().await,
+            }
         }
     }
 

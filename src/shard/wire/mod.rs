@@ -112,10 +112,3 @@ pub fn decode<T: Message>(bytes: &[u8], catalog: Option<&Arc<Catalog>>) -> Resul
     };
     read().map_err(|error| error.with_effect(T::EFFECT))
 }
-
-/// Runs a step of a walk that goes as deep as what is read or written, with more stack where there is little left.
-fn on_stack<T>(step: impl FnOnce() -> T) -> T {
-    const LEFT_BYTES_MIN: usize = 128 << 10;
-    const MORE_BYTES: usize = 1 << 20;
-    stacker::maybe_grow(LEFT_BYTES_MIN, MORE_BYTES, step)
-}

@@ -159,7 +159,7 @@ impl<'a> Reader<'a> {
     pub(super) fn nested<T>(&mut self, read: impl FnOnce(&mut Reader<'a>) -> Result<T>) -> Result<T> {
         self.depth_left = self.depth_left.checked_sub(1).ok_or_else(too_deep)?;
         self.deepest = self.deepest.min(self.depth_left);
-        let read = super::on_stack(|| read(self));
+        let read = crate::base::fiber::recurse(|| read(self));
         self.depth_left += 1;
         read
     }

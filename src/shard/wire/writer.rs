@@ -150,6 +150,6 @@ impl<'a> Writer<'a> {
 
     /// Writes something that may hold more of its kind.
     pub(super) fn nested(&mut self, write: impl FnOnce(&mut Writer<'a>)) {
-        super::on_stack(|| write(self));
+        crate::base::fiber::recurse(|| write(self));
     }
 }

@@ -136,7 +136,7 @@ impl std::fmt::Debug for Parsed {
 
 fn on_stack<T>(deep: bool, run: impl FnOnce() -> T) -> T {
     let bytes = if deep { DEEP_STACK_BYTES } else { STACK_BYTES };
-    stacker::maybe_grow(bytes, bytes, run)
+    crate::base::fiber::with_stack(bytes, bytes + STACK_BYTES, run)
 }
 
 /// Parses a script: statements separated by semicolons. Empty statements between semicolons are left out; a script
