@@ -240,7 +240,8 @@ impl Session {
         loop {
             let env = self.core.shard.env().clone();
             let reading = copy.read_rows(self.core.clone(), last);
-            let read = env.spawn(TaskClass::Load, reading).await;
+            let task = env.spawn(TaskClass::Load, reading);
+            let read = self.cancel.race(async { Ok(task.await) }).await?;
             let (read, has_more) = read.ok_or_else(|| Error::internal("COPY failed inside the server"))?;
             copy = read;
             if !has_more? {
@@ -261,7 +262,7 @@ impl Session {
         let started = Started::CopyOut { format: options.format, columns: columns.len() };
         let (names, types) = columns.into_iter().unzip();
         let writer = Writer::new(options.clone(), types, context.style());
-        let query = self.query(node, context)?;
+        let query = self.evaluate(|session| session.query(node, context)).await?;
         self.run = Run::CopyOut(Box::new(CopyOut { query, writer, order, names, state: OutState::Header, rows: 0 }));
         Ok(started)
     }
@@ -315,7 +316,8 @@ impl CopyIn {
             if goes_on {
                 continue;
             }
-            match self.read_row(&layout, row_id(), last) {
+            let read = core.shard.env().run_preemptible(|| self.read_row(&layout, row_id(), last)).await;
+            match read {
                 Ok(true) if !self.loader.is_full() => {}
                 outcome => return (self, outcome),
             }

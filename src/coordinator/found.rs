@@ -14,7 +14,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         execute::memory::{Budget, Held},
-        expr::{self, Context},
+        expr::Context,
         modify::Layout,
         plan::ChangeFound,
     },
@@ -37,7 +37,7 @@ impl Session {
     /// Runs the change; gives the number of rows, and for RETURNING the new ones, or the old ones of a DELETE.
     pub(super) async fn change_found(&mut self, change: &ChangeFound, context: &Arc<Context>) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
-        let mut query = self.main_query(&change.input, context)?;
+        let mut query = self.evaluate(|session| session.main_query(&change.input, context)).await?;
         self.begin_statement();
         let (catalog, budget) = (self.catalog(), self.core.shard.scratch().budget().clone());
         let layout = layout(&catalog, &change.table)?;
@@ -56,7 +56,7 @@ impl Session {
             }
             rows += shown.rows as u64;
             if let Some(project) = &change.returning {
-                returned.push(expr::project(project, &shown, context)?)?;
+                self.evaluate(|_| returned.push_projected(project, &shown, context)).await?;
             }
         }
         self.end_main_query(query);

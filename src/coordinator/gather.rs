@@ -149,7 +149,7 @@ impl Query {
             self.start(core).await?;
         }
         loop {
-            match self.executor.next()? {
+            match core.shard.env().run_preemptible(|| self.executor.next()).await? {
                 Step::Batch(batch) => {
                     // A plan may need nothing that is waited for: others get their turn, and a cancel request is seen.
                     core.shard.env().yield_if_needed().await;

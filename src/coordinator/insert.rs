@@ -103,7 +103,7 @@ impl Session {
         if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
             && let [row] = &rows[..]
         {
-            let mut router = self.route_row(&insert.table, row, context)?;
+            let mut router = self.evaluate_only(row, |session| session.route_row(&insert.table, row, context)).await?;
             return self.deliver(&mut router).await.map(|()| (1, Kept::default()));
         }
         // Boxed: a single row needs none of it.
@@ -128,7 +128,7 @@ impl Session {
 
     async fn insert_many(&mut self, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
-        let mut input = self.insert_input(&insert.input, context)?;
+        let mut input = self.evaluate(|session| session.insert_input(&insert.input, context)).await?;
         self.begin_statement();
         let mut outlet = Outlet::Few(self.router(&insert.table));
         let inserted = match self.insert_rows(insert, &mut input, &mut outlet, context).await {
@@ -173,7 +173,7 @@ impl Session {
             }
             rows += batch.rows as u64;
             if let Some(project) = &insert.returning {
-                returned.push(sql::expr::project(project, &batch, context)?)?;
+                self.evaluate(|_| returned.push_projected(project, &batch, context)).await?;
             }
         }
         Ok((rows, returned))
@@ -327,7 +327,7 @@ impl InsertInput<'_> {
         match self {
             InsertInput::Values { rows: [], .. } => Ok(None),
             InsertInput::Values { rows, types, context } => {
-                let batch = sql::execute::values(rows, types, context)?;
+                let batch = session.evaluate(|_| sql::execute::values(rows, types, context)).await?;
                 let all = *rows;
                 *rows = &all[batch.rows..];
                 Ok(Some(batch))

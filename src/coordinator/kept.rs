@@ -3,7 +3,10 @@
 use crate::{
     base::batch::Batch,
     error::Result,
-    sql::execute::memory::{Budget, Held},
+    sql::{
+        execute::memory::{Budget, Held},
+        expr::{Context, Expr, is_too_much, project_at_once},
+    },
 };
 use std::collections::VecDeque;
 
@@ -35,6 +38,22 @@ impl Kept {
         match &mut self.held {
             Some(held) => held.grow(bytes),
             None => Ok(()),
+        }
+    }
+
+    /// Adds the values of `expressions` for the rows of a batch. Long values are computed for few rows at a time, so that
+    /// the budget is checked before much more than it is taken.
+    pub fn push_projected(&mut self, expressions: &[Expr], batch: &Batch, context: &Context) -> Result<()> {
+        if batch.rows == 0 {
+            return Ok(());
+        }
+        match project_at_once(expressions, batch, context) {
+            Err(error) if batch.rows > 1 && is_too_much(&error) => {
+                let half = batch.rows / 2;
+                self.push_projected(expressions, &batch.slice(0, half), context)?;
+                self.push_projected(expressions, &batch.slice(half, batch.rows), context)
+            }
+            projected => self.push(projected?),
         }
     }
 

@@ -85,7 +85,8 @@ impl Session {
             in_background: false,
             time_left,
         };
-        if let Some((tablet, key)) = only_row(input, &catalog, context)? {
+        let key: &[Expr] = if let Targets::PartitionOf(key) = &input.targets { key } else { &[] };
+        if let Some((tablet, key)) = self.evaluate_only(key, |_| only_row(input, &catalog, context)).await? {
             self.open_transaction().touched.insert(tablet);
             let change = Request::ChangeRow { key, change: Box::new(request(Vec::new())) };
             let changing = core.shard.call(tablet, change);

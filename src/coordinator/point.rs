@@ -17,7 +17,8 @@ use std::sync::Arc;
 impl Session {
     /// Reads one row; the batch has one row or none.
     pub(super) async fn point_read(&mut self, read: &PointRead, context: &Arc<Context>) -> Result<Batch> {
-        let Some((shard, user_key)) = locate(&read.table, &read.key, &self.catalog(), context)? else {
+        let find = |session: &mut Session| locate(&read.table, &read.key, &session.catalog(), context);
+        let Some((shard, user_key)) = self.evaluate_only(&read.key, find).await? else {
             return Ok(read.no_rows());
         };
         let guard: Option<Snapshot>;
@@ -55,7 +56,7 @@ impl Session {
         row::decode_columns(&bytes, &read.positions, &read.stored, &mut batch.columns)?;
         match &read.project {
             None => Ok(batch),
-            Some(expressions) => sql::expr::project(expressions, &batch, context),
+            Some(list) => self.evaluate_only(list, |_| sql::expr::project_at_once(list, &batch, context)).await,
         }
     }
 }

@@ -15,7 +15,7 @@ use crate::{
     error::{Effect, Error, Result},
     sql::{
         execute::memory::Held,
-        expr::Context,
+        expr::{Context, Expr},
         plan::{Body, ChangeFound, Statement},
     },
 };
@@ -143,7 +143,7 @@ impl Session {
                 let tag = if batch.rows == 0 { "SELECT 0" } else { "SELECT 1" };
                 Run::Rows { batches: Kept::of(batch), tag: tag.into() }
             }
-            Body::Query(node) => Run::Query(Box::new(self.query(node, context)?)),
+            Body::Query(node) => Run::Query(self.evaluate(|session| session.query(node, context).map(Box::new)).await?),
             _ => return Err(Error::internal("not a read")),
         };
         Ok(())
@@ -340,6 +340,22 @@ impl Session {
         let cancel = self.cancel.clone();
         let core = self.core.clone();
         cancel.race(query.next(&core)).await
+    }
+
+    /// Runs synchronous work that evaluates expressions, so that it yields to other tasks and stops with the statement.
+    pub(super) async fn evaluate<T>(&mut self, work: impl FnOnce(&mut Session) -> Result<T>) -> Result<T> {
+        let (cancel, core) = (self.cancel.clone(), self.core.clone());
+        cancel.race(core.shard.env().run_preemptible(|| work(self))).await
+    }
+
+    /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
+    pub(super) async fn evaluate_only<T>(
+        &mut self,
+        expressions: &[Expr],
+        work: impl FnOnce(&mut Session) -> Result<T>,
+    ) -> Result<T> {
+        let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
+        if expressions.iter().all(is_leaf) { work(self) } else { Box::pin(self.evaluate(work)).await }
     }
 
     /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.

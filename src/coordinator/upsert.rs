@@ -97,7 +97,7 @@ impl Session {
         context: &Arc<Context>,
     ) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
-        let mut input = self.insert_input(&insert.input, context)?;
+        let mut input = self.evaluate(|session| session.insert_input(&insert.input, context)).await?;
         let view = self.read_view();
         self.begin_statement();
         let (catalog, budget) = (self.catalog(), self.core.shard.scratch().budget().clone());
@@ -112,7 +112,7 @@ impl Session {
                 rows += changed.rows as u64;
                 self.route(&mut router, writes).await.map_err(too_late)?;
                 if let Some(project) = &insert.returning {
-                    returned.push(expr::project(project, &changed, context)?)?;
+                    self.evaluate(|_| returned.push_projected(project, &changed, context)).await?;
                 }
                 self.core.shard.env().yield_if_needed().await;
             }
@@ -140,7 +140,8 @@ impl Session {
         let mut changed = Batch::new(upsert.columns.1.iter().map(|(data_type, _)| *data_type));
         for (number, proposed) in proposed.into_iter().enumerate() {
             let found = upsert.found(&proposed, &there.values, &rows.values)?;
-            let Some((more, values)) = upsert.decide(proposed, found, part.slice(number, 1))? else { continue };
+            let decided = self.evaluate(|_| upsert.decide(proposed, found, part.slice(number, 1))).await?;
+            let Some((more, values)) = decided else { continue };
             writes.extend(more);
             changed.push_row(upsert.columns.0.iter().map(|&position| values[position].clone()));
         }

@@ -115,6 +115,11 @@ impl Transactions {
         self.0.state.borrow_mut().open.entry(transaction).and_modify(|open| open.is_confirmed = true);
     }
 
+    /// Fails if the writer's statement was rolled back, or its transaction has ended.
+    pub(crate) fn check_open(&self, writer: &Writer) -> Result<(), Failure> {
+        writer.open(&mut self.0.state.borrow_mut()).map(drop)
+    }
+
     /// Buffers writes of an open transaction that [`Transactions::begin`] made known.
     pub async fn write(&self, writer: &Writer, writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
         self.check_space()?;

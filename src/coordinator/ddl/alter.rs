@@ -82,7 +82,9 @@ impl Session {
         }
         let missing = match &default {
             None => Value::Null,
-            Some(default) => sql::expr::constant(default, &self.context(Vec::new()))?,
+            Some(default) => {
+                self.evaluate(|session| sql::expr::constant(default, &session.context(Vec::new()))).await?
+            }
         };
         if column.not_null && matches!(missing, Value::Null) && !self.is_empty(table).await? {
             return Err(contains_nulls(table, &column.name));

@@ -106,7 +106,12 @@ impl Session {
                 };
                 let values: Vec<Value> = from.columns.iter().map(value).collect();
                 let row_id = self.core.row_id(into);
-                for write in make(&layout, &key, &values, row_id)? {
+                // Only the default of an added column is an expression.
+                let writes = match into.columns.len() > from.columns.len() {
+                    true => self.evaluate(|_| make(&layout, &key, &values, row_id)).await?,
+                    false => make(&layout, &key, &values, row_id)?,
+                };
+                for write in writes {
                     loader.push_write(&write, 0)?;
                 }
                 if loader.is_full() {

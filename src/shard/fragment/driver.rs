@@ -27,8 +27,6 @@ pub struct Driver {
     /// By the executor's numbers; `None` where one has ended.
     sources: Vec<Option<Feed>>,
     modifier: Option<Modifier>,
-    /// The only row that is to be changed, not locked yet.
-    to_lock: Option<Vec<u8>>,
     /// What the tablet must hold, and when; looked at before anything is read.
     unchecked: Option<(ReadView, Vec<PartitionId>)>,
     /// Rows that there is no memory for.
@@ -77,10 +75,6 @@ impl Driver {
                 Some(Modifier::new(tablet.clone(), modify, writer, scan, context.clone(), view)?)
             }
         };
-        let to_lock = match (&modifier, &sources[..]) {
-            (Some(_), [Some(Feed::Own(source))]) => source.only_key().map(<[u8]>::to_vec),
-            _ => None,
-        };
         let sent = watched.then(|| execute::Sent {
             node: tablet.shard.node(),
             shard: tablet.shard.id(),
@@ -89,19 +83,20 @@ impl Driver {
         });
         let brought = Vec::new();
         let unchecked = Some((view, partitions));
-        Ok(Driver { tablet, executor, sources, modifier, to_lock, unchecked, scratch, sent, brought, context })
+        Ok(Driver { tablet, executor, sources, modifier, unchecked, scratch, sent, brought, context })
     }
 
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
     async fn lock_first(&mut self) -> Result<()> {
-        let (Some(key), Some(modifier)) = (self.to_lock.take(), &mut self.modifier) else { return Ok(()) };
-        let snapshot = modifier.lock(&key).await?;
-        if let Some((view, _)) = &mut self.unchecked {
-            view.snapshot = snapshot;
-        }
-        if let Some(Some(Feed::Own(source))) = self.sources.first_mut() {
-            source.move_to(snapshot);
-        }
+        let (Some((view, _)), Some(modifier), [Some(Feed::Own(source))]) =
+            (&mut self.unchecked, &mut self.modifier, &mut self.sources[..])
+        else {
+            return Ok(());
+        };
+        source.evaluate_bounds().await?;
+        let Some(key) = source.only_key() else { return Ok(()) };
+        view.snapshot = modifier.lock(key).await?;
+        source.move_to(view.snapshot);
         Ok(())
     }
 
@@ -127,7 +122,12 @@ impl Driver {
         self.lock_first().await?;
         self.check_holds().await?;
         loop {
-            match self.executor.next()? {
+            if let Some(modifier) = &mut self.modifier
+                && let Some(returned) = modifier.change_more().await?
+            {
+                return Ok(Some(returned));
+            }
+            match self.tablet.shard.env().run_preemptible(|| self.executor.next()).await? {
                 Step::Need(number) => {
                     let began = self.executor.is_watched().then(|| self.tablet.shard.env().now());
                     let batch = match self.sources.get_mut(number).and_then(Option::as_mut) {
@@ -155,12 +155,7 @@ impl Driver {
                 Step::Batch(batch) if batch.rows == 0 => self.tablet.shard.env().yield_if_needed().await,
                 Step::Batch(batch) => match &mut self.modifier {
                     None => return Ok(Some(batch)),
-                    Some(modifier) => {
-                        let returned = modifier.change(batch).await?;
-                        if returned.is_some() {
-                            return Ok(returned);
-                        }
-                    }
+                    Some(modifier) => modifier.take(batch),
                 },
                 Step::Done => return Ok(None),
             }

@@ -8,6 +8,7 @@ use super::{Modify, ModifyKind, Summary, join_all};
 use crate::{
     base::{
         batch::{Batch, Column},
+        fiber,
         ids::TabletId,
         key,
         time::Timestamp,
@@ -24,10 +25,22 @@ use crate::{
     },
     txn::Writer,
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
 
 /// Bytes of writes for other cores that are kept for the summary; beyond it they are sent.
 const REMOTE_BYTES_MAX: usize = 1 << 20;
+
+/// Work of turning a row into writes, in the units of [`fiber::charge`].
+const ROW_UNITS: usize = 500;
+
+/// A batch whose rows are being changed.
+#[derive(Default)]
+struct Pending {
+    batch: Batch,
+    done: usize,
+    /// Rows that are changed at once.
+    portion_rows: usize,
+}
 
 /// Turns rows into writes.
 pub struct Modifier {
@@ -39,6 +52,7 @@ pub struct Modifier {
     view: ReadView,
     /// Stored position of each column that the scan puts out, before the key.
     positions: Vec<usize>,
+    pending: Pending,
     summary: Summary,
     remote_bytes: usize,
     /// The summary was taken: the coordinator knows of everything.
@@ -69,6 +83,7 @@ impl Modifier {
             context,
             view,
             positions,
+            pending: Pending::default(),
             summary,
             remote_bytes: 0,
             told: false,
@@ -89,35 +104,54 @@ impl Modifier {
         Ok(snapshot)
     }
 
-    /// Changes the rows of a batch; gives what RETURNING asks for. Long new values are made of fewer rows at once.
-    pub async fn change(&mut self, batch: Batch) -> Result<Option<Batch>> {
-        let mut returned: Option<Batch> = None;
-        let (mut done, mut rows) = (0, batch.rows);
-        while done < batch.rows {
-            let portion;
-            let wanted = match rows == batch.rows {
-                true => &batch,
-                false => {
-                    portion = batch.slice(done, rows);
-                    &portion
-                }
-            };
-            match self.writes(wanted) {
-                Err(error) if wanted.rows > 1 && expr::is_too_much(&error) => rows = wanted.rows / 2,
-                made => {
-                    let more = self.write(made?, wanted.rows).await?;
-                    done += wanted.rows;
-                    match &mut returned {
-                        Some(returned) => more.iter().for_each(|more| returned.append(more)),
-                        None => returned = more,
-                    }
-                }
-            }
-        }
-        Ok(returned)
+    /// Evaluates expressions of the statement. The work stops when the statement is rolled back: a request for a single row
+    /// is not dropped with its caller, so that is how it learns of a timeout or a cancel request.
+    pub async fn evaluate<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        // It needs no waker: the work is ready again after each slice.
+        let rolled_back = poll_fn(|_| match self.tablet.transactions.check_open(&self.writer) {
+            Ok(()) => Poll::Pending,
+            Err(failure) => Poll::Ready(Err(self.tablet.error(failure))),
+        });
+        futures_lite::future::or(self.tablet.shard.env().run_preemptible(work), rolled_back).await
     }
 
-    async fn write(&mut self, (writes, changed): (Vec<Write>, Batch), rows: usize) -> Result<Option<Batch>> {
+    /// Takes rows for [`Modifier::change_more`], which has changed all earlier ones.
+    pub fn take(&mut self, batch: Batch) {
+        self.pending = Pending { done: 0, portion_rows: batch.rows, batch };
+    }
+
+    /// Changes the rows that were taken until RETURNING has some to show; `None` when all are changed. Long new values are
+    /// made of fewer rows at once.
+    pub async fn change_more(&mut self) -> Result<Option<Batch>> {
+        while self.pending.done < self.pending.batch.rows {
+            let Pending { batch, done, portion_rows } = &self.pending;
+            let rows = (*portion_rows).min(batch.rows - done);
+            let made = self.evaluate(|| match rows == batch.rows {
+                true => self.writes(batch),
+                false => self.writes(&batch.slice(*done, rows)),
+            });
+            let made = made.await;
+            let (writes, returned) = match made {
+                Err(error) if rows > 1 && expr::is_too_much(&error) => {
+                    self.pending.portion_rows = rows / 2;
+                    continue;
+                }
+                made => made?,
+            };
+            self.pending.done += rows;
+            if self.pending.done == self.pending.batch.rows {
+                self.pending = Pending::default();
+            }
+            self.write(writes).await?;
+            self.summary.rows += rows as u64;
+            if returned.is_some() {
+                return Ok(returned);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn write(&mut self, writes: Vec<Write>) -> Result<()> {
         let mut local = Vec::with_capacity(writes.len());
         for write in writes {
             let owner = key::split(&write.key)
@@ -135,16 +169,11 @@ impl Modifier {
         if self.remote_bytes > REMOTE_BYTES_MAX {
             self.send_remote().await?;
         }
-        self.summary.rows += rows as u64;
-        match &self.modify.returning {
-            None => Ok(None),
-            Some(expressions) => expr::project(expressions, &changed, &self.context).map(Some),
-        }
+        Ok(())
     }
 
-    /// The writes for a batch of rows, and the rows as RETURNING sees them: live columns, new values (old ones of deleted
-    /// rows).
-    fn writes(&self, batch: &Batch) -> Result<(Vec<Write>, Batch)> {
+    /// The writes for a batch of rows, and what RETURNING makes of their new values (of the old ones of deleted rows).
+    fn writes(&self, batch: &Batch) -> Result<(Vec<Write>, Option<Batch>)> {
         let table = self.modify.table.clone();
         let layout = Layout::new(&table, &self.keyspace);
         let assigned: Vec<(usize, Column)> = match &self.modify.kind {
@@ -162,6 +191,7 @@ impl Modifier {
         };
         let mut writes = Vec::with_capacity(batch.rows);
         for row in 0..batch.rows {
+            fiber::charge(ROW_UNITS);
             let Value::Bytea(key) = keys.value(row) else {
                 return Err(Error::internal("a change of rows without their keys"));
             };
@@ -187,7 +217,8 @@ impl Modifier {
                 changed.push_row(table.live_columns().map(|(position, _)| after[position].clone()));
             }
         }
-        Ok((writes, changed))
+        let project = |expressions| expr::project_at_once(expressions, &changed, &self.context);
+        Ok((writes, self.modify.returning.as_ref().map(project).transpose()?))
     }
 
     /// Sends the writes for other cores there.

@@ -35,10 +35,15 @@ impl Tablet {
         checked.map_err(|failure| self.error(failure))?;
         self.confirm_again().await?;
         let is_wanted = match &scan.filter {
-            Some(filter) if batch.rows > 0 => predicate(filter, &batch, &context)? == [true],
+            Some(filter) if batch.rows > 0 => {
+                modifier.evaluate(|| predicate(filter, &batch, &context)).await? == [true]
+            }
             _ => batch.rows > 0,
         };
-        let returned = if is_wanted { modifier.change(batch).await? } else { None };
+        if is_wanted {
+            modifier.take(batch);
+        }
+        let returned = modifier.change_more().await?;
         let mut summary = modifier.take_summary();
         if context.is_copy() {
             summary.setting_changes = context.take_setting_changes();

@@ -51,6 +51,8 @@ pub struct Source {
     plan: plan::Scan,
     keyspace: Arc<Keyspace>,
     view: ReadView,
+    /// What the ranges are made from, until they are.
+    unevaluated: Option<(Vec<PartitionId>, Arc<Context>)>,
     /// Ranges not begun, last one first.
     ranges: Vec<Range>,
     scan: Option<Scan>,
@@ -74,29 +76,27 @@ impl Source {
         tablet: Tablet,
         plan: plan::Scan,
         partitions: &[PartitionId],
-        context: &Context,
+        context: &Arc<Context>,
         view: ReadView,
     ) -> Result<Source> {
         let catalog = tablet.shard.catalog();
         let keyspace = catalog.keyspace(plan.table.keyspace).cloned();
         let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
-        let mut ranges = ranges(&plan, &keyspace, partitions, context)?;
-        let lanes = plan.ordered.then(|| Lanes::new(std::mem::take(&mut ranges), plan.reverse));
-        ranges.reverse();
         let covered = if plan.covered { Some(Covered::new(&plan)?) } else { None };
         let batch_rows = plan.first_rows.clamp(1, FIRST_ROWS_MAX);
         let wanted = wanted(&plan)?;
-        let is_point = lanes.is_none() && is_point(&plan)?;
+        let is_point = !plan.ordered && is_point(&plan)?;
         let scan = None;
         Ok(Source {
             tablet,
             plan,
             keyspace,
             view,
-            ranges,
+            unevaluated: Some((partitions.to_vec(), context.clone())),
+            ranges: Vec::new(),
             scan,
             is_point,
-            lanes,
+            lanes: None,
             covered,
             batch_rows,
             wanted,
@@ -104,7 +104,18 @@ impl Source {
         })
     }
 
-    /// The only key that will be read, if the bounds give one.
+    /// Turns the scan's bounds into key ranges, unless that was done.
+    pub async fn evaluate_bounds(&mut self) -> Result<()> {
+        let Some((partitions, context)) = &self.unevaluated else { return Ok(()) };
+        let evaluate = || ranges(&self.plan, &self.keyspace, partitions, context);
+        let mut ranges = self.tablet.shard.env().run_preemptible(evaluate).await?;
+        self.lanes = self.plan.ordered.then(|| Lanes::new(std::mem::take(&mut ranges), self.plan.reverse));
+        ranges.reverse();
+        (self.ranges, self.unevaluated) = (ranges, None);
+        Ok(())
+    }
+
+    /// The only key that will be read, if the evaluated bounds give one.
     pub fn only_key(&self) -> Option<&[u8]> {
         match (self.is_point, &self.ranges[..]) {
             (true, [(Bound::Included(key), _)]) => Some(key),
@@ -119,6 +130,7 @@ impl Source {
 
     /// The next rows within the bounds; `None` at the end. (The executor applies the filter.)
     pub async fn next(&mut self) -> Result<Option<Batch>> {
+        self.evaluate_bounds().await?;
         let mut batch = self.empty();
         match self.plan.index {
             _ if self.is_point => self.read_row(&mut batch).await?,

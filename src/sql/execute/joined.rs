@@ -7,6 +7,7 @@
 use crate::{
     base::{
         batch::{Batch, Column, ColumnData, selected},
+        fiber,
         limits::{BATCH_ROWS, COMPUTED_BYTES_MAX},
         types::DataType,
         value::Value,
@@ -144,6 +145,7 @@ impl Joiner {
             return Ok(done.map(|probe| self.trailing(probe)).unwrap_or_default());
         }
         let mut joined = beside(probe.left.take(&lefts), self.right.take(&rights));
+        fiber::charge(joined.rows + joined.held_bytes());
         let kept: Vec<u32> = match &self.condition {
             None => (0..lefts.len() as u32).collect(),
             Some(condition) => selected(&predicate(condition, &joined, context)?),

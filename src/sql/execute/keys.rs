@@ -3,6 +3,7 @@
 use crate::{
     base::{
         batch::{Column, ColumnData},
+        fiber,
         types::TypeKind,
         value::{compare_floats, trim_blanks},
     },
@@ -73,6 +74,9 @@ pub(super) struct SortColumns {
     directions: Vec<Direction>,
 }
 
+/// Work of comparing two rows, in the units of [`fiber::charge`].
+const COMPARISON_UNITS: usize = 10;
+
 impl SortColumns {
     pub fn new(columns: Vec<Column>, keys: &[&SortKey]) -> SortColumns {
         SortColumns { columns, directions: keys.iter().map(|key| Direction::of(key)).collect() }
@@ -140,6 +144,7 @@ impl SortColumns {
         let mut keyed: Vec<(u64, u32)> =
             (0..self.rows()).map(|row| (prefix(first, row, direction), row as u32)).collect();
         keyed.sort_unstable_by(|a, b| {
+            fiber::charge(COMPARISON_UNITS);
             let order = a.0.cmp(&b.0).then_with(|| self.compare(a.1 as usize, b.1 as usize));
             order.then(a.1.cmp(&b.1))
         });

@@ -3,7 +3,7 @@
 //! An [`Executor`] does no I/O and waits for nothing. Its leaves are *sources*; when one runs dry, [`Executor::next`]
 //! answers [`Step::Need`] with the source's number, and whoever drives it feeds a batch (or the end) and asks again.
 //! A [`Step::Batch`] may be empty: then the executor worked for a while without a result, and the driver may yield.
-//! Who wants a statement to stop simply does not ask again.
+//! Drivers call it inside a [`fiber`](crate::base::fiber), so that a long step yields too and can be cancelled.
 //!
 //! Sources are numbered in preorder of the plan. The executor evaluates a scan's filter itself; the driver only reads
 //! rows within the scan's bounds. The sorted streams of a gather with `merge` are brought together by a
@@ -56,7 +56,7 @@ pub use types::output_types;
 pub use values::values;
 
 use crate::{
-    base::{batch::Batch, types::DataType},
+    base::{batch::Batch, sqlstate::SqlState, types::DataType},
     error::{Error, Result},
     sql::{
         expr::Context,
@@ -110,6 +110,8 @@ pub struct Executor {
     sources: Vec<Source>,
     environment: Environment,
     done: bool,
+    /// Still set after a step that was cancelled: its operators have lost rows.
+    in_step: bool,
     /// By source: the operators that wait for it.
     paths: Vec<Vec<usize>>,
 }
@@ -130,7 +132,7 @@ impl Executor {
         let measured = vec![Measured { runs: 1, ..Measured::default() }; leaves.operators.unwrap_or(0)];
         let (spill, waiting) = (Spill::default(), Vec::new());
         let environment = Environment { context, inputs, memory, spill, budget: 0, clock, measured, waiting };
-        Ok(Executor { root, sources: leaves.sources, environment, done: false, paths: leaves.paths })
+        Ok(Executor { root, sources: leaves.sources, environment, done: false, in_step: false, paths: leaves.paths })
     }
 
     /// Whether what the operators do is measured.
@@ -162,9 +164,14 @@ impl Executor {
         if self.done {
             return Ok(Step::Done);
         }
+        if std::mem::replace(&mut self.in_step, true) {
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "a cancelled query cannot be resumed"));
+        }
         self.environment.budget = STEP_BATCHES_MAX;
         self.environment.waiting.clear();
-        let step = self.root.next(&mut self.environment)?;
+        let step = self.root.next(&mut self.environment);
+        self.in_step = false;
+        let step = step?;
         if matches!(step, Step::Done) {
             self.finish();
         }

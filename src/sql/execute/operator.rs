@@ -32,6 +32,10 @@ use crate::{
 };
 use std::sync::Arc;
 
+/// Work of one call of an operator, and of one value passing through it, in the units of [`fiber::charge`].
+const STEP_UNITS: usize = 100;
+const CELL_UNITS: usize = 2;
+
 /// What operators share.
 pub(crate) struct Environment {
     pub context: Arc<Context>,
@@ -95,6 +99,7 @@ fn is_correlated(expr: &Expr) -> bool {
 impl Operator {
     /// Builds the operators of a plan; its leaves are added to `sources` in preorder.
     pub fn build(node: &Node, context: &Context, sources: &mut Leaves) -> Result<Operator> {
+        fiber::charge(STEP_UNITS);
         let number = sources.operators;
         sources.operators = number.map(|number| number + 1);
         sources.path.extend(number);
@@ -183,7 +188,12 @@ impl Operator {
 
     /// The next rows, possibly none in a batch.
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
-        fiber::recurse(|| self.next_of(environment))
+        let step = fiber::recurse(|| self.next_of(environment))?;
+        // For what the operator above does with the rows: hashing, copying, comparing.
+        if let Step::Batch(batch) = &step {
+            fiber::charge(STEP_UNITS + batch.rows * batch.columns.len().max(1) * CELL_UNITS);
+        }
+        Ok(step)
     }
 
     /// What it has needed so far.

@@ -4,12 +4,16 @@ use super::{Step, operator::Environment};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
+        fiber,
         limits::{BATCH_ROWS, COMPUTED_BYTES_MAX},
         types::DataType,
     },
     error::Result,
     sql::expr::{Context, Expr, constant},
 };
+
+/// Work of one value, in the units of [`fiber::charge`].
+const VALUE_UNITS: usize = 50;
 
 pub(crate) struct Values {
     rows: Vec<Vec<Expr>>,
@@ -40,6 +44,7 @@ pub fn values(rows: &[Vec<Expr>], types: &[DataType], context: &Context) -> Resu
     for row in rows {
         let values = row.iter().map(|expr| constant(expr, context)).collect::<Result<Vec<_>>>()?;
         bytes += values.iter().map(value_bytes).sum::<usize>();
+        fiber::charge(VALUE_UNITS * values.len());
         batch.push_row(values);
         if bytes > COMPUTED_BYTES_MAX {
             break;
