@@ -30,6 +30,8 @@ use options::Options;
 use progress::Progress;
 use report::{Report, TargetReport};
 use std::{
+    fs::OpenOptions,
+    io::{ErrorKind, Write},
     path::Path,
     process::ExitCode,
     sync::{
@@ -59,7 +61,7 @@ fn main() -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_WRONG),
         Err(message) => {
-            eprintln!("error: {message}");
+            progress::note(&format!("error: {message}"));
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -68,6 +70,9 @@ fn main() -> ExitCode {
 /// Everything; tells whether all was right.
 async fn run(options: &Options) -> Result<bool, String> {
     options.plan()?; // complain before anything is touched
+    for path in options.json.iter().filter(|path| !is_stdout(path)).chain(&options.html) {
+        check_writable(path)?;
+    }
     let mut clusters = vec![Cluster::parse(&options.target)?];
     if !options.compare.is_empty() {
         clusters.push(Cluster::parse(&options.compare)?);
@@ -97,7 +102,7 @@ async fn stop_on_interrupt(stop: Arc<AtomicBool>) {
         if stop.swap(true, Ordering::Relaxed) {
             std::process::exit(130);
         }
-        eprintln!("\nending early; once more to quit at once");
+        progress::note("\nending early; press Ctrl-C again to quit at once");
     }
 }
 
@@ -136,20 +141,43 @@ async fn run_target(
     Ok(TargetReport::new(cluster, version, set_up_s, outcomes, verifications))
 }
 
-/// Prints and writes what was asked for.
+/// Writes and prints the reports. One that fails does not keep the others from being written.
 fn publish(options: &Options, report: &Report) -> Result<(), String> {
-    let to_stdout = options.json.as_deref() == Some(Path::new("-"));
-    if !to_stdout {
-        println!("{}", report::text::render(report).trim());
+    let json = serde_json::to_string_pretty(report).map_err(|cause| cause.to_string())? + "\n";
+    let json_file = options.json.as_deref().filter(|path| !is_stdout(path));
+    let outcomes = [
+        json_file.map_or(Ok(()), |path| write_file(path, &json)),
+        options.html.as_deref().map_or(Ok(()), |path| write_file(path, &report::html::render(report))),
+        match options.json.as_deref().is_some_and(is_stdout) {
+            true => print(&json),
+            false => print(&format!("{}\n", report::text::render(report).trim())),
+        },
+    ];
+    outcomes.into_iter().collect()
+}
+
+fn is_stdout(path: &Path) -> bool {
+    path == Path::new("-")
+}
+
+/// A reader that has gone, as after `| head`, is no error.
+fn print(text: &str) -> Result<(), String> {
+    match std::io::stdout().write_all(text.as_bytes()) {
+        Err(cause) if cause.kind() != ErrorKind::BrokenPipe => Err(format!("cannot write to standard output: {cause}")),
+        _ => Ok(()),
     }
-    if let Some(path) = &options.json {
-        let json = serde_json::to_string_pretty(report).map_err(|cause| cause.to_string())? + "\n";
-        if to_stdout { print!("{json}") } else { write_file(path, &json)? }
-    }
-    if let Some(path) = &options.html {
-        write_file(path, &report::html::render(report))?;
-    }
-    Ok(())
+}
+
+/// Fails before the run if its report could not be saved. Leaves the file as it was.
+fn check_writable(path: &Path) -> Result<(), String> {
+    let checked = match std::fs::metadata(path) {
+        // Opening and closing a named pipe would end its reader.
+        Ok(metadata) if !metadata.is_file() && !metadata.is_dir() => Ok(()),
+        Ok(_) => OpenOptions::new().append(true).open(path).map(drop),
+        Err(_) if path.is_symlink() => Ok(()),
+        Err(_) => std::fs::File::create_new(path).and_then(|_| std::fs::remove_file(path)),
+    };
+    checked.map_err(|cause| format!("cannot write {}: {cause}", path.display()))
 }
 
 fn write_file(path: &Path, text: &str) -> Result<(), String> {

@@ -3,13 +3,18 @@
 use crate::statistics::{Interval, Statistics};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::{
-    io::IsTerminal,
+    io::{IsTerminal, Write},
     sync::atomic::Ordering,
     time::{Duration, Instant},
 };
 
 /// Seconds between lines when standard error is not a terminal.
 const PLAIN_EVERY_S: f64 = 5.0;
+
+/// Writes a line to standard error. Unlike `eprintln!` it does not panic when that is closed.
+pub fn note(line: &str) {
+    let _ = writeln!(std::io::stderr(), "{line}");
+}
 
 /// Shows how far a target is.
 pub struct Progress {
@@ -34,7 +39,7 @@ impl Progress {
     pub fn say(&self, what: &str) {
         self.bar.set_message(what.to_string());
         if !self.terminal {
-            eprintln!("{what}");
+            note(what);
         }
     }
 
@@ -47,7 +52,7 @@ impl Progress {
     pub fn show(&mut self, interval: &Interval, statistics: &Statistics) {
         let line = self.line(interval, statistics);
         if !self.terminal && interval.at_s >= self.next_plain_s {
-            eprintln!("{line}");
+            note(&line);
             self.next_plain_s = interval.at_s + PLAIN_EVERY_S;
         }
         self.bar.set_message(line);

@@ -124,6 +124,19 @@ impl Report {
         self.targets.iter().any(|target| target.operations == 0 && target.failed > 0)
     }
 
+    /// The outcome in one line, which heads every report.
+    pub fn verdict(&self) -> &'static str {
+        if !self.is_right() {
+            "FAILED: answers or stored rows were wrong, or could not be read back"
+        } else if self.is_barren() {
+            "FAILED: no request was answered"
+        } else if self.targets.iter().any(|target| target.verifications.is_empty()) {
+            "UNCHECKED: no answer was wrong, but the stored rows were not read back"
+        } else {
+            "PASSED: all answers and stored rows were right"
+        }
+    }
+
     /// Whether every answer and every stored row was right.
     pub fn is_right(&self) -> bool {
         let right =

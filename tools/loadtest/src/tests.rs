@@ -227,6 +227,18 @@ fn reports_show_all_of_it() {
             && !page.contains("<one>")
             && page.ends_with("</html>")
     );
+    assert!(text.starts_with("FAILED") && page.contains("</h1><p><strong>FAILED"), "{text}");
     let json = serde_json::to_value(&report).expect("JSON");
     assert_eq!(json["targets"][0]["verifications"][0]["lost"], 1);
+}
+
+#[test]
+fn a_report_path_is_checked_without_changing_it() {
+    let path = std::env::temp_dir().join(format!("loadtest-report-{}", std::process::id()));
+    assert!(crate::check_writable(&path.join("x.html")).is_err());
+    assert!(crate::check_writable(&path).is_ok() && !path.exists());
+    std::fs::write(&path, "earlier").expect("a file");
+    assert!(crate::check_writable(&path).is_ok());
+    assert_eq!(std::fs::read_to_string(&path).expect("the file"), "earlier");
+    std::fs::remove_file(&path).expect("the file");
 }

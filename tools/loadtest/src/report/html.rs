@@ -35,10 +35,11 @@ svg.addEventListener('mouseleave',function(){cursor.style.visibility='hidden';re
 
 /// The page.
 pub fn render(report: &Report) -> String {
-    let name = report.workload.name();
+    let (name, verdict) = (report.workload.name(), report.verdict());
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>{name}</title>\
-         <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style><h1>Load test: {name}</h1><p>"
+         <meta name=\"viewport\" content=\"width=device-width\"><style>{STYLE}</style><h1>Load test: {name}</h1>\
+         <p><strong>{verdict}</strong></p><p>"
     );
     for (target, colour) in report.targets.iter().zip(COLOURS) {
         let _ = write!(page, "<span class=\"key\" style=\"background:{colour}\"></span>{}", escape(&target.target));
@@ -136,6 +137,7 @@ fn plot(title: &str, unit: &str, report: &Report, value: impl Fn(&Interval) -> f
         let at = x(0.0);
         let _ =
             write!(svg, "<line class=\"grid\" x1=\"{at:.1}\" x2=\"{at:.1}\" y1=\"{TOP}\" y2=\"{}\"/>", HEIGHT - BOTTOM);
+        let _ = write!(svg, "<text x=\"{}\" y=\"{}\">warm-up</text>", LEFT + 4.0, HEIGHT - BOTTOM - 6.0);
     }
     let _ = write!(svg, "<line class=\"cursor\" y1=\"{TOP}\" y2=\"{}\"/></svg>", HEIGHT - BOTTOM);
     let (data, span) = (data(&lines), span(low, high));

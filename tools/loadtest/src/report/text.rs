@@ -4,9 +4,9 @@ use super::{KindLatencies, Percentiles, Report, TargetReport};
 use crate::{outages::Unavailability, verify::Verification};
 use distdb::cli::table;
 
-/// All targets, then the ratios.
+/// The verdict, all targets, then the ratios.
 pub fn render(report: &Report) -> String {
-    let mut text = String::new();
+    let mut text = format!("{}\n", report.verdict());
     for target in &report.targets {
         text.push_str(&render_target(report, target));
     }
