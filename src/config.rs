@@ -187,6 +187,12 @@ pub const SETTINGS: &[Setting] = &[
     },
 ];
 
+/// Expands a leading `~` as a shell does: no shell sees a path in a file, a variable or `--flag=~/path`.
+pub(crate) fn expand_home(path: PathBuf) -> Result<PathBuf> {
+    // Release 0.1.0 took `~` literally. What it stored there must not seem lost.
+    if path.exists() { Ok(path) } else { parse::expand_home(path, std::env::home_dir()) }
+}
+
 /// A file for what a node says that is started by another process; what is there stays.
 pub fn open_log(path: &Path) -> Result<File> {
     let opened = OpenOptions::new().create(true).append(true).open(path);

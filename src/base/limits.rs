@@ -122,6 +122,8 @@ pub const WIRE_DEPTH_MAX: usize = 4000;
 pub const WIRE_REPEATED_BYTES_MAX: usize = 64 << 20;
 /// Rows of a batch that travels between nodes.
 pub const WIRE_BATCH_ROWS_MAX: usize = 1 << 20;
+/// Bytes of log lines that wait for standard error to take them; further lines are dropped.
+pub const LOG_QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Shards (cores) of a node.
 pub const SHARDS_MAX: usize = 1024;
 /// Bytes in the body of a frame between nodes: a record of the log has room, for what one node has written the others must be

@@ -1,13 +1,14 @@
 //! `distdb backup`: a copy of a running node.
 
 use super::{
+    complain,
     door::Door,
     http,
     progress::{bytes, with_bar},
     say, show,
 };
 use crate::{
-    Result,
+    Result, config,
     node::backup::{self, Made},
 };
 use clap::Args;
@@ -55,11 +56,12 @@ impl Backup {
     /// Copies, and says what came of it.
     pub fn run(self) -> Result<()> {
         let address = self.door.address()?;
+        let place = config::expand_home(self.place)?;
         let ask = Box::new(move |path: &str| http::post(address, path));
-        let made = with_bar("copying", |watch| backup::make(&self.place, self.keep.map(usize::from), ask, watch))?;
+        let made = with_bar("copying", |watch| backup::make(&place, self.keep.map(usize::from), ask, watch))?;
         for damage in &made.damage {
             let hint = "That backup cannot be restored: remove it. The new one is whole.";
-            eprint!("{}", say("warning", &damage.clone().with_hint(hint)));
+            complain(&say("warning", &damage.clone().with_hint(hint)));
         }
         show(&render(&made));
         Ok(())

@@ -1,7 +1,11 @@
 //! `distdb cert`: the certificates by which the nodes of a cluster know each other.
 
 use super::show;
-use crate::{Result, config::certificates, env::wall_seconds};
+use crate::{
+    Result,
+    config::{self, certificates},
+    env::wall_seconds,
+};
 use clap::{Args, Subcommand};
 use std::path::PathBuf;
 
@@ -76,12 +80,18 @@ struct Folder {
     certs_dir: PathBuf,
 }
 
+impl Folder {
+    fn path(self) -> Result<PathBuf> {
+        config::expand_home(self.certs_dir)
+    }
+}
+
 impl Cert {
     /// Makes, or reads, and says what.
     pub fn run(self) -> Result<()> {
         match self.command {
             Command::Init { folder, cluster, days } => {
-                let files = certificates::create_authority(&folder.certs_dir, &cluster, days)?;
+                let files = certificates::create_authority(&folder.path()?, &cluster, days)?;
                 show(&format!(
                     "made the authority of cluster {cluster}\n  {}  for every node\n  {}  secret: with it nodes are added\n",
                     files.certificate.display(),
@@ -89,7 +99,7 @@ impl Cert {
                 ));
             }
             Command::Node { folder, node_id, host, days } => {
-                let (files, cluster) = certificates::create_node(&folder.certs_dir, &node_id, &host, days)?;
+                let (files, cluster) = certificates::create_node(&folder.path()?, &node_id, &host, days)?;
                 show(&format!(
                     "made the certificate of node {node_id} of cluster {cluster}\n  {}\n  {}  secret: for this node alone\n",
                     files.certificate.display(),
@@ -97,7 +107,7 @@ impl Cert {
                 ));
             }
             Command::Check { folder, node_id } => {
-                let (credentials, cluster) = certificates::load(&folder.certs_dir, &node_id)?;
+                let (credentials, cluster) = certificates::load(&folder.path()?, &node_id)?;
                 let now = wall_seconds();
                 let day = certificates::last_day(&credentials, &node_id, now)?;
                 show(&format!("fit for node {node_id} of cluster {cluster} until {day}\n"));

@@ -61,8 +61,9 @@ pub struct Demo {
 
 impl Demo {
     /// Ends when the cluster has stopped.
-    pub fn run(self) -> Result<()> {
-        crate::observe::logging::init("warn")?;
+    pub fn run(mut self) -> Result<()> {
+        self.dir = config::expand_home(self.dir)?;
+        super::start_logging("warn")?;
         self.make_certificates()?;
         shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
         match self.serve() {

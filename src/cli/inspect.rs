@@ -108,6 +108,8 @@ impl Inspect {
             Command::Key { key, look } => (Subject::Key(bytes_of(&key)?), look),
         };
         let (folders, core, limit) = (look.place.folders()?, look.core, look.limit);
+        // As for `distdb restore`, a directory of backups stands for the newest one.
+        let folders = folders.backups()?.into_iter().next().unwrap_or(folders);
         let report = with_bar("reading", |watch| inspect::inspect(folders, core, subject, limit, watch))?;
         match look.json {
             true => show(&format!("{}\n", json(&report))),
@@ -120,7 +122,7 @@ impl Inspect {
 /// All but the last of what is wrong is printed here; the last one is the command's own error.
 pub fn damaged(damage: &[Error]) -> Result<()> {
     let Some((last, others)) = damage.split_last() else { return Ok(()) };
-    others.iter().for_each(|error| eprint!("{}", super::report(error)));
+    others.iter().for_each(|error| super::complain(&super::report(error)));
     Err(last.clone())
 }
 
@@ -149,7 +151,7 @@ fn render(listing: &Listing) -> String {
     let mut rows = vec![listing.columns.iter().map(ToString::to_string).collect::<Vec<_>>()];
     rows.extend(listing.rows.iter().map(|row| row.iter().map(super::status::plain).collect()));
     let rows = if listing.rows.is_empty() { String::new() } else { table::render(&rows, true) };
-    format!("{}\n{rows}\n", listing.title)
+    format!("{}\n{rows}\n", table::printable(&listing.title))
 }
 
 #[cfg(test)]

@@ -28,7 +28,7 @@ mod version;
 /// The allocator of the `distdb` program.
 pub use mimalloc::MiMalloc as Allocator;
 
-use crate::{Error, base::sqlstate::SqlState};
+use crate::{Error, Result, base::sqlstate::SqlState, env::stderr, observe::logging};
 use clap::{Parser, Subcommand};
 use std::process::ExitCode;
 
@@ -89,6 +89,7 @@ enum Command {
 
 /// Understands the arguments of the process, runs the command and reports how it ended.
 pub fn main() -> ExitCode {
+    let _flush = FlushOnExit;
     let outcome = match CommandLine::parse().command {
         Command::Start(start) => start.run(),
         Command::Demo(demo) => demo.run(),
@@ -107,10 +108,30 @@ pub fn main() -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprint!("{}", report(&error));
+            complain(&report(&error));
             ExitCode::from(exit_code(&error))
         }
     }
+}
+
+/// Writes out the last log lines when `main` returns or unwinds.
+struct FlushOnExit;
+
+impl Drop for FlushOnExit {
+    fn drop(&mut self) {
+        stderr::flush();
+    }
+}
+
+/// For commands that run a node: from here on, nothing waits for standard error.
+fn start_logging(filter: &str) -> Result<()> {
+    stderr::detach().map_err(|error| Error::io("cannot start the thread that writes the log", error))?;
+    logging::init_with(filter, || stderr::Writer, stderr::is_terminal())
+}
+
+/// Writes to standard error; the exit status stays right if that fails.
+fn complain(text: &str) {
+    stderr::write(text.as_bytes());
 }
 
 /// Writes to standard output; a reader that has gone (`| head`) is no error.

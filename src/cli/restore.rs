@@ -47,7 +47,8 @@ impl Restore {
         let own_logs = self.wal_dir.is_some();
         let config = config::load_some([("data_dir", Some(self.data_dir)), ("wal_dir", self.wal_dir)])?;
         let (logs, data) = (config.wal_dir(), config.data_dir);
-        let restored = with_bar("restoring", |watch| backup::restore(&self.from, &data, &logs, watch))?;
+        let from = config::expand_home(self.from)?;
+        let restored = with_bar("restoring", |watch| backup::restore(&from, &data, &logs, watch))?;
         show(&render(&restored, &data, own_logs.then_some(&logs)));
         Ok(())
     }

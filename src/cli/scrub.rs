@@ -44,9 +44,21 @@ impl Scrub {
     /// Reads, and says what was found.
     pub fn run(self) -> Result<()> {
         let (folders, rate) = (self.place.folders()?, self.max_rate.map(|rate| u64::from(rate) << 20));
-        let scrubbed = with_bar("checking", |watch| scrub(folders, rate, watch))?;
-        show(&render(&scrubbed));
-        damaged(&scrubbed.damage)
+        let check = |folders| -> Result<_> {
+            let scrubbed = with_bar("checking", |watch| scrub(folders, rate, watch))?;
+            show(&render(&scrubbed));
+            Ok(scrubbed.damage)
+        };
+        let backups = folders.backups()?;
+        if backups.is_empty() {
+            return damaged(&check(folders)?);
+        }
+        let mut damage = Vec::new();
+        for backup in backups {
+            show(&format!("{}\n", backup.data.display()));
+            damage.extend(check(backup).unwrap_or_else(|error| vec![error]));
+        }
+        damaged(&damage)
     }
 }
 

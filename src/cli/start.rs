@@ -54,7 +54,7 @@ impl Start {
     /// Ends when the node has stopped.
     pub fn run(self) -> Result<()> {
         let (config, notes) = config::load(self.settings.0, self.config)?;
-        crate::observe::logging::init(&config.log)?;
+        super::start_logging(&config.log)?;
         for note in notes {
             tracing::warn!("{note}");
         }

@@ -59,10 +59,20 @@ impl Status {
 /// The plain members of an object as `name  value`, then each list of objects as a table of its own.
 fn render(value: &Value, ready: bool) -> String {
     let Value::Object(members) = value else { return format!("{}\n", plain(value)) };
-    let title = |key: &str| key.replace('_', " ");
-    let mut rows = vec![vec!["serves statements".to_string(), if ready { "yes" } else { "no" }.to_string()]];
+    // The keys are fixed by the first release; the text uses the manual's terms.
+    let title = |key: &str| match key {
+        "ailing_replicas" => "unhealthy replicas".into(),
+        "troubles" => "problems".into(),
+        key => key.replace('_', " "),
+    };
+    let mut rows = Vec::new();
+    if let Some(status) = value["status"].as_str() {
+        let first_problem = value["troubles"][0]["problem"].as_str();
+        rows.push(vec!["status".into(), first_problem.map_or(status.into(), |problem| format!("{status}: {problem}"))]);
+    }
+    rows.push(vec!["serves statements".to_string(), if ready { "yes" } else { "no" }.to_string()]);
     let mut tables = String::new();
-    for (key, value) in members {
+    for (key, value) in members.iter().filter(|(key, _)| *key != "status") {
         match value {
             Value::Array(items) if items.first().is_some_and(Value::is_object) => {
                 tables.push_str(&format!("\n{}\n{}", title(key), table::render(&objects(items), true)));

@@ -4,7 +4,7 @@
 /// numbers is aligned to the right.
 pub fn render(rows: &[Vec<String>], head: bool) -> String {
     let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let cell = |row: &Vec<String>, column: usize| row.get(column).cloned().unwrap_or_default();
+    let cell = |row: &Vec<String>, column: usize| row.get(column).map(|cell| printable(cell)).unwrap_or_default();
     let body = || rows.iter().skip(usize::from(head));
     let width = |column| rows.iter().map(|row| cell(row, column).chars().count()).max().unwrap_or(0);
     let number = |text: &str| text.is_empty() || text.parse::<f64>().is_ok();
@@ -22,6 +22,18 @@ pub fn render(rows: &[Vec<String>], head: bool) -> String {
     text
 }
 
+/// Text with control characters escaped: names come from users, and must not break lines or drive the terminal.
+pub(super) fn printable(text: &str) -> String {
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        match character.is_control() {
+            true => escaped.extend(character.escape_default()),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -32,5 +44,6 @@ mod tests {
         let rows: Vec<Vec<String>> = rows.iter().map(|row| row.map(String::from).to_vec()).collect();
         assert_eq!(render(&rows, true), "core  state\n   0  ready\n  10  joining\n");
         assert_eq!(render(&[vec!["a".into()], vec!["bb".into(), "c".into()]], false), "a\nbb  c\n");
+        assert_eq!(render(&[vec!["a\n\u{1b}[2Jä".into()]], false), "a\\n\\u{1b}[2Jä\n");
     }
 }

@@ -76,7 +76,7 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
     let copies = config.replication_factor;
     let seconds = config.replace_after.as_secs();
     let filter = &config.log;
-    let is_filter = !filter.trim().is_empty() && tracing_subscriber::EnvFilter::try_new(filter).is_ok();
+    let is_filter = crate::observe::logging::parse(filter).is_ok();
     [
         // More than there are processors is allowed: a data folder keeps its number when it moves to a smaller machine.
         rule(
@@ -119,7 +119,7 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
             "log",
             is_filter,
             format!("\"{filter}\" is not a log filter"),
-            "Use error, warn, info, debug or trace, or a filter as info,distdb::storage=debug.",
+            "Use error, warn, info, debug, trace or off, or a filter such as info,distdb::storage=debug.",
         ),
     ]
 }

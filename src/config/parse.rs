@@ -86,17 +86,17 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
     let defaults = NodeConfig::default();
     let port = |key, default| values.get(key).map_or(Ok(default), port);
     let cores = values.get("cores").map_or(Ok(machine.cores), number)?;
-    let folder = |key| values.get(key).map(|value| PathBuf::from(&value.text));
+    let folder = |key| values.get(key).map(directory).transpose();
     let text = |key| values.get(key).map(|value| value.text.clone());
     Ok(NodeConfig {
         node_id: text("node_id").unwrap_or(defaults.node_id),
         host: values.get("host").map_or(Ok(defaults.host), host)?,
         port: port("port", defaults.port)?,
         pg_port: port("pg_port", defaults.pg_port)?,
-        socket_dir: folder("socket_dir"),
+        socket_dir: folder("socket_dir")?,
         http_port: port("http_port", defaults.http_port)?,
-        data_dir: folder("data_dir").unwrap_or(defaults.data_dir),
-        wal_dir: folder("wal_dir"),
+        data_dir: folder("data_dir")?.unwrap_or(defaults.data_dir),
+        wal_dir: folder("wal_dir")?,
         cores,
         memory_bytes: values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), size)?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
@@ -108,10 +108,27 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         replace_after: values
             .get("replace_after")
             .map_or(Ok(defaults.replace_after), |value| number(value).map(Duration::from_secs))?,
-        certs_dir: folder("certs_dir"),
+        certs_dir: folder("certs_dir")?,
         log: text("log").unwrap_or(defaults.log),
         encode_all: defaults.encode_all,
     })
+}
+
+fn directory(value: &Value) -> Result<PathBuf> {
+    let expanded = super::expand_home(PathBuf::from(&value.text));
+    expanded.map_err(|error| value.refuse(error.message(), error.hint().unwrap_or_default()))
+}
+
+/// Replaces a leading `~` by `home`. `~user` is refused, and so is `~` without a home directory.
+pub(super) fn expand_home(path: PathBuf, home: Option<PathBuf>) -> Result<PathBuf> {
+    if !path.as_os_str().as_encoded_bytes().starts_with(b"~") {
+        return Ok(path);
+    }
+    match (path.strip_prefix("~"), home.filter(|home| home.is_absolute())) {
+        (Ok(rest), Some(home)) => Ok(home.join(rest)),
+        _ => Err(invalid(format!("cannot expand the ~ in \"{}\"", path.display()))
+            .with_hint("Give the full path. For a directory whose name starts with ~, put ./ in front.")),
+    }
 }
 
 fn port(value: &Value) -> Result<u16> {

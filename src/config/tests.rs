@@ -166,6 +166,16 @@ fn broken_files_are_refused_with_their_place() {
 }
 
 #[test]
+fn a_leading_tilde_is_the_home_directory() {
+    let expand = |path: &str| parse::expand_home(path.into(), Some("/home/ann".into())).ok();
+    assert_eq!(expand("~/db"), Some("/home/ann/db".into()));
+    assert_eq!(expand("~"), Some("/home/ann".into()));
+    assert_eq!(expand("./~/db"), Some("./~/db".into()));
+    assert!(parse::expand_home("~/db".into(), None).is_err());
+    assert!(complaint("data_dir", "~bob/db").starts_with("--data-dir: cannot expand the ~"));
+}
+
+#[test]
 fn sizes() {
     let cases = [
         ("512MiB", Some(512 << 20)),

@@ -169,7 +169,8 @@ impl Session {
         let catalog = core.shard.catalog();
         let Some(database) = catalog.database(name) else {
             let message = format!("database \"{name}\" does not exist");
-            return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message));
+            let hint = "Name a database when you connect. The default one is \"distdb\".";
+            return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message).with_hint(hint));
         };
         let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user)?;
         let cancel = Rc::new(Cancel::default());

@@ -28,6 +28,7 @@ pub mod queue;
 pub mod shutdown;
 pub mod signal;
 pub mod sim;
+pub(crate) mod stderr;
 mod task;
 #[cfg(test)]
 pub(crate) mod tests;

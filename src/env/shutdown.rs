@@ -127,6 +127,7 @@ fn wait_for_signals(mut reader: io::PipeReader) {
         let name = if i32::from(signal[0]) == libc::SIGINT { "SIGINT" } else { "SIGTERM" };
         if is_requested() {
             tracing::warn!("{name} again: stopping at once");
+            super::stderr::flush();
             std::process::exit(128 + i32::from(signal[0]));
         }
         tracing::info!("{name}: stopping");

@@ -49,19 +49,29 @@ impl Stage {
         }
     }
 
+    /// What the node is doing, as the end of a sentence.
+    pub fn describe(&self) -> String {
+        match self {
+            Stage::Opening => "the node is replaying its write-ahead log".into(),
+            Stage::Meeting(nodes) => format!("waiting for all nodes of the cluster: {nodes}"),
+            Stage::Joining(nodes) => format!("waiting to join the cluster of {nodes}"),
+            Stage::Waiting(shard) => manage::awaited(shard),
+            Stage::Serving(_) => "the node is serving".into(),
+            Stage::Stopping(_) => "the node is stopping".into(),
+        }
+    }
+
     /// Whether statements are served, or why not.
     async fn check(&self) -> Result<(), String> {
         match self {
-            Stage::Opening => Err("the node reads its log".into()),
-            Stage::Meeting(nodes) => Err(format!("waits until all nodes of its cluster are there: {nodes}")),
-            Stage::Joining(nodes) => Err(format!("asks to join the cluster of {nodes}")),
-            Stage::Waiting(shard) => Err(manage::awaited(shard)),
             // Where one of a cluster has no room for writes, others lead.
             Stage::Serving(shard) if shard.nodes().is_some() => {
                 manage::check_majorities(shard, &self.statuses().await).await
             }
             Stage::Serving(_) => check_room(&self.statuses().await),
-            Stage::Stopping(_) => Err("the node is stopping".into()),
+            Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Waiting(_) | Stage::Stopping(_) => {
+                Err(self.describe())
+            }
         }
     }
 }
@@ -84,8 +94,8 @@ fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     });
     let is_silent = |core: &ShardId| !statuses.iter().any(|status| status.shard == *core);
     let silent = (0..shard.count()).map(ShardId).filter(is_silent);
-    told.chain(silent.map(|core| json!({ "core": core, "problem": "it does not say how it is", "remedy": null })))
-        .collect()
+    let silent = silent.map(|core| json!({ "core": core, "problem": "the core does not respond", "remedy": null }));
+    manage::unreachable_nodes(shard, statuses).into_iter().chain(told).chain(silent).collect()
 }
 
 /// The answers of a node that is at this stage when it is asked. `certificate_until` is the last day of its certificate, if it
@@ -110,7 +120,7 @@ pub fn answers(
             Stage::Serving(shard) | Stage::Stopping(shard) => manage::run(&shard, &holds, command),
             stage => Box::pin(async move {
                 let why = stage.check().await.err().unwrap_or_default();
-                Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node does not serve yet").with_detail(why))
+                Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving yet").with_detail(why))
             }),
         }),
         health: Box::new(move || -> LocalFuture<Value> {

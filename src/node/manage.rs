@@ -55,7 +55,43 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
         "nodes": members.collect::<Vec<_>>(),
         "ailing_replicas": ailing(&topology, statuses),
         "jobs": cluster::jobs(&topology),
+        "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !nodes.misses(node)).unwrap_or(0),
     })
+}
+
+/// How many more nodes may fail, whichever they are, before a partition loses its majority. `None` if one has lost it.
+fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(NodeId) -> bool) -> Option<usize> {
+    let out = out_of_service(statuses);
+    let spare = topology.tablets.iter().map(|(id, tablet)| {
+        let works = |place: &&Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, *id));
+        tablet.wanted.iter().filter(works).count().checked_sub(tablet.wanted.len() / 2 + 1)
+    });
+    spare.min().flatten()
+}
+
+/// The replicas on this node that count towards no majority.
+fn out_of_service(statuses: &[Status]) -> BTreeSet<(NodeId, TabletId)> {
+    let ailing = statuses.iter().flat_map(|status| &status.ailing);
+    let out = ailing.filter(|one| matches!(one.ailment, Ailment::Damaged | Ailment::Stopped));
+    out.map(|one| (one.node, one.tablet)).collect()
+}
+
+/// An entry for the `troubles` of `/health`, if some nodes are unreachable: which, and what further failures would mean.
+pub fn unreachable_nodes(shard: &Shard, statuses: &[Status]) -> Option<Value> {
+    let nodes = shard.nodes()?;
+    let topology = nodes.topology();
+    let subject = match &missing(&nodes, &topology)[..] {
+        [] => return None,
+        [one] => format!("{one} is"),
+        several => format!("{} are", several.join(", ")),
+    };
+    let margin = match tolerated_failures(&topology, statuses, |node| !nodes.misses(node)) {
+        None => "some partitions have no majority".into(),
+        Some(0) => "no further node may be lost".into(),
+        Some(more) => format!("{more} more may be lost"),
+    };
+    let remedy = "Start the node again, or add another and then run `distdb node remove`.";
+    Some(json!({ "core": null, "problem": format!("{subject} unreachable: {margin}"), "remedy": remedy }))
 }
 
 /// Replicas that do not do their part, by node and by what is wrong.
@@ -82,8 +118,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
     let Some(nodes) = shard.nodes() else { return Ok(()) };
     let topology = nodes.topology();
     let ailing = || statuses.iter().flat_map(|status| &status.ailing);
-    let is_out = |one: &&Ailing| matches!(one.ailment, Ailment::Damaged | Ailment::Stopped);
-    let out: BTreeSet<(NodeId, TabletId)> = ailing().filter(is_out).map(|one| (one.node, one.tablet)).collect();
+    let out = out_of_service(statuses);
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {
         let works = |place: &&Place| !nodes.misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
         tablet.wanted.iter().filter(works).count() * 2 > tablet.wanted.len()
@@ -113,12 +148,12 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
 
 /// What a node waits for that has started and does not know yet what tables there are, for `/ready`.
 pub fn awaited(shard: &Shard) -> String {
-    let Some(nodes) = shard.nodes() else { return "the node reads its catalog".into() };
+    let Some(nodes) = shard.nodes() else { return "the node is loading its catalog".into() };
     let topology = nodes.topology();
     match &missing(&nodes, &topology)[..] {
-        [] => "waits for the leader of the partition that holds the catalog".into(),
-        [one] => format!("waits for a majority: {one} does not answer"),
-        several => format!("waits for a majority: {} do not answer", several.join(", ")),
+        [] => "waiting for the leader of the partition that holds the catalog".into(),
+        [one] => format!("waiting for a majority: {one} does not answer"),
+        several => format!("waiting for a majority: {} do not answer", several.join(", ")),
     }
 }
 
@@ -199,8 +234,8 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
 /// A core as people write it: `node1/0`.
 fn seat(topology: &Topology, text: &str) -> Result<Seat> {
     let refused = || {
-        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("\"{text}\" is no core of the cluster"))
-            .with_hint("Write the node's name and the number of the core, as node1/0.")
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("\"{text}\" is not a core of the cluster"))
+            .with_hint("Write the node's name and the number of the core, for example node1/0.")
     };
     let (name, core) = text.rsplit_once('/').ok_or_else(refused)?;
     let core = core.parse().map(ShardId).map_err(|_| refused())?;
@@ -231,5 +266,7 @@ mod tests {
             { "node": "b", "state": "behind", "partitions": [70_000] },
         ]);
         assert_eq!(Value::from(super::ailing(&topology, &statuses)), expected);
+        assert_eq!(tolerated_failures(&topology, &[], |_| true), Some(0));
+        assert_eq!(tolerated_failures(&topology, &statuses, |_| true), None);
     }
 }

@@ -95,6 +95,11 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Ok(http) => http,
         Err(error) => return report_failure(&reports, error),
     };
+    let waits_for_cluster = id == ShardId(0) && cluster.is_some();
+    let refusing = match if waits_for_cluster { refuse_clients(&env, &config, &stage).await } else { Ok(None) } {
+        Ok(refusing) => refusing,
+        Err(error) => return report_failure(&reports, error),
+    };
     let shard = match orders.unless_stopped(Shard::open(env.clone(), options)).await {
         Some(Ok(shard)) => shard,
         Some(Err(error)) => return report_failure(&reports, error),
@@ -130,6 +135,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
             return core.shard.close().await;
         }
     };
+    stop_refusing(refusing).await;
     core.stage.replace(Stage::Serving(core.shard.clone()));
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
@@ -186,7 +192,7 @@ async fn stop_when_removed(shard: Shard, commands: Vec<Sender<Command>>) {
     while let Ok(()) = nodes.check_own() {
         nodes.news().await;
     }
-    tracing::warn!("this node was removed from the cluster: it stops; its data folder is of no use any more");
+    tracing::warn!("this node was removed from the cluster: it stops; its data directory cannot be used again");
     for core in commands {
         let _ = core.send(Command::Stop).await;
     }
@@ -221,6 +227,28 @@ pub(super) async fn open_http(
     let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
     let answers = door::answers(stage, env, registry.clone(), config, certificate_until);
     http::Server::open(env, answers, http::Options::at(address)).await.map(Some)
+}
+
+/// Answers PostgreSQL clients with 57P03 while the node waits for its cluster, which can take any time. A single node does not:
+/// scripts may take its open port for readiness.
+pub(super) async fn refuse_clients(
+    env: &Env,
+    config: &NodeConfig,
+    stage: &Rc<RefCell<Stage>>,
+) -> Result<Option<pg::Server>> {
+    if config.pg_port == 0 {
+        return Ok(None);
+    }
+    let (address, stage) = (SocketAddr::new(config.client_host(), config.pg_port), stage.clone());
+    let reason = Box::new(move || stage.borrow().describe());
+    pg::Server::open_refusing(env, reason, pg::Options::at(address)).await.map(Some)
+}
+
+/// Closes the listener of [`refuse_clients`].
+pub(super) async fn stop_refusing(refusing: Option<pg::Server>) {
+    if let Some(server) = refusing {
+        server.stop(Duration::ZERO, || ()).await;
+    }
 }
 
 struct Core {

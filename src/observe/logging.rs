@@ -1,11 +1,11 @@
-//! Log lines: text on standard error.
+//! Log lines: text on standard error, and the filter that selects them.
 
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
 };
-use std::io::IsTerminal;
-use tracing_subscriber::{EnvFilter, fmt};
+use std::io::{IsTerminal, Write};
+use tracing_subscriber::{EnvFilter, filter::LevelFilter, fmt};
 
 /// What is logged when nothing else is asked for.
 pub const DEFAULT_LEVEL: &str = "info";
@@ -13,27 +13,55 @@ pub const DEFAULT_LEVEL: &str = "info";
 /// Sends log lines of this level and above to standard error. `level` is error, warn, info, debug, trace or off, or
 /// directives such as `info,distdb::storage=debug`. Later calls in the same process change nothing.
 pub fn init(level: &str) -> Result<()> {
-    let filter = parse(level)?;
-    let lines = fmt().with_env_filter(filter).with_writer(std::io::stderr).with_ansi(std::io::stderr().is_terminal());
-    // Fails only when somebody else, a test or the program around the library, has set one up.
-    let _ = lines.with_target(false).try_init();
+    init_with(level, std::io::stderr, std::io::stderr().is_terminal())
+}
+
+/// [`init`] with another destination. A line that cannot be written is lost.
+pub(crate) fn init_with<W: Write + 'static>(level: &str, writer: fn() -> W, with_colour: bool) -> Result<()> {
+    let lines = fmt().with_writer(writer).with_ansi(with_colour).with_target(false);
+    // The subscriber would report a failed write with `eprintln!`, which panics when standard error is what failed.
+    let lines = lines.log_internal_errors(false).with_env_filter(parse(level)?);
+    // Fails only when a test or the program around the library has installed a subscriber.
+    let _ = lines.try_init();
     Ok(())
 }
 
-fn parse(level: &str) -> Result<EnvFilter> {
-    EnvFilter::builder().parse(level).map_err(|error| {
-        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid log level \"{level}\": {error}"))
+/// Parses a filter. `warning` is accepted for `warn`.
+pub(crate) fn parse(filter: &str) -> Result<EnvFilter> {
+    let invalid = || {
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("\"{filter}\" is not a log filter"))
             .with_hint("Use error, warn, info, debug, trace or off, or directives such as info,distdb::storage=debug.")
-    })
+    };
+    let directives = filter.split(',').map(str::trim).filter(|directive| !directive.is_empty());
+    let directives: Option<Vec<String>> = directives.map(directive).collect();
+    let directives = directives.filter(|directives| !directives.is_empty()).ok_or_else(invalid)?;
+    EnvFilter::builder().parse(directives.join(",")).map_err(|_| invalid())
+}
+
+/// `EnvFilter` takes any unknown word for the name of a module, so a mistyped level would silence the log: `None` for those.
+fn directive(text: &str) -> Option<String> {
+    let (target, level) = text.split_at(text.rfind('=').map_or(0, |at| at + 1));
+    if level.eq_ignore_ascii_case("warning") {
+        return Some(format!("{target}warn"));
+    }
+    let names_target = text == "distdb" || text.contains("::") || text.contains(['=', '[']);
+    (names_target || text.parse::<LevelFilter>().is_ok()).then(|| text.to_owned())
 }
 
 #[cfg(test)]
 mod tests {
+    use super::parse;
+
     #[test]
     fn levels_and_directives_are_understood_and_others_explained() {
-        assert!(super::parse("info").is_ok());
-        assert!(super::parse("warn,distdb::storage=debug").is_ok());
-        let error = super::parse("distdb=loud").unwrap_err();
-        assert!(error.message().contains("loud") && error.hint().is_some(), "{error}");
+        for filter in ["info", "WARN", "off", "warn,distdb::storage=debug", "distdb::storage", "info, quinn=debug"] {
+            assert!(parse(filter).is_ok(), "{filter}");
+        }
+        assert_eq!(parse("Warning").unwrap().to_string(), "warn");
+        assert_eq!(parse("distdb=warning").unwrap().to_string(), "distdb=warn");
+        for filter in ["distdb=loud", "verbose", "info,verbose", "", ","] {
+            let error = parse(filter).unwrap_err();
+            assert!(error.message().contains(filter) && error.hint().is_some(), "{error}");
+        }
     }
 }

@@ -13,7 +13,7 @@ use prometheus_client::{
     metrics::MetricType,
 };
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     marker::PhantomData,
     rc::Rc,
@@ -98,6 +98,24 @@ impl Registry {
         family.series.push((labels, new.clone()));
         new
     }
+}
+
+/// Converts the output of [`Registry::encode`] to the Prometheus text format 0.0.4, in which the `HELP` and `TYPE` lines of a
+/// counter carry the `_total` of its samples, and nothing marks the end.
+pub(crate) fn to_prometheus_text(open_metrics: &str) -> String {
+    let counters: BTreeSet<&str> =
+        open_metrics.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.strip_suffix(" counter")).collect();
+    let mut text = String::with_capacity(open_metrics.len());
+    for line in open_metrics.lines().filter(|line| *line != "# EOF") {
+        match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
+            ["#", kind, name, rest] if counters.contains(name) => {
+                text.push_str(&format!("# {kind} {name}_total {rest}"))
+            }
+            _ => text.push_str(line),
+        }
+        text.push('\n');
+    }
+    text
 }
 
 impl fmt::Debug for Registry {

@@ -388,7 +388,7 @@ fn wait_and_stop(plan: &Plan, nodes: &str, first: &str) {
     let (said, complained) = (String::from_utf8_lossy(&status.stdout), String::from_utf8_lossy(&status.stderr));
     assert_eq!(status.status.code(), Some(1), "{complained}");
     assert!(
-        said.contains("node0") && complained.contains(&format!("until all nodes of its cluster are there: {first}")),
+        said.contains("node0") && complained.contains(&format!("waiting for all nodes of the cluster: {first}")),
         "{complained}"
     );
     Command::new("kill").args(["-INT", &waiting.id().to_string()]).status().expect("kill");

@@ -21,6 +21,7 @@ mod lost;
 mod machine;
 mod membership;
 mod memory;
+mod operation;
 mod plans;
 mod sql;
 mod start;

@@ -217,7 +217,8 @@ fn fatal(message: &str) -> ! {
     if tracing::enabled!(tracing::Level::ERROR) {
         tracing::error!("fatal: {message}");
     } else {
-        eprintln!("fatal: {message}");
+        super::stderr::write(format!("fatal: {message}\n").as_bytes());
     }
+    super::stderr::flush();
     std::process::exit(super::FATAL_EXIT_CODE)
 }

@@ -36,7 +36,7 @@ use crate::{
     base::sqlstate::SqlState,
     env::{self, Env},
     error::{Error, Result},
-    node::label,
+    node::{inspect::Folders, label},
     storage::log::LogPosition,
 };
 use serde::{Deserialize, Serialize};
@@ -95,6 +95,11 @@ impl Description {
 pub(super) async fn log_ends(env: &Env, folder: &Path) -> Result<Option<Vec<LogPosition>>> {
     let description = Description::read(env, folder).await?;
     Ok(description.map(|found| found.logs.iter().map(|range| LogPosition(range.end)).collect()))
+}
+
+/// The complete backups in a directory that `distdb backup` was given, newest first.
+pub(super) fn complete(place: &Path) -> Result<Vec<Folders>> {
+    Ok(backups(place, true)?.into_iter().map(|data| Folders { logs: data.join(LOGS), data }).collect())
 }
 
 /// The backups in a place, newest first; whole ones only if `whole`.

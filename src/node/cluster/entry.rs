@@ -45,8 +45,10 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result
         let stage = if config.token.is_empty() { Stage::Meeting } else { Stage::Joining };
         let stage = Rc::new(RefCell::new(stage(nodes.join(","))));
         let http = serve::open_http(&env, &config, Some(&identity), &Registry::new(), &stage).await?;
+        let refusing = serve::refuse_clients(&env, &config, &stage).await?;
         let topology = serve::unless_shut_down(&env, by_addresses(&env, &config, &identity, settings)).await?;
         ports::until_released(&env, &config).await;
+        serve::stop_refusing(refusing).await;
         if let Some(http) = http {
             http.stop().await;
         }

@@ -60,6 +60,11 @@ impl Folders {
         Ok((cores, damage))
     }
 
+    /// The backups here, newest first, if this is a directory of backups and not of a node.
+    pub(crate) fn backups(&self) -> Result<Vec<Folders>> {
+        if self.shards_present()? > 0 { Ok(Vec::new()) } else { backup::complete(&self.data) }
+    }
+
     /// Where the log of each core ends at least, by the label of a backup or of a node.
     async fn labelled(&self, env: &Env) -> Result<Option<Vec<LogPosition>>> {
         match backup::log_ends(env, &self.data).await? {

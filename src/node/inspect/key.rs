@@ -6,6 +6,7 @@ use super::{
     looker::Looker,
     names::Names,
     replay::{State, replay},
+    tablet::Tablet,
     when,
 };
 use crate::{
@@ -38,12 +39,8 @@ pub fn decode(names: &Names, bytes: &[u8]) -> Listing {
 /// Looks for its versions in all tables that may have some, and in the log.
 pub async fn find(looker: &Looker, core: &Core, key: &[u8], report: &mut Report) {
     let mut rows = Vec::new();
-    let mut flushed = Default::default();
     for dir in core.trees() {
         let Some(Some(tree)) = report.note(Stored::read(&looker.env, dir).await) else { continue };
-        if dir == &core.home {
-            flushed = tree.state.flushed;
-        }
         for range in tree.state.deleted.iter().filter(|range| range.has(key)) {
             rows.push(row(core, format!("{}, with a range of keys", dir.display()), range.at, None));
         }
@@ -61,12 +58,15 @@ pub async fn find(looker: &Looker, core: &Core, key: &[u8], report: &mut Report)
         }
     }
     let mut deleted = Vec::new();
-    let visit = |found: &[u8], at, value: Option<&[u8]>, state: State| {
+    let mut visit = |found: &[u8], at: Timestamp, value: Option<&[u8]>, state: State| {
         if found == key {
             rows.push(row(core, format!("{}, {}", core.log.display(), state.name()), at, value));
         }
     };
-    report.note(replay(looker, core, flushed, visit, |range| deleted.push(range)).await);
+    for tablet in Tablet::all(looker, core).await {
+        let Some(tablet) = report.note(tablet) else { continue };
+        report.note(replay(looker, &tablet, &mut visit, |range| deleted.push(range)).await);
+    }
     for range in deleted.iter().filter(|range| range.has(key)) {
         rows.push(row(core, format!("{}, with a range of keys", core.log.display()), range.at, None));
     }

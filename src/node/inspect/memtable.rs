@@ -5,12 +5,11 @@ use super::{
     folders::Core,
     looker::Looker,
     replay::{State, replay},
-    stored_key, when,
+    stored_key,
+    tablet::Tablet,
+    when,
 };
-use crate::{
-    base::time::Timestamp,
-    storage::lsm::{DeletedRange, Stored},
-};
+use crate::{base::time::Timestamp, storage::lsm::DeletedRange};
 use serde_json::Value;
 use std::{cmp::Reverse, collections::BTreeMap};
 
@@ -18,23 +17,24 @@ const COLUMNS: &[&str] = &["table", "index", "partition", "key", "at", "state", 
 
 /// Shows the first versions by key.
 pub async fn look(looker: &Looker, core: &Core, report: &mut Report) {
-    let Some(tree) = report.note(Stored::read(&looker.env, &core.home).await) else { return };
-    let flushed = tree.map_or_else(Default::default, |tree| tree.state.flushed);
     let mut versions: BTreeMap<(Vec<u8>, Reverse<Timestamp>, State), Option<usize>> = BTreeMap::new();
     let (mut count, mut bytes) = (0u64, 0u64);
     let mut deleted = Vec::new();
-    let visit = |key: &[u8], at, value: Option<&[u8]>, state| {
+    let mut visit = |key: &[u8], at: Timestamp, value: Option<&[u8]>, state: State| {
         (count, bytes) = (count + 1, bytes + (key.len() + value.map_or(0, <[u8]>::len)) as u64);
         versions.insert((key.to_vec(), Reverse(at), state), value.map(<[u8]>::len));
         if versions.len() > looker.rows_max {
             versions.pop_last();
         }
     };
-    let visit_deleted = |range: DeletedRange| {
+    let mut visit_deleted = |range: DeletedRange| {
         let keys = [&range.start, &range.end].map(|key| Value::from(looker.names.of(key)));
         deleted.push(keys.into_iter().chain([when(range.at)]).collect());
     };
-    report.note(replay(looker, core, flushed, visit, visit_deleted).await);
+    for tablet in Tablet::all(looker, core).await {
+        let Some(tablet) = report.note(tablet) else { continue };
+        report.note(replay(looker, &tablet, &mut visit, &mut visit_deleted).await);
+    }
     let shown =
         if count > versions.len() as u64 { format!(", the first {} of them", versions.len()) } else { String::new() };
     let rows = versions.into_iter().map(|((key, Reverse(at), state), value)| {

@@ -15,6 +15,7 @@ mod names;
 mod replay;
 mod scrub;
 mod table;
+mod tablet;
 #[cfg(test)]
 mod tests;
 
@@ -70,7 +71,14 @@ pub struct Report {
 impl Report {
     /// Takes what was found, or notes why not.
     fn note<T>(&mut self, found: Result<T>) -> Option<T> {
-        found.map_err(|error| self.damage.push(error)).ok()
+        found
+            .map_err(|error| {
+                // The tablets of a core share a log, so each may meet the same damage.
+                if !is_among(&error, &self.damage) {
+                    self.damage.push(error);
+                }
+            })
+            .ok()
     }
 }
 

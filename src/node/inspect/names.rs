@@ -1,9 +1,9 @@
-//! What stored keys are about: tables, indexes and the values of their columns, by the catalog that the first core keeps.
+//! What stored keys are about: tables, indexes and the values of their columns, by the catalog.
 //!
-//! It is read from the files like everything else here. Where it cannot be, as on a node of a cluster, keys are shown as
-//! numbers and bytes.
+//! It is read from the files of the first core or, in a cluster, of the system tablet's replica. On a node without that replica,
+//! keys are shown as numbers and bytes.
 
-use super::{PAUSE, folders::Core, hex, looker::Looker, replay::replay};
+use super::{PAUSE, folders::Core, hex, looker::Looker, replay::replay, tablet::Tablet};
 use crate::{
     base::{
         ids::IndexId,
@@ -28,25 +28,36 @@ type Rows = BTreeMap<Vec<u8>, (Timestamp, Option<Vec<u8>>)>;
 
 /// Reads the names, as far as that can be done.
 pub async fn read(looker: &Looker, cores: &[Core]) -> Names {
-    let Some(first) = cores.first() else { return Names::default() };
-    let mut catalog = read_catalog(looker, first).await;
+    let mut catalog = find_catalog(looker, cores).await;
     if catalog.is_err() {
         // The node may have changed its files meanwhile.
         looker.env.sleep(PAUSE).await;
-        catalog = read_catalog(looker, first).await;
+        catalog = find_catalog(looker, cores).await;
     }
     Names(catalog.unwrap_or_default())
 }
 
-async fn read_catalog(looker: &Looker, core: &Core) -> Result<Catalog> {
-    let (mut rows, mut flushed) = (Rows::new(), Default::default());
+async fn find_catalog(looker: &Looker, cores: &[Core]) -> Result<Catalog> {
+    for core in cores {
+        let mut tablets = Tablet::all(looker, core).await.into_iter().flatten();
+        if let Some(system) = tablets.find(|tablet| tablet.id == catalog::CLUSTER_SYSTEM_TABLET) {
+            return read_catalog(looker, &system).await;
+        }
+    }
+    match cores.first() {
+        Some(first) => read_catalog(looker, &Tablet::home(first)).await,
+        None => Ok(Catalog::default()),
+    }
+}
+
+async fn read_catalog(looker: &Looker, tablet: &Tablet<'_>) -> Result<Catalog> {
+    let mut rows = Rows::new();
     let mut keep = |key: &[u8], at: Timestamp, value: Option<&[u8]>| {
         if key.starts_with(&SYSTEM_PREFIX) && rows.get(key).is_none_or(|(known, _)| *known <= at) {
             rows.insert(key.to_vec(), (at, value.map(<[u8]>::to_vec)));
         }
     };
-    if let Some(tree) = Stored::read(&looker.env, &core.home).await? {
-        flushed = tree.state.flushed;
+    if let Some(tree) = Stored::read(&looker.env, &tablet.tree).await? {
         let with_rows = |table: &&crate::storage::lsm::manifest::edit::TableMeta| {
             table.properties.storages.contains(&SYSTEM_STORAGE)
         };
@@ -56,7 +67,7 @@ async fn read_catalog(looker: &Looker, core: &Core) -> Result<Catalog> {
             looker.table(&table, |version| keep(version.key, version.at, version.value)).await?;
         }
     }
-    replay(looker, core, flushed, |key, at, value, _| keep(key, at, value), |_| ()).await?;
+    replay(looker, tablet, |key, at, value, _| keep(key, at, value), |_| ()).await?;
     catalog::from_rows(rows.into_iter().filter_map(|(key, (_, value))| Some((key, value?))))
 }
 

@@ -1,11 +1,13 @@
 //! What the records of a log leave in memory: the versions that no table has yet.
 
-use super::{folders::Core, looker::Looker};
+use super::{looker::Looker, tablet::Tablet};
 use crate::{
     base::{ids::TransactionId, time::Timestamp},
     error::Result,
-    shard::replicas,
-    storage::{log::LogPosition, lsm::DeletedRange},
+    storage::{
+        log::LogPosition,
+        lsm::{DeletedRange, Stored},
+    },
     txn::{Decision, Record},
 };
 use std::collections::BTreeMap;
@@ -18,6 +20,8 @@ pub enum State {
     Open,
     /// It will be committed if all its participants have promised it.
     Prepared,
+    /// Committed if a majority has its Raft entry, which this replica's files do not show yet.
+    Unconfirmed,
 }
 
 impl State {
@@ -27,6 +31,7 @@ impl State {
             State::Committed => "committed",
             State::Open => "open",
             State::Prepared => "prepared",
+            State::Unconfirmed => "unconfirmed",
         }
     }
 }
@@ -42,13 +47,10 @@ struct Outcomes {
 
 impl Outcomes {
     /// Reads as far as there is no damage.
-    async fn read(looker: &Looker, core: &Core, range: (LogPosition, LogPosition)) -> Outcomes {
+    async fn read(looker: &Looker, tablet: &Tablet<'_>) -> Outcomes {
         let mut outcomes = Outcomes::default();
         let mut prepared: BTreeMap<TransactionId, Vec<Timestamp>> = BTreeMap::new();
-        let read = looker.log(core, range, |end, bytes| {
-            if bytes.first() == Some(&replicas::MARK) {
-                return Ok(());
-            }
+        let read = tablet.records(looker, |end, bytes| {
             match Record::decode(bytes)? {
                 Record::Commit { at, versions, .. } => outcomes.resolve(versions, Some((State::Committed, at))),
                 Record::Prepare { transaction, proposed, versions, .. } => {
@@ -82,22 +84,18 @@ impl Outcomes {
     }
 }
 
-/// Shows the versions that a log has besides the tables of its core's own tree, and the ranges of keys that were deleted.
-/// Those of replicas are not among them.
+/// Visits the versions of a tablet that are in its log and in no SSTable yet, and the key ranges that were deleted there.
 pub async fn replay(
     looker: &Looker,
-    core: &Core,
-    flushed: LogPosition,
+    tablet: &Tablet<'_>,
     mut visit: impl FnMut(&[u8], Timestamp, Option<&[u8]>, State),
     mut visit_deleted: impl FnMut(DeletedRange),
 ) -> Result<()> {
-    let range = core.log_range(&looker.env).await?;
+    let flushed =
+        Stored::read(&looker.env, &tablet.tree).await?.map_or_else(Default::default, |tree| tree.state.flushed);
     // The log is read twice: what is committed at its end may be more than fits in memory.
-    let outcomes = Outcomes::read(looker, core, range).await;
-    let read = looker.log(core, range, |end, bytes| {
-        if bytes.first() == Some(&replicas::MARK) {
-            return Ok(());
-        }
+    let outcomes = Outcomes::read(looker, tablet).await;
+    let read = tablet.records(looker, |end, bytes| {
         let (writes, applied, outcome) = match Record::decode(bytes)? {
             Record::Commit { at, writes, .. } => (writes, end, Some((State::Committed, at))),
             Record::DeleteRange { at, start, end: behind, writes } => {
@@ -117,9 +115,11 @@ pub async fn replay(
             Record::Decided { .. } | Record::Forgotten { .. } | Record::Loaded { .. } => return Ok(()),
         };
         if let Some((state, at)) = outcome.filter(|_| applied > flushed) {
+            let state =
+                if state == State::Committed && !tablet.is_confirmed(applied) { State::Unconfirmed } else { state };
             writes.iter().for_each(|(key, value)| visit(key, at, value, state));
         }
         Ok(())
     });
-    read.await.map(drop)
+    read.await
 }

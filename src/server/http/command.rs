@@ -64,13 +64,18 @@ impl Command {
 
 /// Whether a request comes from a program that means it.
 pub(super) fn is_meant(headers: &HeaderMap) -> bool {
+    has_local_host(headers) && headers.contains_key(HEADER)
+}
+
+/// Whether `Host` is `localhost` or an IP address. A web page that points its own name at this machine (DNS rebinding) sends
+/// that name.
+pub(super) fn has_local_host(headers: &HeaderMap) -> bool {
     let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
     let name = match host.rsplit_once(':') {
         Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
         _ => host,
     };
-    let is_here = name == "localhost" || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
-    is_here && headers.contains_key(HEADER)
+    name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
 #[cfg(test)]

@@ -1,12 +1,12 @@
 //! What each path answers.
 
-use super::command::{Command, is_meant};
-use crate::error::Result;
+use super::command::{Command, has_local_host, is_meant};
+use crate::{error::Result, observe::metrics::to_prometheus_text};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
-    Method, Response, StatusCode,
-    header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER},
+    HeaderMap, Method, Response, StatusCode,
+    header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, RETRY_AFTER, VARY},
     http::request::Parts,
 };
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ pub struct Answers {
     pub health: Box<dyn Fn() -> LocalFuture<Value>>,
     /// Whether statements are served, or why not.
     pub ready: Box<dyn Fn() -> LocalFuture<std::result::Result<(), String>>>,
-    /// The text that Prometheus reads.
+    /// The metrics as OpenMetrics text.
     pub metrics: Box<dyn Fn() -> LocalFuture<String>>,
     /// Where what is in the cluster, a JSON object.
     pub cluster: Box<dyn Fn() -> Value>,
@@ -31,8 +31,9 @@ pub type LocalFuture<T> = Pin<Box<dyn Future<Output = T>>>;
 
 /// The paths that exist, for the answer to one that does not.
 const PATHS: [&str; 4] = ["/health", "/ready", "/metrics", "/cluster"];
-/// Prometheus' text format.
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The two formats of `/metrics`.
+const OPEN_METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Answers a request.
 pub(super) async fn answer(answers: &Answers, request: &Parts) -> Response<Full<Bytes>> {
@@ -42,7 +43,11 @@ pub(super) async fn answer(answers: &Answers, request: &Parts) -> Response<Full<
     {
         return match is_meant(&request.headers) {
             true => run(answers, command).await,
-            false => error(StatusCode::FORBIDDEN, "this may only be asked by `distdb`", "See `distdb --help`."),
+            false => error(
+                StatusCode::FORBIDDEN,
+                "this request is accepted only from the `distdb` command",
+                "See `distdb --help`.",
+            ),
         };
     }
     if !PATHS.contains(&path) {
@@ -58,9 +63,41 @@ pub(super) async fn answer(answers: &Answers, request: &Parts) -> Response<Full<
     match path {
         "/health" => health(answers).await,
         "/ready" => ready(answers).await,
-        "/cluster" => respond_json(StatusCode::OK, &(answers.cluster)()),
-        _ => respond(StatusCode::OK, METRICS_TYPE, (answers.metrics)().await),
+        "/cluster" if has_local_host(&request.headers) => respond_json(StatusCode::OK, &(answers.cluster)()),
+        "/cluster" => {
+            let hint = "Use localhost or an IP address in the URL.";
+            error(StatusCode::FORBIDDEN, "/cluster is not served under this host name", hint)
+        }
+        _ => metrics(answers, &request.headers).await,
     }
+}
+
+async fn metrics(answers: &Answers, headers: &HeaderMap) -> Response<Full<Bytes>> {
+    let text = (answers.metrics)().await;
+    let mut response = match prefers_open_metrics(headers) {
+        true => respond(StatusCode::OK, OPEN_METRICS_TYPE, text),
+        false => respond(StatusCode::OK, PROMETHEUS_TYPE, to_prometheus_text(&text)),
+    };
+    response.headers_mut().insert(VARY, HeaderValue::from_static("Accept"));
+    response
+}
+
+/// Whether `Accept` names OpenMetrics and ranks it no lower than plain text. A request without the header gets OpenMetrics, as in
+/// the first release.
+fn prefers_open_metrics(headers: &HeaderMap) -> bool {
+    let quality = |media_type: &str| {
+        let values = headers.get_all(ACCEPT).into_iter().filter_map(|value| value.to_str().ok());
+        let qualities = values.flat_map(|value| value.split(',')).filter_map(|range| {
+            let mut parts = range.split(';').map(str::trim);
+            let matches = parts.next()?.eq_ignore_ascii_case(media_type);
+            let weight = parts.find_map(|part| part.strip_prefix("q=")?.parse::<f32>().ok());
+            matches.then_some(weight.unwrap_or(1.0))
+        });
+        qualities.reduce(f32::max)
+    };
+    let plain = quality("text/plain").or_else(|| quality("text/*")).or_else(|| quality("*/*")).unwrap_or(0.0);
+    !headers.contains_key(ACCEPT)
+        || quality("application/openmetrics-text").is_some_and(|open| open > 0.0 && open >= plain)
 }
 
 async fn run(answers: &Answers, command: Command) -> Response<Full<Bytes>> {

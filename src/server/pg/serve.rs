@@ -10,7 +10,7 @@
 //! after their transaction or when the grace is over, and last drops whatever still runs.
 
 use super::{
-    backend::Sessions,
+    backend::{Sessions, Startup},
     connection::{Connection, Shared, Stopping},
     converse::converse,
 };
@@ -97,6 +97,11 @@ impl Server {
         Server::open_with(env, coordinator, options, local).await
     }
 
+    /// Listens for a node that does not serve yet: every client is refused with 57P03 and the text of `reason`.
+    pub(crate) async fn open_refusing(env: &Env, reason: Box<dyn Fn() -> String>, options: Options) -> Result<Server> {
+        Server::open_with(env, NotServing(reason), options, None).await
+    }
+
     /// Opens the door to any sessions.
     pub(super) async fn open_with<C: Sessions + 'static>(
         env: &Env,
@@ -155,6 +160,25 @@ impl Server {
             task.cancel().await;
         }
     }
+}
+
+/// Stands in for the coordinator while the node starts.
+struct NotServing(Box<dyn Fn() -> String>);
+
+impl Sessions for NotServing {
+    type Session = crate::coordinator::Session;
+
+    fn text_bytes_max(&self) -> usize {
+        0
+    }
+
+    fn open_session(&self, _: Startup) -> Result<Self::Session> {
+        let message = format!("the database system is starting up: {}", (self.0)());
+        Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+            .with_hint("Start the other nodes of the cluster and connect again. `distdb status` shows the progress."))
+    }
+
+    async fn cancel(&self, _: i32, _: i32) {}
 }
 
 async fn accept_all<C: Sessions + 'static>(

@@ -32,6 +32,14 @@ impl Slot {
     pub fn other(self) -> Slot {
         Slot(u64::from(self.0 == 0))
     }
+
+    /// The name of a replica's directory in this slot.
+    pub(super) fn directory_name(self, tablet: TabletId) -> String {
+        match self {
+            Slot(0) => format!("tablet_{tablet}"),
+            Slot(other) => format!("tablet_{tablet}.{other}"),
+        }
+    }
 }
 
 /// How much of a snapshot is here.
@@ -139,10 +147,6 @@ impl Replicas {
 
     /// A replica's folder.
     pub(super) fn dir_of(&self, tablet: TabletId, slot: Slot) -> PathBuf {
-        let name = match slot {
-            Slot(0) => format!("tablet_{tablet}"),
-            Slot(other) => format!("tablet_{tablet}.{other}"),
-        };
-        self.0.options.dir.join(name)
+        self.0.options.dir.join(slot.directory_name(tablet))
     }
 }

@@ -37,8 +37,9 @@ mod watch;
 pub use ailing::{Ailing, Ailment};
 pub use due::Turn;
 pub use record::{MARK, Record};
+pub(crate) use recover::Recovered;
 pub use recover::read_needed;
-pub(super) use recover::{Recovered, write_needed};
+pub(super) use recover::write_needed;
 pub use replica::Replica;
 
 use crate::{

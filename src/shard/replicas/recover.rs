@@ -71,6 +71,12 @@ impl Recovered {
         Ok(())
     }
 
+    /// The Raft log of each replica and the name of its directory, for offline inspection.
+    pub(crate) fn into_logs(self) -> impl Iterator<Item = Result<(TabletId, String, Stored)>> {
+        self.into_kept()
+            .map(|(tablet, _, kept)| kept.map(|kept| (tablet, kept.slot.directory_name(tablet), kept.stored)))
+    }
+
     /// The replicas there are, with their incarnations, as far as these are known; or what is wrong with them.
     pub(super) fn into_kept(self) -> impl Iterator<Item = (TabletId, Option<u32>, Result<Kept>)> {
         self.by_tablet
