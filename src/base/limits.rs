@@ -16,6 +16,12 @@ pub const ROW_BYTES_MAX: usize = 64 << 20;
 pub const TABLE_COLUMNS_MAX: usize = 1600;
 /// Bytes in an identifier; longer ones are cut, as PostgreSQL does.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
+/// Named prepared statements of a session.
+pub const SESSION_STATEMENTS_MAX: usize = 10_000;
+/// Portals and cursors of a session.
+pub const SESSION_PORTALS_MAX: usize = 10_000;
+/// Bytes of a session's small prepared statements and portals that are not charged to the memory budget; further ones are.
+pub const SESSION_UNCOUNTED_BYTES_MAX: usize = 1 << 20;
 /// Bytes in a protocol message from a client, and so in a statement or value.
 pub const MESSAGE_BYTES_MAX: usize = 64 << 20;
 /// Bytes in a startup packet.

@@ -6,18 +6,18 @@
 
 use super::{Coordinator, session::Session};
 use crate::{
-    base::{batch::value_bytes, sqlstate::SqlState, value::Value},
+    base::{batch::value_bytes, limits, sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::{
         execute::memory::{Budget, Held},
         parse,
     },
 };
-use std::time::Duration;
+use std::{cell::Cell, rc::Rc, time::Duration};
 
 /// Shorter texts are not counted.
 const LONG_TEXT_BYTES: usize = 64 << 10;
-/// What is kept and takes less is not counted either.
+/// What is kept and takes less is not counted either, up to a sum for each session.
 const SMALL_BYTES: usize = 64 << 10;
 /// How long a text waits for statements that run.
 const WAIT_MAX: Duration = Duration::from_secs(10);
@@ -70,25 +70,46 @@ impl Session {
         Ok(())
     }
 
-    /// The memory of a statement that is kept, with its tree and plan.
-    pub(super) fn memory_of(&self, text: &str) -> Result<Held> {
-        self.keep(parse::kept_bytes(text))
+    /// The memory of a statement that is kept, with its name, tree and plan.
+    pub(super) fn memory_of(&self, name: &str, text: &str) -> Result<Retained> {
+        self.keep(name.len() + parse::kept_bytes(text))
     }
 
-    /// The memory of parameters that are kept.
-    pub(super) fn memory_of_values(&self, values: &[Value]) -> Result<Held> {
-        self.keep(values.iter().map(value_bytes).sum())
+    /// The memory of a portal that is kept, with its name and parameters.
+    pub(super) fn memory_of_values(&self, name: &str, values: &[Value]) -> Result<Retained> {
+        self.keep(name.len() + values.iter().map(value_bytes).sum::<usize>())
     }
 
-    /// Counts memory that lasts. Small things pass: a session has a bounded number of them.
-    fn keep(&self, bytes: usize) -> Result<Held> {
-        let budget = self.core.shard.scratch().budget();
-        if bytes < SMALL_BYTES {
-            return Ok(budget.hold(0));
+    /// Counts memory that lasts. A session has an allowance for small things, so that a busy core still takes short statements.
+    fn keep(&self, bytes: usize) -> Result<Retained> {
+        let (budget, allowance) = (self.core.shard.scratch().budget(), self.uncounted_bytes.clone());
+        if bytes < SMALL_BYTES && allowance.get() + bytes <= limits::SESSION_UNCOUNTED_BYTES_MAX {
+            allowance.set(allowance.get() + bytes);
+            return Ok(Retained { held: budget.hold(0), uncounted: bytes, allowance });
         }
         let held = budget.hold(bytes);
         budget.check()?;
-        Ok(held)
+        Ok(Retained { held, uncounted: 0, allowance })
+    }
+}
+
+/// The memory of a prepared statement or a portal, given back when dropped.
+pub(super) struct Retained {
+    held: Held,
+    /// What it takes of `allowance`, the session's bytes outside the budget.
+    uncounted: usize,
+    allowance: Rc<Cell<usize>>,
+}
+
+impl Retained {
+    pub fn is_large(&self) -> bool {
+        self.held.bytes() >= SMALL_BYTES
+    }
+}
+
+impl Drop for Retained {
+    fn drop(&mut self) {
+        self.allowance.set(self.allowance.get() - self.uncounted);
     }
 }
 

@@ -34,9 +34,9 @@ impl Session {
     }
 
     /// Makes it a statement again.
-    pub(super) fn take_unnamed_back(&mut self) -> Result<()> {
+    pub(super) async fn take_unnamed_back(&mut self) -> Result<()> {
         let Some(aside) = self.aside.take() else { return Ok(()) };
-        match self.renew(&aside) {
+        match self.renew(&aside).await {
             Ok(prepared) => {
                 self.prepared.insert(String::new(), Rc::new(prepared));
                 Ok(())
@@ -48,10 +48,10 @@ impl Session {
         }
     }
 
-    fn renew(&self, aside: &Aside) -> Result<Prepared> {
-        let memory = self.memory_of(&aside.text)?;
+    async fn renew(&self, aside: &Aside) -> Result<Prepared> {
+        let memory = self.memory_of("", &aside.text)?;
         let oids: Vec<u32> = aside.parameters.iter().map(DataType::oid).collect();
-        let prepared = Prepared::new(self, self.parse_one(&aside.text)?, &oids)?.keeping(memory);
+        let prepared = Prepared::new(self, self.parse_one(&aside.text).await?, &oids).await?.keeping(memory);
         prepared.check_fields(&aside.fields)?;
         Ok(prepared)
     }
@@ -74,12 +74,12 @@ mod tests {
             let mut session = coordinator.open_session(startup).unwrap();
             let held = || coordinator.shard().scratch().budget().used();
             let text = format!("SELECT $1::int WHERE 1 IN (1{})", ", 1".repeat(10_000));
-            session.prepare("", &text, &[]).unwrap();
+            session.prepare("", &text, &[]).await.unwrap();
             session.end_batch().await.unwrap();
             let whole = held();
             assert!(whole > 5 * text.len(), "as long as it was not run, all of it is kept: {whole}");
             for number in 0..3 {
-                session.bind("", "", vec![Value::Int4(number)]).unwrap();
+                session.bind("", "", vec![Value::Int4(number)]).await.unwrap();
                 session.expect_sync(true);
                 session.start_portal("").await.unwrap();
                 let Fetch::Batch(rows) = session.fetch(0).await.unwrap() else { panic!("no rows") };
@@ -90,7 +90,7 @@ mod tests {
             }
             session.close_statement("");
             assert_eq!(held(), 0);
-            assert_eq!(session.statement("").map(drop).unwrap_err().state().as_str(), "26000");
+            assert_eq!(session.statement("").await.map(drop).unwrap_err().state().as_str(), "26000");
         });
         run.unwrap();
         node.stop().unwrap();

@@ -65,7 +65,9 @@ impl Session {
     pub async fn fail(&mut self, _error: &Error) {
         self.last_in_batch = false;
         self.run = super::run::Run::None;
-        self.running_portal = None;
+        if let Some(portal) = self.running_portal.take().and_then(|name| self.portals.get_mut(&name)) {
+            portal.failed = true;
+        }
         match &mut self.transaction {
             Some(transaction) if transaction.explicit => {
                 transaction.failed = true;

@@ -78,12 +78,12 @@ impl Session {
             return facts.clone();
         }
         let catalog = self.catalog();
-        let exists = |schema: &String| catalog.resolve_schema(self.database, schema).is_some();
+        let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
         let facts = Arc::new(SessionFacts {
             style: self.chosen_style(),
             user: self.user.clone(),
             database: self.database_name.clone(),
-            search_path: self.search_path().into_iter().filter(exists).collect(),
+            search_path: self.settings.search_path().iter().filter(exists).cloned().collect(),
             settings: self.settings.all().into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
             process_id: self.process_id(),
             database_id: self.database,

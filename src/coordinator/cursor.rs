@@ -5,13 +5,14 @@
 
 use super::{
     kept::Kept,
+    portals::{Portal, cannot_be_run},
     prepared::Prepared,
-    run::{Portal, Run, split},
+    run::{Run, split},
     scroll::Scroll,
-    session::{PREPARED_MAX, Session, Started},
+    session::{Session, Started},
 };
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, types::DataType},
+    base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
     error::{Error, Result},
     sql::{
         plan::{Body, Field},
@@ -41,44 +42,79 @@ impl Session {
         if self.portals.get(name).is_some() {
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
-        if self.portals.len() >= PREPARED_MAX {
-            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors"));
+        if self.portals.len() >= limits::SESSION_PORTALS_MAX {
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
+                .with_hint("CLOSE those that are not needed any more."));
         }
-        let prepared = Prepared::new(self, self.parse_one(text)?, &[])?.keeping(self.memory_of(text)?);
-        let prepared = Rc::new(prepared);
+        let memory = self.memory_of(name, text)?;
+        let prepared = Rc::new(Prepared::new(self, self.parse_one(text).await?, &[]).await?.keeping(memory));
         if !prepared.parameters().is_empty() {
             let error = Error::unsupported("a cursor with parameters");
             return Err(error.with_hint("Write the values into the query, or use a portal of the extended protocol."));
         }
-        let statement = self.planned(&prepared).await?;
-        let context = self.statement_context(&statement, Vec::new()).await?;
-        let run = match &statement.body {
-            Body::Query(node) => {
-                let mut view = self.read_view();
-                view.statement = self.open_transaction().statement + 1;
-                let mut query = self.query_at(node, context, view, None)?;
-                query.deadline = None;
-                Run::Query(Box::new(query))
-            }
-            Body::PointRead(read) => {
-                let batch = self.point_read(read, &context).await?;
-                Run::Rows { batches: Kept::of(batch), tag: String::new() }
-            }
-            _ => return Err(Error::unsupported("a cursor over a statement that is not a query")),
+        if !prepared.is_query() {
+            return Err(Error::unsupported("a cursor over a statement that is not a query"));
+        }
+        let mut portal = Portal::new(prepared, Vec::new(), None);
+        portal.scroll = scroll.then(|| Scroll::new(self.core.shard.scratch().budget()));
+        self.portals.insert(name, portal);
+        self.begin_portal(name).await
+    }
+
+    /// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as
+    /// they are. The portal is closed if that fails.
+    pub(super) async fn begin_portal(&mut self, name: &str) -> Result<()> {
+        let Some(portal) = self.portals.get_mut(name).filter(|portal| portal.prepared.is_query()) else {
+            return Ok(());
         };
-        let scroll = scroll.then(|| Scroll::new(self.core.shard.scratch().budget()));
-        self.portals.insert(name, Portal::begun(prepared, run, scroll));
+        let Some(values) = portal.values.take() else { return Ok(()) };
+        let prepared = portal.prepared.clone();
+        prepared.note_run();
+        self.last_in_batch = false;
+        let run = self.begin_query(&prepared, values).await.inspect_err(|_| _ = self.portals.remove(name))?;
+        if let Some(portal) = self.portals.get_mut(name) {
+            (portal.suspended, portal.context) = (Some(run), self.context.take());
+        }
         Ok(())
     }
 
-    /// The columns of a cursor.
-    pub(super) fn cursor_fields(&self, name: &str) -> Result<Rc<[Field]>> {
+    async fn begin_query(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Run> {
+        // With a transaction, a read of one row takes its snapshot too.
+        self.open_transaction();
+        let statement = self.planned(prepared).await?;
+        self.catch_up(&statement, &values).await?;
+        let context = self.statement_context(&statement, values).await?;
+        match &statement.body {
+            Body::Query(node) => {
+                let mut query = self.query(node, context)?;
+                query.deadline = None;
+                Ok(Run::Query(Box::new(query)))
+            }
+            Body::PointRead(read) => {
+                let batch = self.point_read(read, &context).await?;
+                let tag = format!("SELECT {}", batch.rows);
+                Ok(Run::Rows { batches: Kept::of(batch), tag })
+            }
+            _ => Err(Error::internal("a query was planned as something else")),
+        }
+    }
+
+    /// The columns of a cursor that can be read from.
+    fn cursor_fields(&self, name: &str) -> Result<Rc<[Field]>> {
         let portal = self.portals.get(name).ok_or_else(|| no_cursor(name))?;
+        if portal.failed {
+            return Err(cannot_be_run(name));
+        }
+        if !portal.prepared.is_query() {
+            let error = Error::unsupported("FETCH or MOVE in a portal that is not a query");
+            return Err(error.with_hint("Run the portal with the Execute message."));
+        }
         Ok(portal.prepared.shared_fields())
     }
 
-    pub(super) async fn start_fetch(&mut self, name: &str, travel: Travel) -> Result<Started> {
+    pub(super) async fn start_fetch(&mut self, name: &str, travel: Travel, fetch: &Prepared) -> Result<Started> {
         let fields = self.cursor_fields(name)?;
+        fetch.check_fields(&fields)?;
         self.run = match self.scrolled(name, travel).await? {
             Some(batch) => {
                 let tag = format!("FETCH {}", batch.rows);
@@ -135,9 +171,14 @@ impl Session {
             return Ok(None);
         }
         let portal = self.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
+        self.context = portal.context.clone();
         let (batch, run) = match portal.suspended.take() {
             Some(Run::Query(mut query)) => {
-                let Some(batch) = self.next_of_query(&mut query).await? else { return Ok(None) };
+                let next = self.next_of_query(&mut query).await;
+                if let Some(portal) = self.portals.get_mut(&fetching.cursor) {
+                    portal.failed = next.is_err();
+                }
+                let Some(batch) = next? else { return Ok(None) };
                 let (first, rest) = split(batch, rows_max);
                 query.put_back(rest);
                 (first, Run::Query(query))

@@ -76,7 +76,7 @@ impl Session {
         loop {
             // Before the plan: what comes between this and a snapshot that the statement draws is too new for it.
             self.made = self.made_by_now();
-            let statement = prepared.statement(self)?;
+            let statement = prepared.statement(self).await?;
             let Some(table) = self.too_new(&statement) else { return Ok(statement) };
             // Boxed: every statement would have to have room for it.
             if !Box::pin(self.refresh(self.mark())).await? {

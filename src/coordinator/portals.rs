@@ -2,8 +2,54 @@
 //!
 //! The unnamed one has a place of its own: drivers make and end one for every statement, and hardly ever another.
 
-use super::run::Portal;
-use std::collections::BTreeMap;
+use super::{admit::Retained, prepared::Prepared, run::Run, scroll::Scroll};
+use crate::{
+    base::{sqlstate::SqlState, value::Value},
+    error::Error,
+    sql::expr::Context,
+};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// A bound statement waiting to run, running, or suspended.
+pub(super) struct Portal {
+    pub prepared: Rc<Prepared>,
+    /// Taken when it is begun.
+    pub values: Option<Vec<Value>>,
+    /// A query that was begun ahead of its first row, or that a row limit stopped.
+    pub suspended: Option<Run>,
+    /// Of a query that was begun ahead: its effects are applied whenever it is read from.
+    pub context: Option<Arc<Context>>,
+    /// Of a SCROLL cursor.
+    pub scroll: Option<Scroll>,
+    /// It met an error, so the rest of its rows are lost.
+    pub failed: bool,
+    /// Portals are numbered in the order in which they are made.
+    number: u64,
+    /// What its parameters take, if it may be one of many.
+    _memory: Option<Retained>,
+}
+
+impl Portal {
+    pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Retained>) -> Portal {
+        let values = Some(values);
+        Portal {
+            prepared,
+            values,
+            suspended: None,
+            context: None,
+            scroll: None,
+            failed: false,
+            number: 0,
+            _memory: memory,
+        }
+    }
+}
+
+/// For a portal that has failed, or a command that was run before.
+pub(super) fn cannot_be_run(name: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("portal \"{name}\" cannot be run"))
+        .with_hint("Bind the statement, or declare the cursor, again.")
+}
 
 /// See the module.
 #[derive(Default)]
@@ -11,6 +57,8 @@ pub(super) struct Portals {
     unnamed: Option<Portal>,
     /// Boxed, for the map has room for eleven as soon as there is one.
     named: BTreeMap<String, Box<Portal>>,
+    /// How many were ever made.
+    made: u64,
 }
 
 impl Portals {
@@ -33,7 +81,9 @@ impl Portals {
     }
 
     /// In place of the one of that name, if there is one.
-    pub fn insert(&mut self, name: &str, portal: Portal) {
+    pub fn insert(&mut self, name: &str, mut portal: Portal) {
+        portal.number = self.made;
+        self.made += 1;
         match name {
             "" => self.unnamed = Some(portal),
             name => _ = self.named.insert(name.to_owned(), Box::new(portal)),
@@ -46,6 +96,17 @@ impl Portals {
             "" => self.unnamed.take().is_some(),
             name => self.named.remove(name).is_some(),
         }
+    }
+
+    /// A mark for [`Portals::remove_since`].
+    pub fn mark(&self) -> u64 {
+        self.made
+    }
+
+    /// Closes those that were made after a mark was taken.
+    pub fn remove_since(&mut self, mark: u64) {
+        self.unnamed.take_if(|portal| portal.number >= mark);
+        self.named.retain(|_, portal| portal.number < mark);
     }
 
     pub fn clear(&mut self) {

@@ -1,9 +1,9 @@
-//! A prepared statement: its text, its syntax tree, and its plan, which is made again when a table it uses has changed.
+//! A prepared statement: its text, its syntax tree, and its plan, which is made again when the search path or a table it uses has
+//! changed.
 
-use super::{live::Live, newer::Newer, session::Session};
+use super::{admit::Retained, live::Live, newer::Newer, session::Session};
 use crate::{
     base::{
-        ids::DatabaseId,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
@@ -11,10 +11,9 @@ use crate::{
     error::{Error, Result},
     sql::{
         self,
-        execute::memory::Held,
         expr::Expr,
         parse::Parsed,
-        plan::{Body, Field, Statement, statistics::Statistics},
+        plan::{Body, ChangeFound, Field, Statement, statistics::Statistics},
         utility::Utility,
     },
 };
@@ -24,23 +23,29 @@ use std::{
     sync::Arc,
 };
 
+/// How often a statement is planned when the catalog keeps changing meanwhile.
+const PLAN_TRIES_MAX: usize = 10;
+
 /// A statement ready to run any number of times.
 pub struct Prepared {
     parsed: Parsed,
     /// Parameter types and result columns as told to the client; a new plan must not change them.
     parameters: Vec<DataType>,
     fields: Rc<[Field]>,
+    /// Also true of a query without columns.
+    returns_rows: bool,
+    /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
+    forwards: bool,
     plan: RefCell<Plan>,
     /// What its tree and plan take, if it is kept.
-    memory: Option<Held>,
+    memory: Option<Retained>,
     was_run: Cell<bool>,
 }
 
 struct Plan {
     statement: Arc<Statement>,
     /// What it was planned for.
-    database: DatabaseId,
-    search_path: String,
+    search_path: Rc<[String]>,
     catalog_version: u64,
     /// Indexes that it leaves aside.
     newer: Newer,
@@ -48,20 +53,26 @@ struct Plan {
 
 impl Prepared {
     /// Binds and plans a statement in a session. Parameter types of oid 0 are left to inference.
-    pub(super) fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
+    pub(super) async fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
         let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(oid)).collect();
-        let catalog = session.catalog();
-        let statement = plan(session, &catalog, &parsed, &types)?;
+        let plan = Plan::new(session, &parsed, &types).await?;
+        let statement = &plan.statement;
+        let (fields, returns_rows) = match target_of(session, statement) {
+            Some(target) => (target.shared_fields(), target.returns_rows),
+            None => {
+                let is_query = matches!(statement.body, Body::Query(_) | Body::PointRead(_));
+                (statement.fields.as_slice().into(), is_query || !statement.fields.is_empty())
+            }
+        };
         Ok(Prepared {
             parameters: statement.parameters.clone(),
-            fields: statement.fields.as_slice().into(),
-            plan: RefCell::new(Plan {
-                statement: Arc::new(statement),
-                database: session.database,
-                search_path: session.settings.get("search_path").unwrap_or_default(),
-                catalog_version: catalog.version(),
-                newer: session.newer(),
-            }),
+            fields,
+            returns_rows,
+            forwards: matches!(
+                statement.body,
+                Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. })
+            ),
+            plan: RefCell::new(plan),
             parsed,
             memory: None,
             was_run: Cell::new(false),
@@ -69,7 +80,7 @@ impl Prepared {
     }
 
     /// The same, with the memory that it takes.
-    pub(super) fn keeping(self, memory: Held) -> Prepared {
+    pub(super) fn keeping(self, memory: Retained) -> Prepared {
         Prepared { memory: Some(memory), ..self }
     }
 
@@ -80,10 +91,10 @@ impl Prepared {
 
     /// Whether it keeps memory that counts, and has served its purpose at least once.
     pub(super) fn is_long_and_was_run(&self) -> bool {
-        self.was_run.get() && self.memory.as_ref().is_some_and(|memory| memory.bytes() > 0)
+        self.was_run.get() && self.memory.as_ref().is_some_and(Retained::is_large)
     }
 
-    /// Fails if it returns other types than the client was told.
+    /// Fails if it returns other columns than the client was told.
     pub(super) fn check_fields(&self, told: &[Field]) -> Result<()> {
         check_types(&self.fields, told)
     }
@@ -103,48 +114,120 @@ impl Prepared {
         &self.fields
     }
 
-    /// The same, to keep.
+    /// Whether it answers with rows, which may have no columns.
+    pub fn returns_rows(&self) -> bool {
+        self.returns_rows
+    }
+
+    /// Whether its columns are out of date: it is an EXECUTE or FETCH, and the name now means something else.
+    pub(super) fn has_other_target(&self, session: &Session) -> bool {
+        self.forwards && {
+            let target = target_of(session, &self.plan.borrow().statement);
+            let (fields, returns_rows) = target.map_or((&[][..], false), |found| (found.fields(), found.returns_rows));
+            returns_rows != self.returns_rows || self.check_fields(fields).is_err()
+        }
+    }
+
+    /// The command tag of a portal that is run again after its last row.
+    pub(super) fn exhausted_tag(&self) -> &'static str {
+        match &self.plan.borrow().statement.body {
+            Body::Insert(_) => "INSERT 0 0",
+            Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE 0",
+            Body::Delete(_) | Body::ChangeFound(_) => "DELETE 0",
+            Body::Explain(_) => "EXPLAIN",
+            Body::Utility(Utility::Show(_)) => "SHOW",
+            Body::Utility(Utility::Fetch { .. }) => "FETCH 0",
+            _ => "SELECT 0",
+        }
+    }
+
+    /// Whether it is a SELECT, VALUES or TABLE.
+    pub(super) fn is_query(&self) -> bool {
+        matches!(self.plan.borrow().statement.body, Body::Query(_) | Body::PointRead(_))
+    }
+
+    /// Its columns, to keep.
     pub(super) fn shared_fields(&self) -> Rc<[Field]> {
         self.fields.clone()
     }
 
     /// The plan, made anew if what it depends on has changed.
-    pub(super) fn statement(&self, session: &Session) -> Result<Arc<Statement>> {
+    pub(super) async fn statement(&self, session: &Session) -> Result<Arc<Statement>> {
+        match self.cached(session) {
+            Some(statement) => Ok(statement),
+            // Boxed: every statement would have to have room for it.
+            None => Box::pin(self.replan(session)).await,
+        }
+    }
+
+    fn cached(&self, session: &Session) -> Option<Arc<Statement>> {
         let catalog = session.catalog();
         let in_definition = session.transaction.as_ref().is_some_and(|open| open.definition.is_some());
-        let newer = session.newer();
-        {
-            let mut plan = self.plan.borrow_mut();
-            if plan.catalog_version == catalog.version() && plan.newer == newer && !in_definition {
-                return Ok(plan.statement.clone());
+        let mut plan = self.plan.borrow_mut();
+        if plan.newer != session.newer() || plan.search_path != *session.settings.search_path() {
+            return None;
+        }
+        if plan.catalog_version == catalog.version() && !in_definition {
+            return Some(plan.statement.clone());
+        }
+        let same = !plan.statement.dependencies.is_empty()
+            && matches!(plan.statement.body, Body::Query(_) | Body::Insert { .. } | Body::PointRead { .. })
+            && is_current(&plan, &catalog);
+        if !same {
+            return None;
+        }
+        plan.catalog_version = catalog.version();
+        Some(plan.statement.clone())
+    }
+
+    async fn replan(&self, session: &Session) -> Result<Arc<Statement>> {
+        let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
+        for _ in 0..PLAN_TRIES_MAX {
+            let plan = Plan::new(session, &self.parsed, &types).await?;
+            if !self.forwards {
+                check_types(&plan.statement.fields, &self.fields)?;
             }
-            let same = plan.newer == newer
-                && plan.database == session.database
-                && session.settings.get("search_path").as_deref() == Some(plan.search_path.as_str())
-                && !plan.statement.dependencies.is_empty()
-                && matches!(plan.statement.body, Body::Query(_) | Body::Insert { .. } | Body::PointRead { .. })
-                && is_current(&plan, &catalog);
-            if same {
-                plan.catalog_version = catalog.version();
-                return Ok(plan.statement.clone());
+            // Planning yields, so the catalog may have changed since it began.
+            let is_fresh = plan.catalog_version == session.catalog().version();
+            let fresh = is_fresh.then(|| plan.statement.clone());
+            *self.plan.borrow_mut() = plan;
+            if let Some(statement) = fresh.or_else(|| self.cached(session)) {
+                return Ok(statement);
             }
         }
-        let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
-        let statement = Arc::new(plan(session, &catalog, &self.parsed, &types)?);
-        check_types(&statement.fields, &self.fields)?;
-        *self.plan.borrow_mut() = Plan {
-            statement: statement.clone(),
-            database: session.database,
-            search_path: session.settings.get("search_path").unwrap_or_default(),
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog kept changing while the statement was planned")
+            .with_hint("Run the transaction again."))
+    }
+}
+
+impl Plan {
+    /// Binds and plans.
+    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>]) -> Result<Plan> {
+        let (catalog, newer) = (session.catalog(), session.newer());
+        let work = || session.with_bind_context(&catalog, |bind| sql::prepare(parsed, bind, types)).map(Arc::new);
+        Ok(Plan {
+            statement: session.preemptible(work).await?,
+            search_path: session.settings.search_path().clone(),
             catalog_version: catalog.version(),
             newer,
-        };
-        Ok(statement)
+        })
+    }
+}
+
+/// The statement whose rows an EXECUTE or a FETCH returns.
+fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prepared> {
+    match &statement.body {
+        Body::Utility(Utility::Execute { name, .. }) => session.prepared.get(name).map(Rc::as_ref),
+        Body::Utility(Utility::Fetch { name, moves: false, .. }) => {
+            session.portals.get(name).map(|portal| portal.prepared.as_ref())
+        }
+        _ => None,
     }
 }
 
 fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {
-    if fields.iter().map(|field| field.data_type).eq(told.iter().map(|field| field.data_type)) {
+    let same = |(field, told): (&Field, &Field)| field.data_type == told.data_type && field.name == told.name;
+    if fields.len() == told.len() && fields.iter().zip(told).all(same) {
         return Ok(());
     }
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
@@ -164,16 +247,6 @@ fn is_current(plan: &Plan, catalog: &Catalog) -> bool {
 
 fn declared_type(oid: u32) -> Option<DataType> {
     DataType::from_oid(oid).filter(|data_type| data_type.kind != TypeKind::Unknown)
-}
-
-/// Binds and plans.
-fn plan(session: &Session, catalog: &Catalog, parsed: &Parsed, types: &[Option<DataType>]) -> Result<Statement> {
-    let mut statement = session.with_bind_context(catalog, |bind| sql::prepare(parsed, bind, types))?;
-    // Only the session knows its cursors.
-    if let Body::Utility(Utility::Fetch { name, moves: false, .. }) = &statement.body {
-        statement.fields = session.cursor_fields(name)?.to_vec();
-    }
-    Ok(statement)
 }
 
 /// What the optimizer may know of the tables of a catalog.
@@ -203,20 +276,25 @@ impl Statistics for Known<'_> {
 }
 
 impl Session {
+    /// Runs parsing or planning so that other tasks get their turns, and a timeout or a cancel request stops it. `work` must
+    /// not keep a `RefCell` of the core borrowed.
+    pub(super) async fn preemptible<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.cancel.race(self.core.shard.env().run_preemptible(work)).await
+    }
+
     /// The DEFAULT of a column as an expression of its type.
     pub(super) fn bind_default(&self, text: &str, data_type: DataType) -> Result<Expr> {
         self.with_bind_context(&self.catalog(), |bind| sql::bind::default_value(text, data_type, bind))
     }
 
     fn with_bind_context<T>(&self, catalog: &Catalog, body: impl FnOnce(&sql::BindContext) -> Result<T>) -> Result<T> {
-        let search_path = self.search_path();
         let settings = |name: &str| self.settings.get(name);
         let (live, cores) = (&*self.core.live, usize::from(self.core.shard.count()));
         let statistics = Known { catalog, live, cores, newer: self.newer() };
         body(&sql::BindContext {
             catalog,
             database: self.database,
-            search_path: &search_path,
+            search_path: self.settings.search_path(),
             user: &self.user,
             settings: &settings,
             statistics: &statistics,

@@ -7,14 +7,12 @@ use super::{
     gather::{Place, Query},
     kept::Kept,
     prepared::Prepared,
-    scroll::Scroll,
     session::{Fetch, Session, Started},
 };
 use crate::{
     base::{batch::Batch, sqlstate::SqlState, value::Value},
     error::{Effect, Error, Result},
     sql::{
-        execute::memory::Held,
         expr::{Context, Expr},
         plan::{Body, ChangeFound, Statement},
     },
@@ -28,30 +26,6 @@ pub(super) const READ_TRIES_MAX: u32 = 5;
 /// For how long a statement is tried again because a partition's leader was lost, and how soon.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
-
-/// A bound statement waiting to run, running, or suspended.
-pub struct Portal {
-    pub(super) prepared: Rc<Prepared>,
-    /// Taken by the first run.
-    pub(super) values: Option<Vec<Value>>,
-    /// Where a row limit stopped it.
-    pub(super) suspended: Option<Run>,
-    /// Of a SCROLL cursor.
-    pub(super) scroll: Option<Scroll>,
-    /// What its parameters take, if it may be one of many.
-    _memory: Option<Held>,
-}
-
-impl Portal {
-    pub(super) fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Held>) -> Portal {
-        Portal { prepared, values: Some(values), suspended: None, scroll: None, _memory: memory }
-    }
-
-    /// A cursor, which is begun when it is declared.
-    pub(super) fn begun(prepared: Rc<Prepared>, run: Run, scroll: Option<Scroll>) -> Portal {
-        Portal { prepared, values: None, suspended: Some(run), scroll, _memory: None }
-    }
-}
 
 /// What `fetch` continues.
 pub enum Run {
@@ -69,19 +43,9 @@ pub enum Run {
     CopyOut(Box<super::copy::CopyOut>),
 }
 
-impl Run {
-    /// The rest of a portal that has given all it had.
-    pub(super) fn finished(prepared: &Prepared) -> Run {
-        let tag = if prepared.fields().is_empty() { String::new() } else { "SELECT 0".into() };
-        Run::Rows { batches: Kept::default(), tag }
-    }
-}
-
 impl Session {
-    /// Begins a statement with values for its parameters.
+    /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, values: Vec<Value>) -> Result<Started> {
-        self.began = self.core.shard.env().now();
-        self.begin_running()?;
         self.run = Run::None;
         let statement = self.planned(&prepared).await?;
         self.catch_up(&statement, &values).await?;
@@ -360,6 +324,8 @@ impl Session {
 
     /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.
     pub(super) fn begin_running(&mut self) -> Result<()> {
+        self.began = self.core.shard.env().now();
+        self.timed_since_parse = false;
         self.cancel.begin();
         self.cancel.check()?;
         if let Some(time) = self.settings.limits().statement {

@@ -8,15 +8,16 @@ use super::{
     aside::Aside,
     cancel::{Cancel, Reason, Timer},
     copy::CopyRows,
+    kept::Kept,
     newer::Made,
-    portals::Portals,
+    portals::{Portal, Portals, cannot_be_run},
     prepared::Prepared,
-    run::{Portal, Run},
+    run::Run,
     settings::Settings,
     transaction::Transaction,
 };
 use crate::{
-    base::{batch::Batch, ids::DatabaseId, sqlstate::SqlState, value::Value},
+    base::{batch::Batch, ids::DatabaseId, limits, sqlstate::SqlState, types::DataType, value::Value},
     catalog::Catalog,
     env::Env,
     error::{Error, Result},
@@ -27,10 +28,7 @@ use crate::{
         utility::CopyFormat,
     },
 };
-use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
-
-/// Prepared statements and portals a session may hold.
-pub(super) const PREPARED_MAX: usize = 10_000;
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 /// What a client says when it connects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -135,6 +133,13 @@ pub struct Session {
     /// The unnamed one, if it is long and was run.
     pub(super) aside: Option<Aside>,
     pub(super) portals: Portals,
+    /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
+    /// with nothing in between; it is begun ahead only when something else comes first.
+    deferred_portal: Option<String>,
+    /// What its statements and portals take outside the core's budget; see `admit.rs`.
+    pub(super) uncounted_bytes: Rc<Cell<usize>>,
+    /// The timer was started for parsing, and goes on for the statement that follows.
+    pub(super) timed_since_parse: bool,
     /// The statement that `fetch` continues.
     pub(super) run: Run,
     /// The named portal that `run` belongs to, so that a suspended one is put back.
@@ -190,6 +195,9 @@ impl Session {
             prepared: BTreeMap::new(),
             aside: None,
             portals: Portals::default(),
+            deferred_portal: None,
+            uncounted_bytes: Rc::default(),
+            timed_since_parse: false,
             run: Run::None,
             running_portal: None,
             began: Duration::ZERO,
@@ -277,8 +285,10 @@ impl Session {
     }
 
     /// The text of a simple query as statements.
-    pub fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
-        crate::sql::parse::script(text)
+    pub async fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
+        self.begin_running()?;
+        self.timed_since_parse = true;
+        self.preemptible(|| crate::sql::parse::script(text)).await
     }
 
     /// Begins a statement of a simple query with this many statements.
@@ -286,8 +296,14 @@ impl Session {
         self.check_serving()?;
         self.check_not_failed(parsed)?;
         parsed.notices().for_each(|notice| self.notice(notice));
+        if !std::mem::take(&mut self.timed_since_parse) {
+            self.begin_running()?;
+        }
+        // As in PostgreSQL, a simple query takes the place of the unnamed portal.
+        self.portals.remove("");
+        self.begin_deferred_portal("").await?;
         self.last_in_batch = statements_in_script == 1;
-        let prepared = Rc::new(Prepared::new(self, parsed.clone(), &[])?);
+        let prepared = Rc::new(Prepared::new(self, parsed.clone(), &[]).await?);
         if !prepared.parameters().is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
                 .with_hint("Use the extended query protocol to pass parameters."));
@@ -312,20 +328,26 @@ impl Session {
     }
 
     /// Prepares a statement; the empty name is replaced, others must be free (42P05).
-    pub fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
+    pub async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
         self.check_serving()?;
+        self.begin_running()?;
+        self.add_statement(name, text, parameter_oids).await
+    }
+
+    pub(super) async fn add_statement(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
         if !name.is_empty() && self.prepared.contains_key(name) {
             let message = format!("prepared statement \"{name}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
         }
-        if self.prepared.len() >= PREPARED_MAX {
+        // The unnamed one is always taken: drivers need it to send DEALLOCATE.
+        if !name.is_empty() && self.prepared.len() >= limits::SESSION_STATEMENTS_MAX {
             let error = Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many prepared statements");
             return Err(error.with_hint("Close those that are not needed any more (DEALLOCATE)."));
         }
-        let parsed = self.parse_one(text)?;
+        let parsed = self.parse_one(text).await?;
         self.check_not_failed(&parsed)?;
         parsed.notices().for_each(|notice| self.notice(notice));
-        let prepared = Prepared::new(self, parsed, parameter_oids)?.keeping(self.memory_of(text)?);
+        let prepared = Prepared::new(self, parsed, parameter_oids).await?.keeping(self.memory_of(name, text)?);
         if name.is_empty() {
             self.aside = None;
         }
@@ -334,8 +356,8 @@ impl Session {
     }
 
     /// Parses text that may hold one statement or none.
-    pub(super) fn parse_one(&self, text: &str) -> Result<Parsed> {
-        let mut script = crate::sql::parse::script(text)?;
+    pub(super) async fn parse_one(&self, text: &str) -> Result<Parsed> {
+        let mut script = self.preemptible(|| crate::sql::parse::script(text)).await?;
         if script.len() > 1 {
             let message = "cannot insert multiple commands into a prepared statement";
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
@@ -344,10 +366,25 @@ impl Session {
     }
 
     /// A prepared statement (26000 if there is none).
-    pub fn statement(&mut self, name: &str) -> Result<Rc<Prepared>> {
-        if name.is_empty() {
-            self.take_unnamed_back()?;
+    pub async fn statement(&mut self, name: &str) -> Result<Rc<Prepared>> {
+        // Boxed, here and below: every statement would have to have room for planning.
+        if name.is_empty() && self.aside.is_some() {
+            self.begin_running()?;
+            Box::pin(self.take_unnamed_back()).await?;
         }
+        let found = self.find_statement(name)?;
+        if !found.has_other_target(self) {
+            return Ok(found);
+        }
+        self.begin_running()?;
+        let oids: Vec<u32> = found.parameters().iter().map(DataType::oid).collect();
+        let renewed = Box::pin(Prepared::new(self, found.parsed().clone(), &oids)).await?;
+        let renewed = Rc::new(renewed.keeping(self.memory_of(name, &found.parsed().text)?));
+        self.prepared.insert(name.to_string(), renewed.clone());
+        Ok(renewed)
+    }
+
+    pub(super) fn find_statement(&self, name: &str) -> Result<Rc<Prepared>> {
         match self.prepared.get(name) {
             Some(prepared) => Ok(prepared.clone()),
             None => {
@@ -360,9 +397,9 @@ impl Session {
         }
     }
 
-    /// Makes a portal of a statement and values for its parameters.
-    pub fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
-        let prepared = self.statement(statement)?;
+    /// Makes a portal of a statement and values for its parameters. A query sees what was written before this call.
+    pub async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
+        let prepared = self.statement(statement).await?;
         self.check_not_failed(prepared.parsed())?;
         if values.len() != prepared.parameters().len() {
             let message = format!(
@@ -376,46 +413,74 @@ impl Session {
             let message = format!("cursor \"{portal}\" already exists");
             return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));
         }
-        if self.portals.len() >= PREPARED_MAX {
-            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many portals"));
+        if !portal.is_empty() && self.portals.len() >= limits::SESSION_PORTALS_MAX {
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many portals")
+                .with_hint("Close those that are not needed any more, or end the transaction."));
         }
         // The unnamed one is the only one of its kind, and makes room for the next.
-        let memory = if portal.is_empty() { None } else { Some(self.memory_of_values(&values)?) };
+        let memory = if portal.is_empty() { None } else { Some(self.memory_of_values(portal, &values)?) };
+        let begins_now = !portal.is_empty() && self.transaction.is_some();
+        if begins_now || self.deferred_portal.is_some() {
+            self.begin_running()?;
+            self.begin_deferred_portal(portal).await?;
+        }
         self.portals.insert(portal, Portal::new(prepared, values, memory));
+        if begins_now {
+            return Box::pin(self.begin_portal(portal)).await;
+        }
+        self.deferred_portal = Some(portal.to_string());
         Ok(())
     }
 
-    /// The columns a portal returns; empty for none (34000 if there is no such portal).
-    pub fn portal_fields(&mut self, portal: &str) -> Result<Rc<[Field]>> {
-        let found = self.portals.get(portal).ok_or_else(|| no_portal(portal))?;
-        Ok(found.prepared.shared_fields())
+    /// Before something happens in the portal `next`: another one that was only bound must not see it.
+    async fn begin_deferred_portal(&mut self, next: &str) -> Result<()> {
+        let has_failed = self.transaction.as_ref().is_some_and(|open| open.failed);
+        match self.deferred_portal.take() {
+            Some(deferred) if deferred != next && !has_failed => Box::pin(self.begin_portal(&deferred)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// The columns of the rows that a portal returns, if it returns rows (34000 if there is no such portal).
+    pub fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
+        let prepared = &self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared;
+        Ok(prepared.returns_rows().then(|| prepared.shared_fields()))
     }
 
     /// Begins a portal, or continues one that was suspended.
     pub async fn start_portal(&mut self, portal: &str) -> Result<Started> {
         self.check_serving()?;
         self.rows_in_run = 0;
+        let prepared = self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared.clone();
+        self.check_not_failed(prepared.parsed())?;
+        self.begin_running()?;
+        let last_in_batch = self.last_in_batch;
+        self.begin_deferred_portal(portal).await?;
+        self.last_in_batch = last_in_batch;
         let found = self.portals.get_mut(portal).ok_or_else(|| no_portal(portal))?;
-        let prepared = found.prepared.clone();
+        if found.failed {
+            return Err(cannot_be_run(portal));
+        }
         if let Some(run) = found.suspended.take() {
             self.run = run;
+            self.context = found.context.clone().or(self.context.take());
             self.running_portal = Some(portal.to_string());
-            self.begin_running()?;
             return Ok(Started::Rows(prepared.shared_fields()));
         }
         let Some(values) = found.values.take() else {
-            // Run to its end before: nothing more comes, as in PostgreSQL.
-            self.run = Run::finished(&prepared);
-            return Ok(if prepared.fields().is_empty() {
-                Started::Empty
-            } else {
-                Started::Rows(prepared.shared_fields())
-            });
+            // It was run to its end before.
+            if !prepared.returns_rows() {
+                return if prepared.parsed().is_empty() { Ok(Started::Empty) } else { Err(cannot_be_run(portal)) };
+            }
+            self.run = Run::Rows { batches: Kept::default(), tag: prepared.exhausted_tag().into() };
+            return Ok(Started::Rows(prepared.shared_fields()));
         };
-        self.check_not_failed(prepared.parsed())?;
         self.running_portal = Some(portal.to_string());
         prepared.note_run();
         let started = self.start(prepared, values).await?;
+        if matches!(started, Started::Command(_) | Started::Empty) {
+            self.running_portal = None;
+        }
         self.count_if_ended(&started);
         Ok(started)
     }
@@ -468,10 +533,6 @@ impl Session {
             Some(catalog) => catalog.clone(),
             None => self.core.shard.catalog(),
         }
-    }
-
-    pub(super) fn search_path(&self) -> Vec<String> {
-        self.settings.search_path(&self.user)
     }
 
     pub(super) fn info(&mut self, error: Error) {

@@ -8,7 +8,7 @@ use crate::{
     base::{datetime, limits, sqlstate::SqlState},
     error::{Error, Result},
 };
-use std::{cell::Cell, collections::BTreeMap, time::Duration};
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
 
 /// Names with a dot that a session may set.
 const CUSTOM_MAX: usize = 1000;
@@ -140,6 +140,8 @@ pub struct Settings {
     saved: BTreeMap<String, Option<String>>,
     /// Grows with every change.
     version: u64,
+    /// The names in `search_path`.
+    search_path: Rc<[String]>,
     /// What every statement asks, read from the texts once after a change.
     derived: Cell<Option<Derived>>,
 }
@@ -187,6 +189,7 @@ impl Settings {
                 Err(error) => return Err(error),
             }
         }
+        settings.changed();
         Ok((settings, warning))
     }
 
@@ -236,7 +239,6 @@ impl Settings {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many configuration parameters")
                 .with_hint("RESET ALL forgets those that were set."));
         }
-        self.changed();
         let before = self.current.get(&name).cloned();
         let key = if local { format!("local {name}") } else { name.clone() };
         self.saved.entry(key).or_insert(before);
@@ -244,6 +246,7 @@ impl Settings {
             Some(value) => self.current.insert(name, value),
             None => self.current.remove(&name),
         };
+        self.changed();
         Ok(())
     }
 
@@ -292,6 +295,7 @@ impl Settings {
     fn changed(&mut self) {
         self.version += 1;
         self.derived.set(None);
+        self.search_path = self.schemas().into();
     }
 
     /// Grows with every change of a value.
@@ -301,8 +305,8 @@ impl Settings {
 
     /// RESET ALL.
     pub fn reset_all(&mut self) {
-        self.changed();
         self.current.clear();
+        self.changed();
     }
 
     /// The transaction ended: local values go, and after a rollback all values go back.
@@ -310,7 +314,6 @@ impl Settings {
         if self.saved.is_empty() {
             return;
         }
-        self.changed();
         for (key, before) in std::mem::take(&mut self.saved) {
             let (local, name) = match key.strip_prefix("local ") {
                 Some(name) => (true, name.to_string()),
@@ -323,6 +326,7 @@ impl Settings {
                 };
             }
         }
+        self.changed();
     }
 
     /// Every setting with its value, for SHOW ALL, sorted by name.
@@ -345,10 +349,15 @@ impl Settings {
     }
 
     /// The schemas that unqualified names are looked up in, `"$user"` resolved.
-    pub fn search_path(&self, user: &str) -> Vec<String> {
+    pub fn search_path(&self) -> &Rc<[String]> {
+        &self.search_path
+    }
+
+    fn schemas(&self) -> Vec<String> {
+        let user = self.initial.get("session_authorization").cloned().unwrap_or_default();
         let path = self.get("search_path").unwrap_or_default();
         let names = path.split(',').map(|part| part.trim().trim_matches('"')).filter(|part| !part.is_empty());
-        names.map(|name| if name == "$user" { user.to_string() } else { name.to_string() }).collect()
+        names.map(|name| if name == "$user" { user.clone() } else { name.to_string() }).collect()
     }
 }
 
@@ -502,7 +511,7 @@ mod tests {
         assert!(settings.set("work_mem", Some("-1"), false).is_err());
         settings.set("temp_file_limit", Some("-1"), false).unwrap();
         assert_eq!((settings.show("temp_file_limit").unwrap().as_str(), settings.memory().temporary), ("-1", u64::MAX));
-        assert_eq!(settings.search_path("ann"), ["ann", "public"]);
+        assert_eq!(**settings.search_path(), ["ann", "public"]);
         assert_eq!(settings.show("nope").unwrap_err().state(), SqlState::UNDEFINED_OBJECT);
         assert_eq!(settings.set("server_version", Some("1"), false).unwrap_err().state().as_str(), "55P02");
         assert!(settings.set("synchronous_commit", Some("off"), false).is_err(), "durability is not for sale");

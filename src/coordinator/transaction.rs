@@ -53,6 +53,8 @@ pub struct Savepoint {
     pub name: String,
     /// The first statement after it.
     pub statement: u32,
+    /// Portals made since this mark end with it.
+    pub portals: u64,
     /// The catalog overlay at that time.
     pub definition: Option<Definition>,
 }

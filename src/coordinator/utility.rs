@@ -51,11 +51,11 @@ impl Session {
             Utility::Copy(copy) => return self.start_copy(copy, values).await,
             Utility::Prepare { name, types, statement } => {
                 let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
-                self.prepare(name, statement, &oids)?;
+                self.add_statement(name, statement, &oids).await?;
             }
-            Utility::Execute { name, arguments } => return self.execute_prepared(name, arguments).await,
+            Utility::Execute { name, arguments } => return self.execute_prepared(name, arguments, prepared).await,
             Utility::Declare { name, scroll, statement } => self.declare_cursor(name, *scroll, statement).await?,
-            Utility::Fetch { name, travel, moves: false } => return self.start_fetch(name, *travel).await,
+            Utility::Fetch { name, travel, moves: false } => return self.start_fetch(name, *travel, prepared).await,
             Utility::Fetch { name, travel, moves: true } => {
                 let moved = self.move_cursor(name, *travel).await?;
                 self.finish_command().await?;
@@ -65,7 +65,7 @@ impl Session {
             Utility::Close(Some(name)) => self.close_cursor(name)?,
             Utility::Deallocate(None) => self.forget_statements(),
             Utility::Deallocate(Some(name)) => {
-                self.statement(name)?;
+                self.find_statement(name)?;
                 self.close_statement(name);
             }
             Utility::Discard => {
@@ -184,6 +184,7 @@ impl Session {
 
     fn savepoint(&mut self, name: &str) -> Result<()> {
         self.in_block("SAVEPOINT")?;
+        let portals = self.portals.mark();
         let transaction = self.open_transaction();
         if transaction.savepoints.len() >= SAVEPOINTS_MAX {
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction"));
@@ -191,6 +192,7 @@ impl Session {
         let savepoint = Savepoint {
             name: name.to_string(),
             statement: transaction.statement + 1,
+            portals,
             definition: transaction.definition.clone(),
         };
         transaction.savepoints.push(savepoint);
@@ -212,7 +214,9 @@ impl Session {
         let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
         transaction.savepoints.truncate(position + 1);
         let savepoint = &transaction.savepoints[position];
-        let (statement, definition) = (savepoint.statement, savepoint.definition.clone());
+        let (statement, portals, definition) = (savepoint.statement, savepoint.portals, savepoint.definition.clone());
+        self.portals.remove_since(portals);
+        let transaction = self.open_transaction();
         transaction.take_back(&core, statement..=transaction.statement, false).await?;
         // What was read under the locks that are given back may change from here on.
         transaction.reads.give_up();
@@ -297,12 +301,18 @@ impl Session {
     }
 
     /// EXECUTE name (arguments).
-    async fn execute_prepared(&mut self, name: &str, arguments: &[sql::expr::Expr]) -> Result<Started> {
-        let prepared: Rc<Prepared> = self.statement(name)?;
+    async fn execute_prepared(
+        &mut self,
+        name: &str,
+        arguments: &[sql::expr::Expr],
+        execute: &Prepared,
+    ) -> Result<Started> {
+        let prepared: Rc<Prepared> = self.find_statement(name)?;
         // It could come back to itself, and nest without end.
         if matches!(prepared.parsed().tree(), Tree::Utility(UtilityTree::Execute { .. })) {
             return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
         }
+        execute.check_fields(prepared.fields())?;
         let expected = prepared.parameters().len();
         if arguments.len() != expected {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");

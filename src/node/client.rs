@@ -139,7 +139,7 @@ impl Drop for Client {
 pub async fn run_script(session: &mut Session, text: &str) -> Result<(Rows, String)> {
     session.close_statement("");
     let _memory = session.admit(text).await?;
-    let script = session.parse_script(text)?;
+    let script = session.parse_script(text).await?;
     let (mut rows, mut tag) = (Vec::new(), String::new());
     for statement in &script {
         rows.clear();
@@ -160,15 +160,15 @@ async fn run_statement(session: &mut Session, text: &str, parameters: Vec<Value>
     // It makes room for the one that takes its place.
     session.close_statement("");
     let _memory = session.admit(text).await?;
-    session.prepare("", text, &parameters.iter().map(oid).collect::<Vec<u32>>())?;
-    let (prepared, style) = (session.statement("")?, session.style());
+    session.prepare("", text, &parameters.iter().map(oid).collect::<Vec<u32>>()).await?;
+    let (prepared, style) = (session.statement("").await?, session.style());
     let mut values = parameters;
     for (value, data_type) in values.iter_mut().zip(prepared.parameters()) {
         if let Value::Text(text) = value {
             *value = text::parse_with(text, *data_type, &style)?;
         }
     }
-    session.bind("", "", values)?;
+    session.bind("", "", values).await?;
     session.expect_sync(true);
     let started = session.start_portal("").await?;
     let columns: Arc<[Field]> = prepared.fields().into();

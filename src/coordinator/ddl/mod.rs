@@ -61,7 +61,7 @@ impl Session {
     async fn lock_for(&mut self, prepared: &Prepared) -> Result<Arc<Statement>> {
         loop {
             let catalog = self.catalog();
-            let statement = prepared.statement(self)?;
+            let statement = prepared.statement(self).await?;
             let define = as_define(&statement)?;
             self.check_writable(tag_of(define))?;
             let tables = fence::tables_changed(define, &catalog, self.database);

@@ -18,8 +18,8 @@ pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Notice, Starte
 /// A prepared statement, as far as the door must know it.
 pub(super) trait Description {
     fn parameters(&self) -> &[DataType];
-    /// Empty when it returns no rows.
-    fn fields(&self) -> &[Field];
+    /// `None` when it returns no rows; rows may have no columns.
+    fn fields(&self) -> Option<&[Field]>;
 }
 
 /// Opens sessions. One per core, shared by its connections.
@@ -71,15 +71,15 @@ pub(super) trait Backend {
 
     /// Waits for memory for a long text.
     async fn admit(&self, text: &str) -> Result<Self::Memory>;
-    fn parse_script(&mut self, text: &str) -> Result<Vec<Self::Parsed>>;
+    async fn parse_script(&mut self, text: &str) -> Result<Vec<Self::Parsed>>;
     async fn start_simple(&mut self, parsed: &Self::Parsed, statements_in_script: usize) -> Result<Started>;
 
-    fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()>;
+    async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()>;
     /// 26000 when there is none of that name.
-    fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
-    fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()>;
-    /// 34000 when there is none of that name.
-    fn portal_fields(&mut self, portal: &str) -> Result<Rc<[Field]>>;
+    async fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
+    async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()>;
+    /// `None` when it returns no rows; 34000 when there is none of that name.
+    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>>;
     /// Starts a portal or continues a suspended one. `sync_follows`: the client has already sent the Sync that ends the
     /// batch right behind, so nothing else can join this statement's implicit transaction.
     async fn start_portal(&mut self, portal: &str, sync_follows: bool) -> Result<Started>;

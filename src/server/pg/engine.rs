@@ -32,8 +32,8 @@ impl Description for Prepared {
         Prepared::parameters(self)
     }
 
-    fn fields(&self) -> &[Field] {
-        Prepared::fields(self)
+    fn fields(&self) -> Option<&[Field]> {
+        self.returns_rows().then(|| Prepared::fields(self))
     }
 }
 
@@ -105,27 +105,27 @@ impl Backend for Session {
         Session::admit(self, text).await
     }
 
-    fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
-        Session::parse_script(self, text)
+    async fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
+        Session::parse_script(self, text).await
     }
 
     async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {
         Session::start_simple(self, parsed, statements_in_script).await
     }
 
-    fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
-        Session::prepare(self, name, text, parameter_oids)
+    async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
+        Session::prepare(self, name, text, parameter_oids).await
     }
 
-    fn statement(&mut self, name: &str) -> Result<Rc<Prepared>> {
+    fn statement(&mut self, name: &str) -> impl Future<Output = Result<Rc<Prepared>>> {
         Session::statement(self, name)
     }
 
-    fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
+    fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> impl Future<Output = Result<()>> {
         Session::bind(self, portal, statement, values)
     }
 
-    fn portal_fields(&mut self, portal: &str) -> Result<Rc<[Field]>> {
+    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
         Session::portal_fields(self, portal)
     }
 

@@ -10,6 +10,7 @@ use super::{
     session::{Done, Session},
     values::{self, ResultFormats},
 };
+use crate::base::limits;
 use futures_lite::{AsyncRead, AsyncWrite};
 use std::pin::pin;
 
@@ -22,21 +23,27 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
             self.backend.close_statement(""); // it makes room for the one that takes its place
         }
         let _memory = self.backend.admit(parse.text).await?;
-        self.backend.prepare(parse.name, parse.text, &parse.parameter_oids.to_vec())?;
+        // Copied out of the input buffer, so that a client that leaves during planning is noticed.
+        let (name, text, oids) = (parse.name.to_owned(), parse.text.to_owned(), parse.parameter_oids.to_vec());
+        self.connection.attend(&self.watcher, pin!(self.backend.prepare(&name, &text, &oids))).await??;
         self.put_notices();
         self.connection.output.parse_complete();
         Ok(())
     }
 
-    pub(super) fn bind(&mut self, frame: &Frame) -> Result<(), Failure> {
+    pub(super) async fn bind(&mut self, frame: &Frame) -> Result<(), Failure> {
         let bind = message::bind(self.connection.input.body(frame)?)?;
-        let prepared = self.backend.statement(bind.statement)?;
-        let formats = match prepared.fields().len() {
+        let prepared = self.backend.statement(bind.statement).await?;
+        let formats = match prepared.fields().map_or(0, <[_]>::len) {
             0 => TEXT, // there is nothing to format, so nothing can be wrong with the formats
             columns => ResultFormats::new(bind.result_formats, columns)?,
         };
         let values = values::parameters(&bind, prepared.parameters(), &self.backend.style())?;
-        self.backend.bind(bind.portal, bind.statement, values)?;
+        self.backend.bind(bind.portal, bind.statement, values).await?;
+        if self.formats.len() > 2 * limits::SESSION_PORTALS_MAX {
+            // SQL closes portals too, and a transaction may go on for ever.
+            self.formats.retain(|name, _| self.backend.portal_fields(name).is_ok());
+        }
         match self.formats.get_mut(bind.portal) {
             Some(known) => *known = formats,
             None if formats == TEXT => {}
@@ -46,23 +53,23 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         Ok(())
     }
 
-    pub(super) fn describe(&mut self, frame: &Frame) -> Result<(), Failure> {
+    pub(super) async fn describe(&mut self, frame: &Frame) -> Result<(), Failure> {
         let output = &mut self.connection.output;
         match message::target(self.connection.input.body(frame)?, "DESCRIBE")? {
             Target::Statement(name) => {
-                let prepared = self.backend.statement(name)?;
+                let prepared = self.backend.statement(name).await?;
                 output.parameter_description(prepared.parameters());
                 match prepared.fields() {
-                    [] => output.no_data(),
-                    fields => output.row_description(fields, |_| Format::Text),
+                    None => output.no_data(),
+                    Some(fields) => output.row_description(fields, |_| Format::Text),
                 }
             }
             Target::Portal(name) => {
                 let fields = self.backend.portal_fields(name)?;
                 let formats = self.formats.get(name).unwrap_or(&TEXT);
-                match &*fields {
-                    [] => output.no_data(),
-                    fields => output.row_description(fields, |column| formats.get(column)),
+                match &fields {
+                    None => output.no_data(),
+                    Some(fields) => output.row_description(fields, |column| formats.get(column)),
                 }
             }
         }

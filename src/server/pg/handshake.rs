@@ -73,8 +73,8 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    if opening.negotiate {
-        connection.output.negotiate_protocol_version(startup::VERSION, &opening.unknown_options);
+    if let Some(version) = opening.negotiate {
+        connection.output.negotiate_protocol_version(version, &opening.unknown_options);
     }
     let admission = connection.shared.admit()?;
     let mut backend = sessions.open_session(opening.startup)?;

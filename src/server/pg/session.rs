@@ -111,8 +111,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         match frame.tag {
             tag::QUERY => self.simple_query(&frame).await,
             tag::PARSE => self.parse(&frame).await,
-            tag::BIND => self.bind(&frame),
-            tag::DESCRIBE => self.describe(&frame),
+            tag::BIND => self.bind(&frame).await,
+            tag::DESCRIBE => self.describe(&frame).await,
             tag::EXECUTE => self.execute(&frame).await,
             tag::CLOSE => self.close(&frame),
             tag::SYNC => self.sync(&frame).await,
@@ -142,7 +142,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         let text = message::query(self.connection.input.body(frame)?)?;
         self.backend.close_statement(""); // as PostgreSQL does; it makes room
         let _memory = self.backend.admit(text).await?;
-        let script = self.backend.parse_script(text)?;
+        let script = self.backend.parse_script(text).await?;
         let mut last = Done::Empty;
         for (position, parsed) in script.iter().enumerate() {
             if position > 0 {

@@ -25,8 +25,6 @@ use crate::{
 
 /// The newest minor version of protocol 3 that is spoken.
 pub const MINOR_VERSION: u16 = 2;
-/// The same as one number, as NegotiateProtocolVersion carries it.
-pub const VERSION: i32 = (3 << 16) | MINOR_VERSION as i32;
 
 const SPECIAL_MAJOR: u16 = 1234;
 const CANCEL_MINOR: u16 = 5678;
@@ -51,8 +49,9 @@ pub enum Encryption {
 /// A startup packet, taken apart.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Opening {
-    /// The client asked for a newer version, or for protocol options: it must be told what it gets.
-    pub negotiate: bool,
+    /// The client asked for a newer version, or for protocol options: it must be told the version that it gets, which is never
+    /// newer than the one it asked for.
+    pub negotiate: Option<i32>,
     pub unknown_options: Vec<String>,
     pub startup: Startup,
 }
@@ -101,7 +100,8 @@ fn opening(body: &[u8], minor: u16, remote: &str) -> Result<Opening> {
     let mut parameters = given.options;
     parameters.extend(given.settings);
     Ok(Opening {
-        negotiate: minor > MINOR_VERSION || !given.protocol_options.is_empty(),
+        negotiate: (minor > MINOR_VERSION || !given.protocol_options.is_empty())
+            .then_some((3 << 16) | i32::from(minor.min(MINOR_VERSION))),
         unknown_options: given.protocol_options,
         startup: Startup { user, database, parameters, remote: remote.to_string() },
     })
@@ -160,8 +160,7 @@ pub fn command_line(text: &str) -> Result<Vec<(String, String)>> {
         if name.is_empty() {
             return Err(bad());
         }
-        let name = if word.starts_with("--") { name.replace('-', "_") } else { name.to_string() };
-        settings.push((name, value.to_string()));
+        settings.push((name.replace('-', "_"), value.to_string()));
     }
     Ok(settings)
 }
@@ -204,7 +203,7 @@ mod tests {
     fn a_startup_packet_is_taken_apart() {
         let body = packet(3, 9999, b"user\0ann\0options\0-c a=1\0_pq_.new\0x\0TimeZone\0UTC\0\0");
         let First::Startup(opening) = first(&body, "r").unwrap() else { panic!() };
-        assert!(opening.negotiate);
+        assert_eq!(opening.negotiate, Some(0x3_0002));
         assert_eq!(opening.unknown_options, ["_pq_.new"]);
         assert_eq!((opening.startup.user.as_str(), opening.startup.database.as_str()), ("ann", "ann"));
         assert_eq!(opening.startup.parameters, [("a".into(), "1".into()), ("TimeZone".into(), "UTC".into())]);

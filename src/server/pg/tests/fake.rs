@@ -117,8 +117,8 @@ impl Description for FakePrepared {
         &self.parameters
     }
 
-    fn fields(&self) -> &[Field] {
-        &self.fields
+    fn fields(&self) -> Option<&[Field]> {
+        (!self.fields.is_empty()).then_some(&self.fields[..])
     }
 }
 
@@ -334,7 +334,7 @@ impl Backend for FakeSession {
         Ok(())
     }
 
-    fn parse_script(&mut self, text: &str) -> Result<Vec<FakePrepared>> {
+    async fn parse_script(&mut self, text: &str) -> Result<Vec<FakePrepared>> {
         self.called();
         self.portals.remove("");
         text.split(';').filter(|text| !text.trim().is_empty()).map(|text| self.understand(text)).collect()
@@ -345,7 +345,7 @@ impl Backend for FakeSession {
         self.start(parsed, vec![], None, 0).await
     }
 
-    fn prepare(&mut self, name: &str, text: &str, _: &[u32]) -> Result<()> {
+    async fn prepare(&mut self, name: &str, text: &str, _: &[u32]) -> Result<()> {
         self.called();
         if !name.is_empty() && self.statements.contains_key(name) {
             return self.error(
@@ -358,7 +358,7 @@ impl Backend for FakeSession {
         Ok(())
     }
 
-    fn statement(&mut self, name: &str) -> Result<Rc<FakePrepared>> {
+    async fn statement(&mut self, name: &str) -> Result<Rc<FakePrepared>> {
         self.called();
         match self.statements.get(name) {
             Some(prepared) => Ok(prepared.clone()),
@@ -367,8 +367,8 @@ impl Backend for FakeSession {
         }
     }
 
-    fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
-        let prepared = self.statement(statement)?;
+    async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
+        let prepared = self.statement(statement).await?;
         assert_eq!(values.len(), prepared.parameters.len());
         if !portal.is_empty() && self.portals.contains_key(portal) {
             return self.error(SqlState::DUPLICATE_CURSOR, format!("cursor \"{portal}\" already exists"));
@@ -377,10 +377,10 @@ impl Backend for FakeSession {
         Ok(())
     }
 
-    fn portal_fields(&mut self, portal: &str) -> Result<Rc<[Field]>> {
+    fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
         self.called();
         match self.portals.get(portal) {
-            Some(portal) => Ok(portal.prepared.fields.clone()),
+            Some(portal) => Ok(portal.prepared.fields().map(Rc::from)),
             None => self.error(SqlState::INVALID_CURSOR_NAME, format!("portal \"{portal}\" does not exist")),
         }
     }
