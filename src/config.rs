@@ -54,21 +54,21 @@ pub const SETTINGS: &[Setting] = &[
         key: "node_id",
         flag: "node-id",
         value: "NAME",
-        help: "Name of this node, unique in its cluster; kept in the data folder",
+        help: "Name of this node, unique in its cluster; stored in the data directory",
         default: "node1",
     },
     Setting {
         key: "host",
         flag: "host",
         value: "ADDRESS",
-        help: "Address to listen on. One that other machines reach is for nodes with certificates; clients stay on 127.0.0.1",
+        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes only; clients use 127.0.0.1",
         default: "127.0.0.1",
     },
     Setting {
         key: "port",
         flag: "port",
         value: "PORT",
-        help: "First UDP port for peers and drivers; each core takes the next",
+        help: "First UDP port for traffic between nodes; core n uses PORT + n",
         default: "5000",
     },
     Setting {
@@ -81,108 +81,102 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "socket_dir",
         flag: "socket-dir",
-        value: "FOLDER",
-        help: "Folder for a Unix socket, by which PostgreSQL clients of this machine are served faster than by TCP",
+        value: "DIR",
+        help: "Directory for a Unix socket, which is faster than TCP for local PostgreSQL clients",
         default: "none",
     },
     Setting {
         key: "http_port",
         flag: "http-port",
         value: "PORT",
-        help: "TCP port for HTTP: /health, /ready, /metrics",
+        help: "TCP port for HTTP: /health, /ready, /metrics, /cluster",
         default: "8000",
     },
-    Setting {
-        key: "data_dir",
-        flag: "data-dir",
-        value: "FOLDER",
-        help: "Folder that holds everything the node stores",
-        default: "./data",
-    },
+    Setting { key: "data_dir", flag: "data-dir", value: "DIR", help: "Data directory", default: "./data" },
     Setting {
         key: "wal_dir",
         flag: "wal-dir",
-        value: "FOLDER",
-        help: "Folder for the logs, if they shall lie on another device",
+        value: "DIR",
+        help: "Directory for the write-ahead logs, to put them on another device",
         default: "DATA_DIR/wal",
     },
     Setting {
         key: "cores",
         flag: "cores",
         value: "NUMBER",
-        help: "Cores to use, one shard on each",
+        help: "Cores to use, one shard on each; fixed at the first start",
         default: "all this process may run on",
     },
     Setting {
         key: "memory",
         flag: "memory",
         value: "SIZE",
-        help: "Memory for the whole node, as 512MiB or 4GiB",
+        help: "Memory budget of the node, such as 512MiB or 4GiB",
         default: "half of the machine's",
     },
     Setting {
         key: "replication_factor",
         flag: "replication-factor",
         value: "NUMBER",
-        help: "Copies of each partition, as far as there are nodes",
+        help: "Replicas of each partition in a new cluster, at most one per node",
         default: "3",
     },
     Setting {
         key: "reads",
         flag: "reads",
-        value: "HOW",
-        help: "How the leaders of a new cluster know that they may answer a read: quorum, by a round of messages; or lease, \
-               which is faster, and right only if no machine's clock ever stands still",
+        value: "MODE",
+        help: "How leaders in a new cluster confirm a read: quorum, by a round of messages; or lease, \
+               which is faster but correct only if no machine's clock ever pauses",
         default: "quorum",
     },
     Setting {
         key: "max_transfer_rate",
         flag: "max-transfer-rate",
         value: "SIZE",
-        help: "Bytes a second at which this node sends whole partitions to others",
+        help: "Bytes per second at which this node sends partition snapshots",
         default: "64MiB",
     },
     Setting {
         key: "cluster_nodes",
         flag: "cluster-nodes",
         value: "NODES",
-        help: "In place of --join, the nodes of a new cluster with their names: node_id@host:port, with commas",
+        help: "Alternative to --join for a new cluster: a comma-separated list of node_id@host:port",
         default: "this node",
     },
     Setting {
         key: "join",
         flag: "join",
         value: "ADDRESSES",
-        help: "The nodes that a new cluster begins with, the same on each of them; with --token, some of one that runs. \
-               Each as host:port, with commas. It counts at the first start only",
+        help: "Comma-separated host:port list: all nodes of a new cluster, the same on each; or, with --token, some nodes \
+               of a running cluster. Used at the first start only",
         default: "none",
     },
     Setting {
         key: "token",
         flag: "token",
         value: "TOKEN",
-        help: "What `distdb token create` gave for the node that joins",
+        help: "Join token from `distdb token create`",
         default: "none",
     },
     Setting {
         key: "replace_after",
         flag: "replace-after",
         value: "SECONDS",
-        help: "After so much silence of a node its copies are made anew on others, if there are enough",
+        help: "Seconds after which an unreachable node's replicas are rebuilt on other nodes, if there are enough",
         default: "300",
     },
     Setting {
         key: "certs_dir",
         flag: "certs-dir",
-        value: "FOLDER",
-        help: "Folder with the certificates that nodes of a cluster show each other; see `distdb cert`",
+        value: "DIR",
+        help: "Directory of the certificates that authenticate the nodes of a cluster; see `distdb cert`",
         default: "none",
     },
     Setting {
         key: "log",
         flag: "log",
         value: "FILTER",
-        help: "What to log: error, warn, info, debug, trace, or a filter",
+        help: "Log level: error, warn, info, debug, trace or off; or a filter such as info,distdb::storage=debug",
         default: "info",
     },
 ];
@@ -204,7 +198,7 @@ pub fn last_words(log: &Path) -> String {
     let text = std::fs::read(log).unwrap_or_default();
     let text = String::from_utf8_lossy(&text);
     let is_advice = |line: &str| line.starts_with("hint: ") || line.starts_with("detail: ");
-    text.lines().rev().find(|line| !is_advice(line)).unwrap_or("it says nothing").to_string()
+    text.lines().rev().find(|line| !is_advice(line)).unwrap_or("its log is empty").to_string()
 }
 
 /// Everything a node must be told. Built by [`load`], or by a program around the node: what it does not set is as by default.
@@ -460,7 +454,7 @@ fn resolve(
     let mut config = parse::validate(&values, &machine)?;
     config.encode_all = variables.iter().any(|(name, _)| name == ENCODE_ALL);
     if config.cores > machine.cores {
-        notes.push(format!("{} shards share {} processors: expect less speed", config.cores, machine.cores));
+        notes.push(format!("{} shards share {} processors: expect lower throughput", config.cores, machine.cores));
     }
     Ok((config, notes))
 }

@@ -11,11 +11,11 @@ use std::path::PathBuf;
 
 /// What `distdb cert --help` says first.
 pub const LONG_ABOUT: &str = "\
-Make and check the certificates by which the nodes of a cluster know each other.
+Create and check the certificates with which the nodes of a cluster authenticate each other.
 
-Nodes talk to each other over QUIC with mutual TLS: each shows a certificate, and talks only to nodes whose \
-certificate was signed by the authority of its own cluster. The authority is a pair of files, made once. With its key \
-anybody can add nodes to the cluster: keep ca.key off the machines that serve, and safe.";
+Nodes communicate over QUIC with mutual TLS, and accept only peers whose certificate was signed by their own cluster's \
+certificate authority (CA). The CA is a pair of files, created once. Anyone with its key can issue node certificates: keep \
+ca.key safe, and off the database machines.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,8 +25,8 @@ Examples:
   distdb cert check --certs-dir certs --node-id node1
 
 Then copy ca.crt, node-ID.crt and node-ID.key, but not ca.key, to the machine of each node.
-Existing files are never overwritten. To renew a certificate, move its old files away first, and
-restart the node with the new ones. From thirty days before its end the node's log says so every day.";
+Existing files are never overwritten. To renew a certificate, move the old files away, create new
+ones and restart the node. The node logs a daily warning from 30 days before its certificate expires.";
 
 /// The arguments of `cert`.
 #[derive(Args)]
@@ -38,32 +38,32 @@ pub struct Cert {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make the authority of a new cluster: ca.crt and ca.key
+    /// Create the certificate authority of a new cluster: ca.crt and ca.key
     Init {
         #[command(flatten)]
         folder: Folder,
         /// Name of the cluster: lower-case letters, digits, hyphens
         #[arg(long, value_name = "NAME", default_value = "distdb")]
         cluster: String,
-        /// How long it holds
+        /// Validity period
         #[arg(long, value_name = "DAYS", default_value_t = 3650, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
     },
-    /// Make the certificate of a node: node-ID.crt and node-ID.key
+    /// Create the certificate of a node: node-ID.crt and node-ID.key
     Node {
         #[command(flatten)]
         folder: Folder,
-        /// Name of the node, as its setting node_id has it
+        /// Name of the node, as given to `distdb start --node-id`
         #[arg(long, value_name = "ID")]
         node_id: String,
-        /// Name or address of its machine; may be given more than once
+        /// Host name or IP address of the node; can be repeated
         #[arg(long, value_name = "HOST", required = true)]
         host: Vec<String>,
-        /// How long it holds
+        /// Validity period
         #[arg(long, value_name = "DAYS", default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=36500))]
         days: u32,
     },
-    /// Read a node's files as other nodes would, and say what is wrong with them, or until when they hold
+    /// Validate a node's certificate and show when it expires
     Check {
         #[command(flatten)]
         folder: Folder,
@@ -75,7 +75,7 @@ enum Command {
 
 #[derive(Args)]
 struct Folder {
-    /// Folder of the certificates
+    /// Directory of the certificates
     #[arg(long, value_name = "DIR")]
     certs_dir: PathBuf,
 }
@@ -93,7 +93,7 @@ impl Cert {
             Command::Init { folder, cluster, days } => {
                 let files = certificates::create_authority(&folder.path()?, &cluster, days)?;
                 show(&format!(
-                    "made the authority of cluster {cluster}\n  {}  for every node\n  {}  secret: with it nodes are added\n",
+                    "created the certificate authority of cluster {cluster}\n  {}  copy to every node\n  {}  secret: signs node certificates\n",
                     files.certificate.display(),
                     files.key.display()
                 ));
@@ -101,7 +101,7 @@ impl Cert {
             Command::Node { folder, node_id, host, days } => {
                 let (files, cluster) = certificates::create_node(&folder.path()?, &node_id, &host, days)?;
                 show(&format!(
-                    "made the certificate of node {node_id} of cluster {cluster}\n  {}\n  {}  secret: for this node alone\n",
+                    "created the certificate of node {node_id} of cluster {cluster}\n  {}\n  {}  secret: copy to this node only\n",
                     files.certificate.display(),
                     files.key.display()
                 ));
@@ -110,7 +110,7 @@ impl Cert {
                 let (credentials, cluster) = certificates::load(&folder.path()?, &node_id)?;
                 let now = wall_seconds();
                 let day = certificates::last_day(&credentials, &node_id, now)?;
-                show(&format!("fit for node {node_id} of cluster {cluster} until {day}\n"));
+                show(&format!("valid for node {node_id} of cluster {cluster} until {day}\n"));
                 if let Some(reminder) = certificates::reminder(&credentials, &node_id, now) {
                     show(&format!("{reminder}\n"));
                 }

@@ -22,10 +22,10 @@ use std::{
 
 /// What `distdb demo --help` says first.
 pub const LONG_ABOUT: &str = "\
-Start a cluster of three nodes on this machine, with certificates and a table in it, until Ctrl-C.
+Start a three-node cluster on this machine, with certificates and a sample table, and run it until Ctrl-C.
 
-Everything lies in one folder: certs, and for each node its data and its log file. A second start goes on \
-with what is there; to begin anew, remove the folder.";
+One directory holds the certificates and each node's data and log file. Running the command again resumes \
+the same cluster; delete the directory to start over.";
 
 /// Nodes of the cluster.
 const NODES: u16 = 3;
@@ -42,19 +42,19 @@ const LOOKS_IN_SILENCE: u32 = 100;
 /// The arguments of `demo`.
 #[derive(Args)]
 pub struct Demo {
-    /// Folder for everything
-    #[arg(long, value_name = "FOLDER", default_value = "./demo")]
+    /// Directory for certificates, data and logs
+    #[arg(long, value_name = "DIR", default_value = "./demo")]
     dir: PathBuf,
     /// Cores of each node
     #[arg(long, value_name = "NUMBER", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=i64::from(PORTS_APART)))]
     cores: u16,
-    /// TCP port for PostgreSQL clients of the first node; the others take the next
+    /// TCP port for PostgreSQL clients of the first node; the others use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 5433, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     pg_port: u16,
-    /// The same for HTTP
+    /// HTTP port of the first node; the others use the following ports
     #[arg(long, value_name = "PORT", default_value_t = 8000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     http_port: u16,
-    /// First UDP port for the nodes' own traffic
+    /// First UDP port for traffic between nodes
     #[arg(long, value_name = "PORT", default_value_t = 5000, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
 }
@@ -75,9 +75,9 @@ impl Demo {
 
     fn serve(&self) -> Result<()> {
         if self.pg_port.abs_diff(self.http_port) < NODES {
-            let message = "the nodes' ports for PostgreSQL and for HTTP are partly the same";
+            let message = "the nodes' PostgreSQL and HTTP ports overlap";
             return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!(
-                "Each of {NODES} nodes takes the next: leave so much room between --pg-port and --http-port."
+                "The nodes use consecutive ports: keep --pg-port and --http-port at least {NODES} apart."
             )));
         }
         self.check_port()?;
@@ -90,13 +90,13 @@ impl Demo {
         let is_there = |other: &Other, health: &Value| health["process_id"] == other.process.id();
         self.await_others(&mut others, "/health", is_there)?;
         let message = match others.0.len() + 1 {
-            1 => "only one node is left, and that is no majority",
-            left if is_new && left < usize::from(NODES) => "a new cluster begins when all of its nodes run",
+            1 => "only one node is left, which is not a majority",
+            left if is_new && left < usize::from(NODES) => "a new cluster needs all of its nodes to bootstrap",
             _ => "",
         };
         if !message.is_empty() {
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
-                .with_hint("Mend what keeps the others from running, or begin anew with another --dir."));
+                .with_hint("Fix what stopped the other nodes, or start over with another --dir."));
         }
         let mut node = Node::start(self.config(1))?;
         self.await_others(&mut others, "/ready", |_, answer| answer["ready"] == true)?;
@@ -104,7 +104,7 @@ impl Demo {
         show(&self.what_to_try(&others)?);
         node.join()?;
         if !shutdown::is_requested() {
-            show("node1 has left the cluster; the other nodes go on until Ctrl-C.\n");
+            show("node1 has left the cluster; the other nodes run until Ctrl-C.\n");
             shutdown::wait();
         }
         Ok(())
@@ -114,9 +114,9 @@ impl Demo {
     fn check_port(&self) -> Result<()> {
         match Cluster::known_port(&self.config(1))? {
             Some(port) if port != self.port => {
-                let message = format!("the nodes in {} know each other by ports from {port} on", self.dir.display());
+                let message = format!("the nodes in {} were set up with ports starting at {port}", self.dir.display());
                 let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-                Err(error.with_hint(format!("Start them with --port {port}, or begin anew with another --dir.")))
+                Err(error.with_hint(format!("Start them with --port {port}, or start over with another --dir.")))
             }
             _ => Ok(()),
         }
@@ -249,15 +249,15 @@ impl Demo {
             ));
         }
         things.push(format!(
-            "Add a node, and see with `SHOW JOBS` how it gets its share:\n       {program} {} \\\n         --token $({program} token create --http-port {})\n",
+            "Add a node, and watch with `SHOW JOBS` how replicas move to it:\n       {program} {} \\\n         --token $({program} token create --http-port {})\n",
             self.command(NODES + 1).join(" "),
             self.http_port
         ));
         things.push(format!(
-            "Put load on it, and have every row checked afterwards:\n       cargo run --release -p loadtest -- bank {}\n",
+            "Run a load test that verifies every row afterwards:\n       cargo run --release -p loadtest -- bank {}\n",
             urls.join(" ")
         ));
-        let mut text = String::from("\nThe cluster serves. Each node takes any statement:\n\n");
+        let mut text = String::from("\nThe cluster is ready. Any node accepts any statement:\n\n");
         for number in numbers {
             let http = self.http_port + number - 1;
             text.push_str(&format!("  {}   {}   http://127.0.0.1:{http}/metrics\n", Demo::name(number), psql(number)));
@@ -266,14 +266,14 @@ impl Demo {
         for (number, thing) in (1..).zip(things) {
             text.push_str(&format!("  {number}. {thing}"));
         }
-        text.push_str("\nCtrl-C stops all of them, but for nodes that you have started yourself.\n");
+        text.push_str("\nCtrl-C stops all nodes, except those that you started yourself.\n");
         Ok(text)
     }
 }
 
 /// This program, as others find it too.
 fn program() -> Result<PathBuf> {
-    std::env::current_exe().map_err(|error| Error::io("cannot tell where this program is", error))
+    std::env::current_exe().map_err(|error| Error::io("cannot find the path of this program", error))
 }
 
 /// Makes the sample table. Others may just be taking over from each other; nothing here minds being done twice.

@@ -9,10 +9,10 @@ use std::net::SocketAddr;
 /// Where a running node takes HTTP.
 #[derive(Args)]
 pub struct Door {
-    /// Where the node listens [default: 127.0.0.1] [env: DISTDB_HOST]
+    /// Address of the node [default: 127.0.0.1] [env: DISTDB_HOST]
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
-    /// Its HTTP port [default: 8000] [env: DISTDB_HTTP_PORT]
+    /// HTTP port of the node [default: 8000] [env: DISTDB_HTTP_PORT]
     #[arg(long, value_name = "PORT")]
     http_port: Option<String>,
 }
@@ -30,8 +30,11 @@ impl Door {
     pub fn command(self, path: &str, words: &[(&str, &str)]) -> Result<Value> {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
         if let Some((name, word)) = words.iter().find(|(_, word)| !word.chars().all(is_plain)) {
-            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("{name}: \"{word}\" is no name"))
-                .with_hint("`distdb status` shows the nodes."));
+            return Err(Error::new(
+                SqlState::INVALID_PARAMETER_VALUE,
+                format!("{name}: \"{word}\" is not a valid name"),
+            )
+            .with_hint("`distdb status` shows the nodes."));
         }
         let words: Vec<String> = words.iter().map(|(name, word)| format!("{name}={word}")).collect();
         let query = if words.is_empty() { String::new() } else { format!("?{}", words.join("&")) };

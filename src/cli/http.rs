@@ -46,8 +46,9 @@ pub fn post(address: SocketAddr, path: &str) -> Result<Value> {
 
 fn exchange(address: SocketAddr, path: &str, method: &str, patience: Duration) -> Result<Answer> {
     talk(address, path, method, patience).map_err(|cause| {
-        Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from http://{address}{path}: {cause}"))
-            .with_hint("Is a node running there? Start one with distdb start, or give --host and --http-port.")
+        Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from http://{address}{path}: {cause}")).with_hint(
+            "Is a node running there? Start one with `distdb start`, or select another with --host and --http-port.",
+        )
     })
 }
 
@@ -59,7 +60,7 @@ fn talk(address: SocketAddr, path: &str, method: &str, patience: Duration) -> st
     write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n{head}\r\n\r\n")?;
     let mut bytes = Vec::new();
     stream.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes)?;
-    parse(&bytes).ok_or_else(|| std::io::Error::new(std::io::ErrorKind::InvalidData, "this is no HTTP answer"))
+    parse(&bytes).ok_or_else(|| std::io::Error::new(std::io::ErrorKind::InvalidData, "not an HTTP response"))
 }
 
 fn parse(bytes: &[u8]) -> Option<Answer> {

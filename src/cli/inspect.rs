@@ -13,21 +13,21 @@ use std::path::PathBuf;
 
 /// What `distdb inspect --help` says first.
 pub const LONG_ABOUT: &str = "\
-Show what lies in the files of a node: its logs, what a start makes of them, its tables, and how they hang together.
+Show the contents of a node's files: write-ahead logs, memtables, SSTables and manifests.
 
-Nothing is changed, and the node may run: what looks damaged is looked at again before it is told. Damage is told by file and \
-offset, and what could be read is shown. `distdb scrub` looks for all of it.
+Nothing is modified, and the node may be running: a file that looks damaged is read again before it is reported. Damage is \
+reported by file and offset, along with whatever could be read. Use `distdb scrub` for a complete check.
 
-The column `stored key` of log, memtable and one sstable has what `distdb inspect key` takes.";
+`distdb inspect key` takes the values in the `stored key` column of log, memtable and sstable FILE.";
 
 const EXAMPLES: &str = "\
 Examples:
-  distdb inspect manifest                            the trees of ./data, core by core
-  distdb inspect sstable --data-dir /srv/distdb      every table, with its first and last key
+  distdb inspect manifest                            the LSM trees of ./data, core by core
+  distdb inspect sstable --data-dir /srv/distdb      every SSTable, with its first and last key
   distdb inspect sstable data/shard_0/0000000012.table --limit 5
-  distdb inspect log --core 0 --limit 20             the last records that a start would read
+  distdb inspect log --core 0 --limit 20             the last records that recovery would replay
   distdb inspect memtable --json
-  distdb inspect key 0000000a000000030180000007      whose key it is, and where its versions are
+  distdb inspect key 0000000a000000030180000007      decode a key and find its versions
 
 Exit status 1: something is damaged.";
 
@@ -41,22 +41,22 @@ pub struct Inspect {
 
 #[derive(Subcommand)]
 enum Command {
-    /// The records that a start would read
+    /// The write-ahead log records that recovery would replay
     Log(Look),
-    /// What these records leave in memory: what is in no table yet
+    /// The row versions that are in the log and not yet in an SSTable
     Memtable(Look),
-    /// All tables, or the versions in one
+    /// All SSTables, or the row versions in one
     Sstable {
-        /// A table's file
+        /// An SSTable file
         file: Option<PathBuf>,
         #[command(flatten)]
         look: Look,
     },
-    /// What the trees are made of
+    /// The levels and files of each LSM tree
     Manifest(Look),
-    /// What the bytes of a stored key mean, and where its versions are
+    /// Decode a stored key and find its versions
     Key {
-        /// The key in hexadecimal, as the others show it
+        /// The key in hexadecimal, as the other subcommands print it
         key: String,
         #[command(flatten)]
         look: Look,
@@ -70,7 +70,7 @@ struct Look {
     /// Only this core's files
     #[arg(long, value_name = "NUMBER")]
     core: Option<u16>,
-    /// Lines of each list
+    /// Maximum number of rows in each list
     #[arg(long, value_name = "NUMBER", default_value_t = 100)]
     limit: usize,
     /// Print JSON
@@ -81,11 +81,11 @@ struct Look {
 /// Where a node's files are.
 #[derive(Args)]
 pub struct Place {
-    /// The node's data folder, or one backup [default: ./data] [env: DISTDB_DATA_DIR]
-    #[arg(long, value_name = "FOLDER")]
+    /// Data directory of a node, a backup, or a directory of backups [default: ./data] [env: DISTDB_DATA_DIR]
+    #[arg(long, value_name = "DIR")]
     data_dir: Option<String>,
-    /// Folder of its logs, if they lie elsewhere [default: DATA_DIR/wal] [env: DISTDB_WAL_DIR]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory of the write-ahead logs [default: DATA_DIR/wal] [env: DISTDB_WAL_DIR]
+    #[arg(long, value_name = "DIR")]
     wal_dir: Option<String>,
 }
 
@@ -129,8 +129,8 @@ pub fn damaged(damage: &[Error]) -> Result<()> {
 fn bytes_of(text: &str) -> Result<Vec<u8>> {
     let digits: Option<Vec<u8>> = text.chars().map(|digit| Some(digit.to_digit(16)? as u8)).collect();
     let digits = digits.filter(|digits| digits.len().is_multiple_of(2)).ok_or_else(|| {
-        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("\"{text}\" is no key in hexadecimal"))
-            .with_hint("Write two digits for each byte, as 0000000a00000003.")
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("\"{text}\" is not a hexadecimal key"))
+            .with_hint("Write two digits for each byte, for example 0000000a00000003.")
     })?;
     Ok(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }

@@ -34,14 +34,14 @@ use std::process::ExitCode;
 
 const EXIT_STATUS: &str = "\
 Exit status:
-  0   done
-  1   failed; the error says why
-  2   the command line could not be understood
-  69  no node answers there
-  70  the node stopped itself: a disk failed or an invariant broke
-  78  the configuration is refused, or the machine lacks something a node needs";
+  0   success
+  1   failure; the error message says why
+  2   invalid command line
+  69  no node answers at that address
+  70  the node stopped itself: a disk failed or an invariant was violated
+  78  invalid configuration, or the machine does not meet a requirement";
 
-/// A distributed SQL database: one shard per core, PostgreSQL at the front door.
+/// A distributed SQL database that speaks the PostgreSQL protocol.
 #[derive(Parser)]
 #[command(name = "distdb", version, after_help = EXIT_STATUS, max_term_width = 110)]
 #[command(arg_required_else_help = true)]
@@ -55,33 +55,33 @@ enum Command {
     /// Start a node and serve until Ctrl-C or SIGTERM
     #[command(long_about = start::LONG_ABOUT)]
     Start(start::Start),
-    /// Start a cluster of three nodes on this machine, to try things
+    /// Start a three-node demo cluster on this machine
     #[command(long_about = demo::LONG_ABOUT)]
     Demo(demo::Demo),
-    /// Show what a running node says about itself
+    /// Show the health of a running node
     Status(status::Status),
-    /// Copy a running node into a folder
+    /// Back up a running node
     #[command(long_about = backup::LONG_ABOUT)]
     Backup(backup::Backup),
-    /// Make a node of a backup
+    /// Restore a backup into a new data directory
     #[command(long_about = restore::LONG_ABOUT)]
     Restore(restore::Restore),
-    /// Read every file of a node and say what is damaged
+    /// Check every file of a node or backup for corruption
     #[command(long_about = scrub::LONG_ABOUT)]
     Scrub(scrub::Scrub),
-    /// Show what lies in the files of a node
+    /// Show the contents of a node's files
     #[command(long_about = inspect::LONG_ABOUT)]
     Inspect(inspect::Inspect),
-    /// Make and check the certificates of a cluster's nodes
+    /// Create and check node certificates
     #[command(long_about = cert::LONG_ABOUT)]
     Cert(cert::Cert),
-    /// Let a new node join a cluster
+    /// Create a join token for a new node
     Token(token::Token),
-    /// Take a node out of a cluster
+    /// Remove a node from a cluster
     Node(node::Node),
-    /// Move copies of partitions, or split and merge partitions, by hand
+    /// Move replicas, or split and merge partitions
     Partition(partition::Partition),
-    /// Show and change what holds for all nodes of a cluster
+    /// Show and change cluster-wide settings
     Setting(setting::Setting),
     /// Print the version
     Version,
@@ -187,9 +187,9 @@ mod tests {
         }
         for (name, words) in [
             ("backup", ["distdb backup /mnt/backups --keep 7", "without stopping it", "distdb restore"]),
-            ("restore", ["distdb restore /mnt/backups --data-dir", "--wal-dir", "Everything that is read is checked"]),
+            ("restore", ["distdb restore /mnt/backups --data-dir", "--wal-dir", "Everything is verified"]),
             ("scrub", ["--max-rate 50", "the order of all keys", "Exit status 1"]),
-            ("inspect", ["distdb inspect key 00", "sstable", "Nothing is changed"]),
+            ("inspect", ["distdb inspect key 00", "sstable", "Nothing is modified"]),
         ] {
             let help = command.find_subcommand_mut(name).expect("a command").render_long_help().to_string();
             let help = help.split_whitespace().collect::<Vec<_>>().join(" ");

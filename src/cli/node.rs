@@ -9,11 +9,11 @@ use clap::{Args, Subcommand};
 
 const EXAMPLES: &str = "\
 Examples:
-  distdb node remove node1                    its copies go to the others, then it stops
-  distdb node remove node1 --http-port 8001   asked of another node: node1 may be dead
-  distdb status                               shows how far it is
+  distdb node remove node4                    its replicas move to the other nodes, then it stops
+  distdb node remove node1 --http-port 8001   sent to another node: node1 may be down
+  distdb status                               shows the progress
 
-A node is added by `distdb start --join`; see `distdb token --help`.";
+To add a node, use `distdb start --join`; see `distdb token --help`.";
 
 /// The arguments of `node`.
 #[derive(Args)]
@@ -25,9 +25,9 @@ pub struct Node {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Have a node's copies made on the others, and take it out of the cluster; returns at once
+    /// Move a node's replicas to the other nodes and remove it; runs in the background
     Remove {
-        /// Its name
+        /// Name of the node
         name: String,
         #[command(flatten)]
         door: Door,

@@ -11,12 +11,12 @@ const EXAMPLES: &str = "\
 Examples:
   distdb partition move 65540 --from node1/0 --to node4/1     to another node
   distdb partition move 65540 --from node1/0 --to node1/1     to another core of the same node
-  distdb partition split 65540                                in two halves, while it is read and written
-  distdb partition merge 65541 --into 65540                   the other way round
+  distdb partition split 65540                                into two halves, online
+  distdb partition merge 65541 --into 65540                   the reverse
 
-http://127.0.0.1:8000/cluster shows where all of them are. A cluster evens out by itself what its nodes hold, and
-may move others in return; and it splits partitions until it has about four for each core, and merges
-some if it has more than eight.";
+http://127.0.0.1:8000/cluster lists all partitions and replicas. The cluster rebalances automatically and may
+move other replicas in response. It splits partitions until it has about four per core, and merges them when
+it has more than eight per core.";
 
 /// The arguments of `partition`.
 #[derive(Args)]
@@ -28,30 +28,30 @@ pub struct Partition {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Move a copy to another core; returns at once
+    /// Move a replica to another core; runs in the background
     Move {
         /// Number of the partition
         partition: u32,
-        /// Where the copy is, as node1/0
+        /// Current location of the replica, such as node1/0
         #[arg(long, value_name = "NODE/CORE")]
         from: String,
-        /// Where it shall be
+        /// New location of the replica
         #[arg(long, value_name = "NODE/CORE")]
         to: String,
         #[command(flatten)]
         door: Door,
     },
-    /// Put all rows of a partition into another one; returns at once
+    /// Merge a partition into another; runs in the background
     Merge {
         /// Number of the partition that will be empty
         partition: u32,
-        /// Number of the one that gets its rows
+        /// Number of the partition that receives the rows
         #[arg(long, value_name = "PARTITION")]
         into: u32,
         #[command(flatten)]
         door: Door,
     },
-    /// Cut a partition in two; returns at once
+    /// Split a partition in two; runs in the background
     Split {
         /// Number of the partition
         partition: u32,

@@ -13,16 +13,15 @@ use std::path::{Path, PathBuf};
 
 /// What `distdb restore --help` says first.
 pub const LONG_ABOUT: &str = "\
-Make a node of a backup, in a new data folder.
+Restore a backup into a new data directory.
 
-Everything that is read is checked: each record of the logs, each block and each key of the tables. What is damaged is named, \
-and then there is no node and nothing is left behind. A folder that has something in it is refused, so a backup never lies \
-over data.";
+Everything is verified as it is copied: each log record, and each block and key of the SSTables. If a file is damaged, the \
+command names it and leaves nothing behind. The target directory must be empty, so a restore never overwrites data.";
 
 const EXAMPLES: &str = "\
 Examples:
   distdb restore /mnt/backups --data-dir /srv/new                        the newest backup there
-  distdb restore /mnt/backups/backup-20261218-045012 --data-dir /srv/new     a certain one
+  distdb restore /mnt/backups/backup-20261218-045012 --data-dir /srv/new     a specific one
 
 The last line of the output is the command that starts the node.";
 
@@ -30,14 +29,14 @@ The last line of the output is the command that starts the node.";
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Restore {
-    /// Folder that `distdb backup` was given, or one backup in it
+    /// Directory that was given to `distdb backup`, or one backup in it
     #[arg(value_name = "DIR")]
     from: PathBuf,
-    /// New folder for the node's data
-    #[arg(long, value_name = "FOLDER")]
+    /// New data directory
+    #[arg(long, value_name = "DIR")]
     data_dir: String,
-    /// New folder for its logs, if they shall lie on another device [default: DATA_DIR/wal]
-    #[arg(long, value_name = "FOLDER")]
+    /// New directory for the write-ahead logs, to put them on another device [default: DATA_DIR/wal]
+    #[arg(long, value_name = "DIR")]
     wal_dir: Option<String>,
 }
 
@@ -58,7 +57,7 @@ fn render(restored: &Restored, data: &Path, logs: Option<&PathBuf>) -> String {
     let Restored { from, node_id, shards, copied_bytes } = restored;
     let logs = logs.map_or(String::new(), |logs| format!(" --wal-dir {}", logs.display()));
     format!(
-        "{} is in {}, {} copied and checked; start it with\ndistdb start --node-id {node_id} --cores {shards} --data-dir {}{logs}\n",
+        "restored {} to {}, {} copied and verified; start the node with\ndistdb start --node-id {node_id} --cores {shards} --data-dir {}{logs}\n",
         from.display(),
         data.display(),
         bytes(*copied_bytes),

@@ -14,20 +14,19 @@ use clap::Args;
 
 /// What `distdb scrub --help` says first.
 pub const LONG_ABOUT: &str = "\
-Read every table and log of a node, and say which are damaged, before a statement meets the damage.
+Read every SSTable and write-ahead log of a node or backup, and report damaged files before a statement runs into them.
 
-Checked are all checksums, the order of all keys, that indexes and filters lead to each of them, that the logs can be read to \
-their ends, and that no file is missing, cut off or an old one, as far as others tell. Nothing is changed, and the node may run \
-meanwhile.";
+It verifies all checksums, the order of all keys, that indexes and filters find each key, that the logs can be read to the end, \
+and that no file is missing, truncated or outdated according to the other files. Nothing is modified, and the node may be running.";
 
 const EXAMPLES: &str = "\
 Examples:
   distdb scrub                                                    ./data
-  distdb scrub --data-dir /srv/distdb --max-rate 50               beside a node that has work to do
-  distdb scrub --data-dir /mnt/backups/backup-20261218-045012     a backup
+  distdb scrub --data-dir /srv/distdb --max-rate 50               throttled, beside a busy node
+  distdb scrub --data-dir /mnt/backups                            every backup there
+  distdb scrub --data-dir /mnt/backups/backup-20261218-045012     one backup
 
-Exit status 1: something is damaged, or could not be read. Restore a damaged node from a backup, or remove it from its cluster
-and add it anew.";
+Exit status 1: a file is damaged or unreadable. Restore a damaged single node from a backup; in a cluster, replace the node.";
 
 /// The arguments of `scrub`.
 #[derive(Args)]
@@ -35,7 +34,7 @@ and add it anew.";
 pub struct Scrub {
     #[command(flatten)]
     place: Place,
-    /// Read no more than so many MiB a second [default: as fast as the disk]
+    /// Maximum read rate in MiB per second [default: unlimited]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u32).range(1..))]
     max_rate: Option<u32>,
 }
@@ -72,11 +71,11 @@ fn render(scrubbed: &Scrubbed) -> String {
     };
     match damage.len() - damaged {
         0 => {}
-        1 => found.push_str(", as far as it could be read: 1 file could not"),
-        count => found.push_str(&format!(", as far as they could be read: {count} files could not")),
+        1 => found.push_str("; 1 file could not be read"),
+        count => found.push_str(&format!("; {count} files could not be read")),
     }
     format!(
-        "read {}: {tables} tables with {versions} versions, {logs} logs with {records} records\n{found}\n",
+        "read {}: {tables} SSTables with {versions} versions, {logs} logs with {records} records\n{found}\n",
         bytes(*read)
     )
 }

@@ -9,11 +9,11 @@ use serde_json::Value;
 const EXAMPLES: &str = "\
 Examples:
   distdb setting list
-  distdb setting set max-transfer-rate 16MiB     slows down copies that are on their way, too
+  distdb setting set max-transfer-rate 16MiB     also applies to transfers in progress
   distdb setting set replace-after 3600          before a node is taken down for an hour
   distdb setting reset replace-after
 
-Any node may be asked. What is set here is kept by the cluster, and wins over what a node was started with.";
+Send the command to any node. The cluster stores these settings, and they override each node's startup options.";
 
 /// The arguments of `setting`.
 #[derive(Args)]
@@ -25,17 +25,17 @@ pub struct Setting {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Show all of them
+    /// Show all cluster settings
     List(Door),
-    /// Change one on all nodes
+    /// Change a setting on all nodes
     Set {
         name: Name,
-        /// As for `distdb start`
+        /// The value, written as for `distdb start`
         value: String,
         #[command(flatten)]
         door: Door,
     },
-    /// Let each node go by what it was started with again
+    /// Return to each node's startup option
     Reset {
         name: Name,
         #[command(flatten)]
@@ -45,9 +45,9 @@ enum Command {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Name {
-    /// Bytes a second at which a node sends whole partitions to others
+    /// Bytes per second at which a node sends partition snapshots
     MaxTransferRate,
-    /// Seconds of silence after which a node's copies are made anew on others
+    /// Seconds after which an unreachable node's replicas are rebuilt on other nodes
     ReplaceAfter,
 }
 
@@ -71,7 +71,7 @@ impl Name {
     /// Its line among all settings.
     fn line(self, settings: &Value) -> Vec<String> {
         let value = match (self, settings[self.key()].as_u64()) {
-            (_, None) => "as each node was started".into(),
+            (_, None) => "not set: each node uses its startup option".into(),
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
             (Name::ReplaceAfter, Some(seconds)) => format!("{seconds} s"),
         };
@@ -93,13 +93,14 @@ impl Setting {
         };
         let settings = &answer["settings"];
         let reads = settings["reads"].as_str().ok_or_else(|| {
-            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node is alone, or does not serve yet")
-                .with_hint(
-                    "`distdb status` says which. A node that is alone has the settings of `distdb start --help`.",
-                )
+            Error::new(
+                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+                "this node is not in a cluster, or is not serving yet",
+            )
+            .with_hint("`distdb status` says which. For the settings of a single node, see `distdb start --help`.")
         })?;
         let mut lines: Vec<_> = Name::value_variants().iter().map(|name| name.line(settings)).collect();
-        lines.push(vec!["reads".into(), format!("{reads}, since the cluster began")]);
+        lines.push(vec!["reads".into(), format!("{reads}, fixed at bootstrap")]);
         show(&table::render(&lines, false));
         Ok(())
     }

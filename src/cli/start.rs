@@ -11,15 +11,14 @@ use std::{collections::BTreeMap, path::PathBuf};
 pub const LONG_ABOUT: &str = "\
 Start a node and serve until Ctrl-C or SIGTERM.
 
-A node runs one shard per core. Each setting can be given as a flag (--pg-port 5433), as a variable \
-(DISTDB_PG_PORT=5433) or in a TOML file (pg_port = 5433); a flag wins over a variable, a variable over the file. \
-When a node is told to stop, clients may finish their transactions for 5 seconds; told again, it ends at once. \
-Until there are credentials a node serves clients on loopback addresses only and takes \
-every user name as superuser.
+A node runs one shard per core. Each setting can be given as a flag (--pg-port 5433), as an environment variable \
+(DISTDB_PG_PORT=5433) or in a TOML file (pg_port = 5433); flags override variables, and variables override the file. \
+On shutdown, clients get 5 seconds to finish their transactions; a second signal stops the node at once. \
+There is no client authentication yet: a node serves clients on loopback only and treats every user as a superuser.
 
-Nodes that are started in empty folders with the same --join, which names all of them, begin a cluster as soon as all run. \
-One alone is enough, if it names itself. More may join later, each with a token (`distdb token create`). \
-Every node of a cluster needs a certificate (`distdb cert`).";
+To bootstrap a cluster, start each node with an empty data directory and the same --join list, which names all of them. \
+A list that names only the node itself gives a cluster of one. More nodes can join later with a token \
+(`distdb token create`). Every node of a cluster needs a certificate (`distdb cert`).";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -27,9 +26,9 @@ Examples:
   distdb start --data-dir /srv/distdb --memory 4GiB
   distdb start --cores 2 --pg-port 15433 --http-port 18000 --port 15000
   DISTDB_DATA_DIR=/srv/distdb distdb start
-  distdb start --config distdb.toml                     with lines as: pg_port = 5433
+  distdb start --config distdb.toml                     with lines like: pg_port = 5433
 
-A cluster, with this on each of its machines, under a name and an address of its own:
+A cluster: run this on each machine, with its own node name and address:
   distdb start --node-id node1 --host 10.0.0.1 --certs-dir certs --join 10.0.0.1:5000,10.0.0.2:5000,10.0.0.3:5000
 
 Then:

@@ -10,10 +10,10 @@ Examples:
   distdb status
   distdb status --http-port 18000
   distdb status --json
-  distdb status --metrics                    every figure, as Prometheus reads it
+  distdb status --metrics                    all metrics, in the Prometheus text format
 
-Ends with 0 when the node serves statements, 1 when it is there and does not (yet) or has no room for writes, 69 when nobody
-answers.";
+Exit status: 0 if the node serves statements; 1 if it is starting, stopping, without a majority or out of disk
+space; 69 if no node answers.";
 
 /// The arguments of `status`.
 #[derive(Args)]
@@ -21,7 +21,7 @@ answers.";
 pub struct Status {
     #[command(flatten)]
     door: Door,
-    /// Print the answer as JSON
+    /// Print JSON
     #[arg(long, conflicts_with = "metrics")]
     json: bool,
     /// Print the metrics instead
@@ -48,9 +48,7 @@ impl Status {
             let answer: Value = serde_json::from_str(&ready.body).unwrap_or_default();
             let reason = answer["reason"].as_str().unwrap_or(ready.body.trim());
             let message = format!("the node at {address} does not serve statements: {reason}");
-            return Err(
-                Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Its log says more of what it is doing.")
-            );
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("See the node's log for details."));
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ pub struct Token {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Make a token that lets one node join, within a day
+    /// Create a token that lets one node join; it expires after 24 hours
     Create {
         #[command(flatten)]
         door: Door,

@@ -141,7 +141,7 @@ impl Topology {
         let copies = self.tablets.iter().map(needed).max().unwrap_or(1);
         if left < copies.max(1) {
             let message =
-                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} copies of each partition");
+                format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} replicas of each partition");
             return Err(refused(message, "Add a node first: distdb start --join."));
         }
         Ok(())
@@ -263,7 +263,7 @@ impl Topology {
             let message = format!("partition {id} is as small as one can be");
             return Err(refused(
                 message,
-                "Rows are divided among a fixed number of parts when a cluster begins; it has one.",
+                "Rows are divided among a fixed number of parts when a cluster is bootstrapped; this partition has one.",
             ));
         }
         tablet.partitions -= half;
@@ -345,7 +345,7 @@ impl Tablet {
 
 fn has_one(id: TabletId) -> Error {
     let message = format!("the node has a replica of partition {id} already");
-    refused(message, "Two copies on one node would be lost together; choose another.")
+    refused(message, "Two replicas on one node would be lost together; choose another.")
 }
 
 fn no_member(who: &str) -> Error {

@@ -74,7 +74,7 @@ impl Topology {
             return Ok(None);
         }
         let own = self.members.values().find(|member| member.folder != 0).map_or("", |member| &member.name);
-        Err(other_folder(own).with_detail(format!("This folder is new: {}.", self.awaited(met))))
+        Err(other_folder(own).with_detail(format!("This directory is new: {}.", self.awaited(met))))
     }
 
     /// Whom a new cluster waits for, in words.
@@ -105,19 +105,19 @@ impl Topology {
             return Ok(());
         }
         let message =
-            format!("the data folder of this node is of the cluster {}, but {}", self.id, strangers.join(", "));
+            format!("the data directory of this node belongs to the cluster {}, but {}", self.id, strangers.join(", "));
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-            "If the folder is left from an earlier cluster, start this node with an empty --data-dir. \
-             If not, start the others with the folders that they had.",
+            "If the directory is left from an earlier cluster, start this node with an empty --data-dir. \
+             If not, start the others with the directories that they had.",
         ))
     }
 }
 
 /// A node is not the one that its cluster knows by this name.
 pub(super) fn other_folder(name: &str) -> Error {
-    let message = format!("the cluster knows node \"{name}\" with another data folder than this one");
+    let message = format!("the cluster knows node \"{name}\" with a different data directory");
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-        "Start it with the folder that it had. If that is lost, remove the node and let it join anew with an empty \
+        "Start it with the directory that it had. If that is lost, remove the node and join it again with an empty \
          --data-dir: distdb node remove, then distdb start --join.",
     )
 }
@@ -180,7 +180,7 @@ mod tests {
         let begun = begun();
         let others = met([(1, member_of(begun.id, 100)), (2, member_of(begun.id, 200))]);
         let error = alone(2, 301).begin(&others).unwrap_err();
-        assert_eq!(error.message(), "the cluster knows node \"c\" with another data folder than this one");
+        assert_eq!(error.message(), "the cluster knows node \"c\" with a different data directory");
         assert!(error.detail().unwrap().contains(&format!("a is of the cluster {} already", begun.id)), "{error}");
         // Its cluster goes on.
         assert!(begun.check_company(&met([(2, member_of(begun.id, 200)), (3, waiting(301))])).is_ok());
@@ -197,7 +197,7 @@ mod tests {
         assert!(old.check_company(&met([(1, waiting(101))])).is_ok());
         let error = old.check_company(&met([(1, waiting(101)), (2, member_of(ClusterId(7), 201))])).unwrap_err();
         let expected = format!(
-            "the data folder of this node is of the cluster {}, but a is to begin a new one, b is of the cluster {}",
+            "the data directory of this node belongs to the cluster {}, but a is to begin a new one, b is of the cluster {}",
             old.id,
             ClusterId(7)
         );

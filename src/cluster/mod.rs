@@ -250,7 +250,7 @@ impl Topology {
             None => {
                 let message = format!("node \"{name}\" was removed from the cluster");
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                    .with_hint("To have it back, let it join anew with an empty --data-dir: distdb start --join."))
+                    .with_hint("To add it back, join it again with an empty --data-dir: distdb start --join."))
             }
             Some((_, member)) if !member.has(folder) => Err(founding::other_folder(name)),
             Some((node, _)) => Ok(node),

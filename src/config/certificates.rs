@@ -71,8 +71,8 @@ impl Files {
 }
 
 fn exists(path: &Path) -> Error {
-    Error::new(SqlState::DUPLICATE_FILE, format!("{} is there already and is not overwritten", path.display()))
-        .with_hint("Use another folder, or move the file away if it is of no use any more.")
+    Error::new(SqlState::DUPLICATE_FILE, format!("{} already exists and is not overwritten", path.display()))
+        .with_hint("Use another directory, or move the file away if it is no longer needed.")
 }
 
 fn write_new(path: &Path, text: &str, mode: u32) -> Result<()> {
@@ -95,7 +95,7 @@ fn read(path: &Path) -> Result<String> {
     };
     text.map_err(|cause| {
         invalid(format!("cannot read {}: {cause}", path.display()))
-            .with_hint("`distdb cert init` makes the authority's files, `distdb cert node` those of a node.")
+            .with_hint("`distdb cert init` creates the CA's files, `distdb cert node` those of a node.")
             .with_cause(cause)
     })
 }
@@ -111,7 +111,7 @@ fn read_key(path: &Path) -> Result<String> {
 
 fn create_folder(folder: &Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
-    created.map_err(|cause| Error::io(format!("cannot create the folder {}", folder.display()), cause))
+    created.map_err(|cause| Error::io(format!("cannot create the directory {}", folder.display()), cause))
 }
 
 /// Makes the authority of a new cluster.
@@ -160,7 +160,7 @@ pub fn reminder(credentials: &Credentials, node: &str, now: u64) -> Option<Strin
     }
     Some(match last_day(credentials, node, now) {
         Ok(day) => format!(
-            "the certificate of node {node} holds until {day}, then other nodes refuse it: make a new one with \
+            "the certificate of node {node} is valid until {day}, then other nodes refuse it: create a new one with \
              `distdb cert node`, and restart the node with it"
         ),
         Err(error) => error.message().to_owned(),
@@ -207,7 +207,7 @@ mod tests {
         assert_eq!(reminder(&credentials, "node1", now), None);
         let day = last_day(&credentials, "node1", now).unwrap();
         let soon = reminder(&credentials, "node1", now + 80 * DAY).unwrap();
-        assert!(soon.contains(&format!("holds until {day}")) && soon.contains("cert node"), "{soon}");
+        assert!(soon.contains(&format!("valid until {day}")) && soon.contains("cert node"), "{soon}");
         let late = reminder(&credentials, "node1", now + 103 * DAY).unwrap();
         assert_eq!(late, "the node's certificate cannot be used: it has expired, 3 days ago");
         // One that the authority has not signed.

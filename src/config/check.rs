@@ -49,14 +49,14 @@ fn names(config: &NodeConfig) -> Vec<Rule> {
     let name = |key, name: &str| {
         let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
         let is_name = !name.is_empty() && name.len() <= NODE_ID_BYTES_MAX && name.chars().all(allowed);
-        let hint = format!("Use 1 to {NODE_ID_BYTES_MAX} letters, digits, '-', '_' or '.', as node1.");
-        rule(key, is_name, format!("\"{name}\" is not a name for a node"), hint)
+        let hint = format!("Use 1 to {NODE_ID_BYTES_MAX} letters, digits, '-', '_' or '.', such as node1.");
+        rule(key, is_name, format!("\"{name}\" is not a valid node name"), hint)
     };
     let mut rules = vec![name("node_id", &config.node_id)];
     let mut known = BTreeSet::new();
     for node in &config.cluster_nodes {
         rules.push(name("cluster_nodes", &node.node_id));
-        let complaint = format!("{} stands in it twice", node.node_id);
+        let complaint = format!("{} is listed twice", node.node_id);
         rules.push(rule("cluster_nodes", known.insert(&node.node_id), complaint, "Give each node a name of its own."));
     }
     rules
@@ -64,7 +64,7 @@ fn names(config: &NodeConfig) -> Vec<Rule> {
 
 fn folders(config: &NodeConfig) -> [Rule; 2] {
     let folder = |key, folder: &Path| {
-        let hint = "Give the path of a folder; it is created when it does not exist.";
+        let hint = "Give the path of a directory; it is created when it does not exist.";
         rule(key, !folder.as_os_str().is_empty(), "it is empty", hint)
     };
     [folder("data_dir", &config.data_dir), folder("wal_dir", &config.wal_dir())]
@@ -83,13 +83,13 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
             "cores",
             (1..=SHARDS_MAX).contains(&cores),
             format!("\"{cores}\" is not a number of cores"),
-            format!("Give a number from 1 to {SHARDS_MAX}, at best {}: the processors there are.", machine.cores),
+            format!("Give a number from 1 to {SHARDS_MAX}, ideally {}, the number of processors.", machine.cores),
         ),
         rule(
             "memory",
             memory >= least,
             format!("{}MiB is too little for {cores} core(s)", memory >> 20),
-            format!("Give at least {}MiB, that is {}MiB a core.", least >> 20, MEMORY_PER_CORE_BYTES_MIN >> 20),
+            format!("Give at least {}MiB, that is {}MiB per core.", least >> 20, MEMORY_PER_CORE_BYTES_MIN >> 20),
         ),
         rule(
             "memory",
@@ -100,20 +100,20 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
         rule(
             "replication_factor",
             (1..=REPLICATION_FACTOR_MAX).contains(&copies),
-            format!("\"{copies}\" is not a number of copies"),
+            format!("\"{copies}\" is not a number of replicas"),
             format!("Give a number from 1 to {REPLICATION_FACTOR_MAX}; 3 survives the loss of one node."),
         ),
         rule(
             "max_transfer_rate",
             config.max_transfer_rate >= TRANSFER_BYTES_PER_SECOND_MIN,
             format!("\"{}\" is not a rate", config.max_transfer_rate),
-            "Give bytes a second, at least 1MiB, as 64MiB or 1GiB.",
+            "Give bytes per second, at least 1MiB, such as 64MiB.",
         ),
         rule(
             "replace_after",
             REPLACE_AFTER_SECONDS.contains(&seconds),
-            format!("\"{seconds}\" is not a time"),
-            "Give seconds, 5 at least, as 300.",
+            format!("\"{seconds}\" is out of range"),
+            "Give at least 5 seconds and at most a year, such as 300.",
         ),
         rule(
             "log",
@@ -138,19 +138,19 @@ fn check_together(config: &NodeConfig) -> Result<()> {
     if !config.host.is_loopback() && config.certs_dir.is_none() {
         let message = format!("host {} can be reached by others, and there are no credentials yet", config.host);
         return Err(invalid(message).with_hint(
-            "Listen on 127.0.0.1 or ::1; others may come in through a tunnel (ssh -L 5433:127.0.0.1:5433). \
-             Nodes of a cluster may listen for each other there, with --certs-dir.",
+            "Listen on 127.0.0.1 or ::1; remote clients can use a tunnel (ssh -L 5433:127.0.0.1:5433). \
+             With --certs-dir, a node can listen there for the other nodes of its cluster.",
         ));
     }
     if config.host.is_unspecified() {
         return Err(invalid(format!("host {} does not say where other nodes find this one", config.host))
-            .with_hint("Give the address of this machine that they reach, as --host 10.0.0.1."));
+            .with_hint("Give the address of this machine that they reach, such as --host 10.0.0.1."));
     }
     if let Some(ClusterNode { node_id, address }) =
         config.cluster_nodes.iter().find(|node| !has_room(node.address.port))
     {
         let message = format!("port {} of {node_id} leaves no room for {} cores above it", address.port, config.cores);
-        return Err(invalid(message).with_hint("All nodes of that list have as many cores; choose a lower port."));
+        return Err(invalid(message).with_hint("All listed nodes have the same number of cores; choose a lower port."));
     }
     let others = config.cluster_nodes.iter().filter(|node| node.node_id != config.node_id).count();
     if others > 0 && others == config.cluster_nodes.len() {
@@ -158,8 +158,9 @@ fn check_together(config: &NodeConfig) -> Result<()> {
             .with_hint("List all nodes, this one too, the same on each of them; --node-id says which one this is."));
     }
     if others > 0 && !config.join.is_empty() {
-        return Err(invalid("both --cluster-nodes and --join are given")
-            .with_hint("Either can name the nodes of a new cluster, and --join is for one that runs; leave one out."));
+        return Err(invalid("both --cluster-nodes and --join are given").with_hint(
+            "Either can list the nodes of a new cluster; only --join can join a running one. Leave one out.",
+        ));
     }
     if !config.token.is_empty() && config.join.is_empty() {
         return Err(invalid("--token is given without --join")
@@ -167,7 +168,7 @@ fn check_together(config: &NodeConfig) -> Result<()> {
     }
     if (others > 0 || !config.join.is_empty()) && config.certs_dir.is_none() {
         return Err(invalid("nodes of a cluster need certificates, and there is no --certs-dir")
-            .with_hint("`distdb cert init` and `distdb cert node` make them; `distdb cert --help` says how."));
+            .with_hint("`distdb cert init` and `distdb cert node` create them; see `distdb cert --help`."));
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ pub fn file(name: &str, text: &str, values: &mut BTreeMap<&'static str, Value>) 
     let table: toml::Table = text.parse().map_err(|cause: toml::de::Error| {
         let message = format!("{name} is not valid TOML: {}", cause.message());
         let line = cause.span().map(|span| text[..span.start.min(text.len())].lines().count().max(1));
-        let place = line.map_or(String::new(), |line| format!(" The trouble is at line {line}."));
+        let place = line.map_or(String::new(), |line| format!(" The error is at line {line}."));
         invalid(message).with_hint(format!("Write lines like pg_port = 5433 or data_dir = \"/var/lib/distdb\".{place}"))
     })?;
     for (key, value) in table {
@@ -140,7 +140,7 @@ fn port(value: &Value) -> Result<u16> {
 
 fn host(value: &Value) -> Result<IpAddr> {
     let text = without_brackets(value.text.trim());
-    let hint = "Give an address of this machine, as 127.0.0.1, or localhost.";
+    let hint = "Give an address of this machine, such as 127.0.0.1 or localhost.";
     look_up(text).ok_or_else(|| value.refuse(format!("no address found for \"{text}\""), hint))
 }
 
@@ -159,19 +159,19 @@ pub fn look_up(host: &str) -> Option<IpAddr> {
 
 fn number<T: FromStr>(value: &Value) -> Result<T> {
     let number = value.text.trim().parse();
-    number.map_err(|_| value.refuse(format!("\"{}\" is not a number", value.text), "Write digits alone, as 8."))
+    number.map_err(|_| value.refuse(format!("\"{}\" is not a number", value.text), "Write digits only, such as 8."))
 }
 
 fn reads(value: &Value) -> Result<Reads> {
     match value.text.trim() {
         "quorum" => Ok(Reads::Quorum),
         "lease" => Ok(Reads::Lease),
-        other => Err(value.refuse(format!("\"{other}\" is no way to read"), "Write quorum or lease.")),
+        other => Err(value.refuse(format!("\"{other}\" is not a read mode"), "Write quorum or lease.")),
     }
 }
 
 fn size(value: &Value) -> Result<u64> {
-    let hint = "Give a size, as 512MiB, 4GiB or 536870912.";
+    let hint = "Give a size, such as 512MiB, 4GiB or 536870912.";
     bytes(&value.text).ok_or_else(|| value.refuse(format!("\"{}\" is not a size", value.text), hint))
 }
 
@@ -205,14 +205,14 @@ fn cluster_nodes(value: &Value) -> Result<Vec<ClusterNode>> {
     let node = |entry: &str| {
         let node = entry.split_once('@');
         let node = node.and_then(|(id, rest)| Some(ClusterNode { node_id: id.to_string(), address: address(rest)? }));
-        let hint = "Write node_id@host:port with commas between, as node1@10.0.0.1:5000,node2@10.0.0.2:5000.";
+        let hint = "Write node_id@host:port separated by commas, such as node1@10.0.0.1:5000,node2@10.0.0.2:5000.";
         node.ok_or_else(|| value.refuse(format!("\"{entry}\" is not a node"), hint))
     };
     entries(value).map(node).collect()
 }
 
 fn addresses(value: &Value) -> Result<Vec<NodeAddress>> {
-    let hint = "Write host:port with commas between, as 10.0.0.1:5000,10.0.0.2:5000: the --port of each node.";
+    let hint = "Write host:port separated by commas, such as 10.0.0.1:5000,10.0.0.2:5000: the --port of each node.";
     let refuse = |entry| value.refuse(format!("\"{entry}\" is not the address of a node"), hint);
     entries(value).map(|entry| address(entry).ok_or_else(|| refuse(entry))).collect()
 }

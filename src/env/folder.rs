@@ -112,7 +112,7 @@ fn usable(folder: &Path, made: &mut Vec<PathBuf>, needs_room: bool) -> Option<Pr
         Some(libc::EINVAL | libc::EOPNOTSUPP) => problem(
             format!("the file system of {shown} has no direct I/O: {error}"),
             "the log and the tables are written past the page cache (O_DIRECT)",
-            format!("df -T {shown}   # then choose a folder on ext4, xfs or btrfs: --data-dir /path/to/folder"),
+            format!("df -T {shown}   # then choose a directory on ext4, xfs or btrfs: --data-dir /path/to/directory"),
         ),
         Some(libc::ENOSPC | libc::EDQUOT) if !needs_room => None,
         Some(libc::ENOSPC | libc::EDQUOT) => problem(
@@ -139,19 +139,21 @@ fn make(folder: &Path, made: &mut Vec<PathBuf>) -> io::Result<()> {
 }
 
 fn not_made(folder: &Path, error: &io::Error) -> Option<Problem> {
-    let what = format!("cannot create the folder {}: {error}", folder.display());
+    let what = format!("cannot create the directory {}: {error}", folder.display());
     let file = folder.ancestors().find(|part| part.exists() && !part.is_dir());
     match file {
-        Some(file) => {
-            problem(what, format!("{} is a file", file.display()), "choose another folder: --data-dir /path/to/folder")
-        }
+        Some(file) => problem(
+            what,
+            format!("{} is a file", file.display()),
+            "choose another directory: --data-dir /path/to/directory",
+        ),
         None => refused(what, folder, error, "sudo install -d -o $USER"),
     }
 }
 
 /// The kernel does not let us; `command` gives the folder to the user where that is what is missing.
 fn refused(what: String, folder: &Path, error: &io::Error, command: &str) -> Option<Problem> {
-    let choose = "choose a folder on a disk: --data-dir /path/to/folder";
+    let choose = "choose a directory on a disk: --data-dir /path/to/directory";
     if let Some(kernel) = kernel_file_system(folder) {
         return problem(
             what,

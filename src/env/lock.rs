@@ -26,7 +26,7 @@ pub struct FolderLock {
 /// Locks a data folder for this process, or says who has it.
 pub fn acquire(folder: &Path) -> Result<FolderLock> {
     let path = folder.join(FILE_NAME);
-    let doing = || format!("cannot lock the data folder {}", folder.display());
+    let doing = || format!("cannot lock the data directory {}", folder.display());
     let opened = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path);
     let mut file = opened.map_err(|error| Error::io(doing(), error))?;
     match file.try_lock() {
@@ -59,7 +59,7 @@ fn held(folder: &Path, file: &mut File) -> Error {
         Ok(pid) => format!("process {pid}"),
         Err(_) => "another process".to_owned(),
     };
-    Error::new(SqlState::LOCK_FILE_EXISTS, format!("the data folder {} is in use by {owner}", folder.display()))
+    Error::new(SqlState::LOCK_FILE_EXISTS, format!("the data directory {} is in use by {owner}", folder.display()))
         .with_hint("Stop that process, or start this node with another --data-dir.")
 }
 

@@ -77,13 +77,13 @@ fn check_places(data: &Path, log: &Path) -> Result<()> {
     let collides = |name: &str| name.starts_with(SHARD_PREFIX) || name == FILE_NAME || NOBODYS.contains(&name);
     let below = |inner: &Path, outer: &Path| inner.strip_prefix(outer).ok().and_then(first_name);
     let place = match (below(log, data), below(data, log)) {
-        _ if log == data => "is the data folder",
-        (Some(name), _) if collides(&name) => "lies in a part of the data folder that is used already",
-        (_, Some(name)) if collides(&name) => "has the data folder where a shard's log lies",
+        _ if log == data => "is the data directory",
+        (Some(name), _) if collides(&name) => "is in a part of the data directory that is already in use",
+        (_, Some(name)) if collides(&name) => "has the data directory in place of a shard's log",
         _ => return Ok(()),
     };
-    let message = format!("the log folder {} {place}", log.display());
-    let hint = format!("Leave --wal-dir out (it is {}), or choose a folder of its own.", data.join("wal").display());
+    let message = format!("the log directory {} {place}", log.display());
+    let hint = format!("Leave --wal-dir out (it is {}), or choose a directory of its own.", data.join("wal").display());
     Err(Error::new(SqlState::CONFIG_FILE_ERROR, message).with_hint(hint))
 }
 
@@ -100,30 +100,32 @@ fn refuse_strangers<'n>(kind: &str, folder: &Path, found: impl Iterator<Item = &
         }
     }
     let Some(first) = strangers.first() else { return Ok(()) };
-    let message = format!("the {kind} folder {} is not empty, and not a node's", folder.display());
+    let message = format!("the {kind} directory {} is not empty, and does not belong to a node", folder.display());
     let count = strangers.len();
     let found = if count > 1 { format!("\"{first}\" and {} more", count - 1) } else { format!("\"{first}\"") };
     let hint = match (kind, first.starts_with(SHARD_PREFIX)) {
         ("data", true) => {
             format!("The file {FILE_NAME} is missing: restore it from a backup, or choose another --data-dir.")
         }
-        ("data", false) => "Choose a folder that is empty or does not exist with --data-dir.".into(),
-        (_, true) => "These are the logs of another node, or its data folder is gone: choose another --wal-dir.".into(),
-        (_, false) => "Choose a folder that is empty or does not exist with --wal-dir.".into(),
+        ("data", false) => "Choose a directory that is empty or does not exist with --data-dir.".into(),
+        (_, true) => {
+            "These are the logs of another node, or its data directory is gone: choose another --wal-dir.".into()
+        }
+        (_, false) => "Choose a directory that is empty or does not exist with --wal-dir.".into(),
     };
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    Err(error.with_detail(format!("There is {found}.")).with_hint(hint))
+    Err(error.with_detail(format!("It contains {found}.")).with_hint(hint))
 }
 
 fn logs_missing(data: &Path, log: &Path) -> Error {
-    let message = format!("the logs of the data folder {} are not in {}", data.display(), log.display());
+    let message = format!("the logs of the data directory {} are not in {}", data.display(), log.display());
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
         .with_detail("Without them, what was committed last would be lost.")
         .with_hint("Start with the --wal-dir that the node had before.")
 }
 
 fn names(folder: &Path) -> Result<Vec<String>> {
-    let failed = |error| Error::io(format!("cannot read the folder {}", folder.display()), error);
+    let failed = |error| Error::io(format!("cannot read the directory {}", folder.display()), error);
     match env::folder::names(folder) {
         // Whoever makes it is told that there is a file in its place.
         Err(error) if error.kind() == std::io::ErrorKind::NotADirectory => Ok(Vec::new()),
@@ -132,7 +134,7 @@ fn names(folder: &Path) -> Result<Vec<String>> {
 }
 
 fn resolved(folder: &Path) -> Result<PathBuf> {
-    let failed = |error| Error::io(format!("cannot find out where {} lies", folder.display()), error);
+    let failed = |error| Error::io(format!("cannot resolve the path {}", folder.display()), error);
     env::folder::resolved(folder).map_err(failed)
 }
 
@@ -167,7 +169,7 @@ async fn make_folders(env: &Env, data: &Path, log: &Path, shards: u16) -> Result
     }
     for folder in &folders {
         let made = env.create_dir_all(folder).await;
-        made.map_err(|error| Error::io(format!("cannot make the folder {}", folder.display()), error))?;
+        made.map_err(|error| Error::io(format!("cannot create the directory {}", folder.display()), error))?;
     }
     Ok(())
 }
@@ -177,9 +179,9 @@ fn check_shards(folder: &Path, shards: u16) -> Result<()> {
     let found = names(folder)?;
     let missing = (0..shards).map(|shard| of_shard(ShardId(shard))).find(|name| !found.contains(name));
     missing.map_or(Ok(()), |name| {
-        Err(Error::corrupt(format!("the folder {} is missing", folder.join(name).display()))
+        Err(Error::corrupt(format!("the directory {} is missing", folder.join(name).display()))
             .with_detail(format!("The node's rows are spread over {shards} shards, and each has its own part of them."))
-            .with_hint("Put the folder back, or restore the node from a backup."))
+            .with_hint("Put the directory back, or restore the node from a backup."))
     })
 }
 
@@ -207,27 +209,26 @@ fn check_identity(found: &Identity, wanted: &Identity, folder: &Path) -> Result<
     };
     if found.format > FORMAT {
         return refuse(
-            format!("the data folder {folder} has format {}; this distdb reads up to {FORMAT}", found.format),
+            format!("the data directory {folder} has format {}; this distdb reads up to {FORMAT}", found.format),
             "Start it with the newer distdb that wrote it.".into(),
         );
     }
     if found.node_id != wanted.node_id {
         return refuse(
-            format!("the data folder {folder} belongs to node \"{}\", not \"{}\"", found.node_id, wanted.node_id),
-            format!("Start with --node-id {}, or give this node a folder of its own (--data-dir).", found.node_id),
+            format!("the data directory {folder} belongs to node \"{}\", not \"{}\"", found.node_id, wanted.node_id),
+            format!("Start with --node-id {}, or give this node a directory of its own (--data-dir).", found.node_id),
         );
     }
     if found.shards != wanted.shards {
         return refuse(
-            format!("the data folder {folder} is spread over {} shards, not {}", found.shards, wanted.shards),
+            format!("the data directory {folder} is spread over {} shards, not {}", found.shards, wanted.shards),
             format!("Start with --cores {}; shards share cores where there are fewer.", found.shards),
         );
     }
     if wanted.is_member && !found.is_member {
         return refuse(
-            format!("the data folder {folder} began as that of a node that is alone"),
-            "It cannot become one of several yet: start without --cluster-nodes and --join, or with another --data-dir."
-                .into(),
+            format!("the data directory {folder} belongs to a single node"),
+            "It cannot join a cluster: start without --cluster-nodes and --join, or with another --data-dir.".into(),
         );
     }
     Ok(())

@@ -30,9 +30,9 @@ const FIGURES: &[Figure] = &[
     ("aborts_total", "Transactions rolled back", |status| status.transactions.aborted),
     ("conflicts_total", "Writes and commits refused with 40001", |status| status.transactions.conflicts),
     ("spills_total", "Times that a transaction's buffer was spilled", |status| status.transactions.spills),
-    ("waits_total", "Waits for a commit under way", |status| status.transactions.waits),
+    ("waits_total", "Waits for an in-flight commit", |status| status.transactions.waits),
     ("lock_waits_total", "Waits for another transaction's lock", |status| status.transactions.lock_waits),
-    ("deadlocks_total", "Waits refused because they would not have ended", |status| status.transactions.deadlocks),
+    ("deadlocks_total", "Deadlocks detected", |status| status.transactions.deadlocks),
     ("locks_held", "Locks held", |status| status.transactions.locks as u64),
     ("lock_waiters", "Waits for locks right now", |status| status.transactions.lock_waiters as u64),
     ("transactions_open", "Open transactions with writes here", |status| status.transactions.open as u64),
@@ -46,24 +46,20 @@ const FIGURES: &[Figure] = &[
     ("memtable_limit_bytes", "Bytes of memtables at which writes wait the longest", |status| {
         status.lsm.memtable_bytes_max
     }),
-    ("memtables_sealed", "Memtables that wait to be written out", |status| status.lsm.sealed_memtables),
-    ("flushes_total", "Memtables written out", |status| status.lsm.flushes),
-    ("block_cache_bytes", "Bytes of blocks of tables kept in memory", |status| status.lsm.cache_bytes),
-    ("block_cache_limit_bytes", "Bytes of blocks of tables that may be kept in memory", |status| {
-        status.lsm.cache_bytes_max
-    }),
-    ("block_cache_hits_total", "Blocks of tables found in memory", |status| status.lsm.cache_hits),
-    ("block_cache_misses_total", "Blocks of tables not found in memory", |status| status.lsm.cache_misses),
-    ("table_versions", "Versions of rows and index entries in tables", |status| status.lsm.entries),
-    ("table_tombstones", "Versions in tables that say that something was deleted", |status| status.lsm.tombstones),
-    ("table_read_bytes_total", "Bytes read from tables", |status| status.lsm.disk_bytes_read),
-    ("table_written_bytes_total", "Bytes written to tables", |status| status.lsm.disk_bytes_written),
-    ("level_zero_depth", "Tables of level 0 that a lookup may have to read", |status| status.lsm.level_zero_depth),
-    ("compactions_total", "Compactions, with those that only moved tables", |status| status.lsm.compactions),
-    ("compaction_read_bytes_total", "Bytes of tables merged", |status| status.lsm.compaction_bytes_read),
-    ("compaction_written_bytes_total", "Bytes of tables that merging made", |status| {
-        status.lsm.compaction_bytes_written
-    }),
+    ("memtables_sealed", "Memtables waiting to be flushed", |status| status.lsm.sealed_memtables),
+    ("flushes_total", "Memtables flushed", |status| status.lsm.flushes),
+    ("block_cache_bytes", "Bytes in the block cache", |status| status.lsm.cache_bytes),
+    ("block_cache_limit_bytes", "Capacity of the block cache", |status| status.lsm.cache_bytes_max),
+    ("block_cache_hits_total", "Block cache hits", |status| status.lsm.cache_hits),
+    ("block_cache_misses_total", "Block cache misses", |status| status.lsm.cache_misses),
+    ("table_versions", "Versions of rows and index entries in SSTables", |status| status.lsm.entries),
+    ("table_tombstones", "Tombstones in SSTables", |status| status.lsm.tombstones),
+    ("table_read_bytes_total", "Bytes read from SSTables", |status| status.lsm.disk_bytes_read),
+    ("table_written_bytes_total", "Bytes written to SSTables", |status| status.lsm.disk_bytes_written),
+    ("level_zero_depth", "SSTables of level 0 that a lookup may have to read", |status| status.lsm.level_zero_depth),
+    ("compactions_total", "Compactions, including trivial moves", |status| status.lsm.compactions),
+    ("compaction_read_bytes_total", "Bytes read by compactions", |status| status.lsm.compaction_bytes_read),
+    ("compaction_written_bytes_total", "Bytes written by compactions", |status| status.lsm.compaction_bytes_written),
     ("write_throttled_seconds_total", "Time that writes waited for flushes and compactions", |status| {
         status.lsm.throttled_micros
     }),
@@ -73,9 +69,7 @@ const FIGURES: &[Figure] = &[
     ("temporary_file_bytes", "Bytes of temporary files", |status| status.scratch.bytes),
     ("temporary_file_written_bytes_total", "Bytes written to temporary files", |status| status.scratch.written_bytes),
     ("catalog_version", "Version of the catalog in use", |status| status.catalog_version),
-    ("replicas_ailing", "Replicas that do not do their part, as far as is known here", |status| {
-        status.ailing.len() as u64
-    }),
+    ("replicas_ailing", "Unhealthy replicas known to this core", |status| status.ailing.len() as u64),
 ];
 
 async fn ask(shard: &Shard, core: ShardId) -> Result<Status> {
@@ -83,7 +77,7 @@ async fn ask(shard: &Shard, core: ShardId) -> Result<Status> {
         Some(Ok(Response::Status(status))) => Ok(*status),
         Some(Ok(_)) => Err(Error::internal("a core answered something else than its status")),
         Some(Err(error)) => Err(error),
-        None => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the core does not say how it is")),
+        None => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the core does not respond")),
     }
 }
 
@@ -92,7 +86,7 @@ pub async fn collect(shard: &Shard) -> Vec<Status> {
     let asked = (0..shard.count()).map(ShardId).map(|core| Box::pin(async move { (core, ask(shard, core).await) }));
     let answers = join_all(asked.collect()).await.into_iter();
     let told = answers.filter_map(|(core, answer)| {
-        answer.inspect_err(|error| tracing::error!(%core, %error, "no figures of a core")).ok()
+        answer.inspect_err(|error| tracing::error!(%core, %error, "cannot collect the metrics of a core")).ok()
     });
     told.collect()
 }
@@ -119,8 +113,8 @@ fn show_levels(shard: &ShardRegistry, status: &Status) {
     for (level, (tables, bytes)) in status.lsm.levels.iter().enumerate() {
         let level = level.to_string();
         let labels = [("level", level.as_str())];
-        shard.gauge("distdb_level_tables", "Tables of a level", &labels).set(*tables as i64);
-        shard.gauge("distdb_level_bytes", "Bytes of the tables of a level", &labels).set(*bytes as i64);
+        shard.gauge("distdb_level_tables", "SSTables in a level", &labels).set(*tables as i64);
+        shard.gauge("distdb_level_bytes", "Bytes of the SSTables in a level", &labels).set(*bytes as i64);
     }
 }
 
@@ -129,6 +123,6 @@ fn show_troubles(shard: &ShardRegistry, status: &Status) {
     shard.forget(name);
     for trouble in &status.troubles {
         let labels = [("problem", trouble.message()), ("remedy", trouble.hint().unwrap_or_default())];
-        shard.gauge(name, "What keeps a core from working as it should, and what to do about it", &labels).set(1);
+        shard.gauge(name, "A current problem of a core, with its remedy", &labels).set(1);
     }
 }

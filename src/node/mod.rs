@@ -284,7 +284,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.tell_all_to_stop();
         if let Err(error) = self.join() {
-            tracing::error!(%error, "the node did not stop in good order");
+            tracing::error!(%error, "the node did not shut down cleanly");
         }
     }
 }
@@ -299,15 +299,11 @@ pub fn run(config: NodeConfig) -> Result<()> {
         }
         started => started?,
     };
-    tracing::warn!("no credentials are set up: every user name is taken as superuser, and only loopback is served");
+    tracing::warn!("no client authentication: every user is a superuser, and clients are served on loopback only");
     let (host, port) = (node.config.client_host(), node.config.pg_port);
     tracing::info!(shards = node.shards(), "serving: psql -h {host} -p {port} distdb");
     if let Some(folder) = &node.config.socket_dir {
-        tracing::info!(
-            "serving clients of this machine: psql -h {} -p {} distdb",
-            folder.display(),
-            node.config.pg_port
-        );
+        tracing::info!("serving on a Unix socket: psql -h {} -p {} distdb", folder.display(), node.config.pg_port);
     }
     node.join()
 }

@@ -38,7 +38,7 @@ pub fn claim(config: &NodeConfig) -> Result<Vec<HeldPort>> {
     for core in 0..config.cores as u16 {
         let address = SocketAddr::new(config.host, config.port + core);
         port_is_free(address, Transport::Udp)
-            .map_err(|cause| taken(address, "peers and drivers", "--port", Transport::Udp, cause))?;
+            .map_err(|cause| taken(address, "other nodes", "--port", Transport::Udp, cause))?;
     }
     Ok(held)
 }
@@ -56,10 +56,12 @@ pub async fn until_released(env: &Env, config: &NodeConfig) {
 pub fn no_socket(path: &Path, cause: io::Error) -> Error {
     let hint = match cause.kind() {
         ErrorKind::AddrInUse => "Another server listens there: stop it, or choose another port with --pg-port.",
-        ErrorKind::AlreadyExists => "Something else lies there: remove it, or choose another folder with --socket-dir.",
-        ErrorKind::NotFound => "There is no such folder: create it, or choose another one with --socket-dir.",
+        ErrorKind::AlreadyExists => {
+            "Another file is in the way: remove it, or choose another directory with --socket-dir."
+        }
+        ErrorKind::NotFound => "There is no such directory: create it, or choose another one with --socket-dir.",
         ErrorKind::InvalidInput => "The path is too long for a Unix socket; choose a shorter one with --socket-dir.",
-        _ => "Choose another folder with --socket-dir.",
+        _ => "Choose another directory with --socket-dir.",
     };
     Error::io(format!("cannot listen for PostgreSQL clients at {}", path.display()), cause).with_hint(hint)
 }

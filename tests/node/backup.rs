@@ -166,7 +166,7 @@ fn later_backups_copy_what_is_new_and_stand_alone() {
     let inode = |path: &PathBuf| fs::metadata(path).expect("a file").ino();
     let (old, new) = (files(&first, ".table"), files(&made[1], ".table"));
     let shared = new.iter().filter(|path| old.iter().any(|other| inode(other) == inode(path))).count();
-    assert!(shared > 0 && said.contains(&format!("; {shared} tables were there already")), "{shared}: {said}");
+    assert!(shared > 0 && said.contains(&format!("; {shared} SSTables linked")), "{shared}: {said}");
     // One that was cut off is no backup, and goes when the next is whole.
     let cut = place.join("backup-20990101-000000.partial");
     fs::create_dir_all(cut.join("shard_0")).expect("a folder");
@@ -194,7 +194,7 @@ fn damage_to_an_earlier_backup_does_not_spread() {
     old.iter().for_each(|table| flip(table, 100));
     let made = distdb(&["backup", text(&place), "--http-port", &node.http_port.to_string()]);
     let (said, warned) = (String::from_utf8_lossy(&made.stdout), String::from_utf8_lossy(&made.stderr));
-    assert!(made.status.success() && said.contains("; 0 tables were there already"), "{said}{warned}");
+    assert!(made.status.success() && said.contains("; 0 SSTables linked"), "{said}{warned}");
     for table in &old {
         assert!(warned.contains(&format!("warning: table {} is damaged at offset", table.display())), "{warned}");
     }
@@ -214,16 +214,16 @@ fn what_is_no_whole_backup_is_refused() {
     let restore = |from: &Path| refused(&["restore", text(from), "--data-dir", text(&new)]);
     let data = folder.path().join("data");
     let port = node.http_port.to_string();
-    assert!(refused(&["backup", text(&data), "--http-port", &port]).contains("other things in it than backups"));
+    assert!(refused(&["backup", text(&data), "--http-port", &port]).contains("files other than backups"));
     // Nobody answers there.
     refused(&["backup", text(&place), "--http-port", "1"]);
     assert!(!place.exists(), "a backup that was never begun has left something");
-    assert!(restore(&place).contains("there is no whole backup in"));
+    assert!(restore(&place).contains("there is no complete backup in"));
     backup(&node, &place);
     let made = backups(&place).remove(0);
     let (partial, log) = (place.join("backup-20200101-000000.partial"), files(&made, "segment-000000").remove(0));
     fs::rename(&made, &partial).expect("renamed");
-    assert!(restore(&place).contains("there is no whole backup in"));
+    assert!(restore(&place).contains("there is no complete backup in"));
     fs::rename(&partial, &made).expect("renamed");
     assert!(refused(&["restore", text(&place), "--data-dir", text(&data)]).contains("is not empty"));
     assert!(refused(&["restore", text(&place), "--data-dir", ""]).contains("it is empty"));

@@ -60,7 +60,7 @@ fn what_lies_in_a_folder_is_shown() {
     assert!(tables.contains(".table") && tables.contains("users."), "{tables}");
     let table = files(&data, ".table").remove(0);
     let one = done(&["inspect", "sstable", text(&table), "--limit", "2"]);
-    assert!(one.contains("whole:") && one.contains("the first 2 of them") && one.lines().count() == 5, "{one}");
+    assert!(one.contains("intact:") && one.contains("the first 2 of them") && one.lines().count() == 5, "{one}");
     let (table, row) = files(&data, ".table").into_iter().find_map(row_of_users).expect("a table with users");
     let found = look(&["key", row["stored_key"].as_str().expect("a key")]);
     assert!(found.contains(": users") && found.contains("its versions") && found.contains(text(&table)), "{found}");
@@ -68,8 +68,8 @@ fn what_lies_in_a_folder_is_shown() {
         let listed: Value = serde_json::from_str(&look(&[subject, "--json"])).expect("JSON");
         assert!(listed["lists"][0]["rows"].is_array() && listed["damage"] == serde_json::json!([]), "{listed}");
     }
-    assert!(refused(&["inspect", "log", "--data-dir", text(folder.path())]).contains("nothing of a node"));
-    assert!(refused(&["inspect", "log", "--core", "9", "--data-dir", text(&data)]).contains("There are 0 to 1"));
+    assert!(refused(&["inspect", "log", "--data-dir", text(folder.path())]).contains("no node data"));
+    assert!(refused(&["inspect", "log", "--core", "9", "--data-dir", text(&data)]).contains("The cores are 0 to 1"));
 }
 
 /// A running node tells of a damaged table by its name, and serves what lies elsewhere.

@@ -45,7 +45,7 @@ fn a_folder_that_cannot_be_written_is_told() {
     let file = folder.path().join("file");
     std::fs::write(&file, "not a folder").unwrap();
     let refused = told(&start_under("", &file.join("data"), &[]));
-    assert!(refused.contains("cannot create the folder") && refused.contains("fix:"), "{refused}");
+    assert!(refused.contains("cannot create the directory") && refused.contains("fix:"), "{refused}");
     let refused = told(&start_under("", Path::new("/proc/data"), &[]));
     assert!(refused.contains("/proc/data"), "{refused}");
 }

@@ -201,7 +201,7 @@ fn what_is_set_at_one_node_holds_for_all_and_stays() {
     nodes.push(plan.start(2).join().expect("the node comes back"));
     wait_until(&nodes[2], "the setting", |_| distdb(&nodes[2], &["setting", "list"]).as_ref() == Ok(&shown));
     let shown = distdb(&nodes[2], &["setting", "reset", "max-transfer-rate"]).unwrap();
-    assert!(shown.contains("max-transfer-rate  as each node was started"), "{shown}");
+    assert!(shown.contains("max-transfer-rate  not set"), "{shown}");
 }
 
 /// With its data a node has forgotten what it had promised. If it came back as the one it was, it could help a majority to
@@ -213,7 +213,7 @@ fn a_node_that_lost_its_data_is_not_the_one_it_was() {
     nodes.remove(2).kill();
     plan.lose_data(2);
     let refused = refusal(&plan, 2);
-    assert!(refused.contains("the cluster knows node \"node2\" with another data folder"), "{refused}");
+    assert!(refused.contains("the cluster knows node \"node2\" with a different data directory"), "{refused}");
     // Two of three are enough.
     ask(&mut nodes[1].connect(), |client| client.batch_execute("CREATE TABLE IF NOT EXISTS t (a INT PRIMARY KEY)"));
 }
@@ -234,7 +234,7 @@ fn a_folder_of_an_earlier_cluster_stays_out_of_a_new_one() {
     (0..2).for_each(|number| plan.lose_data(number));
     let mut starting = vec![plan.start(0), plan.start(1)];
     let refused = refusal(&plan, 2);
-    assert!(refused.contains("the data folder of this node is of the cluster"), "{refused}");
+    assert!(refused.contains("the data directory of this node belongs to the cluster"), "{refused}");
     assert!(refused.contains("node0 is to begin a new one, node1 is to begin a new one"), "{refused}");
     // Nobody has begun without it.
     plan.lose_data(2);

@@ -108,12 +108,7 @@ fn a_port_that_is_taken_is_told_before_anything_is_made() {
     // The second core's port is taken.
     let udp = UdpSocket::bind("127.0.0.1:0").unwrap();
     let taken = udp.local_addr().unwrap().port();
-    refused(
-        &folder,
-        &data,
-        &["--port", &(taken - 1).to_string()],
-        &["peers and drivers", &taken.to_string(), "--port"],
-    );
+    refused(&folder, &data, &["--port", &(taken - 1).to_string()], &["other nodes", &taken.to_string(), "--port"]);
     let same = free_port().to_string();
     refused(&folder, &data, &["--pg-port", &same, "--http-port", &same], &[&same]);
     drop((tcp, udp, everywhere));
@@ -126,10 +121,10 @@ fn clients_of_this_machine_may_come_by_a_unix_socket() {
     let (port, sockets) = (free_port().to_string(), folder.path().join("sockets"));
     let file = sockets.join(format!(".s.PGSQL.{port}"));
     let flags = ["--pg-port", &port, "--socket-dir", sockets.to_str().unwrap()];
-    refused(&folder, &folder.path().join("data"), &flags, &["There is no such folder", "--socket-dir"]);
+    refused(&folder, &folder.path().join("data"), &flags, &["There is no such directory", "--socket-dir"]);
     fs::create_dir(&sockets).unwrap();
     fs::write(&file, "somebody's").unwrap();
-    refused(&folder, &folder.path().join("data"), &flags, &[file.to_str().unwrap(), "Something else lies there"]);
+    refused(&folder, &folder.path().join("data"), &flags, &[file.to_str().unwrap(), "Another file is in the way"]);
     fs::remove_file(&file).unwrap();
 
     let node = folder.start_with(&flags).unwrap_or_else(|said| panic!("{said}"));
@@ -164,12 +159,12 @@ fn folders_of_others_are_left_alone() {
     let new = folder.path().join("new");
     fs::create_dir(&log).unwrap();
     fs::write(log.join("notes"), "").unwrap();
-    refused(&folder, &new, &["--wal-dir", &log_flag], &["log folder", "is not empty", "notes", "--wal-dir"]);
+    refused(&folder, &new, &["--wal-dir", &log_flag], &["log directory", "is not empty", "notes", "--wal-dir"]);
     fs::remove_file(log.join("notes")).unwrap();
     drop(Node::start(new.clone(), &["--wal-dir", &log_flag]).unwrap_or_else(|said| panic!("{said}")));
     // Another node on these logs, and this one without them.
     refused(&folder, &folder.path().join("other"), &["--wal-dir", &log_flag], &["logs of another node", "--wal-dir"]);
-    refused(&folder, &new, &[], &["the logs of the data folder", "--wal-dir"]);
+    refused(&folder, &new, &[], &["the logs of the data directory", "--wal-dir"]);
     fs::remove_file(new.join("NODE")).unwrap();
     refused(&folder, &new, &["--wal-dir", &log_flag], &["is not empty", "backup"]);
 }
@@ -179,17 +174,17 @@ fn log_folders_in_the_way_of_the_data_are_refused() {
     let folder = Folder::new();
     let data = folder.path().join("data");
     for (log, words) in [
-        (data.clone(), "is the data folder"),
-        (data.join("../data/."), "is the data folder"),
-        (data.join("shard_0"), "is used already"),
-        (data.join("shard_1/wal"), "is used already"),
-        (data.join("NODE"), "is used already"),
+        (data.clone(), "is the data directory"),
+        (data.join("../data/."), "is the data directory"),
+        (data.join("shard_0"), "is already in use"),
+        (data.join("shard_1/wal"), "is already in use"),
+        (data.join("NODE"), "is already in use"),
     ] {
         refused(&folder, &data, &["--wal-dir", &log.display().to_string()], &[words, "--wal-dir"]);
     }
     let log = folder.path().join("log");
     let flag = log.display().to_string();
-    refused(&folder, &log.join("shard_0"), &["--wal-dir", &flag], &["where a shard's log lies", "--wal-dir"]);
+    refused(&folder, &log.join("shard_0"), &["--wal-dir", &flag], &["in place of a shard's log", "--wal-dir"]);
     drop(Node::start(data.clone(), &["--wal-dir", &data.join("a/b").display().to_string()]).unwrap());
 }
 

@@ -167,7 +167,7 @@ async fn is_whole(env: &Env, tree: &Stored, table: &TableMeta) -> Result<bool> {
 pub async fn check_log(env: &Env, dir: &Path, range: LogRange) -> Result<log::Contents> {
     let found = log::read(env, dir, LogPosition(range.from), LogPosition(range.end), |_, _| Ok(())).await?;
     if found.end != LogPosition(range.end) {
-        let what = format!("the log in {} ends at {}, and must at {}", dir.display(), found.end.0, range.end);
+        let what = format!("the log in {} ends at {} instead of {}", dir.display(), found.end.0, range.end);
         return Err(Error::corrupt(what).with_hint("Use another backup, or make it again."));
     }
     Ok(found)
@@ -187,7 +187,7 @@ async fn open(env: &Env, path: &Path) -> Result<File> {
     let opened = env.open(path, OpenOptions::reading()).await;
     opened.map_err(|error| {
         let error = Error::io(format!("cannot open {}", path.display()), error);
-        error.with_hint("Whoever copies must be able to read this file: run it on the same machine, as the same user.")
+        error.with_hint("Run the command on the node's machine, as a user that can read its files.")
     })
 }
 

@@ -107,24 +107,24 @@ impl Holds {
                 env.sleep(left + Duration::from_millis(1)).await;
             }
             if holds.0.holds.borrow_mut().remove(&name).is_some() {
-                tracing::warn!("somebody who copied files of this node has not been heard of: they are kept no longer");
+                tracing::warn!("a backup made no progress for a minute: its files are released");
             }
         };
         shard.env().spawn(TaskClass::Background, expire).detach();
         let moment = Moment { hold, node_id: self.0.node_id.clone(), taken_at, cores };
-        serde_json::to_value(moment).map_err(|cause| Error::internal("paths that are no text").with_cause(cause))
+        serde_json::to_value(moment).map_err(|cause| Error::internal("a path is not valid UTF-8").with_cause(cause))
     }
 
     fn check(&self, shard: &Shard) -> Result<()> {
         if shard.nodes().is_some() {
             let error = Error::unsupported("a backup of a node of a cluster");
             return Err(error
-                .with_detail("Its partitions are led by other nodes as well, and no moment is the same on all of them.")
-                .with_hint("Every partition has copies on other nodes. To keep one elsewhere, use pg_dump or COPY."));
+                .with_detail("One node's files are not a consistent copy of the cluster.")
+                .with_hint("Export the tables with COPY … TO STDOUT in one transaction."));
         }
         if self.0.holds.borrow().len() >= HOLDS_MAX {
-            let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups are being made of this node");
-            return Err(error.with_hint("Wait for one to end. One that was cut off counts for a minute."));
+            let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups of this node are running");
+            return Err(error.with_hint("Wait for one to end. An interrupted backup counts for a minute."));
         }
         Ok(())
     }
@@ -149,8 +149,10 @@ impl Holds {
 }
 
 fn gone() -> Error {
-    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the node keeps its files no longer for this backup")
-        .with_hint("It was restarted, or nothing was heard for a minute. Make the backup again: what is there is used.")
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the node no longer holds its files for this backup")
+        .with_hint(
+            "The node restarted, or the backup stalled for a minute. Run it again: files already copied are reused.",
+        )
 }
 
 /// Has cores note what they have at one moment. They keep it until the senders are dropped.

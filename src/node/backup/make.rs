@@ -56,7 +56,7 @@ pub fn make(place: &Path, keep: Option<usize>, mut ask: Ask, watch: Watch) -> Re
         // Before anything is made: it may refuse.
         let answer = ask("/files/hold")?;
         let moment: Moment = serde_json::from_value(answer)
-            .map_err(|cause| Error::internal(format!("the node's answer makes no sense: {cause}")))?;
+            .map_err(|cause| Error::internal(format!("invalid response from the node: {cause}")))?;
         let (hold, ask) = (moment.hold.clone(), Rc::new(RefCell::new(ask)));
         let watch = keeping(&env, &hold, ask.clone(), watch);
         let made = make_in(&env, &place, keep, moment, watch).await;
@@ -73,12 +73,12 @@ async fn make_in(
     moment: Moment,
     watch: Box<dyn FnMut(Progress) -> Result<()>>,
 ) -> Result<Made> {
-    let doing = |error| Error::io(format!("cannot make the folder {}", place.display()), error);
+    let doing = |error| Error::io(format!("cannot create the directory {}", place.display()), error);
     env.create_dir_all(place).await.map_err(doing)?;
     let _lock = lock::acquire(place).map_err(|error| match error.state() {
         SqlState::LOCK_FILE_EXISTS => {
-            let message = format!("another backup is being made in {}", place.display());
-            Error::new(SqlState::LOCK_FILE_EXISTS, message).with_hint("Wait for it, or choose another folder.")
+            let message = format!("another backup is running in {}", place.display());
+            Error::new(SqlState::LOCK_FILE_EXISTS, message).with_hint("Wait for it, or choose another directory.")
         }
         _ => error,
     })?;
@@ -103,16 +103,16 @@ fn keeping(env: &Env, hold: &str, ask: Rc<RefCell<Ask>>, mut watch: Watch) -> Bo
 /// Nothing but backups may be there.
 fn check_place(place: &Path) -> Result<()> {
     let names = env::folder::names(place);
-    let names = names.map_err(|error| Error::io(format!("cannot read the folder {}", place.display()), error))?;
+    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", place.display()), error))?;
     let ours = |name: &String| name.starts_with(PREFIX) || [lock::FILE_NAME, "lost+found"].contains(&name.as_str());
     match names.unwrap_or_default().into_iter().find(|name| !ours(name)) {
         None => Ok(()),
         Some(strange) => {
-            let message = format!("the folder {} has other things in it than backups", place.display());
+            let message = format!("the directory {} contains files other than backups", place.display());
             let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
             Err(error
-                .with_detail(format!("There is \"{strange}\"."))
-                .with_hint("Choose a folder that is empty or does not exist, or one that backups were made in."))
+                .with_detail(format!("It contains \"{strange}\"."))
+                .with_hint("Choose a directory that is empty or does not exist, or one that backups were made in."))
         }
     }
 }
@@ -125,7 +125,7 @@ async fn copy(env: &Env, place: &Path, moment: Moment, watch: Box<dyn FnMut(Prog
     let mut manifests = Vec::new();
     for core in &moment.cores {
         let manifest = STANDARD.decode(&core.manifest);
-        let manifest = manifest.map_err(|_| Error::internal("the node sent a manifest that makes no sense"))?;
+        let manifest = manifest.map_err(|_| Error::internal("the node sent an invalid manifest"))?;
         let tree = Stored::described(env, &core.tree, &manifest)?;
         // Every table is read once, here or there.
         copier.progress.all_bytes += tree.tables().map(|(_, table)| table.file_bytes).sum::<u64>() + log_bytes(core);

@@ -105,7 +105,7 @@ pub(super) fn complete(place: &Path) -> Result<Vec<Folders>> {
 /// The backups in a place, newest first; whole ones only if `whole`.
 fn backups(place: &Path, whole: bool) -> Result<Vec<PathBuf>> {
     let names = env::folder::names(place);
-    let names = names.map_err(|error| Error::io(format!("cannot read the folder {}", place.display()), error))?;
+    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", place.display()), error))?;
     let mut found: Vec<PathBuf> = Vec::new();
     for name in names.unwrap_or_default().into_iter().rev().filter(|name| name.starts_with(PREFIX)) {
         if !whole || !name.ends_with(PARTIAL) {

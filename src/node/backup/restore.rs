@@ -45,7 +45,7 @@ pub fn restore(from: &Path, data: &Path, logs: &Path, watch: Watch) -> Result<Re
 /// A backup itself, or the newest one in a place.
 fn choose(from: &Path) -> Result<PathBuf> {
     let names = env::folder::names(from);
-    let names = names.map_err(|error| Error::io(format!("cannot read the folder {}", from.display()), error))?;
+    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", from.display()), error))?;
     if names.unwrap_or_default().iter().any(|name| name == FILE_NAME) {
         return Ok(from.to_path_buf());
     }
@@ -53,23 +53,23 @@ fn choose(from: &Path) -> Result<PathBuf> {
 }
 
 fn no_backup(from: &Path) -> Error {
-    let message = format!("there is no whole backup in {}", from.display());
+    let message = format!("there is no complete backup in {}", from.display());
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
-    error.with_hint("Give the folder that `distdb backup` was given. One that was cut off is of no use.")
+    error.with_hint("Give the directory that `distdb backup` was given. An interrupted backup cannot be restored.")
 }
 
 fn refuse_used(folder: &Path, flag: &str) -> Result<()> {
     let names = env::folder::names(folder);
-    let names = names.map_err(|error| Error::io(format!("cannot read the folder {}", folder.display()), error))?;
+    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", folder.display()), error))?;
     match names.unwrap_or_default().into_iter().find(|name| name != "lost+found") {
         None => Ok(()),
         Some(first) => {
-            let message = format!("the folder {} is not empty", folder.display());
+            let message = format!("the directory {} is not empty", folder.display());
             let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
             Err(error
-                .with_detail(format!("There is \"{first}\". A backup is never restored over something."))
+                .with_detail(format!("It contains \"{first}\". A restore never overwrites files."))
                 .with_hint(format!(
-                    "Choose a folder that is empty or does not exist with {flag}, or remove what a restore that was killed has left."
+                    "Choose a directory that is empty or does not exist with {flag}, or remove what a restore that was killed has left."
                 )))
         }
     }
@@ -83,7 +83,7 @@ async fn copy(env: &Env, from: PathBuf, data: &Path, logs: &Path, watch: Watch) 
     let mut cores = Vec::new();
     for (shard, range) in (0..).map(ShardId).zip(&description.logs) {
         let (tree, log) = (from.join(of_shard(shard)), from.join(LOGS).join(of_shard(shard)));
-        let missing = || Error::corrupt(format!("there is no tree in {}", tree.display()));
+        let missing = || Error::corrupt(format!("there is no LSM tree in {}", tree.display()));
         let stored = Stored::read(env, &tree).await?.ok_or_else(missing)?;
         let segments = segments(env, &log, *range).await?;
         let tree = Tree::begin(env, &stored.manifest(), &tree, &data.join(of_shard(shard))).await?;

@@ -59,9 +59,9 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result
 /// What a new cluster shall begin with by `cluster_nodes`, for a node that has this data folder.
 pub fn listed(config: &NodeConfig, folder: u64, settings: Settings) -> Result<Topology> {
     if config.cluster_nodes.len() < 2 {
-        let message = "this node is to be one of a cluster, and does not know which";
+        let message = "this node has not finished joining a cluster";
         return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message)
-            .with_hint("Its first start did not come far: start it with the same --join or --cluster-nodes again."));
+            .with_hint("Start it with the same --join or --cluster-nodes again."));
     }
     let members = config.cluster_nodes.iter().map(|node| {
         let (name, address) = (node.node_id.clone(), look_up(config, &node.address)?);
@@ -97,8 +97,9 @@ pub async fn by_addresses(env: &Env, config: &NodeConfig, identity: &Identity, s
 
 async fn join(env: &Env, config: &NodeConfig, contacts: &[Contact], member: Member) -> Result<Topology> {
     if contacts.is_empty() {
-        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, "--join names no node but this one")
-            .with_hint("A token is for a cluster that runs: name a node of it. A new one begins without --token."));
+        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, "--join names no node but this one").with_hint(
+            "A token is for joining a running cluster: name one of its nodes. Bootstrap a new cluster without --token.",
+        ));
     }
     tracing::info!("asking to join the cluster");
     let joined = newcomer::join(env, contacts, &Newcomer { token: config.token.clone(), member }).await?;
@@ -148,7 +149,7 @@ fn plan(config: &NodeConfig, mut members: Vec<Member>, settings: Settings) -> Re
             SqlState::PROTOCOL_VIOLATION,
             format!("node \"{name}\" says that it has {cores} cores"),
         )
-        .with_hint("Begin a cluster with the same version of distdb on all of its nodes."));
+        .with_hint("Bootstrap a cluster with the same version of distdb on all of its nodes."));
     }
     let cores: usize = members.iter().map(|member| usize::from(member.cores)).sum();
     let tablets = Catalog::tablets_of_cluster((settings.tablets_per_core * cores) as u32);

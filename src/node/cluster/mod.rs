@@ -133,7 +133,7 @@ impl Cluster {
     pub fn new(config: &NodeConfig, identity: Identity, topology: Topology) -> Result<Cluster> {
         let own = topology.own(&config.node_id, identity.folder)?;
         if config.reads == Reads::Lease && topology.settings.reads != Reads::Lease {
-            tracing::warn!("--reads has no effect: the cluster has begun without leases");
+            tracing::warn!("--reads has no effect: the cluster was bootstrapped without leases");
         }
         Ok(Cluster { identity, own, topology: Arc::new(topology), begun: OnceLock::new() })
     }
@@ -228,7 +228,9 @@ fn warn_of_other_nodes(config: &NodeConfig, topology: &Topology) {
     if let Ok(listed) = entry::listed(config, 0, topology.settings).map(|plan| plan.list())
         && listed != nodes
     {
-        tracing::warn!("--cluster-nodes has no effect: it says {listed}, but the cluster has begun, and is of {nodes}");
+        tracing::warn!(
+            "--cluster-nodes has no effect: it says {listed}, but the cluster already exists, with the nodes {nodes}"
+        );
     }
 }
 

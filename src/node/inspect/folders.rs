@@ -84,16 +84,16 @@ impl Folders {
     }
 
     fn nothing(&self) -> Error {
-        let message = format!("there is nothing of a node in {}", self.data.display());
+        let message = format!("there is no node data in {}", self.data.display());
         Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-            .with_detail(format!("It would have folders called {SHARD_PREFIX}0, {SHARD_PREFIX}1 and so on."))
-            .with_hint("Give the node's data folder, or one backup, with --data-dir.")
+            .with_detail(format!("A data directory contains {SHARD_PREFIX}0, {SHARD_PREFIX}1 and so on."))
+            .with_hint("Give the node's data directory, or a backup, with --data-dir.")
     }
 
     /// Somebody asked for a core that is not there.
     pub(super) fn no_core(&self, core: u16, cores: usize) -> Error {
         let message = format!("there is no core {core} in {}", self.data.display());
-        Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!("There are 0 to {}.", cores - 1))
+        Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!("The cores are 0 to {}.", cores - 1))
     }
 }
 
@@ -119,6 +119,6 @@ impl Core {
 
 fn names(folder: &Path) -> Result<Vec<String>> {
     let names = env::folder::names(folder);
-    let names = names.map_err(|error| Error::io(format!("cannot read the folder {}", folder.display()), error))?;
+    let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", folder.display()), error))?;
     Ok(names.unwrap_or_default())
 }

@@ -38,7 +38,8 @@ pub async fn look(looker: &Looker, core: &Core, report: &mut Report) {
     }
     let shown =
         if records > rows.len() { format!("the last {} of {records}", rows.len()) } else { records.to_string() };
-    let title = format!("records of the log of core {} that a start reads, from {} on: {shown}", core.shard, range.0.0);
+    let title =
+        format!("records of the log of core {} that recovery replays, from {} on: {shown}", core.shard, range.0.0);
     report.listings.push(Listing { title, columns: COLUMNS, rows: rows.into() });
 }
 
@@ -73,7 +74,7 @@ fn describe(names: &Names, bytes: &[u8]) -> Result<[Value; 6]> {
         }
         Record::Decided { transaction, decision: Decision::Abort } => ("aborted", Some(transaction), None, None),
         Record::Loaded { extent } => {
-            let tables = format!("in tables, by byte {} of manifest {}", extent.bytes, extent.manifest);
+            let tables = format!("in SSTables, by byte {} of manifest {}", extent.bytes, extent.manifest);
             return Ok(["loaded".into(), none(), none(), none(), tables.into(), none()]);
         }
         Record::Forgotten { transactions } => ("forgotten", transactions.first().copied(), None, None),

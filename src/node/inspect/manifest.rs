@@ -12,11 +12,11 @@ pub async fn look(looker: &Looker, core: &Core, report: &mut Report) {
         let state = &tree.state;
         let facts = [
             ("next file", state.next_number),
-            ("log position up to which all is in tables", state.flushed.0),
-            ("bytes about transactions", state.attachment.len() as u64),
+            ("log position up to which all is in SSTables", state.flushed.0),
+            ("bytes of transaction state", state.attachment.len() as u64),
         ];
         report.listings.push(Listing {
-            title: format!("tree of core {}, in {}", core.shard, dir.display()),
+            title: format!("LSM tree of core {}, in {}", core.shard, dir.display()),
             columns: &["fact", "value"],
             rows: facts.into_iter().map(|(name, value)| vec![name.into(), value.into()]).collect(),
         });
@@ -42,7 +42,7 @@ pub async fn look(looker: &Looker, core: &Core, report: &mut Report) {
                 keys.into_iter().chain([when(range.at)]).collect()
             };
             report.listings.push(Listing {
-                title: "ranges of keys that were deleted and may still be in its tables".into(),
+                title: "deleted key ranges that its SSTables may still contain".into(),
                 columns: &["from", "to", "at"],
                 rows: state.deleted.iter().map(row).collect(),
             });

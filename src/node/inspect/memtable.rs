@@ -43,12 +43,12 @@ pub async fn look(looker: &Looker, core: &Core, report: &mut Report) {
         looker.names.parts(&key).into_iter().map(Value::from).chain(rest).collect()
     });
     report.listings.push(Listing {
-        title: format!("in memory of core {} and in no table yet: {count} versions, {bytes} bytes{shown}", core.shard),
+        title: format!("memtables of core {}: {count} versions, {bytes} bytes{shown}", core.shard),
         columns: COLUMNS,
         rows: rows.collect(),
     });
     if !deleted.is_empty() {
-        let title = "ranges of keys that were deleted since the last table was written".into();
+        let title = "key ranges deleted since the last flush".into();
         report.listings.push(Listing { title, columns: &["from", "to", "at"], rows: deleted });
     }
 }

@@ -34,7 +34,7 @@ pub async fn all(looker: &Looker, core: &Core, report: &mut Report) {
                 looker.names.of(meta.largest()).into(),
             ]);
         }
-        let title = format!("tables of core {}, in {}", core.shard, dir.display());
+        let title = format!("SSTables of core {}, in {}", core.shard, dir.display());
         report.listings.push(Listing { title, columns: TABLES, rows });
     }
 }
@@ -42,7 +42,7 @@ pub async fn all(looker: &Looker, core: &Core, report: &mut Report) {
 /// Shows the first versions in a file, and checks all of it.
 pub async fn one(looker: &Looker, path: &Path) -> Result<Report> {
     let no_table = || {
-        let message = format!("{} is no table", path.display());
+        let message = format!("{} is not an SSTable", path.display());
         let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
         error.with_hint("Their names are numbers and end with .table: `distdb inspect sstable` shows them.")
     };
@@ -69,7 +69,7 @@ pub async fn one(looker: &Looker, path: &Path) -> Result<Report> {
     });
     let is_whole = report.note(read.await).is_some();
     let shown = if count > rows.len() as u64 { format!(", the first {} of them", rows.len()) } else { String::new() };
-    let state = if is_whole { "whole" } else { "damaged; before the damage" };
+    let state = if is_whole { "intact" } else { "damaged; before the damage" };
     let title = format!("{}, {} bytes, {state}: {count} versions{shown}", path.display(), table.meta.file_bytes);
     report.listings.push(Listing { title, columns: VERSIONS, rows });
     Ok(report)

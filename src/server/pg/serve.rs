@@ -149,7 +149,7 @@ impl Server {
         self.env.timeout(moment, self.connections.all_ended()).await;
         let sessions = self.shared.sessions();
         if sessions > 0 {
-            tracing::info!(sessions, "waiting up to {grace:?} for what clients have under way");
+            tracing::info!(sessions, "waiting up to {grace:?} for open transactions to finish");
             self.env.timeout(grace.saturating_sub(moment), self.connections.all_ended()).await;
         }
         give_up();

@@ -24,7 +24,7 @@ pub async fn read(env: &Env, folder: &Path) -> Result<Option<Topology>> {
     file.close().await.map_err(doing)?;
     decode(&bytes).map(Some).ok_or_else(|| {
         Error::corrupt(format!("{} is damaged", path.display()))
-            .with_hint("Copy the file of the same name from the data folder of another node of the cluster.")
+            .with_hint("Copy the file of the same name from the data directory of another node of the cluster.")
     })
 }
 

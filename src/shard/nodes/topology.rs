@@ -144,9 +144,9 @@ impl Shard {
     /// Has the cluster's nodes or the places of replicas changed; gives the topology after it.
     pub async fn change_topology(&self, change: Change) -> Result<Arc<Topology>> {
         if self.nodes().is_none() {
-            let message = "this node is alone";
+            let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("A cluster begins with --join, in empty folders; `distdb start --help` says how."));
+                .with_hint("Bootstrap a cluster with --join and empty data directories; see `distdb start --help`."));
         }
         match self.call(CLUSTER_SYSTEM_TABLET, Request::ChangeTopology(change)).await? {
             Response::Topology(topology) => Ok(topology),
