@@ -30,6 +30,10 @@ pub const STARTUP_BYTES_MAX: usize = 16 << 10;
 pub const PARAMETERS_MAX: usize = 65_535;
 /// Nesting of expressions and queries in a statement.
 pub const STATEMENT_DEPTH_MAX: usize = 200;
+/// Nesting of a bound expression. Binding adds casts between the levels of a statement, and planning merges projections.
+pub const EXPRESSION_DEPTH_MAX: usize = 2000;
+/// Rows and arrays nested in one value. Each level doubles the quotes in the value's text form.
+pub const VALUE_DEPTH_MAX: usize = 24;
 /// File operations that one core may have under way; further ones wait.
 pub const FILE_OPERATIONS_MAX: u32 = 1024;
 /// Slow system calls (open, rename, remove) that wait for a core's helper thread; with more, the core itself waits.

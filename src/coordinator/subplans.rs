@@ -1,5 +1,5 @@
 //! Subqueries in expressions: those that name nothing of the query around them are run once, before their statement and in
-//! its snapshot; the others when the plan around them asks for their values, once for each combination of the values that they
+//! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
 //! name, or for each row if they are volatile.
 
 use super::{
@@ -38,19 +38,33 @@ impl Session {
         if statement.subplans.iter().any(|subplan| subplan.runs == SubplanRuns::PerRow) {
             Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
         }
-        for subplan in statement.subplans.iter() {
+        for (number, subplan) in statement.subplans.iter().enumerate() {
             let value = match subplan.runs {
-                SubplanRuns::Once => {
-                    let mut query = self.query(&subplan.plan, context.clone())?;
-                    let (cancel, core) = (self.cancel.clone(), self.core.clone());
-                    cancel.race(value_of(&mut query, subplan.kind, &core, &context)).await?
-                }
+                SubplanRuns::Once => match self.run_once(subplan, &context).await {
+                    Err(error) if depends_on_data(&error) => {
+                        Arc::make_mut(&mut context).subplan_errors.push((number, error));
+                        Value::Null
+                    }
+                    value => value?,
+                },
                 SubplanRuns::PerRow | SubplanRuns::Slot | SubplanRuns::Never => Value::Null,
             };
             Arc::make_mut(&mut context).subplans.push(value);
         }
         Ok(context)
     }
+
+    async fn run_once(&mut self, subplan: &Subplan, context: &Arc<Context>) -> Result<Value> {
+        let mut query = self.query(&subplan.plan, context.clone())?;
+        let (cancel, core) = (self.cancel.clone(), self.core.clone());
+        cancel.race(value_of(&mut query, subplan.kind, &core, context)).await
+    }
+}
+
+/// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, or a
+/// name in a value that names nothing. Others, such as a cancel or a conflict, end the statement at once.
+fn depends_on_data(error: &Error) -> bool {
+    matches!(error.state().as_str().get(..2), Some("21" | "22")) || error.state() == SqlState::UNDEFINED_OBJECT
 }
 
 /// What the rows of a subquery add up to.

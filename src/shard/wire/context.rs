@@ -37,6 +37,7 @@ impl Form for Context {
             session,
             parameters,
             subplans,
+            subplan_errors,
             // Subqueries of rows are run where the statement is.
             correlated: _,
             transaction_micros,
@@ -52,6 +53,7 @@ impl Form for Context {
         session.write(to);
         parameters.write(to);
         subplans.write(to);
+        subplan_errors.write(to);
         transaction_micros.write(to);
         statement_micros.write(to);
         clock_micros.write(to);
@@ -68,6 +70,7 @@ impl Form for Context {
             session: Form::read(from)?,
             parameters: Form::read(from)?,
             subplans: Form::read(from)?,
+            subplan_errors: Form::read(from)?,
             correlated: None,
             transaction_micros: Form::read(from)?,
             statement_micros: Form::read(from)?,

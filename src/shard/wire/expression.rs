@@ -39,6 +39,10 @@ choice!(nested Expr, "expression":
     17 Row(parts),
     18 Subplan { number, data_type },
     19 Correlated { number, slots, keys, data_type },
+    20 InSorted { operand, members, negated },
+    21 CompareRows { operator, pairs },
+    22 Let { values, body },
+    23 Local { index, data_type },
 );
 
 choice!(Comparison, "comparison":

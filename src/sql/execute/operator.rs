@@ -93,7 +93,7 @@ pub(crate) enum Operator {
 }
 
 fn is_correlated(expr: &Expr) -> bool {
-    matches!(expr, Expr::Correlated { .. })
+    crate::sql::plan::expressions::any(expr, &|part| matches!(part, Expr::Correlated { .. }))
 }
 
 impl Operator {

@@ -34,6 +34,16 @@ pub(super) fn expression(expr: &Expr, names: &[String]) -> String {
         Expr::InList { operand, list: items, negated } => {
             format!("({} {}IN ({}))", expression(operand, names), not(*negated), list(items, names))
         }
+        Expr::InSorted { operand, members, negated } => {
+            format!("({} {}IN ({} constants))", expression(operand, names), not(*negated), members.len())
+        }
+        Expr::CompareRows { operator, pairs } => {
+            let (lefts, rights): (Vec<_>, Vec<_>) =
+                pairs.iter().map(|(left, right)| (expression(left, names), expression(right, names))).unzip();
+            format!("(ROW({}) {} ROW({}))", lefts.join(", "), comparison(*operator), rights.join(", "))
+        }
+        Expr::Let { values, body } => format!("(LET {} IN {})", list(values, names), expression(body, names)),
+        Expr::Local { index, .. } => format!("@{}", index + 1),
         Expr::Case { branches, otherwise, .. } => {
             let mut text = "CASE".to_owned();
             for (condition, result) in branches {
@@ -153,7 +163,10 @@ fn call(function: Function, arguments: &[Expr], names: &[String]) -> String {
             let word = if negated { "NOT IN" } else { "IN" };
             format!("({} {word} ({}))", expression(left, names), expression(right, names))
         }
-        ("", [left, right]) if let Function::Quantified { comparison: operator, all } = function => {
+        ("", [left, right])
+            if let Function::Quantified { comparison: operator, all }
+            | Function::QuantifiedRows { comparison: operator, all } = function =>
+        {
             let word = if all { "ALL" } else { "ANY" };
             format!("({} {} {word} ({}))", expression(left, names), comparison(operator), expression(right, names))
         }

@@ -174,7 +174,8 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
     let mut shown = builder.shown(node);
     if let Node::Project { expressions, .. } = node {
         // Subqueries that are run for each row are sources behind those of the input.
-        cursor.source += expressions.iter().filter(|expr| matches!(expr, Expr::Correlated { .. })).count();
+        let mut count = |part: &Expr| cursor.source += usize::from(matches!(part, Expr::Correlated { .. }));
+        expressions.iter().for_each(|expr| crate::sql::plan::expressions::walk(expr, &mut count));
     }
     shown
         .details

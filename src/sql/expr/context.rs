@@ -80,6 +80,8 @@ pub struct Context {
     pub parameters: Vec<Value>,
     /// Results of uncorrelated subqueries, and values of the row around a correlated one, by number.
     pub subplans: Vec<Value>,
+    /// Errors of the uncorrelated subqueries that failed, by number. One is raised when a row needs that subquery's value.
+    pub subplan_errors: Vec<(usize, Error)>,
     /// The plans of all subqueries, if some of them are run for each row.
     pub correlated: Option<Arc<[Subplan]>>,
     /// When the transaction began, in microseconds since the Unix epoch: `now()`.
@@ -126,6 +128,7 @@ impl Context {
             session,
             parameters: Vec::new(),
             subplans: Vec::new(),
+            subplan_errors: Vec::new(),
             correlated: None,
             transaction_micros: UNIX_EPOCH_MICROS,
             statement_micros: UNIX_EPOCH_MICROS,

@@ -60,6 +60,11 @@ pub enum Function {
     AmongRows {
         negated: bool,
     },
+    /// `(a, b) operator ANY | ALL (SELECT x, y …)`: as `Quantified`, but rows are compared field by field, as constructors are.
+    QuantifiedRows {
+        comparison: Comparison,
+        all: bool,
+    },
     /// `left operator ANY | ALL (array)`.
     Quantified {
         comparison: Comparison,

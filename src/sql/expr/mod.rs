@@ -11,6 +11,7 @@ pub mod convert;
 pub mod evaluate;
 pub mod function;
 pub mod functions;
+mod identity;
 mod kinds;
 pub mod operator;
 #[cfg(test)]
@@ -27,10 +28,15 @@ pub use evaluate::{
     constant, evaluate, evaluate_borrowed, fold, predicate, predicate_at_once, project, project_at_once, volatility,
 };
 
-use crate::base::{
-    types::{DataType, TypeKind},
-    value::Value,
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    error::Error,
 };
+use std::sync::Arc;
 
 /// An expression over the columns of an operator's input.
 #[derive(Clone, Debug)]
@@ -74,6 +80,27 @@ pub enum Expr {
         list: Vec<Expr>,
         negated: bool,
     },
+    /// The same for a long list of constants, which are in ascending order with NULLs last.
+    InSorted {
+        operand: Box<Expr>,
+        members: Arc<[Value]>,
+        negated: bool,
+    },
+    /// `(a, b) < (x, y)` and the other orderings of rows: the first pair that is not equal decides.
+    CompareRows {
+        operator: Comparison,
+        pairs: Vec<(Expr, Expr)>,
+    },
+    /// Evaluates `values` once, for a `body` that uses them several times.
+    Let {
+        values: Vec<Expr>,
+        body: Box<Expr>,
+    },
+    /// A value of the innermost [`Expr::Let`] whose body this is part of. It must not be moved out of that body.
+    Local {
+        index: usize,
+        data_type: DataType,
+    },
     Case {
         branches: Vec<(Expr, Expr)>,
         otherwise: Option<Box<Expr>>,
@@ -115,8 +142,8 @@ pub enum Expr {
         number: usize,
         data_type: DataType,
     },
-    /// The value of a subquery that is run for each row, with these values of it. In a plan it stands only as a whole
-    /// column of a projection.
+    /// The value of a subquery that is run for each row, with these values of it. In a plan it stands only in a
+    /// projection.
     Correlated {
         number: usize,
         /// The subplans that stand for the keys within the subquery.
@@ -124,6 +151,12 @@ pub enum Expr {
         keys: Vec<Expr>,
         data_type: DataType,
     },
+}
+
+/// The error for an expression beyond [`EXPRESSION_DEPTH_MAX`](crate::base::limits::EXPRESSION_DEPTH_MAX).
+pub(crate) fn too_deep() -> Error {
+    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "expression is nested too deeply")
+        .with_hint("Split the expression, or move parts of it into a subquery.")
 }
 
 /// Comparison operators.
@@ -158,6 +191,7 @@ impl Expr {
             Expr::Column { data_type, .. }
             | Expr::Literal { data_type, .. }
             | Expr::Parameter { data_type, .. }
+            | Expr::Local { data_type, .. }
             | Expr::Case { data_type, .. }
             | Expr::Coalesce { data_type, .. }
             | Expr::Call { data_type, .. }
@@ -165,6 +199,7 @@ impl Expr {
             | Expr::Subplan { data_type, .. }
             | Expr::Correlated { data_type, .. } => *data_type,
             Expr::Cast { to, .. } => *to,
+            Expr::Let { body, .. } => body.data_type(),
             Expr::Chain { links, .. } => links.last().map_or(DataType::of(TypeKind::Unknown), |(_, last)| *last),
             Expr::Row(_) => DataType::of(TypeKind::Record),
             Expr::And(_)
@@ -173,15 +208,46 @@ impl Expr {
             | Expr::IsNull { .. }
             | Expr::IsBool { .. }
             | Expr::Compare { .. }
+            | Expr::CompareRows { .. }
+            | Expr::InSorted { .. }
             | Expr::InList { .. } => DataType::of(TypeKind::Bool),
+        }
+    }
+
+    /// Whether it evaluates some of its parts only for the rows that earlier parts leave undecided, or names values for them.
+    /// A part that can fail or has effects must not be evaluated apart from it.
+    pub(crate) fn controls_evaluation(&self) -> bool {
+        matches!(self, Expr::And(_) | Expr::Or(_) | Expr::Case { .. } | Expr::Coalesce { .. } | Expr::Let { .. })
+    }
+
+    /// Puts the values of an [`Expr::Let`] in place of the references to them in its body, which this is.
+    pub(crate) fn replace_locals(&mut self, values: &[Expr]) {
+        let mut open = vec![self];
+        while let Some(expr) = open.pop() {
+            match expr {
+                Expr::Local { index, .. } => {
+                    if let Some(value) = values.get(*index) {
+                        *expr = value.clone();
+                    }
+                }
+                Expr::Let { values: inner, .. } => open.extend(inner),
+                _ => open.extend(expr.children_mut()),
+            }
         }
     }
 
     /// Its direct parts, in order.
     pub fn children(&self) -> Vec<&Expr> {
         match self {
-            Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Subplan { .. } => Vec::new(),
+            Expr::Column { .. }
+            | Expr::Literal { .. }
+            | Expr::Parameter { .. }
+            | Expr::Subplan { .. }
+            | Expr::Local { .. } => Vec::new(),
             Expr::And(list) | Expr::Or(list) | Expr::Row(list) => list.iter().collect(),
+            Expr::InSorted { operand, .. } => vec![operand],
+            Expr::CompareRows { pairs, .. } => pairs.iter().flat_map(|(left, right)| [left, right]).collect(),
+            Expr::Let { values, body } => values.iter().chain([body.as_ref()]).collect(),
             Expr::Coalesce { operands: list, .. }
             | Expr::Call { arguments: list, .. }
             | Expr::Chain { operands: list, .. }
@@ -203,8 +269,15 @@ impl Expr {
     /// Its direct parts, in the same order, to change.
     pub fn children_mut(&mut self) -> Vec<&mut Expr> {
         match self {
-            Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Subplan { .. } => Vec::new(),
+            Expr::Column { .. }
+            | Expr::Literal { .. }
+            | Expr::Parameter { .. }
+            | Expr::Subplan { .. }
+            | Expr::Local { .. } => Vec::new(),
             Expr::And(list) | Expr::Or(list) | Expr::Row(list) => list.iter_mut().collect(),
+            Expr::InSorted { operand, .. } => vec![operand],
+            Expr::CompareRows { pairs, .. } => pairs.iter_mut().flat_map(|(left, right)| [left, right]).collect(),
+            Expr::Let { values, body } => values.iter_mut().chain([body.as_mut()]).collect(),
             Expr::Coalesce { operands: list, .. }
             | Expr::Call { arguments: list, .. }
             | Expr::Chain { operands: list, .. }

@@ -9,7 +9,7 @@ use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
-        expressions::{any, change, column, of_aggregate, of_aggregate_mut},
+        expressions::{any, column, of_aggregate, of_aggregate_mut},
         logical::Logical,
     },
 };
@@ -53,7 +53,8 @@ fn is_nested(expr: &Expr) -> bool {
 
 fn filtered(input: Logical, predicate: Vec<Expr>) -> Logical {
     let types = input.types();
-    let (mut later, first): (Vec<Expr>, Vec<Expr>) = predicate.into_iter().partition(holds_one);
+    let (later, first): (Vec<Expr>, Vec<Expr>) = predicate.into_iter().partition(holds_one);
+    let mut later = Vec::from_iter(crate::sql::plan::expressions::conjunction(later));
     let input = below(input.filtered(first), &mut later.iter_mut().collect::<Vec<_>>());
     let kept = types.into_iter().enumerate().map(|(place, data_type)| column(place, data_type));
     input.filtered(later).projected(kept.collect())
@@ -64,12 +65,16 @@ fn below(input: Logical, expressions: &mut [&mut Expr]) -> Logical {
     let types = input.types().into_iter().enumerate();
     let mut columns: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
     for expression in expressions.iter_mut() {
-        change(expression, &mut |part| {
-            if is_correlated(part) {
+        let mut open = vec![&mut **expression];
+        while let Some(part) = open.pop() {
+            // A subquery in a branch moves with the conditions that decide for which rows it runs.
+            if is_correlated(part) || (part.controls_evaluation() && holds_one(part)) {
                 let place = column(columns.len(), part.data_type());
                 columns.push(std::mem::replace(part, place));
+            } else {
+                open.extend(part.children_mut().into_iter().rev());
             }
-        });
+        }
     }
     input.projected(columns)
 }

@@ -1,13 +1,15 @@
 //! Calls of functions and operators: typed loops where there are some, else row by row.
 
 use super::{
-    Evaluator, arithmetic, in_list, like,
-    meter::{Meter, outside_bytes},
+    Evaluator, NODE_UNITS, arithmetic, in_list, like,
+    meter::{Meter, outside_bytes, reading_units},
     operand::{Operand, TextSide, either_null, gather},
+    rows,
 };
 use crate::{
     base::{
         batch::{Column, ColumnData, Strings},
+        fiber,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -22,6 +24,9 @@ use std::borrow::Cow;
 
 impl<'a> Evaluator<'a, '_> {
     pub(super) fn call(&self, function: Function, arguments: &[Expr], data_type: DataType) -> Result<Operand<'a>> {
+        if is_strict(function) && arguments.iter().any(|argument| self.is_null_constant(argument)) {
+            return Ok(Operand::Constant(Value::Null));
+        }
         let operands = arguments.iter().map(|argument| self.operand(argument)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = arguments.iter().map(Expr::data_type).collect();
         self.apply(function, &operands, &types, data_type)
@@ -55,9 +60,13 @@ impl<'a> Evaluator<'a, '_> {
         if strict && operands.iter().any(Operand::is_always_null) {
             return Ok(Operand::Constant(Value::Null));
         }
+        if let (Function::QuantifiedRows { comparison, all }, [left, right]) = (function, operands) {
+            return Ok(rows::quantified(comparison, all, left, right, self.batch.rows));
+        }
         let rows = self.batch.rows;
         let constant = operands.iter().all(Operand::is_constant);
         if !constant && let Some(done) = typed(function, operands, types, data_type, (rows, self.meter)) {
+            fiber::charge(operands.iter().map(Operand::text_bytes).sum());
             return done;
         }
         let scratch = Scratch::default();
@@ -65,17 +74,21 @@ impl<'a> Evaluator<'a, '_> {
         let mut values = vec![Value::Null; operands.len()];
         if constant && !changes_by_row(function) {
             gather(operands, 0, &mut values);
+            fiber::charge(values.iter().map(reading_units).sum());
             return Ok(Operand::Constant(functions::call(&call, &values)?));
         }
         let mut column = Column::with_capacity(data_type, rows);
         let mut bytes = 0;
         for row in 0..rows {
             gather(operands, row, &mut values);
+            fiber::charge(NODE_UNITS + values.iter().map(reading_units).sum::<usize>());
             if strict && values.iter().any(Value::is_null) {
                 column.push_null();
             } else {
                 let value = functions::call(&call, &values)?;
-                bytes += outside_bytes(&value);
+                let made = outside_bytes(&value);
+                fiber::charge(made);
+                bytes += made;
                 self.meter.check(bytes)?;
                 column.push(value);
             }

@@ -2,12 +2,13 @@
 
 use super::{
     Evaluator,
-    meter::outside_bytes,
+    meter::{outside_bytes, reading_units},
     operand::{Int4Kind, Int8Kind, Kind, Operand},
 };
 use crate::{
     base::{
         batch::{Column, ColumnData},
+        fiber,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -34,6 +35,7 @@ impl<'a> Evaluator<'a, '_> {
                         match column.value(row) {
                             Value::Null => converted.push_null(),
                             value => {
+                                fiber::charge(reading_units(&value));
                                 let value = convert(&value, from, to, explicit, self.context)?;
                                 bytes += outside_bytes(&value);
                                 self.meter.check(bytes)?;

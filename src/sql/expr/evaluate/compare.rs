@@ -3,6 +3,7 @@
 use super::{
     Evaluator,
     logic::Truth,
+    meter::reading_units,
     operand::{
         BoolKind, DateKind, Float8Kind, Int2Kind, Int4Kind, Int8Kind, Kind, Operand, Side, TextSide, TimestampKind,
         TimestamptzKind, either_null, zip,
@@ -10,14 +11,15 @@ use super::{
 };
 use crate::{
     base::{
-        batch::ColumnData,
-        types::TypeKind,
+        batch::{Column, ColumnData},
+        fiber,
+        types::{DataType, TypeKind},
         value::{Value, compare_floats, trim_blanks},
     },
     error::Result,
-    sql::expr::{Comparison, Expr},
+    sql::expr::{Comparison, Expr, convert::convert},
 };
-use std::cmp::Ordering;
+use std::{borrow::Cow, cmp::Ordering};
 
 impl Comparison {
     /// Whether an order of left against right fulfils it.
@@ -59,20 +61,77 @@ impl Comparison {
     }
 }
 
-impl Evaluator<'_, '_> {
-    pub(super) fn compare(&self, operator: Comparison, left: &Expr, right: &Expr) -> Result<Truth> {
-        let blank_padded = left.data_type().kind == TypeKind::Bpchar;
-        let (left, right) = (self.operand(left)?, self.operand(right)?);
-        let rows = self.batch.rows;
-        if matches!(operator, Comparison::DistinctFrom | Comparison::NotDistinctFrom) {
-            return Ok(distinct(operator, &left, &right, rows, blank_padded));
+/// The evaluated sides of a comparison.
+pub(super) struct Sides<'a> {
+    left: Operand<'a>,
+    right: Operand<'a>,
+    rows: usize,
+    blank_padded: bool,
+}
+
+impl Sides<'_> {
+    pub(super) fn compare(&self, operator: Comparison) -> Truth {
+        let Sides { ref left, ref right, rows, blank_padded } = *self;
+        if is_null_safe(operator) {
+            return distinct(operator, left, right, rows, blank_padded);
         }
         if left.is_always_null() || right.is_always_null() {
-            return Ok(Truth::unknown(rows));
+            return Truth::unknown(rows);
         }
-        let values = compare_columns(operator, &left, &right, rows, blank_padded);
-        Ok(Truth { values, nulls: either_null(left.nulls(), right.nulls()) })
+        let values = compare_columns(operator, left, right, rows, blank_padded);
+        Truth { values, nulls: either_null(left.nulls(), right.nulls()) }
     }
+}
+
+impl<'a> Evaluator<'a, '_> {
+    pub(super) fn compare(&self, operator: Comparison, left: &Expr, right: &Expr) -> Result<Truth> {
+        if !is_null_safe(operator) && (self.is_null_constant(left) || self.is_null_constant(right)) {
+            return Ok(Truth::unknown(self.batch.rows));
+        }
+        Ok(self.sides(left, right)?.compare(operator))
+    }
+
+    pub(super) fn sides(&self, left: &Expr, right: &Expr) -> Result<Sides<'a>> {
+        let blank_padded = left.data_type().kind == TypeKind::Bpchar;
+        Ok(Sides { left: self.side(left)?, right: self.side(right)?, rows: self.batch.rows, blank_padded })
+    }
+
+    /// A date may lie beyond the range of timestamps, and still compares with them.
+    fn side(&self, expr: &Expr) -> Result<Operand<'a>> {
+        let date = DataType::of(TypeKind::Date);
+        let Expr::Cast { operand, to, explicit: false } = expr else { return self.operand(expr) };
+        if !matches!(to.kind, TypeKind::Timestamp | TypeKind::Timestamptz) || operand.data_type() != date {
+            return self.operand(expr);
+        }
+        let widened = |value: Value| {
+            convert(&value, date, *to, false, self.context).unwrap_or_else(|_| {
+                // Between the finite timestamps and infinity.
+                let micros = if matches!(value, Value::Date(..0)) { i64::MIN + 1 } else { i64::MAX - 1 };
+                if to.kind == TypeKind::Timestamp { Value::Timestamp(micros) } else { Value::Timestamptz(micros) }
+            })
+        };
+        Ok(match self.operand(operand)? {
+            Operand::Constant(value) => Operand::Constant(widened(value)),
+            Operand::Column(dates) => {
+                let mut column = Column::with_capacity(*to, dates.len());
+                dates.values().for_each(|value| column.push(widened(value)));
+                Operand::Column(Cow::Owned(column))
+            }
+        })
+    }
+
+    /// Whether an expression is NULL for the whole statement. A strict operator then does not evaluate its other operands.
+    pub(super) fn is_null_constant(&self, expr: &Expr) -> bool {
+        match expr {
+            Expr::Literal { value, .. } => value.is_null(),
+            Expr::Parameter { number, .. } => self.context.parameters.get(*number).is_some_and(Value::is_null),
+            _ => false,
+        }
+    }
+}
+
+fn is_null_safe(operator: Comparison) -> bool {
+    matches!(operator, Comparison::DistinctFrom | Comparison::NotDistinctFrom)
 }
 
 /// IS \[NOT\] DISTINCT FROM: NULL is a value like any other.
@@ -104,6 +163,7 @@ pub(super) fn compare_columns(
     rows: usize,
     blank_padded: bool,
 ) -> Vec<bool> {
+    fiber::charge(rows);
     typed(operator, left, right, rows)
         .or_else(|| text(operator, left, right, rows, blank_padded))
         .unwrap_or_else(|| by_value(operator, left, right, rows, blank_padded))
@@ -163,6 +223,11 @@ fn text(operator: Comparison, left: &Operand, right: &Operand, rows: usize, blan
 }
 
 fn each_text(left: TextSide, right: TextSide, rows: usize, apply: impl Fn(&[u8], &[u8]) -> bool) -> Vec<bool> {
+    let total = |side: TextSide| match side {
+        TextSide::Same(bytes) => bytes.len().saturating_mul(rows),
+        TextSide::Rows(strings) => strings.bytes.len(),
+    };
+    fiber::charge(total(left).min(total(right)) / 8);
     (0..rows).map(|row| apply(left.bytes(row), right.bytes(row))).collect()
 }
 
@@ -182,6 +247,7 @@ fn by_value(operator: Comparison, left: &Operand, right: &Operand, rows: usize, 
     for row in 0..rows {
         values(left, row, &mut left_scratch, &mut |left| {
             values(right, row, &mut right_scratch, &mut |right| {
+                fiber::charge(reading_units(left));
                 result.push(operator.holds(compare_values(left, right, blank_padded)));
             });
         });

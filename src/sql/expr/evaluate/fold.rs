@@ -1,12 +1,14 @@
 //! Evaluating ahead of time.
 
 use super::{
-    Evaluator, Operand,
+    Evaluator, NODE_UNITS, Operand, compare_values,
     meter::{Meter, outside_bytes},
 };
 use crate::{
     base::{
         batch::Batch,
+        fiber,
+        limits::EXPRESSION_DEPTH_MAX,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -22,14 +24,17 @@ const FOLDED_BYTES_MAX: usize = 4 << 10;
 /// How much longer a value may be than the text it is read from: an array of short numbers has the most about it.
 const READ_GROWTH_MAX: usize = 32;
 
+/// An IN list of more constants than this is sorted once. A shorter one stays a list, from which an index scan can be planned.
+const UNSORTED_LIST_MAX: usize = 10_000;
+
 /// The value of an expression that names no column.
 pub fn constant(expr: &Expr, context: &Context) -> Result<Value> {
     if let Expr::Literal { value, .. } = expr {
         return Ok(value.clone());
     }
     let batch = Batch { rows: 1, columns: Vec::new() };
-    let evaluator = Evaluator { batch: &batch, context, depth: 0, meter: &Meter::new(1) };
-    Ok(match evaluator.operand(expr)? {
+    let meter = Meter::new(1);
+    Ok(match Evaluator::new(&batch, context, &meter).operand(expr)? {
         Operand::Constant(value) => value,
         Operand::Column(column) => column.value(0),
     })
@@ -38,7 +43,8 @@ pub fn constant(expr: &Expr, context: &Context) -> Result<Value> {
 /// How much the value of an expression depends on other things than its input row. Parameters and subqueries are
 /// stable: fixed within a run of the statement.
 pub fn volatility(expr: &Expr) -> Volatility {
-    expr.children().into_iter().map(volatility).fold(own_volatility(expr), Volatility::max)
+    fiber::charge(NODE_UNITS);
+    fiber::recurse(|| expr.children().into_iter().map(volatility).fold(own_volatility(expr), Volatility::max))
 }
 
 /// Text forms of times with a zone, and times of the day they are read on, depend on the session. So does the time that
@@ -51,6 +57,7 @@ fn cast_volatility(from: DataType, to: DataType) -> Volatility {
                 | TypeKind::Timetz
                 | TypeKind::Date
                 | TypeKind::Timestamp
+                | TypeKind::Record
                 | TypeKind::Regclass
                 | TypeKind::Regnamespace
         )
@@ -69,19 +76,38 @@ fn cast_volatility(from: DataType, to: DataType) -> Volatility {
 /// A part whose evaluation fails is left as it is: the error comes if and when a row needs it. So is one with a long value.
 /// With `Immutable` the context does not matter; with `Stable` it must be the one of the run.
 pub fn fold(expr: &mut Expr, limit: Volatility, context: &Context) {
-    fold_below(expr, limit, context);
+    fold_below(expr, limit, context, 0);
 }
 
 /// Folds and says whether the expression is (now) a literal.
-fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context) -> bool {
-    let mut all = true;
-    for child in expr.children_mut() {
-        all &= fold_below(child, limit, context);
+fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usize) -> bool {
+    // Evaluation refuses what is deeper.
+    if depth >= EXPRESSION_DEPTH_MAX {
+        return false;
     }
+    fiber::charge(NODE_UNITS);
+    let fold_part = |part: &mut Expr| fiber::recurse(|| fold_below(part, limit, context, depth + 1));
+    let fold_all = |parts: Vec<&mut Expr>| parts.into_iter().fold(true, |all, part| fold_part(part) && all);
+    if let Expr::Let { values, body } = expr {
+        if !fold_all(values.iter_mut().collect()) {
+            fold_part(body);
+            return false;
+        }
+        body.replace_locals(values);
+        *expr = std::mem::replace(&mut **body, Expr::Row(Vec::new()));
+        return fold_part(expr);
+    }
+    let all = fold_all(expr.children_mut());
     match expr {
         Expr::Literal { .. } => return true,
-        Expr::Column { .. } => return false,
+        Expr::Column { .. } | Expr::Local { .. } => return false,
         Expr::And(_) | Expr::Or(_) => fold_junction(expr),
+        Expr::Call { function, arguments, data_type }
+            if function::is_strict(*function) && arguments.iter().any(is_null) =>
+        {
+            *expr = Expr::Literal { value: Value::Null, data_type: *data_type };
+        }
+        Expr::InList { list, .. } if list.len() > UNSORTED_LIST_MAX => sort_list(expr),
         _ => {}
     }
     if !all || matches!(expr, Expr::Literal { .. }) || own_volatility(expr) > limit {
@@ -139,4 +165,25 @@ fn fold_junction(expr: &mut Expr) {
     } else if list.len() == 1 {
         *expr = list.remove(0);
     }
+}
+
+fn is_null(expr: &Expr) -> bool {
+    matches!(expr, Expr::Literal { value: Value::Null, .. })
+}
+
+/// Turns an IN list of literals into [`Expr::InSorted`].
+fn sort_list(expr: &mut Expr) {
+    let Expr::InList { operand, list, negated } = expr else { return };
+    let literal = |member: &Expr| match member {
+        Expr::Literal { value, .. } => Some(value.clone()),
+        _ => None,
+    };
+    let Some(mut members) = list.iter().map(literal).collect::<Option<Vec<Value>>>() else { return };
+    let blank_padded = operand.data_type().kind == TypeKind::Bpchar;
+    members.sort_unstable_by(|left, right| {
+        fiber::charge(super::meter::reading_units(left));
+        compare_values(left, right, blank_padded)
+    });
+    let operand = Box::new(std::mem::replace(&mut **operand, Expr::Row(Vec::new())));
+    *expr = Expr::InSorted { operand, members: members.into(), negated: *negated };
 }

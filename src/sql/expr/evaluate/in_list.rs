@@ -1,13 +1,15 @@
 //! `operand [NOT] IN (list)`, also where the list is an array, as of a subquery's rows.
 
 use super::{
-    Evaluator,
-    compare::compare_columns,
+    Evaluator, VALUE_UNITS,
+    compare::{compare_columns, compare_values},
     logic::Truth,
+    meter::reading_units,
     operand::{Operand, Side, either_null},
 };
 use crate::{
     base::{
+        fiber,
         hash::{HashMap, HashSet},
         types::TypeKind,
         value::{Array, Value, trim_blanks},
@@ -38,6 +40,22 @@ impl Evaluator<'_, '_> {
         }
         let members: Vec<Value> = members.iter().map(|member| member.value(0)).collect();
         Ok(member_of(&operand, &members, rows, negated, blank_padded))
+    }
+
+    /// The same by binary search, so that a batch costs nothing for each member.
+    pub(super) fn in_sorted(&self, operand: &Expr, members: &[Value], negated: bool) -> Result<Truth> {
+        let blank_padded = operand.data_type().kind == TypeKind::Bpchar;
+        let operand = self.operand(operand)?;
+        let known = &members[..members.partition_point(|member| !member.is_null())];
+        let steps = known.len().max(1).ilog2() as usize + 1;
+        let of_row = |row: usize| {
+            let value = operand.value(row);
+            fiber::charge(steps * reading_units(&value));
+            let found = known.binary_search_by(|member| compare_values(member, &value, blank_padded)).is_ok();
+            (found != negated, value.is_null() || (!found && known.len() < members.len()))
+        };
+        let (values, nulls) = (0..self.batch.rows).map(of_row).unzip();
+        Ok(Truth { values, nulls: Some(nulls) })
     }
 }
 
@@ -80,7 +98,10 @@ pub(super) fn row_among(operand: &Operand, array: &Array, rows: usize, negated: 
     let (unclear, clear): (Vec<&Value>, Vec<&Value>) = array.values.iter().partition(|member| has_null(member));
     let found = matched(rows, |row| operand.value(row), clear.iter().map(|&member| member.clone()));
     let may_be = |value: &Value, member: &Value| match (value, member) {
-        (Value::Record(value), Value::Record(member)) => rows_equal(value, member).is_none(),
+        (Value::Record(value), Value::Record(member)) => {
+            fiber::charge(VALUE_UNITS * member.len());
+            rows_equal(value, member).is_none()
+        }
         _ => false,
     };
     let is_unknown = |(row, &found): (usize, &bool)| {
@@ -127,6 +148,7 @@ fn matched<K: Hash + Eq>(
     }
     let mut found: HashMap<K, bool> = (0..rows).map(|row| (of_row(row), false)).collect();
     for member in members {
+        fiber::charge(VALUE_UNITS);
         if let Some(found) = found.get_mut(&member) {
             *found = true;
         }

@@ -1,9 +1,10 @@
 //! Three-valued logic, and the expressions that choose what is evaluated: AND, OR, CASE, COALESCE.
 
-use super::{Evaluator, meter::outside_bytes, operand::Operand};
+use super::{Evaluator, NODE_UNITS, VALUE_UNITS, meter::outside_bytes, operand::Operand};
 use crate::{
     base::{
         batch::{Batch, Column, ColumnData},
+        fiber,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -28,7 +29,7 @@ impl Truth {
         Truth { values: vec![value; rows], nulls: None }
     }
 
-    fn is_null(&self, row: usize) -> bool {
+    pub fn is_null(&self, row: usize) -> bool {
         self.nulls.as_ref().is_some_and(|nulls| nulls[row])
     }
 }
@@ -36,36 +37,41 @@ impl Truth {
 impl<'a> Evaluator<'a, '_> {
     /// A condition as a column.
     pub(super) fn condition(&self, expr: &Expr) -> Result<Operand<'a>> {
-        let truth = self.truth(expr)?;
+        let truth = self.truth_of_node(expr)?;
         Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls))
     }
 
     /// Any boolean expression.
     pub(super) fn truth(&self, expr: &Expr) -> Result<Truth> {
-        let inner = self.deeper()?;
+        self.descend(|inner| inner.truth_of_node(expr))
+    }
+
+    fn truth_of_node(&self, expr: &Expr) -> Result<Truth> {
         match expr {
-            Expr::And(list) => inner.junction(list, false),
-            Expr::Or(list) => inner.junction(list, true),
+            Expr::And(list) => self.junction(list, false),
+            Expr::Or(list) => self.junction(list, true),
             Expr::Not(operand) => {
-                let truth = inner.truth(operand)?;
+                let truth = self.truth(operand)?;
                 Ok(Truth { values: truth.values.iter().map(|value| !value).collect(), nulls: truth.nulls })
             }
             Expr::IsNull { operand, negated } => {
                 let rows = self.batch.rows;
-                let values = match inner.operand(operand)? {
+                let values = match self.operand(operand)? {
                     Operand::Constant(value) => vec![is_null_value(&value, *negated) != *negated; rows],
                     Operand::Column(column) => is_null_column(&column, *negated),
                 };
                 Ok(Truth { values, nulls: None })
             }
             Expr::IsBool { operand, is, negated } => {
-                let truth = inner.truth(operand)?;
+                let truth = self.truth(operand)?;
                 let holds = |row: usize| (!truth.is_null(row) && truth.values[row] == *is) != *negated;
                 Ok(Truth { values: (0..self.batch.rows).map(holds).collect(), nulls: None })
             }
-            Expr::Compare { operator, left, right } => inner.compare(*operator, left, right),
-            Expr::InList { operand, list, negated } => inner.in_list(operand, list, *negated),
-            _ => self.truth_of_operand(inner.operand(expr)?),
+            Expr::Compare { operator, left, right } => self.compare(*operator, left, right),
+            Expr::InList { operand, list, negated } => self.in_list(operand, list, *negated),
+            Expr::InSorted { operand, members, negated } => self.in_sorted(operand, members, *negated),
+            Expr::CompareRows { operator, pairs } => self.compare_rows(*operator, pairs),
+            _ => self.truth_of_operand(self.node(expr)?),
         }
     }
 
@@ -94,12 +100,12 @@ impl<'a> Evaluator<'a, '_> {
         let mut unknown: Option<Vec<bool>> = None;
         let mut any_decided = false;
         for (number, expr) in list.iter().enumerate() {
-            let open: Option<Vec<u32>> = (any_decided && number > 0 && !is_infallible(expr))
+            let open: Option<Vec<u32>> = (any_decided && number > 0 && !self.is_infallible(expr))
                 .then(|| (0..rows as u32).filter(|&row| !decided[row as usize]).collect());
             let before = self.meter.made();
             let truth = match &open {
                 Some(open) if open.is_empty() => break,
-                Some(open) => self.on_rows(expr, open, |inner| inner.truth(expr))?,
+                Some(open) => self.on_rows(&[expr], open, |inner| inner.truth(expr))?,
                 None => self.truth(expr)?,
             };
             self.meter.drop_since(before);
@@ -118,13 +124,60 @@ impl<'a> Evaluator<'a, '_> {
         Ok(Truth { values, nulls })
     }
 
-    /// Evaluates over some rows of the batch only.
-    fn on_rows<T>(&self, expr: &Expr, rows: &[u32], run: impl FnOnce(&Evaluator<'_, '_>) -> Result<T>) -> Result<T> {
+    /// Evaluates `exprs` over some rows of the batch only. Columns and locals that they do not read are left empty.
+    pub(super) fn on_rows<T>(
+        &self,
+        exprs: &[&Expr],
+        rows: &[u32],
+        run: impl FnOnce(&Evaluator<'_, '_>) -> Result<T>,
+    ) -> Result<T> {
         if rows.len() == self.batch.rows {
             return run(self);
         }
-        let batch = narrow(self.batch, &[expr], rows);
-        run(&Evaluator { batch: &batch, ..*self })
+        let width = self.batch.columns.len();
+        fiber::charge(VALUE_UNITS * (width + self.locals.len()));
+        let empty = Column::new(DataType::of(TypeKind::Bool));
+        let mut batch = Batch { rows: rows.len(), columns: vec![empty; width] };
+        let mut locals = vec![Operand::Constant(Value::Null); self.locals.len()];
+        let take = |column: &Column| {
+            let taken = column.take(rows);
+            fiber::charge(taken.bytes());
+            taken
+        };
+        let mut open = exprs.to_vec();
+        while let Some(expr) = open.pop() {
+            fiber::charge(NODE_UNITS);
+            match *expr {
+                Expr::Column { position, .. } if position < width && batch.columns[position].is_empty() => {
+                    batch.columns[position] = take(&self.batch.columns[position]);
+                }
+                // One of a nested `Let` only makes this take a local that is not needed.
+                Expr::Local { index, .. } if locals.get(index).is_some_and(Operand::is_always_null) => {
+                    locals[index] = match &self.locals[index] {
+                        Operand::Constant(value) => Operand::Constant(value.clone()),
+                        Operand::Column(column) => Operand::Column(Cow::Owned(take(column))),
+                    };
+                }
+                _ => open.extend(expr.children()),
+            }
+        }
+        run(&Evaluator { batch: &batch, locals: &locals, ..*self })
+    }
+
+    /// Whether evaluating can raise no error, whatever the rows hold: then it may run over rows that do not need it.
+    fn is_infallible(&self, expr: &Expr) -> bool {
+        let mut open = vec![expr];
+        while let Some(expr) = open.pop() {
+            fiber::charge(NODE_UNITS);
+            match expr {
+                Expr::Call { .. } | Expr::Chain { .. } | Expr::Cast { .. } | Expr::Array { .. } | Expr::Row(_) => {
+                    return false;
+                }
+                Expr::Subplan { .. } if !self.context.subplan_errors.is_empty() => return false,
+                _ => open.extend(expr.children()),
+            }
+        }
+        true
     }
 
     /// CASE: each branch is evaluated over the rows that come to it.
@@ -142,7 +195,7 @@ impl<'a> Evaluator<'a, '_> {
                 break;
             }
             let before = self.meter.made();
-            let truth = self.on_rows(condition, &open, |inner| inner.truth(condition))?;
+            let truth = self.on_rows(&[condition], &open, |inner| inner.truth(condition))?;
             self.meter.drop_since(before);
             let (mut taken, mut left) = (Vec::new(), Vec::new());
             for (at, &row) in open.iter().enumerate() {
@@ -189,7 +242,7 @@ impl<'a> Evaluator<'a, '_> {
             return Ok(());
         }
         let data_type = choice.data_type;
-        let column = self.on_rows(expr, rows, |inner| {
+        let column = self.on_rows(&[expr], rows, |inner| {
             Ok(match inner.operand(expr)? {
                 Operand::Constant(value) => {
                     inner.meter.add(outside_bytes(&value).saturating_mul(rows.len()))?;
@@ -259,36 +312,4 @@ impl Choice {
         }
         Operand::Column(Cow::Owned(column))
     }
-}
-
-/// The columns that some expressions read, with the given rows; other columns are left empty.
-pub(super) fn narrow(batch: &Batch, expressions: &[&Expr], rows: &[u32]) -> Batch {
-    let mut used = vec![false; batch.columns.len()];
-    let mut open: Vec<&Expr> = expressions.to_vec();
-    while let Some(expr) = open.pop() {
-        if let Expr::Column { position, .. } = expr
-            && let Some(used) = used.get_mut(*position)
-        {
-            *used = true;
-        }
-        open.extend(expr.children());
-    }
-    let empty = Column::new(DataType::of(TypeKind::Bool));
-    let columns = batch.columns.iter().zip(used).map(|(column, used)| match used {
-        true => column.take(rows),
-        false => empty.clone(),
-    });
-    Batch { rows: rows.len(), columns: columns.collect() }
-}
-
-/// Whether evaluating can raise no error, whatever the rows hold: then it may run over rows that do not need it.
-pub(super) fn is_infallible(expr: &Expr) -> bool {
-    let mut open = vec![expr];
-    while let Some(expr) = open.pop() {
-        match expr {
-            Expr::Call { .. } | Expr::Chain { .. } | Expr::Cast { .. } | Expr::Array { .. } => return false,
-            _ => open.extend(expr.children()),
-        }
-    }
-    true
 }

@@ -8,6 +8,7 @@ use super::Operand;
 use crate::{
     base::{
         batch::value_bytes,
+        fiber,
         limits::{COMPUTED_BYTES_MAX, COMPUTED_ROW_BYTES_MAX},
         sqlstate::SqlState,
         value::Value,
@@ -53,7 +54,9 @@ impl Meter {
         self.drop_since(before);
         match operand {
             Operand::Constant(value) => {
-                let once = before.once.saturating_add(outside_bytes(value));
+                let bytes = outside_bytes(value);
+                fiber::charge(bytes);
+                let once = before.once.saturating_add(bytes);
                 self.made.set(Made { once, ..before });
                 if once > COMPUTED_ROW_BYTES_MAX { Err(too_much()) } else { Ok(()) }
             }
@@ -65,6 +68,7 @@ impl Meter {
     /// So much more is there, in columns.
     pub fn add(&self, bytes: usize) -> Result<()> {
         self.check(bytes)?;
+        fiber::charge(bytes / 8);
         let made = self.made.get();
         self.made.set(Made { by_row: made.by_row + bytes, ..made });
         Ok(())
@@ -79,6 +83,18 @@ impl Meter {
 /// What a value holds besides itself.
 pub(super) fn outside_bytes(value: &Value) -> usize {
     value_bytes(value) - size_of::<Value>()
+}
+
+/// The work of reading a value once, in the units of [`fiber::charge`]. It does not look into arrays and rows.
+pub(super) fn reading_units(value: &Value) -> usize {
+    super::VALUE_UNITS
+        + match value {
+            Value::Text(text) => text.len(),
+            Value::Bytea(bytes) => bytes.len(),
+            Value::Array(array) => array.values.len() * size_of::<Value>(),
+            Value::Record(fields) => fields.len() * size_of::<Value>(),
+            _ => 0,
+        }
 }
 
 /// Whether an evaluation over several rows may succeed over fewer.

@@ -6,7 +6,7 @@
 //!
 //! Invariants: an operand that SQL does not evaluate for a row (later parts of AND and OR, branches of CASE, operands of
 //! COALESCE) raises no error for that row: it is computed only over the rows that still need it, unless it cannot fail.
-//! Data under a NULL means nothing and raises nothing. Nesting beyond [`DEPTH_MAX`] is refused with 54001. What is made
+//! Data under a NULL means nothing and raises nothing. Nesting beyond [`EXPRESSION_DEPTH_MAX`] is refused with 54001. What is made
 //! over several rows at once is bounded ([`meter`]): where it would be more, it is made of fewer rows at a time.
 //!
 //! Start at [`Evaluator::operand`].
@@ -21,6 +21,7 @@ pub mod like;
 mod logic;
 mod meter;
 mod operand;
+mod rows;
 
 pub(crate) use arithmetic::{check_float, float_overflow, float_underflow, out_of_range, whole_values};
 pub(crate) use compare::compare_values;
@@ -32,7 +33,8 @@ use super::{Context, Expr};
 use crate::{
     base::{
         batch::{Batch, Column},
-        limits::{COMPUTED_ROW_BYTES_MAX, STATEMENT_DEPTH_MAX},
+        fiber,
+        limits::{COMPUTED_ROW_BYTES_MAX, EXPRESSION_DEPTH_MAX},
         sqlstate::SqlState,
         value::{Array, Value},
     },
@@ -41,8 +43,9 @@ use crate::{
 use meter::{Meter, outside_bytes};
 use std::{borrow::Cow, sync::Arc};
 
-/// Deepest expression that is evaluated. Binding adds casts between the levels that the parser allows.
-const DEPTH_MAX: usize = 4 * STATEMENT_DEPTH_MAX;
+/// Work of visiting one node, and of computing one value outside a typed loop, in the units of [`fiber::charge`].
+const NODE_UNITS: usize = 100;
+const VALUE_UNITS: usize = 30;
 
 /// The value of an expression for each row of a batch.
 pub fn evaluate(expr: &Expr, batch: &Batch, context: &Context) -> Result<Column> {
@@ -67,7 +70,7 @@ pub fn evaluate_borrowed<'a>(expr: &Expr, batch: &'a Batch, context: &'a Context
 /// The same with what was made before. When all of it is too much ([`is_too_much`]), it may be less for fewer rows.
 fn at_once<'a>(expr: &Expr, batch: &'a Batch, context: &'a Context, meter: &Meter) -> Result<Cow<'a, Column>> {
     let before = meter.made();
-    Ok(match (Evaluator { batch, context, depth: 0, meter }).operand(expr)? {
+    Ok(match Evaluator::new(batch, context, meter).operand(expr)? {
         Operand::Column(column) => column,
         Operand::Constant(value) => {
             meter.drop_since(before);
@@ -132,8 +135,7 @@ pub fn predicate(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<bo
 
 /// The same if it does not take too much memory for all rows together; else it may for fewer ([`is_too_much`]).
 pub fn predicate_at_once(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<bool>> {
-    let evaluator = Evaluator { batch, context, depth: 0, meter: &Meter::new(batch.rows) };
-    let truth = evaluator.truth(expr)?;
+    let truth = Evaluator::new(batch, context, &Meter::new(batch.rows)).truth(expr)?;
     Ok(match truth.nulls {
         None => truth.values,
         Some(nulls) => truth.values.iter().zip(&nulls).map(|(value, null)| *value && !null).collect(),
@@ -145,16 +147,32 @@ pub fn predicate_at_once(expr: &Expr, batch: &Batch, context: &Context) -> Resul
 pub(crate) struct Evaluator<'a, 'm> {
     pub batch: &'a Batch,
     pub context: &'a Context,
+    /// The values of the innermost [`Expr::Let`], for the rows of `batch`.
+    pub locals: &'a [Operand<'a>],
     pub depth: usize,
     pub meter: &'m Meter,
 }
 
 impl<'a, 'm> Evaluator<'a, 'm> {
+    fn new(batch: &'a Batch, context: &'a Context, meter: &'m Meter) -> Evaluator<'a, 'm> {
+        Evaluator { batch, context, locals: &[], depth: 0, meter }
+    }
+
     /// The value of an expression: a column of the batch, a computed one, or one value for all rows.
     pub(crate) fn operand(&self, expr: &Expr) -> Result<Operand<'a>> {
-        let inner = self.deeper()?;
+        self.descend(|inner| inner.node(expr))
+    }
+
+    fn node(&self, expr: &Expr) -> Result<Operand<'a>> {
         let before = self.meter.made();
         let made = match expr {
+            Expr::Local { index, .. } => {
+                return match self.locals.get(*index) {
+                    Some(Operand::Constant(value)) => Ok(Operand::Constant(value.clone())),
+                    Some(Operand::Column(column)) => Ok(Operand::Column(Cow::Borrowed(column.as_ref()))),
+                    None => Err(Error::internal("a shared operand is used outside its expression")),
+                };
+            }
             Expr::Column { position, .. } => {
                 let column = self.batch.columns.get(*position);
                 let missing =
@@ -170,6 +188,9 @@ impl<'a, 'm> Evaluator<'a, 'm> {
                 return Ok(Operand::Constant(self.context.parameters.get(*number).ok_or_else(missing)?.clone()));
             }
             Expr::Subplan { number, .. } => {
+                if let Some((_, error)) = self.context.subplan_errors.iter().find(|(failed, _)| failed == number) {
+                    return Err(error.clone());
+                }
                 let missing = || Error::internal(format!("subquery {number} was not run before its statement"));
                 return Ok(Operand::Constant(self.context.subplans.get(*number).ok_or_else(missing)?.clone()));
             }
@@ -185,29 +206,41 @@ impl<'a, 'm> Evaluator<'a, 'm> {
             | Expr::IsNull { .. }
             | Expr::IsBool { .. }
             | Expr::Compare { .. }
-            | Expr::InList { .. } => inner.condition(expr),
-            Expr::Case { branches, otherwise, data_type } => inner.case(branches, otherwise.as_deref(), *data_type),
-            Expr::Coalesce { operands, data_type } => inner.coalesce(operands, *data_type),
-            Expr::Cast { operand, to, explicit } => inner.cast(operand, *to, *explicit),
-            Expr::Call { function, arguments, data_type } => inner.call(*function, arguments, *data_type),
-            Expr::Chain { operands, links } => inner.chain(operands, links),
+            | Expr::CompareRows { .. }
+            | Expr::InSorted { .. }
+            | Expr::InList { .. } => self.condition(expr),
+            Expr::Let { values, body } => self.with_locals(values, body),
+            Expr::Case { branches, otherwise, data_type } => self.case(branches, otherwise.as_deref(), *data_type),
+            Expr::Coalesce { operands, data_type } => self.coalesce(operands, *data_type),
+            Expr::Cast { operand, to, explicit } => self.cast(operand, *to, *explicit),
+            Expr::Call { function, arguments, data_type } => self.call(*function, arguments, *data_type),
+            Expr::Chain { operands, links } => self.chain(operands, links),
             Expr::Array { elements, data_type } => {
-                inner.by_row(elements, *data_type, |values| Ok(Value::Array(Arc::new(stack(values)?))))
+                self.by_row(elements, *data_type, |values| Ok(Value::Array(Arc::new(stack(values)?))))
             }
-            Expr::Row(fields) => inner.by_row(fields, expr.data_type(), |values| Ok(Value::Record(Arc::from(values)))),
+            Expr::Row(fields) => self.by_row(fields, expr.data_type(), rows::record),
         }?;
         // What was made on the way is gone.
         self.meter.keep(before, &made)?;
         Ok(made)
     }
 
-    /// One level down, if that is not too deep.
-    fn deeper(&self) -> Result<Evaluator<'a, 'm>> {
-        if self.depth >= DEPTH_MAX {
-            return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "expression is nested too deeply")
-                .with_hint("Split the expression, or move parts of it into a subquery."));
+    /// Evaluates one level further down, if that is not too deep.
+    fn descend<T>(&self, level: impl FnOnce(&Evaluator<'a, 'm>) -> Result<T>) -> Result<T> {
+        if self.depth >= EXPRESSION_DEPTH_MAX {
+            return Err(super::too_deep());
         }
-        Ok(Evaluator { depth: self.depth + 1, ..*self })
+        fiber::charge(NODE_UNITS + self.batch.rows);
+        fiber::recurse(|| level(&Evaluator { depth: self.depth + 1, ..*self }))
+    }
+
+    fn with_locals(&self, values: &[Expr], body: &Expr) -> Result<Operand<'a>> {
+        let locals = values.iter().map(|value| self.operand(value)).collect::<Result<Vec<_>>>()?;
+        let inner = Evaluator { locals: &locals, ..*self };
+        Ok(match inner.operand(body)? {
+            Operand::Constant(value) => Operand::Constant(value),
+            Operand::Column(column) => Operand::Column(Cow::Owned(column.into_owned())),
+        })
     }
 
     /// A column computed from the values of some expressions, row by row; one value if all of them are constant.
@@ -228,7 +261,9 @@ impl<'a, 'm> Evaluator<'a, 'm> {
         for row in 0..self.batch.rows {
             operand::gather(&operands, row, &mut values);
             let value = compute(&values)?;
-            bytes += outside_bytes(&value);
+            let made = outside_bytes(&value);
+            fiber::charge(VALUE_UNITS + made);
+            bytes += made;
             self.meter.check(bytes)?;
             column.push(value);
         }

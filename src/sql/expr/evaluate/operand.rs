@@ -36,6 +36,14 @@ impl<'a> Operand<'a> {
         }
     }
 
+    /// The bytes of a column of text; 0 for anything else.
+    pub(crate) fn text_bytes(&self) -> usize {
+        match self.text() {
+            Some(TextSide::Rows(strings)) => strings.bytes.len(),
+            _ => 0,
+        }
+    }
+
     /// Which rows are NULL; `None` when none is. Not for constants that are NULL.
     pub(crate) fn nulls(&self) -> Option<&[bool]> {
         match self {
