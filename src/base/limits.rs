@@ -16,6 +16,14 @@ pub const ROW_BYTES_MAX: usize = 64 << 20;
 pub const TABLE_COLUMNS_MAX: usize = 1600;
 /// Bytes in an identifier; longer ones are cut, as PostgreSQL does.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
+/// Bytes in the name, and in the value, of a setting.
+pub const SETTING_BYTES_MAX: usize = 64 << 10;
+/// Settings with a dot in their name that a session may have.
+pub const CUSTOM_SETTINGS_MAX: usize = 1000;
+/// Bytes of all settings of a session, with the earlier values that its transaction and savepoints may go back to.
+pub const SESSION_SETTINGS_BYTES_MAX: usize = 4 << 20;
+/// Savepoints that one transaction may have open.
+pub const SAVEPOINTS_MAX: usize = 10_000;
 /// Named prepared statements of a session.
 pub const SESSION_STATEMENTS_MAX: usize = 10_000;
 /// Portals and cursors of a session.

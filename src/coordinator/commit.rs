@@ -38,9 +38,8 @@ impl Session {
     /// The open transaction; an implicit one is begun if there is none.
     pub(super) fn open_transaction(&mut self) -> &mut Transaction {
         let core = &self.core;
-        let read_only = self.settings.is_read_only();
         self.transaction.get_or_insert_with(|| {
-            Transaction::new(core.shard.begin_transaction(), false, read_only, core.shard.env().wall_micros())
+            Transaction::new(core.shard.begin_transaction(), false, core.shard.env().wall_micros())
         })
     }
 
@@ -65,12 +64,15 @@ impl Session {
     pub async fn fail(&mut self, _error: &Error) {
         self.last_in_batch = false;
         self.run = super::run::Run::None;
-        if let Some(portal) = self.running_portal.take().and_then(|name| self.portals.get_mut(&name)) {
-            portal.failed = true;
-        }
+        self.context = None;
+        let portal = self.running_portal.take();
         match &mut self.transaction {
             Some(transaction) if transaction.explicit => {
                 transaction.failed = true;
+                if let Some(portal) = portal.and_then(|name| self.portals.get_mut(&name)) {
+                    portal.failed = true;
+                }
+                self.settings.roll_back_to(transaction.savepoints.len());
                 let_go(&self.core, transaction).await;
             }
             Some(_) => self.roll_back().await,

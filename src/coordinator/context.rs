@@ -4,8 +4,7 @@ use super::session::Session;
 use crate::{
     base::{
         batch::Column,
-        datetime::{DateOrder, IntervalStyle, Zone},
-        text::{ByteaOutput, Style},
+        text::Style,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -49,7 +48,9 @@ impl Session {
         let Some(context) = self.context.take() else { return Ok(()) };
         context.take_warnings().into_iter().for_each(|warning| self.warning(warning));
         for change in context.take_setting_changes() {
-            self.settings.set(&change.name, Some(&change.value), change.local)?;
+            // Settings end with a transaction, which a read of one row has not opened.
+            self.open_transaction();
+            self.settings.set(&change.name, Some(&change.value), change.local, true)?;
         }
         let time = context.take_sleep();
         if !time.is_zero() {
@@ -80,11 +81,12 @@ impl Session {
         let catalog = self.catalog();
         let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
         let facts = Arc::new(SessionFacts {
-            style: self.chosen_style(),
+            style: self.settings.style().clone(),
             user: self.user.clone(),
             database: self.database_name.clone(),
             search_path: self.settings.search_path().iter().filter(exists).cloned().collect(),
             settings: self.settings.all().into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
+            initial_settings: self.settings.initial().clone(),
             process_id: self.process_id(),
             database_id: self.database,
             catalog: catalog.clone(),
@@ -109,37 +111,9 @@ impl Session {
     }
 
     /// How values are read and written, by the session's settings, and what `now` means in them.
-    pub fn style(&mut self) -> Style {
+    pub fn style(&self) -> Style {
         let started = self.transaction.as_ref().map(|transaction| transaction.started_micros);
         let now = started.unwrap_or_else(|| self.core.shard.env().wall_micros());
-        let chosen = match &self.facts {
-            // Whatever has become of the catalog since.
-            Some((made_for, facts)) if *made_for == self.settings.version() => facts.style.clone(),
-            _ => self.facts().style.clone(),
-        };
-        Style { now_micros: now - UNIX_TO_2000_MICROS, ..chosen }
-    }
-
-    /// The style that the settings say.
-    fn chosen_style(&self) -> Style {
-        let setting = |name: &str| self.settings.get(name).unwrap_or_default();
-        let date_style = setting("DateStyle");
-        Style {
-            bytea: if setting("bytea_output") == "escape" { ByteaOutput::Escaped } else { ByteaOutput::Hexadecimal },
-            extra_float_digits: setting("extra_float_digits").parse().unwrap_or(1),
-            date_order: match date_style.rsplit(' ').next() {
-                Some("DMY") => DateOrder::DayMonthYear,
-                Some("YMD") => DateOrder::YearMonthDay,
-                _ => DateOrder::MonthDayYear,
-            },
-            interval: match setting("IntervalStyle").as_str() {
-                "postgres_verbose" => IntervalStyle::PostgresVerbose,
-                "sql_standard" => IntervalStyle::SqlStandard,
-                "iso_8601" => IntervalStyle::Iso8601,
-                _ => IntervalStyle::Postgres,
-            },
-            zone: Zone::named(&setting("TimeZone")).unwrap_or_default(),
-            now_micros: 0,
-        }
+        Style { now_micros: now - UNIX_TO_2000_MICROS, ..self.settings.style().clone() }
     }
 }

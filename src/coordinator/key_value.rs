@@ -79,7 +79,7 @@ impl Coordinator {
 
 async fn try_write(core: &Rc<Core>, writes: Writes) -> Result<()> {
     let shard = &core.shard;
-    let mut transaction = Transaction::new(shard.begin_transaction(), false, false, shard.env().wall_micros());
+    let mut transaction = Transaction::new(shard.begin_transaction(), false, shard.env().wall_micros());
     let snapshot = shard.begin_snapshot();
     for (owner, writes) in writes {
         transaction.writers.insert(owner);

@@ -41,7 +41,6 @@ mod session;
 mod settings;
 mod subplans;
 mod transaction;
-mod units;
 mod upsert;
 mod utility;
 
@@ -106,6 +105,8 @@ pub(crate) struct Core {
     live: Rc<live::Live>,
     /// A tablet that this core has closed a partition of, to hand it over.
     closing: Cell<Option<TabletId>>,
+    /// Sessions that clients may have on this core, if it serves PostgreSQL's protocol.
+    sessions_max: Cell<Option<usize>>,
     /// Set when the node stops taking statements.
     stopping: Cell<bool>,
 }
@@ -128,6 +129,7 @@ impl Coordinator {
             over: RefCell::default(),
             live: Rc::default(),
             closing: Cell::default(),
+            sessions_max: Cell::new(None),
             stopping: Cell::new(false),
         });
         let canceller = Rc::downgrade(&core);
@@ -145,6 +147,11 @@ impl Coordinator {
     /// Number of open sessions.
     pub fn sessions(&self) -> usize {
         self.0.sessions.borrow().len()
+    }
+
+    /// Says how many sessions the server admits on each core, for `max_connections` to show.
+    pub(crate) fn set_sessions_max(&self, sessions: usize) {
+        self.0.sessions_max.set(Some(sessions));
     }
 
     /// Begins a session, or says why it may not: 3D000 for an unknown database, 22023 for a bad setting.

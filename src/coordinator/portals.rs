@@ -17,7 +17,7 @@ pub(super) struct Portal {
     pub values: Option<Vec<Value>>,
     /// A query that was begun ahead of its first row, or that a row limit stopped.
     pub suspended: Option<Run>,
-    /// Of a query that was begun ahead: its effects are applied whenever it is read from.
+    /// Of that query: its effects are applied whenever it is read from.
     pub context: Option<Arc<Context>>,
     /// Of a SCROLL cursor.
     pub scroll: Option<Scroll>,

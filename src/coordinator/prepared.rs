@@ -5,6 +5,7 @@ use super::{admit::Retained, live::Live, newer::Newer, session::Session};
 use crate::{
     base::{
         sqlstate::SqlState,
+        text::Style,
         types::{DataType, TypeKind},
     },
     catalog::{Catalog, Index, Table, TableStatistics},
@@ -36,6 +37,8 @@ pub struct Prepared {
     returns_rows: bool,
     /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
     forwards: bool,
+    /// How its literals were read when it was prepared; a new plan reads them in the same way.
+    style: Style,
     plan: RefCell<Plan>,
     /// What its tree and plan take, if it is kept.
     memory: Option<Retained>,
@@ -55,7 +58,8 @@ impl Prepared {
     /// Binds and plans a statement in a session. Parameter types of oid 0 are left to inference.
     pub(super) async fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
         let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(oid)).collect();
-        let plan = Plan::new(session, &parsed, &types).await?;
+        let style = session.settings.style().clone();
+        let plan = Plan::new(session, &parsed, &types, &style).await?;
         let statement = &plan.statement;
         let (fields, returns_rows) = match target_of(session, statement) {
             Some(target) => (target.shared_fields(), target.returns_rows),
@@ -72,6 +76,7 @@ impl Prepared {
                 statement.body,
                 Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. })
             ),
+            style,
             plan: RefCell::new(plan),
             parsed,
             memory: None,
@@ -183,7 +188,7 @@ impl Prepared {
     async fn replan(&self, session: &Session) -> Result<Arc<Statement>> {
         let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
         for _ in 0..PLAN_TRIES_MAX {
-            let plan = Plan::new(session, &self.parsed, &types).await?;
+            let plan = Plan::new(session, &self.parsed, &types, &self.style).await?;
             if !self.forwards {
                 check_types(&plan.statement.fields, &self.fields)?;
             }
@@ -202,9 +207,10 @@ impl Prepared {
 
 impl Plan {
     /// Binds and plans.
-    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>]) -> Result<Plan> {
+    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>], style: &Style) -> Result<Plan> {
         let (catalog, newer) = (session.catalog(), session.newer());
-        let work = || session.with_bind_context(&catalog, |bind| sql::prepare(parsed, bind, types)).map(Arc::new);
+        let work =
+            || session.with_bind_context(&catalog, style, |bind| sql::prepare(parsed, bind, types)).map(Arc::new);
         Ok(Plan {
             statement: session.preemptible(work).await?,
             search_path: session.settings.search_path().clone(),
@@ -284,10 +290,17 @@ impl Session {
 
     /// The DEFAULT of a column as an expression of its type.
     pub(super) fn bind_default(&self, text: &str, data_type: DataType) -> Result<Expr> {
-        self.with_bind_context(&self.catalog(), |bind| sql::bind::default_value(text, data_type, bind))
+        self.with_bind_context(&self.catalog(), self.settings.style(), |bind| {
+            sql::bind::default_value(text, data_type, bind)
+        })
     }
 
-    fn with_bind_context<T>(&self, catalog: &Catalog, body: impl FnOnce(&sql::BindContext) -> Result<T>) -> Result<T> {
+    fn with_bind_context<T>(
+        &self,
+        catalog: &Catalog,
+        style: &Style,
+        body: impl FnOnce(&sql::BindContext) -> Result<T>,
+    ) -> Result<T> {
         let settings = |name: &str| self.settings.get(name);
         let (live, cores) = (&*self.core.live, usize::from(self.core.shard.count()));
         let statistics = Known { catalog, live, cores, newer: self.newer() };
@@ -297,6 +310,7 @@ impl Session {
             search_path: self.settings.search_path(),
             user: &self.user,
             settings: &settings,
+            style,
             statistics: &statistics,
         })
     }

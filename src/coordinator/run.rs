@@ -205,7 +205,7 @@ impl Session {
         }
         let left = match max_rows {
             0 => usize::MAX,
-            limit if self.rows_in_run >= limit => return Ok(self.suspend()),
+            limit if self.rows_in_run >= limit => return Box::pin(self.suspend()).await,
             limit => limit - self.rows_in_run,
         };
         let fetched = self.fetch_next(left).await?;
@@ -267,14 +267,17 @@ impl Session {
     }
 
     /// Puts the running portal aside after its row limit was met.
-    fn suspend(&mut self) -> Fetch {
+    async fn suspend(&mut self) -> Result<Fetch> {
+        // The rest may never be asked for, and what the rows so far have done must count.
+        let context = self.context.clone();
+        self.apply_effects().await?;
         let run = std::mem::replace(&mut self.run, Run::None);
         if let Some(name) = self.running_portal.take()
             && let Some(portal) = self.portals.get_mut(&name)
         {
-            portal.suspended = Some(run);
+            (portal.suspended, portal.context) = (Some(run), context);
         }
-        Fetch::Suspended
+        Ok(Fetch::Suspended)
     }
 
     async fn complete(&mut self, tag: String) -> Result<Fetch> {
@@ -348,11 +351,7 @@ impl Session {
 
     /// Refuses writes in a read-only transaction (25006).
     pub(super) fn check_writable(&self, name: &str) -> Result<()> {
-        let read_only = match &self.transaction {
-            Some(transaction) => transaction.read_only,
-            None => self.settings.is_read_only(),
-        };
-        match read_only {
+        match self.settings.is_read_only() {
             false => Ok(()),
             true => Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,

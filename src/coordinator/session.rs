@@ -164,6 +164,8 @@ pub struct Session {
     pub(super) in_background: bool,
     /// While EXPLAIN ANALYZE runs a statement.
     pub(super) watch: Option<Box<super::explain::Watch>>,
+    /// The statement is one of several in a simple query, which are a transaction block even without BEGIN.
+    pub(super) in_script: bool,
     /// The door says that nothing follows the next statement in its batch.
     pub(super) last_in_batch: bool,
 }
@@ -177,7 +179,8 @@ impl Session {
             let hint = "Name a database when you connect. The default one is \"distdb\".";
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message).with_hint(hint));
         };
-        let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user)?;
+        let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
+        let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user, connections_max)?;
         let cancel = Rc::new(Cancel::default());
         let secret = core.shard.env().random_u64() as i32;
         let process_id = core.register(secret, &cancel);
@@ -211,6 +214,7 @@ impl Session {
             timer: Timer::default(),
             in_background: false,
             watch: None,
+            in_script: false,
             last_in_batch: false,
             core,
         })
@@ -303,6 +307,7 @@ impl Session {
         self.portals.remove("");
         self.begin_deferred_portal("").await?;
         self.last_in_batch = statements_in_script == 1;
+        self.in_script = !self.last_in_batch;
         let prepared = Rc::new(Prepared::new(self, parsed.clone(), &[]).await?);
         if !prepared.parameters().is_empty() {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
@@ -454,6 +459,7 @@ impl Session {
         let prepared = self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared.clone();
         self.check_not_failed(prepared.parsed())?;
         self.begin_running()?;
+        self.in_script = false;
         let last_in_batch = self.last_in_batch;
         self.begin_deferred_portal(portal).await?;
         self.last_in_batch = last_in_batch;
@@ -463,7 +469,7 @@ impl Session {
         }
         if let Some(run) = found.suspended.take() {
             self.run = run;
-            self.context = found.context.clone().or(self.context.take());
+            self.context = found.context.clone();
             self.running_portal = Some(portal.to_string());
             return Ok(Started::Rows(prepared.shared_fields()));
         }
@@ -540,11 +546,17 @@ impl Session {
     }
 
     pub(super) fn notice(&mut self, error: Error) {
-        self.notices.push(Notice { severity: "NOTICE", error });
+        self.tell("NOTICE", error);
     }
 
     pub(super) fn warning(&mut self, error: Error) {
-        self.notices.push(Notice { severity: "WARNING", error });
+        self.tell("WARNING", error);
+    }
+
+    fn tell(&mut self, severity: &'static str, error: Error) {
+        if self.settings.wants(severity) {
+            self.notices.push(Notice { severity, error });
+        }
     }
 }
 

@@ -31,7 +31,6 @@ pub struct Transaction {
     pub explicit: bool,
     /// A statement failed: only ROLLBACK (also to a savepoint) is taken.
     pub failed: bool,
-    pub read_only: bool,
     /// Shards that hold writes: they take part in the commit.
     pub writers: BTreeSet<TabletId>,
     /// Other shards that may know the transaction: they hear of its end, but have no say in it.
@@ -72,7 +71,7 @@ pub struct Definition {
 
 impl Transaction {
     /// A transaction that has done nothing yet.
-    pub fn new(begun: Begun, explicit: bool, read_only: bool, started_micros: i64) -> Transaction {
+    pub fn new(begun: Begun, explicit: bool, started_micros: i64) -> Transaction {
         Transaction {
             id: begun.id(),
             _begun: begun,
@@ -81,7 +80,6 @@ impl Transaction {
             reads: Reads::default(),
             explicit,
             failed: false,
-            read_only,
             writers: BTreeSet::new(),
             touched: BTreeSet::new(),
             statement: 0,

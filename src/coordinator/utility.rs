@@ -5,11 +5,13 @@ use super::{
     prepared::Prepared,
     run::Run,
     session::{Session, Started},
+    settings::Modes,
     transaction::Savepoint,
 };
 use crate::{
     base::{
         batch::{Batch, Column},
+        limits,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -19,13 +21,10 @@ use crate::{
     sql::{
         self,
         parse::{Tree, UtilityTree},
-        utility::{Isolation, Utility},
+        utility::{Isolation, TransactionModes, Utility},
     },
 };
 use std::rc::Rc;
-
-/// Savepoints that one transaction may have open.
-const SAVEPOINTS_MAX: usize = 10_000;
 
 impl Session {
     pub(super) async fn run_utility(
@@ -37,16 +36,25 @@ impl Session {
         let done = |tag: &str| Ok(Started::Command(tag.to_string()));
         match utility {
             Utility::Empty => return Ok(Started::Empty),
-            Utility::Begin { isolation, read_only } => return self.begin(*isolation, *read_only).await,
+            Utility::Begin { modes, .. } => self.begin(*modes)?,
             Utility::Commit { chain } => return self.commit_block(*chain).await,
             Utility::Rollback { chain } => return self.roll_back_block(*chain).await,
             Utility::Savepoint(name) => self.savepoint(name)?,
             Utility::ReleaseSavepoint(name) => self.release_savepoint(name)?,
             Utility::RollbackTo(name) => self.roll_back_to(name).await?,
-            Utility::SetTransaction { isolation, read_only } => self.set_transaction(*isolation, *read_only)?,
-            Utility::Set { name, value, local } => self.set(name, value.as_deref(), *local)?,
-            Utility::Reset(None) => self.settings.reset_all(),
-            Utility::Reset(Some(name)) => self.settings.set(name, None, false)?,
+            Utility::SetTransaction(modes) => {
+                self.warn_outside_block("SET TRANSACTION");
+                self.set_modes("transaction", *modes)?;
+            }
+            Utility::SetSessionCharacteristics(modes) => self.set_modes("default_transaction", *modes)?,
+            Utility::Set { name, value, local } => {
+                if *local {
+                    self.warn_outside_block("SET LOCAL");
+                }
+                self.set(name, value.as_deref(), *local)?;
+            }
+            Utility::Reset(None) => self.reset_all(),
+            Utility::Reset(Some(name)) => self.set(name, None, false)?,
             Utility::Show(name) => return self.show(name.as_deref(), prepared),
             Utility::Copy(copy) => return self.start_copy(copy, values).await,
             Utility::Prepare { name, types, statement } => {
@@ -68,15 +76,12 @@ impl Session {
                 self.find_statement(name)?;
                 self.close_statement(name);
             }
-            Utility::Discard => {
-                self.forget_statements();
-                self.portals.clear();
-                self.settings.reset_all();
-            }
+            Utility::Discard => self.discard()?,
             Utility::Vacuum { .. } if self.transaction.as_ref().is_some_and(|open| open.explicit) => {
                 let message = "VACUUM cannot run inside a transaction block";
                 return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
             }
+            Utility::Accepted(tag) if tag.starts_with("DROP") => self.check_writable(tag)?,
             // Old versions are collected by compaction.
             Utility::Vacuum { analyze: false, .. } | Utility::Accepted(_) => {}
             Utility::Vacuum { tables, analyze: true, verbose } | Utility::Analyze { tables, verbose } => {
@@ -87,37 +92,15 @@ impl Session {
         done(tag_of(utility))
     }
 
-    async fn begin(&mut self, isolation: Option<Isolation>, read_only: Option<bool>) -> Result<Started> {
-        self.check_isolation(isolation)?;
+    fn begin(&mut self, modes: TransactionModes) -> Result<()> {
         self.last_in_batch = false;
         if self.transaction.as_ref().is_some_and(|open| open.explicit) {
             let state = SqlState::ACTIVE_SQL_TRANSACTION;
             self.warning(Error::new(state, "there is already a transaction in progress"));
         }
-        let transaction = self.open_transaction();
-        transaction.explicit = true;
-        if let Some(read_only) = read_only {
-            transaction.read_only = read_only;
-        }
-        Ok(Started::Command("BEGIN".into()))
-    }
-
-    /// What isolation can be had today, honestly: weaker levels get the stronger one and are told, a stronger one is
-    /// refused.
-    fn check_isolation(&mut self, isolation: Option<Isolation>) -> Result<()> {
-        match isolation {
-            None | Some(Isolation::RepeatableRead) => Ok(()),
-            Some(Isolation::ReadCommitted | Isolation::ReadUncommitted) => {
-                let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "the transaction runs as REPEATABLE READ");
-                let detail = "READ COMMITTED is not supported yet; snapshot isolation is the weakest level there is.";
-                self.notice(notice.with_detail(detail).with_hint("Retry transactions that fail with SQLSTATE 40001."));
-                Ok(())
-            }
-            Some(Isolation::Serializable) => {
-                let error = Error::unsupported("isolation level SERIALIZABLE");
-                Err(error.with_hint("Use REPEATABLE READ, which is snapshot isolation."))
-            }
-        }
+        self.set_modes("transaction", modes)?;
+        self.open_transaction().explicit = true;
+        Ok(())
     }
 
     async fn commit_block(&mut self, chain: bool) -> Result<Started> {
@@ -128,20 +111,20 @@ impl Session {
             self.commit().await?;
             return Ok(started);
         }
-        let (failed, read_only) = (transaction.failed, transaction.read_only);
+        let (failed, modes) = (transaction.failed, self.settings.modes());
         if failed {
             self.roll_back().await;
         } else {
             self.commit().await?;
         }
-        self.chain(chain, read_only);
+        self.chain(chain, modes);
         Ok(Started::Command(if failed { "ROLLBACK" } else { "COMMIT" }.into()))
     }
 
     async fn roll_back_block(&mut self, chain: bool) -> Result<Started> {
         self.last_in_batch = false;
-        let read_only = match &self.transaction {
-            Some(transaction) if transaction.explicit => transaction.read_only,
+        let modes = match &self.transaction {
+            Some(transaction) if transaction.explicit => self.settings.modes(),
             _ => {
                 let started = self.no_transaction("ROLLBACK", chain)?;
                 self.roll_back().await;
@@ -149,16 +132,15 @@ impl Session {
             }
         };
         self.roll_back().await;
-        self.chain(chain, read_only);
+        self.chain(chain, modes);
         Ok(Started::Command("ROLLBACK".into()))
     }
 
     /// AND CHAIN: the next transaction begins at once.
-    fn chain(&mut self, chain: bool, read_only: bool) {
+    fn chain(&mut self, chain: bool, modes: Modes) {
         if chain {
-            let transaction = self.open_transaction();
-            transaction.explicit = true;
-            transaction.read_only = read_only;
+            self.open_transaction().explicit = true;
+            self.settings.set_modes(modes);
         }
     }
 
@@ -186,8 +168,9 @@ impl Session {
         self.in_block("SAVEPOINT")?;
         let portals = self.portals.mark();
         let transaction = self.open_transaction();
-        if transaction.savepoints.len() >= SAVEPOINTS_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction"));
+        if transaction.savepoints.len() >= limits::SAVEPOINTS_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
+                .with_hint("RELEASE those that are not needed any more."));
         }
         let savepoint = Savepoint {
             name: name.to_string(),
@@ -196,6 +179,7 @@ impl Session {
             definition: transaction.definition.clone(),
         };
         transaction.savepoints.push(savepoint);
+        self.settings.savepoint();
         Ok(())
     }
 
@@ -204,6 +188,7 @@ impl Session {
         let transaction = self.open_transaction();
         let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
         transaction.savepoints.truncate(position);
+        self.settings.release(position);
         Ok(())
     }
 
@@ -216,6 +201,7 @@ impl Session {
         let savepoint = &transaction.savepoints[position];
         let (statement, portals, definition) = (savepoint.statement, savepoint.portals, savepoint.definition.clone());
         self.portals.remove_since(portals);
+        self.settings.roll_back_to(position + 1);
         let transaction = self.open_transaction();
         transaction.take_back(&core, statement..=transaction.statement, false).await?;
         // What was read under the locks that are given back may change from here on.
@@ -225,47 +211,63 @@ impl Session {
         Ok(())
     }
 
-    fn set_transaction(&mut self, isolation: Option<Isolation>, read_only: Option<bool>) -> Result<()> {
-        self.check_isolation(isolation)?;
-        let Some(transaction) = self.transaction.as_mut().filter(|open| open.explicit) else {
-            let state = SqlState::NO_ACTIVE_SQL_TRANSACTION;
-            self.warning(Error::new(state, "SET TRANSACTION can only be used in transaction blocks"));
-            return Ok(());
-        };
-        match read_only {
-            Some(false) if transaction.read_only && transaction.snapshot.is_some() => Err(Error::new(
-                SqlState::ACTIVE_SQL_TRANSACTION,
-                "transaction read-write mode must be set before any query",
-            )),
-            Some(read_only) => {
-                transaction.read_only = read_only;
-                Ok(())
-            }
-            None => Ok(()),
+    fn is_in_block(&self) -> bool {
+        self.in_script || self.transaction.as_ref().is_some_and(|open| open.explicit)
+    }
+
+    fn warn_outside_block(&mut self, what: &str) {
+        if !self.is_in_block() {
+            let message = format!("{what} can only be used in transaction blocks");
+            self.warning(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
         }
     }
 
+    /// Modes are settings whose names begin with `prefix`.
+    fn set_modes(&mut self, prefix: &str, modes: TransactionModes) -> Result<()> {
+        let TransactionModes { isolation, read_only, deferrable } = modes;
+        let on_or_off = |on: bool| if on { "on" } else { "off" };
+        let values = [
+            ("isolation", isolation.map(Isolation::name)),
+            ("read_only", read_only.map(on_or_off)),
+            ("deferrable", deferrable.map(on_or_off)),
+        ];
+        for (name, value) in values.into_iter().filter(|(_, value)| value.is_some()) {
+            self.set(&format!("{prefix}_{name}"), value, false)?;
+        }
+        Ok(())
+    }
+
     fn set(&mut self, name: &str, value: Option<&str>, local: bool) -> Result<()> {
-        let in_block = self.transaction.as_ref().is_some_and(|open| open.explicit);
-        if local && !in_block {
-            let state = SqlState::NO_ACTIVE_SQL_TRANSACTION;
-            self.warning(Error::new(state, "SET LOCAL can only be used in transaction blocks"));
-            return Ok(());
+        // Also without BEGIN a change stands or falls with its transaction.
+        let transaction = self.open_transaction();
+        let has_queried = transaction.snapshot.is_some() || transaction.statement > 0;
+        self.settings.set(name, value, local, has_queried)?;
+        if matches!(name, "transaction_isolation" | "default_transaction_isolation")
+            && matches!(value.and_then(Isolation::named), Some(Isolation::ReadCommitted | Isolation::ReadUncommitted))
+        {
+            let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "the transaction runs as REPEATABLE READ");
+            let detail = "READ COMMITTED is not supported yet; snapshot isolation is the weakest level there is.";
+            self.notice(notice.with_detail(detail).with_hint("Retry transactions that fail with SQLSTATE 40001."));
         }
-        match (name.to_ascii_lowercase().as_str(), value) {
-            ("transaction_isolation" | "default_transaction_isolation", Some(level)) => {
-                let isolation = isolation_of(level);
-                self.check_isolation(isolation)?;
-            }
-            ("transaction_read_only", Some(value)) => {
-                return self.set_transaction(None, Some(matches!(value, "on" | "true" | "1" | "yes")));
-            }
-            _ => {}
+        Ok(())
+    }
+
+    fn reset_all(&mut self) {
+        self.open_transaction();
+        self.settings.reset_all();
+    }
+
+    fn discard(&mut self) -> Result<()> {
+        if self.is_in_block() {
+            let message = "DISCARD ALL cannot run inside a transaction block";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
+                .with_hint("End the transaction, and send it as a statement of its own."));
         }
-        self.settings.set(name, value, local)?;
-        if !in_block {
-            self.settings.end_transaction(true);
-        }
+        self.forget_statements();
+        self.portals.clear();
+        self.reset_all();
+        // It commits at once, as in PostgreSQL: a pooler sends the next client's statement right behind it.
+        self.last_in_batch = true;
         Ok(())
     }
 
@@ -275,10 +277,6 @@ impl Session {
             Some("jobs") => {
                 let topology = self.core.shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
                 cluster::jobs(&topology).into_iter().map(|job| vec![job.job, job.state]).collect()
-            }
-            Some(name) if name.eq_ignore_ascii_case("transaction_read_only") => {
-                let on = self.transaction.as_ref().is_some_and(|open| open.read_only);
-                vec![vec![if on { "on" } else { "off" }.to_string()]]
             }
             Some(name) => vec![vec![self.settings.show(name)?]],
         };
@@ -329,15 +327,6 @@ impl Session {
     }
 }
 
-fn isolation_of(level: &str) -> Option<Isolation> {
-    match level.to_ascii_lowercase().as_str() {
-        "serializable" => Some(Isolation::Serializable),
-        "read committed" => Some(Isolation::ReadCommitted),
-        "read uncommitted" => Some(Isolation::ReadUncommitted),
-        _ => None,
-    }
-}
-
 fn no_savepoint(name: &str) -> Error {
     Error::new(SqlState::INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
 }
@@ -347,7 +336,7 @@ fn tag_of(utility: &Utility) -> &'static str {
         Utility::Savepoint(_) => "SAVEPOINT",
         Utility::ReleaseSavepoint(_) => "RELEASE",
         Utility::RollbackTo(_) => "ROLLBACK",
-        Utility::SetTransaction { .. } | Utility::Set { .. } => "SET",
+        Utility::SetTransaction(_) | Utility::SetSessionCharacteristics(_) | Utility::Set { .. } => "SET",
         Utility::Reset(_) => "RESET",
         Utility::Prepare { .. } => "PREPARE",
         Utility::Declare { .. } => "DECLARE CURSOR",
@@ -358,7 +347,7 @@ fn tag_of(utility: &Utility) -> &'static str {
         Utility::Discard => "DISCARD ALL",
         Utility::Vacuum { .. } => "VACUUM",
         Utility::Analyze { .. } => "ANALYZE",
-        Utility::Accepted(tag) => tag,
+        Utility::Begin { tag, .. } | Utility::Accepted(tag) => tag,
         _ => "",
     }
 }

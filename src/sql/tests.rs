@@ -53,6 +53,7 @@ impl World {
             search_path: &self.search_path,
             user: "tester",
             settings: &settings,
+            style: &Default::default(),
             statistics: &self.known,
         };
         let statements: Result<Vec<Statement>> =

@@ -12,10 +12,10 @@ use std::sync::Arc;
 /// A utility statement.
 #[derive(Clone, Debug)]
 pub enum Utility {
-    /// `None` leaves the session's default.
+    /// BEGIN or START TRANSACTION, as `tag` says.
     Begin {
-        isolation: Option<Isolation>,
-        read_only: Option<bool>,
+        modes: TransactionModes,
+        tag: &'static str,
     },
     Commit {
         chain: bool,
@@ -27,10 +27,9 @@ pub enum Utility {
     ReleaseSavepoint(String),
     RollbackTo(String),
     /// SET TRANSACTION …
-    SetTransaction {
-        isolation: Option<Isolation>,
-        read_only: Option<bool>,
-    },
+    SetTransaction(TransactionModes),
+    /// SET SESSION CHARACTERISTICS AS TRANSACTION …
+    SetSessionCharacteristics(TransactionModes),
     /// `value` `None` = DEFAULT.
     Set {
         name: String,
@@ -115,6 +114,33 @@ pub enum Isolation {
     ReadCommitted,
     RepeatableRead,
     Serializable,
+}
+
+impl Isolation {
+    /// As a setting shows it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Isolation::ReadUncommitted => "read uncommitted",
+            Isolation::ReadCommitted => "read committed",
+            Isolation::RepeatableRead => "repeatable read",
+            Isolation::Serializable => "serializable",
+        }
+    }
+
+    /// The level of a name, in any case.
+    pub fn named(name: &str) -> Option<Isolation> {
+        [Isolation::ReadUncommitted, Isolation::ReadCommitted, Isolation::RepeatableRead, Isolation::Serializable]
+            .into_iter()
+            .find(|level| level.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// What a statement says about a transaction; `None` leaves a mode as it is.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct TransactionModes {
+    pub isolation: Option<Isolation>,
+    pub read_only: Option<bool>,
+    pub deferrable: Option<bool>,
 }
 
 /// COPY.

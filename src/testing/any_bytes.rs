@@ -258,6 +258,7 @@ pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::pl
         search_path: &["public".into()],
         user: "tester",
         settings: &|_| None,
+        style: &Default::default(),
         statistics: &sql::plan::statistics::Unknown,
     };
     sql::prepare(parsed, &context, &[])

@@ -23,6 +23,7 @@ mod membership;
 mod memory;
 mod operation;
 mod plans;
+mod protocol;
 mod sql;
 mod start;
 mod subqueries;

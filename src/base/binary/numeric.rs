@@ -17,8 +17,6 @@ const NAN: u16 = 0xC000;
 const INFINITY: u16 = 0xD000;
 const NEGATIVE_INFINITY: u16 = 0xF000;
 const SCALE_MASK: u16 = 0x3FFF;
-/// PostgreSQL takes no more groups of digits than this.
-const GROUPS_MAX: u16 = 3000;
 
 pub(super) fn encode(number: &Numeric, out: &mut Vec<u8>) {
     let special = match number {
@@ -73,9 +71,6 @@ pub(super) fn decode(bytes: &[u8]) -> Result<Numeric> {
     let (count, weight, sign, scale) = (word(0), word(2) as i16, word(4), word(6));
     if digits.len() < usize::from(count) * 2 {
         return Err(super::too_short());
-    }
-    if count > GROUPS_MAX {
-        return Err(invalid("length"));
     }
     match sign {
         NAN => return Ok(Numeric::NaN),

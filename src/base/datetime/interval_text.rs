@@ -5,7 +5,7 @@ use super::parse::Problem;
 use super::parts::{Decode, fraction};
 use super::range::round_micros;
 use super::token::{Shape, Token, split};
-use super::{MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND};
+use super::{IntervalStyle, MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND};
 use crate::base::types::DataType;
 use crate::base::types::interval::{
     RANGE_DAY, RANGE_FULL, RANGE_HOUR, RANGE_MINUTE, RANGE_MONTH, RANGE_SECOND, RANGE_YEAR,
@@ -14,9 +14,9 @@ use crate::base::value::Interval;
 use crate::error::Result;
 
 /// Reads an interval and applies the type's modifier (`interval day to second(3)`).
-pub(crate) fn parse(text: &str, data_type: DataType) -> Result<Interval> {
+pub(crate) fn parse(text: &str, data_type: DataType, style: IntervalStyle) -> Result<Interval> {
     let range = data_type.interval_range();
-    let words = split(text).ok_or(Problem::Syntax).and_then(|tokens| words(&tokens, range));
+    let words = split(text).ok_or(Problem::Syntax).and_then(|tokens| words(&signed(tokens, style), range));
     let found = match words {
         Err(Problem::Syntax) => iso_8601(text.trim()),
         other => other,
@@ -26,6 +26,20 @@ pub(crate) fn parse(text: &str, data_type: DataType) -> Result<Interval> {
         problem.error(text, "interval")
     })?;
     Ok(fit(interval, data_type))
+}
+
+/// In the SQL standard's style a leading minus is that of all fields, unless another one has a sign of its own.
+fn signed(mut tokens: Vec<Token>, style: IntervalStyle) -> Vec<Token> {
+    if let (IntervalStyle::SqlStandard, [first, rest @ ..]) = (style, tokens.as_mut_slice())
+        && first.text.starts_with('-')
+        && !rest.iter().any(|token| token.text.starts_with(['+', '-']))
+    {
+        for token in rest.iter_mut().filter(|token| matches!(token.shape, Shape::Time | Shape::Date | Shape::Number)) {
+            token.text.insert(0, '-');
+            token.shape = Shape::Signed;
+        }
+    }
+    tokens
 }
 
 /// Applies a type's modifier: its fields, and the digits of its seconds.

@@ -14,6 +14,8 @@ struct Reader<'a, F> {
     whole: &'a str,
     rest: &'a str,
     element: F,
+    /// Whether a bare NULL is a null.
+    nulls: bool,
     values: Vec<Value>,
     /// Length of each dimension, once its first array has ended.
     lengths: Vec<Option<usize>>,
@@ -21,7 +23,7 @@ struct Reader<'a, F> {
 }
 
 /// Reads an array; `element` reads the text of one element.
-pub(super) fn parse(text: &str, element: impl FnMut(&str) -> Result<Value>) -> Result<Array> {
+pub(super) fn parse(text: &str, nulls: bool, element: impl FnMut(&str) -> Result<Value>) -> Result<Array> {
     let trimmed = text.trim_start_matches(is_space);
     let (bounds, rest) = bounds(text, trimmed)?;
     if !rest.starts_with('{') {
@@ -31,7 +33,7 @@ pub(super) fn parse(text: &str, element: impl FnMut(&str) -> Result<Value>) -> R
         };
         return Err(malformed(text, detail));
     }
-    let mut reader = Reader { whole: text, rest, element, values: Vec::new(), lengths: Vec::new(), depth: 0 };
+    let mut reader = Reader { whole: text, rest, element, nulls, values: Vec::new(), lengths: Vec::new(), depth: 0 };
     reader.array(0)?;
     if !reader.rest.trim_matches(is_space).is_empty() {
         return Err(malformed(text, "Junk after closing right brace."));
@@ -159,7 +161,11 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
 
     fn item(&mut self) -> Result<()> {
         let (text, quoted) = if self.rest.starts_with('"') { (self.quoted()?, true) } else { (self.bare()?, false) };
-        let value = if !quoted && text.eq_ignore_ascii_case("null") { Value::Null } else { (self.element)(&text)? };
+        let value = if self.nulls && !quoted && text.eq_ignore_ascii_case("null") {
+            Value::Null
+        } else {
+            (self.element)(&text)?
+        };
         self.values.push(value);
         Ok(())
     }

@@ -38,7 +38,7 @@ pub fn parse(text: &str, data_type: DataType) -> Result<Value> {
 pub fn parse_with(text: &str, data_type: DataType, style: &Style) -> Result<Value> {
     if data_type.array {
         let element = data_type.element();
-        let array = array::parse(text, |item| parse_with(item, element, style))?;
+        let array = array::parse(text, style.array_nulls, |item| parse_with(item, element, style))?;
         return Ok(Value::Array(Arc::new(array)));
     }
     Ok(match data_type.kind {
@@ -57,7 +57,7 @@ pub fn parse_with(text: &str, data_type: DataType, style: &Style) -> Result<Valu
         TypeKind::Date | TypeKind::Time | TypeKind::Timetz | TypeKind::Timestamp | TypeKind::Timestamptz => {
             return datetime::parse::parse(text, data_type, style);
         }
-        TypeKind::Interval => Value::Interval(datetime::parse_interval(text, data_type)?),
+        TypeKind::Interval => Value::Interval(datetime::parse_interval(text, data_type, style.interval)?),
         TypeKind::Json => {
             json::validate(text)?;
             Value::Text(Arc::from(text))

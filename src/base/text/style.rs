@@ -11,6 +11,8 @@ pub struct Style {
     /// The order of the numbers of an ambiguous date that is read. Dates are always written in ISO form.
     pub date_order: DateOrder,
     pub interval: IntervalStyle,
+    /// Whether NULL without quotes in an array that is read is a null, and not that word.
+    pub array_nulls: bool,
     /// The zone that timestamps with zone are shown in, and read in when they name none.
     pub zone: Zone,
     /// What `now` means: microseconds since 2000-01-01 UTC, the time at which the transaction began.
@@ -32,6 +34,7 @@ impl Default for Style {
             extra_float_digits: 1,
             date_order: DateOrder::default(),
             interval: IntervalStyle::default(),
+            array_nulls: true,
             zone: Zone::Utc,
             now_micros: 0,
         }

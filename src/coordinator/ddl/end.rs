@@ -197,7 +197,7 @@ mod tests {
                 let (id, base) = (begun.id(), definition.base.clone());
                 if prepares {
                     // Nobody passes the decision on.
-                    let mut transaction = Transaction::new(begun, false, false, 0);
+                    let mut transaction = Transaction::new(begun, false, 0);
                     prepare_catalog(&core, &mut transaction, &definition, &catalog).await.unwrap();
                     assert_eq!(versions(&shard).await, [base.version(); 2]);
                 }
@@ -220,7 +220,7 @@ mod tests {
             shard.store_catalog(&shard.catalog()).await.unwrap();
             let (begun, definition, catalog) = begin(&shard, "new").await;
             let (id, participants) = (begun.id(), [system_tablet(&catalog)]);
-            let mut transaction = Transaction::new(begun, false, false, 0);
+            let mut transaction = Transaction::new(begun, false, 0);
             prepare_catalog(&core, &mut transaction, &definition, &catalog).await.unwrap();
             let deciding = async {
                 // Another participant was asked later.

@@ -78,7 +78,7 @@ impl Backend for Session {
     }
 
     fn style(&mut self) -> Style {
-        Session::style(self)
+        Session::style(&*self)
     }
 
     fn names_of(&mut self, column: &Column, data_type: DataType) -> Column {

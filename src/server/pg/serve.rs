@@ -94,6 +94,7 @@ impl Server {
         options: Options,
         local: Option<Listener>,
     ) -> Result<Server> {
+        coordinator.set_sessions_max(options.sessions_max);
         Server::open_with(env, coordinator, options, local).await
     }
 

@@ -97,16 +97,28 @@ impl Form for Arc<SessionFacts> {
 
 impl Form for SessionFacts {
     fn write(&self, to: &mut Writer<'_>) {
-        let SessionFacts { style, user, database, search_path, settings, process_id, catalog, database_id } = self;
+        let SessionFacts {
+            style,
+            user,
+            database,
+            search_path,
+            settings,
+            initial_settings,
+            process_id,
+            catalog,
+            database_id,
+        } = self;
         style.write(to);
         user.write(to);
         database.write(to);
         search_path.write(to);
         process_id.write(to);
         database_id.write(to);
-        match to.needs().settings {
-            true => settings.write(to),
-            false => to.number(0),
+        for values in [settings, initial_settings] {
+            match to.needs().settings {
+                true => values.write(to),
+                false => to.number(0),
+            }
         }
         write_catalog(catalog, to);
     }
@@ -120,6 +132,7 @@ impl Form for SessionFacts {
             process_id: Form::read(from)?,
             database_id: Form::read(from)?,
             settings: Form::read(from)?,
+            initial_settings: Form::read(from)?,
             catalog: read_catalog(from)?,
         })
     }
@@ -195,7 +208,7 @@ impl Form for Arc<Catalog> {
     }
 }
 
-record!(Style { bytea, extra_float_digits, date_order, interval, zone, now_micros });
+record!(Style { bytea, extra_float_digits, date_order, interval, array_nulls, zone, now_micros });
 
 choice!(ByteaOutput, "form of bytea":
     1 Hexadecimal,

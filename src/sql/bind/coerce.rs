@@ -88,10 +88,10 @@ impl Binder<'_> {
             }
             // Its fields decide what a number without a unit counts.
             (TypeKind::Interval, _) => {
-                let value = text::parse(written, to).map_err(|error| self.at(error, span))?;
+                let value = self.read_literal(written, to).map_err(|error| self.at(error, span))?;
                 return Ok(literal(value, to));
             }
-            _ => match meaning(written, bare).map_err(|error| self.at(error, span))? {
+            _ => match meaning(written, bare, self.style).map_err(|error| self.at(error, span))? {
                 Some(value) => literal(value, bare),
                 None => {
                     let operand = Box::new(literal(Value::Text(written.into()), TEXT));
@@ -100,6 +100,11 @@ impl Binder<'_> {
             },
         };
         Ok(if to.modifier == -1 { expr } else { Expr::Cast { operand: Box::new(expr), to, explicit } })
+    }
+
+    /// Reads a literal whose value does not depend on the clock.
+    pub(super) fn read_literal(&self, written: &str, to: DataType) -> Result<Value> {
+        self.style.map_or_else(|| text::parse(written, to), |style| text::parse_with(written, to, style))
     }
 
     /// Converts where an implicit cast is wanted and resolution has found that there is one.
@@ -209,16 +214,21 @@ impl Binder<'_> {
     }
 }
 
-/// The value of a literal. `None` if sessions differ on it: it is read when the statement runs, and its session is known.
-fn meaning(written: &str, data_type: DataType) -> Result<Option<Value>> {
-    let value = text::parse(written, data_type);
+/// The value of a literal in the session's style. `None` if it depends on the clock, or without a style on the session: it is
+/// then read when the statement runs.
+fn meaning(written: &str, data_type: DataType, style: Option<&Style>) -> Result<Option<Value>> {
+    let value =
+        style.map_or_else(|| text::parse(written, data_type), |style| text::parse_with(written, data_type, style));
     if !matches!(
         data_type.kind,
         TypeKind::Date | TypeKind::Time | TypeKind::Timetz | TypeKind::Timestamp | TypeKind::Timestamptz
     ) {
         return value.map(Some);
     }
-    let others = unlike_sessions().map(|style| text::parse_with(written, data_type, &style).ok());
+    let others = unlike_sessions().map(|other| {
+        let other = style.map_or(other.clone(), |style| Style { now_micros: other.now_micros, ..style.clone() });
+        text::parse_with(written, data_type, &other).ok()
+    });
     match value {
         Ok(value) if others.iter().all(|other| other.as_ref() == Some(&value)) => Ok(Some(value)),
         Err(error) if others.iter().all(Option::is_none) => Err(error),

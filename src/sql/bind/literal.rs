@@ -61,7 +61,7 @@ impl Binder<'_> {
         let (ast::Value::SingleQuotedString(written) | ast::Value::EscapedStringLiteral(written)) = value else {
             return Err(self.error(SqlState::SYNTAX_ERROR, "INTERVAL takes a string literal", span));
         };
-        let value = text::parse(written, data_type).map_err(|error| self.at(error, *value_span))?;
+        let value = self.read_literal(written, data_type).map_err(|error| self.at(error, *value_span))?;
         Ok(Expr::Literal { value, data_type })
     }
 

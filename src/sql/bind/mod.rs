@@ -51,6 +51,7 @@ use crate::{
         ids::{DatabaseId, TableId},
         limits,
         sqlstate::SqlState,
+        text::Style,
         types::{DataType, TypeKind},
     },
     catalog::{Catalog, Table},
@@ -72,6 +73,8 @@ pub struct BindContext<'a> {
     pub user: &'a str,
     /// Values of the session's settings.
     pub settings: &'a dyn Fn(&str) -> Option<String>,
+    /// How the literals of the statement are read.
+    pub style: &'a Style,
     pub statistics: &'a dyn Statistics,
 }
 
@@ -160,6 +163,7 @@ pub fn statement(
     }
     let mut binder = Binder::new(context, &parsed.source);
     binder.parameters = parameter_types.to_vec();
+    binder.style = Some(context.style);
     let bound = parsed.with_stack(|| binder.tree(parsed.tree()))?;
     binder.finish(bound)
 }
@@ -173,6 +177,8 @@ pub fn default_value(text: &str, data_type: DataType, context: &BindContext<'_>)
 pub(in crate::sql) struct Binder<'a> {
     pub(super) context: &'a BindContext<'a>,
     pub(super) source: &'a SourceText,
+    /// How literals are read; `None` in a stored DEFAULT, whose text is not the session's.
+    style: Option<&'a Style>,
     /// Types of `$1`, `$2` …, as far as they are declared or were found.
     parameters: Vec<Option<DataType>>,
     subplans: Vec<BoundSubplan>,
@@ -205,6 +211,7 @@ impl<'a> Binder<'a> {
         Binder {
             context,
             source,
+            style: None,
             parameters: Vec::new(),
             subplans: Vec::new(),
             around: Vec::new(),

@@ -10,20 +10,21 @@ use crate::{
     sql::{
         names,
         parse::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
-        utility::{AnalyzeTable, Isolation, Utility},
+        utility::{AnalyzeTable, Utility},
     },
 };
-use sqlparser::ast::{self, TransactionAccessMode, TransactionIsolationLevel, TransactionMode};
+use sqlparser::ast;
 
 impl Binder<'_> {
     pub(super) fn utility(&mut self, tree: &UtilityTree) -> Result<Utility> {
         Ok(match tree {
             UtilityTree::Set { scope, name, value } => Utility::Set {
                 name: name.clone(),
-                value: value.as_ref().map(|values| setting(name, values)),
+                value: value.as_ref().map(|values| setting(name, values)).transpose()?,
                 local: *scope == SetScope::Local,
             },
-            UtilityTree::SetTransaction { session, modes } => set_transaction(*session, modes),
+            UtilityTree::SetTransaction { session: false, modes } => Utility::SetTransaction(*modes),
+            UtilityTree::SetTransaction { session: true, modes } => Utility::SetSessionCharacteristics(*modes),
             UtilityTree::Show(name) => Utility::Show(name.clone()),
             UtilityTree::Reset(name) => Utility::Reset(name.clone()),
             UtilityTree::Declare { name, scroll, statement } => {
@@ -50,10 +51,7 @@ impl Binder<'_> {
             UtilityTree::Analyze { tables, verbose } => {
                 Utility::Analyze { tables: self.analyzed(tables)?, verbose: *verbose }
             }
-            UtilityTree::Begin { modes } => {
-                let (isolation, read_only) = transaction_modes(modes);
-                Utility::Begin { isolation, read_only }
-            }
+            UtilityTree::Begin { modes, tag } => Utility::Begin { modes: *modes, tag },
             UtilityTree::Commit { chain } => Utility::Commit { chain: *chain },
             UtilityTree::Rollback { chain } => Utility::Rollback { chain: *chain },
             UtilityTree::Accepted(tag) => Utility::Accepted(tag),
@@ -79,13 +77,13 @@ impl Binder<'_> {
             let mut columns = Vec::with_capacity(tree.columns.len());
             for identifier in &tree.columns {
                 let column = names::fold(identifier);
+                let &ast::Ident { value: _, quote_style: _, span } = identifier;
                 let message = || format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
                 let found = table.column_by_name(&column);
-                let (_, found) =
-                    found.ok_or_else(|| self.error(SqlState::UNDEFINED_COLUMN, message(), identifier.span))?;
+                let (_, found) = found.ok_or_else(|| self.error(SqlState::UNDEFINED_COLUMN, message(), span))?;
                 if columns.contains(&found.id) {
                     let message = format!("column \"{column}\" of relation \"{}\" appears more than once", table.name);
-                    return Err(self.error(SqlState::DUPLICATE_COLUMN, message, identifier.span));
+                    return Err(self.error(SqlState::DUPLICATE_COLUMN, message, span));
                 }
                 columns.push(found.id);
             }
@@ -96,48 +94,14 @@ impl Binder<'_> {
 }
 
 /// The text of a setting. Names of schemas are quoted where they must be; all else is as written.
-fn setting(name: &str, values: &[SettingValue]) -> String {
+fn setting(name: &str, values: &[SettingValue]) -> Result<String> {
+    if values.len() > 1 && !matches!(name, "search_path" | "datestyle") {
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument"))
+            .with_hint("Put the whole value in single quotes."));
+    }
     let written = values.iter().map(|value| match value {
         SettingValue::Text(text) | SettingValue::Word(text) if name == "search_path" => names::quote(text),
         SettingValue::Text(text) | SettingValue::Word(text) | SettingValue::Number(text) => text.clone(),
     });
-    written.collect::<Vec<_>>().join(", ")
-}
-
-fn transaction_modes(modes: &[TransactionMode]) -> (Option<Isolation>, Option<bool>) {
-    let (mut isolation, mut read_only) = (None, None);
-    for mode in modes {
-        match mode {
-            TransactionMode::IsolationLevel(level) => {
-                isolation = Some(match level {
-                    TransactionIsolationLevel::ReadUncommitted => Isolation::ReadUncommitted,
-                    TransactionIsolationLevel::ReadCommitted => Isolation::ReadCommitted,
-                    TransactionIsolationLevel::RepeatableRead | TransactionIsolationLevel::Snapshot => {
-                        Isolation::RepeatableRead
-                    }
-                    TransactionIsolationLevel::Serializable => Isolation::Serializable,
-                });
-            }
-            TransactionMode::AccessMode(mode) => read_only = Some(*mode == TransactionAccessMode::ReadOnly),
-        }
-    }
-    (isolation, read_only)
-}
-
-fn set_transaction(session: bool, modes: &[TransactionMode]) -> Utility {
-    let (isolation, read_only) = transaction_modes(modes);
-    if !session {
-        return Utility::SetTransaction { isolation, read_only };
-    }
-    let set =
-        |name: &str, value: &str| Utility::Set { name: name.to_owned(), value: Some(value.to_owned()), local: false };
-    match (isolation, read_only) {
-        (Some(Isolation::ReadUncommitted), _) => set("default_transaction_isolation", "read uncommitted"),
-        (Some(Isolation::ReadCommitted), _) => set("default_transaction_isolation", "read committed"),
-        (Some(Isolation::RepeatableRead), _) => set("default_transaction_isolation", "repeatable read"),
-        (Some(Isolation::Serializable), _) => set("default_transaction_isolation", "serializable"),
-        (None, Some(true)) => set("default_transaction_read_only", "on"),
-        (None, Some(false)) => set("default_transaction_read_only", "off"),
-        (None, None) => Utility::Accepted("SET"),
-    }
+    Ok(written.collect::<Vec<_>>().join(", "))
 }

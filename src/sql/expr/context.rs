@@ -3,13 +3,16 @@
 use crate::{
     base::{
         datetime::{UNIX_EPOCH_MICROS, Zone},
+        fiber,
         ids::DatabaseId,
+        limits,
+        sqlstate::SqlState,
         text::Style,
         value::Value,
     },
     catalog::Catalog,
-    error::Error,
-    sql::plan::Subplan,
+    error::{Error, Result},
+    sql::{plan::Subplan, settings::DEFINITIONS},
 };
 use std::{
     collections::BTreeMap,
@@ -34,6 +37,8 @@ pub struct SessionFacts {
     pub search_path: Vec<String>,
     /// Every setting that `current_setting` can see, by lower-case name.
     pub settings: BTreeMap<String, String>,
+    /// What RESET goes back to where that is not the default, by the name as it is defined. It travels with `settings`.
+    pub initial_settings: BTreeMap<String, String>,
     /// `pg_backend_pid()`.
     pub process_id: i32,
     /// What exists, as the session sees it: for the functions that describe it.
@@ -189,11 +194,33 @@ impl Context {
         std::mem::take(&mut *self.effects.warnings.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) fn change_setting(&self, change: SettingChange) {
-        match self.effects.setting_changes.lock() {
-            Ok(mut changes) => changes.push(change),
-            Err(poisoned) => poisoned.into_inner().push(change),
+    /// The value of a setting, with what `set_config` has done to it in this statement.
+    pub(super) fn setting(&self, name: &str) -> Option<String> {
+        let changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        match changes.iter().rfind(|change| change.name.eq_ignore_ascii_case(name)) {
+            Some(change) => Some(change.value.clone()),
+            None => self.session.settings.get(&name.to_ascii_lowercase()).cloned(),
         }
+    }
+
+    /// Fails when the statement has changed more than a session may hold.
+    pub(super) fn change_setting(&self, change: SettingChange) -> Result<()> {
+        let (count, bytes) = self.record_change(change);
+        fiber::charge(20 * count);
+        // Each name may have a lasting and a local change.
+        if count > 2 * (limits::CUSTOM_SETTINGS_MAX + DEFINITIONS.len()) || bytes > limits::SESSION_SETTINGS_BYTES_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many or too long configuration parameters")
+                .with_hint("Call set_config for fewer names."));
+        }
+        Ok(())
+    }
+
+    /// Drops the changes that a new one overrides; gives the number and the bytes of all that are left.
+    fn record_change(&self, change: SettingChange) -> (usize, usize) {
+        let mut changes = self.effects.setting_changes.lock().unwrap_or_else(PoisonError::into_inner);
+        changes.retain(|earlier| earlier.name != change.name || change.local && !earlier.local);
+        changes.push(change);
+        (changes.len(), changes.iter().map(|change| change.name.len() + change.value.len()).sum())
     }
 
     /// Has the statement wait before it ends. It does not for rows that another node computes.
@@ -215,7 +242,7 @@ impl Context {
 
     /// Puts back what a copy that has no part in these effects has left behind.
     pub fn add_setting_changes(&self, changes: Vec<SettingChange>) {
-        changes.into_iter().for_each(|change| self.change_setting(change));
+        changes.into_iter().for_each(|change| _ = self.record_change(change));
     }
 
     /// The seed of a copy that counts its random numbers by itself.

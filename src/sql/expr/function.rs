@@ -275,7 +275,7 @@ pub enum Function {
 impl Function {
     /// Whether it looks into [`SessionFacts::settings`](super::SessionFacts).
     pub fn reads_settings(self) -> bool {
-        matches!(self, Function::CurrentSetting)
+        matches!(self, Function::CurrentSetting | Function::SetConfig)
     }
 
     /// Whether it looks into [`SessionFacts::catalog`](super::SessionFacts).

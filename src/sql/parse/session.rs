@@ -1,53 +1,51 @@
 //! SET, SHOW, RESET and the transaction statements.
 
 use super::utility::{Reader, SetScope, SettingValue, UtilityTree};
-use crate::error::{Error, Result};
-use sqlparser::{
-    ast::{TransactionAccessMode, TransactionIsolationLevel, TransactionMode},
-    tokenizer::Token,
+use crate::{
+    base::{sqlstate::SqlState, text, types::DataType},
+    error::{Error, Result},
+    sql::utility::{Isolation, TransactionModes},
 };
+use sqlparser::tokenizer::Token;
 
 impl Reader<'_, '_> {
     pub(super) fn set(&mut self) -> Result<UtilityTree> {
         self.parser.next_token();
-        let mut scope = SetScope::Session;
-        if self.accept("local") {
-            scope = SetScope::Local;
-        } else if self.accept("session") {
-            if self.accept("characteristics") {
+        if self.accept_keyword("constraints") {
+            return self.set_constraints();
+        }
+        let scope = if self.accept_keyword("local") { SetScope::Local } else { SetScope::Session };
+        // SESSION may be the scope, the first word of what is set, or stand for both in turn.
+        let has_scope = scope == SetScope::Session && self.accept_keyword("session");
+        if self.accept_keyword("session") || has_scope {
+            if self.accept_keyword("characteristics") {
                 for word in ["as", "transaction"] {
                     self.expect_word(word)?;
                 }
-                return Ok(UtilityTree::SetTransaction { session: true, modes: self.modes()? });
+                return Ok(UtilityTree::SetTransaction { session: true, modes: self.some_modes()? });
             }
             if self.next_is("authorization") {
                 return self.set_role(scope, "session_authorization");
             }
         }
-        if self.accept("transaction") {
+        if self.accept_keyword("transaction") {
             if self.accept("snapshot") {
                 return Err(Error::unsupported("SET TRANSACTION SNAPSHOT"));
             }
-            return Ok(UtilityTree::SetTransaction { session: false, modes: self.modes()? });
+            return Ok(UtilityTree::SetTransaction { session: false, modes: self.some_modes()? });
         }
-        if self.accept("constraints") {
-            while self.parser.peek_token_ref().token != Token::EOF {
-                self.parser.next_token();
-            }
-            return Ok(UtilityTree::Accepted("SET CONSTRAINTS"));
-        }
-        if self.next_is("role") {
+        if self.is_keyword("role") {
             return self.set_role(scope, "role");
         }
-        if self.accept("time") {
+        if self.accept_keyword("time") {
             self.expect_word("zone")?;
             return self.set_time_zone(scope);
         }
-        if self.accept("names") {
+        if self.accept_keyword("names") {
             let value = self.setting_values()?;
             return Ok(UtilityTree::Set { scope, name: "client_encoding".to_owned(), value });
         }
-        if self.accept("schema") {
+        if self.accept_keyword("schema") {
             let value = self.setting_values()?;
             return Ok(UtilityTree::Set { scope, name: "search_path".to_owned(), value });
         }
@@ -57,6 +55,38 @@ impl Reader<'_, '_> {
         }
         let value = self.setting_values()?;
         Ok(UtilityTree::Set { scope, name, value })
+    }
+
+    /// Whether a word comes next as a keyword, and not as the name of a setting or the first part of one.
+    fn is_keyword(&self, word: &str) -> bool {
+        let is_name = match &self.parser.peek_nth_token_ref(1).token {
+            Token::Period | Token::Eq => true,
+            Token::Word(next) => next.quote_style.is_none() && next.value.eq_ignore_ascii_case("to"),
+            _ => false,
+        };
+        self.next_is(word) && !is_name
+    }
+
+    fn accept_keyword(&mut self, word: &str) -> bool {
+        self.is_keyword(word) && self.accept(word)
+    }
+
+    /// No constraint is deferrable: ALL means none of them, and IMMEDIATE is what holds already.
+    fn set_constraints(&mut self) -> Result<UtilityTree> {
+        let mut named = None;
+        if !self.accept("all") {
+            named = Some(self.setting_name()?);
+            while self.parser.consume_token(&Token::Comma) {
+                self.setting_name()?;
+            }
+        }
+        if !self.accept("immediate") {
+            self.expect_word("deferred")?;
+            if named.is_some() {
+                return Err(Error::unsupported("deferring a constraint").with_hint("Constraints are checked at once."));
+            }
+        }
+        Ok(UtilityTree::Accepted("SET CONSTRAINTS"))
     }
 
     fn set_role(&mut self, scope: SetScope, name: &str) -> Result<UtilityTree> {
@@ -71,21 +101,37 @@ impl Reader<'_, '_> {
             return Ok(UtilityTree::Set { scope, name, value: None });
         }
         if self.accept("interval") {
-            let value = SettingValue::Text(self.option_word()?);
-            while matches!(self.parser.peek_token_ref().token, Token::Word(_)) {
-                self.parser.next_token();
-            }
+            let value = SettingValue::Text(self.zone_interval()?);
             return Ok(UtilityTree::Set { scope, name, value: Some(vec![value]) });
         }
         let value = self.setting_values()?;
         Ok(UtilityTree::Set { scope, name, value })
     }
 
+    /// What follows SET TIME ZONE INTERVAL, in the form that the setting takes.
+    fn zone_interval(&mut self) -> Result<String> {
+        let written = self.option_word()?;
+        let mut fields = None;
+        if self.accept("hour") {
+            fields = Some("hour");
+            if self.accept("to") {
+                self.expect_word("minute")?;
+                fields = Some("hour to minute");
+            }
+        }
+        let at_end = self.parser.peek_token_ref().token == Token::EOF;
+        let Some(data_type) = DataType::interval(fields, None).filter(|_| at_end) else {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "time zone interval must be HOUR or HOUR TO MINUTE"));
+        };
+        Ok(format!("INTERVAL '{}'", text::to_text(&text::parse(&written, data_type)?, data_type)))
+    }
+
     /// `name` or `prefix.name`, lower-cased.
     fn setting_name(&mut self) -> Result<String> {
         let mut name = self.word()?.to_ascii_lowercase();
         while self.parser.consume_token(&Token::Period) {
-            name = format!("{name}.{}", self.word()?.to_ascii_lowercase());
+            name.push('.');
+            name.push_str(&self.word()?.to_ascii_lowercase());
         }
         Ok(name)
     }
@@ -140,14 +186,14 @@ impl Reader<'_, '_> {
         if self.accept("all") {
             return Ok(None);
         }
-        let name = if self.accept("time") {
+        let name = if self.accept_keyword("time") {
             self.expect_word("zone")?;
             "timezone".to_owned()
-        } else if self.accept("transaction") {
+        } else if self.accept_keyword("transaction") {
             self.expect_word("isolation")?;
             self.expect_word("level")?;
             "transaction_isolation".to_owned()
-        } else if self.accept("session") {
+        } else if self.accept_keyword("session") {
             self.expect_word("authorization")?;
             "session_authorization".to_owned()
         } else {
@@ -163,7 +209,7 @@ impl Reader<'_, '_> {
         } else if !self.accept("transaction") {
             self.accept("work");
         }
-        Ok(UtilityTree::Begin { modes: self.modes()? })
+        Ok(UtilityTree::Begin { modes: self.modes()?, tag: if start { "START TRANSACTION" } else { "BEGIN" } })
     }
 
     pub(super) fn is_rollback_to(&self) -> bool {
@@ -191,42 +237,49 @@ impl Reader<'_, '_> {
         Ok(if commit { UtilityTree::Commit { chain } } else { UtilityTree::Rollback { chain } })
     }
 
-    /// Transaction modes, separated by commas or nothing; DEFERRABLE has no effect here.
-    fn modes(&mut self) -> Result<Vec<TransactionMode>> {
-        let mut modes = Vec::new();
+    /// At least one mode.
+    fn some_modes(&mut self) -> Result<TransactionModes> {
+        if self.parser.peek_token_ref().token == Token::EOF { self.here() } else { self.modes() }
+    }
+
+    /// Transaction modes, separated by commas or nothing. Of two of a kind the later one holds.
+    fn modes(&mut self) -> Result<TransactionModes> {
+        let (mut modes, mut after_comma) = (TransactionModes::default(), false);
         loop {
             if self.accept("isolation") {
                 self.expect_word("level")?;
-                modes.push(TransactionMode::IsolationLevel(self.isolation()?));
+                modes.isolation = Some(self.isolation()?);
             } else if self.accept("read") {
                 let only = self.accept("only");
                 if !only {
                     self.expect_word("write")?;
                 }
-                let access = if only { TransactionAccessMode::ReadOnly } else { TransactionAccessMode::ReadWrite };
-                modes.push(TransactionMode::AccessMode(access));
+                modes.read_only = Some(only);
             } else if self.accept("not") {
                 self.expect_word("deferrable")?;
-            } else if !self.accept("deferrable") {
-                return Ok(modes);
+                modes.deferrable = Some(false);
+            } else if self.accept("deferrable") {
+                modes.deferrable = Some(true);
+            } else {
+                return if after_comma { self.here() } else { Ok(modes) };
             }
-            let _ = self.parser.consume_token(&Token::Comma);
+            after_comma = self.parser.consume_token(&Token::Comma);
         }
     }
 
-    fn isolation(&mut self) -> Result<TransactionIsolationLevel> {
+    fn isolation(&mut self) -> Result<Isolation> {
         if self.accept("serializable") {
-            return Ok(TransactionIsolationLevel::Serializable);
+            return Ok(Isolation::Serializable);
         }
         if self.accept("repeatable") {
             self.expect_word("read")?;
-            return Ok(TransactionIsolationLevel::RepeatableRead);
+            return Ok(Isolation::RepeatableRead);
         }
         self.expect_word("read")?;
         if self.accept("committed") {
-            return Ok(TransactionIsolationLevel::ReadCommitted);
+            return Ok(Isolation::ReadCommitted);
         }
         self.expect_word("uncommitted")?;
-        Ok(TransactionIsolationLevel::ReadUncommitted)
+        Ok(Isolation::ReadUncommitted)
     }
 }

@@ -5,7 +5,7 @@ use super::{Tree, errors, rewrite, source::Source};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::utility::Travel,
+    sql::utility::{TransactionModes, Travel},
 };
 use sqlparser::{
     ast,
@@ -42,7 +42,7 @@ pub enum UtilityTree {
     /// SET TRANSACTION, or with `session` SET SESSION CHARACTERISTICS AS TRANSACTION.
     SetTransaction {
         session: bool,
-        modes: Vec<ast::TransactionMode>,
+        modes: TransactionModes,
     },
     Declare {
         name: String,
@@ -83,7 +83,8 @@ pub enum UtilityTree {
     },
     /// BEGIN and START TRANSACTION.
     Begin {
-        modes: Vec<ast::TransactionMode>,
+        modes: TransactionModes,
+        tag: &'static str,
     },
     Commit {
         chain: bool,
@@ -305,10 +306,16 @@ impl Reader<'_, '_> {
         if self.accept("all") {
             return Ok(UtilityTree::Discard);
         }
-        if ["plans", "sequences", "temp", "temporary"].into_iter().any(|word| self.accept(word)) {
-            return Ok(UtilityTree::Accepted("DISCARD"));
+        let kinds = [
+            ("plans", "DISCARD PLANS"),
+            ("sequences", "DISCARD SEQUENCES"),
+            ("temp", "DISCARD TEMP"),
+            ("temporary", "DISCARD TEMP"),
+        ];
+        match kinds.into_iter().find(|(word, _)| self.accept(word)) {
+            Some((_, tag)) => Ok(UtilityTree::Accepted(tag)),
+            None => self.here(),
         }
-        self.here()
     }
 
     fn unlisten(&mut self) -> Result<UtilityTree> {

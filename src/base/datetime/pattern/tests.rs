@@ -23,7 +23,9 @@ fn answer(operation: &str, argument: &str, pattern: &str) -> Result<Option<Strin
     Ok(match operation {
         "timestamp" => timestamp_to_char(micros(argument, TypeKind::Timestamp), pattern),
         "timestamptz" => timestamptz_to_char(micros(argument, TypeKind::Timestamptz), &berlin, pattern),
-        "interval" => interval_to_char(&parse_interval(argument, DataType::of(TypeKind::Interval))?, pattern)?,
+        "interval" => {
+            interval_to_char(&parse_interval(argument, DataType::of(TypeKind::Interval), Default::default())?, pattern)?
+        }
         "to_date" => shown(Value::Date(to_date(argument, pattern)?)),
         _ => shown(Value::Timestamptz(to_timestamp(argument, pattern, &berlin)?)),
     })

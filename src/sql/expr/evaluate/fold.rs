@@ -48,7 +48,7 @@ pub fn volatility(expr: &Expr) -> Volatility {
 }
 
 /// Text forms of times with a zone, and times of the day they are read on, depend on the session. So does the time that
-/// `now` is read as, and how an interval is written.
+/// `now` is read as, and the text of intervals, floats, bytea and arrays.
 fn cast_volatility(from: DataType, to: DataType) -> Volatility {
     let depends = |kind| {
         matches!(
@@ -62,9 +62,14 @@ fn cast_volatility(from: DataType, to: DataType) -> Volatility {
                 | TypeKind::Regnamespace
         )
     };
-    let read_as_time = to.kind == TypeKind::Time && from.kind.is_textual();
-    let written_interval = from.kind == TypeKind::Interval && to.kind.is_textual();
-    if from.kind != to.kind && (depends(from.kind) || depends(to.kind) || read_as_time || written_interval) {
+    let read_in_style = from.kind.is_textual() && (matches!(to.kind, TypeKind::Time | TypeKind::Interval) || to.array);
+    let written_in_style = to.kind.is_textual()
+        && matches!(
+            from.kind,
+            TypeKind::Interval | TypeKind::Bytea | TypeKind::Float4 | TypeKind::Float8 | TypeKind::Record
+        );
+    let changes_type = from.kind != to.kind || from.array != to.array;
+    if changes_type && (depends(from.kind) || depends(to.kind) || read_in_style || written_in_style) {
         Volatility::Stable
     } else {
         Volatility::Immutable

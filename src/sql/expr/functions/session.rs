@@ -13,6 +13,7 @@ use crate::{
         kinds::{ANY, BOOL, FLOAT8, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
         resolve::{Signature, signature},
     },
+    sql::settings,
 };
 
 /// Functions of this file.
@@ -144,7 +145,7 @@ fn random_uuid(bits: u128) -> [u8; 16] {
 fn current_setting(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let name = text(arguments, 0)?;
     let missing_ok = arguments.len() > 1 && boolean(arguments, 1)?;
-    match call.context.session.settings.get(&name.to_ascii_lowercase()) {
+    match call.context.setting(name) {
         Some(value) => Ok(Value::text(value)),
         None if missing_ok => Ok(Value::Null),
         None => {
@@ -160,9 +161,15 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let Value::Text(name) = name else {
         return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "SET requires parameter name"));
     };
-    let value = value.as_text().unwrap_or("").to_owned();
+    let (context, name) = (call.context, settings::check_changeable(name)?);
+    let value = match (value.as_text(), context.session.initial_settings.get(&name)) {
+        (Some(value), _) => settings::checked(&name, value, &|name| context.setting(name))?,
+        // NULL resets it.
+        (None, Some(initial)) => initial.clone(),
+        (None, None) => settings::definition(&name).map_or("", |definition| definition.default).to_owned(),
+    };
     let local = local.as_bool().unwrap_or(false);
-    call.context.change_setting(SettingChange { name: name.to_string(), value: value.clone(), local });
+    context.change_setting(SettingChange { name, value: value.clone(), local })?;
     Ok(Value::text(value))
 }
 

@@ -1,19 +1,21 @@
 //! Settings with units, as PostgreSQL reads and shows them.
 
 /// Milliseconds.
-pub(super) fn duration_millis(value: &str) -> Option<u64> {
+pub(crate) fn duration_millis(value: &str) -> Option<u64> {
     let value = value.trim();
-    let digits = value.find(|character: char| !character.is_ascii_digit()).unwrap_or(value.len());
-    let number: u64 = value[..digits].parse().ok()?;
+    let digits = value.find(|character: char| !character.is_ascii_digit() && character != '.').unwrap_or(value.len());
+    let number: f64 = value[..digits].parse().ok()?;
     let unit = match value[digits..].trim() {
-        "" | "ms" => 1,
-        "s" => 1000,
-        "min" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
+        "us" => 0.001,
+        "" | "ms" => 1.0,
+        "s" => 1000.0,
+        "min" => 60_000.0,
+        "h" => 3_600_000.0,
+        "d" => 86_400_000.0,
         _ => return None,
     };
-    number.checked_mul(unit).filter(|&millis| millis <= i32::MAX as u64)
+    let millis = (number * unit).round_ties_even();
+    (millis <= f64::from(i32::MAX)).then_some(millis as u64)
 }
 
 /// With the largest unit that is exact.
@@ -29,7 +31,7 @@ pub(super) fn shown_duration(millis: u64) -> String {
 pub(super) const SIZE_UNITS: &str = "Valid units for this parameter are \"B\", \"kB\", \"MB\", \"GB\", and \"TB\".";
 
 /// Kibibytes; a number without a unit is one of these.
-pub(super) fn size_kib(value: &str) -> Option<i64> {
+pub(crate) fn size_kib(value: &str) -> Option<i64> {
     let value = value.trim();
     let end = value.find(|character: char| !character.is_ascii_digit() && character != '-').unwrap_or(value.len());
     let number: i64 = value[..end].parse().ok()?;

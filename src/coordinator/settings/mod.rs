@@ -1,0 +1,460 @@
+//! The settings of one session, which commit and roll back with its transactions. [`crate::sql::settings`] defines them.
+//!
+//! Each setting that was changed has two values: the one in force, and the one that a commit keeps; they differ after SET LOCAL.
+//! The first change of a setting in a transaction, or since a savepoint, saves both, and a rollback restores them.
+
+use crate::{
+    base::{
+        datetime::{DateOrder, IntervalStyle, Zone},
+        limits,
+        sqlstate::SqlState,
+        text::{ByteaOutput, Style},
+    },
+    error::{Error, Result},
+    sql::{
+        settings::{
+            DEFINITIONS, canonical, check_changeable, checked, definition, duration_millis, schema_names, size_kib,
+            unknown,
+        },
+        utility::Isolation,
+    },
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+/// What an entry of a map takes besides its texts.
+const ENTRY_BYTES: usize = 100;
+
+/// The values of one session.
+#[derive(Debug, Default)]
+pub struct Settings {
+    /// What RESET goes back to: the startup packet's values over the defaults.
+    initial: BTreeMap<String, String>,
+    /// What was set since.
+    entries: BTreeMap<String, Entry>,
+    /// Custom names that were ever set. As in PostgreSQL they stay known, and are empty, after RESET or a rollback.
+    custom: BTreeSet<String>,
+    /// What a rollback of the transaction restores.
+    saved: Saved,
+    /// The same for each open savepoint, with whether the transaction was read-only when it was made.
+    savepoints: Vec<(Saved, bool)>,
+    /// Bytes of all that is saved.
+    saved_bytes: usize,
+    modes: Modes,
+    /// Grows with every change.
+    version: u64,
+    derived: Derived,
+}
+
+/// Entries as they were before their first change; `None` where there was none.
+type Saved = BTreeMap<String, Option<Entry>>;
+
+#[derive(Clone, Debug)]
+struct Entry {
+    value: String,
+    /// What holds after the commit.
+    lasting: String,
+}
+
+/// The characteristics of the current transaction. They are taken from their defaults when the one before it ends.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Modes {
+    /// The level that was asked for, if any. All run as snapshot isolation.
+    pub isolation: Option<Isolation>,
+    pub read_only: bool,
+    /// It has a meaning for serializable transactions only.
+    pub deferrable: bool,
+}
+
+/// What statements ask for, read from the texts once after a change.
+#[derive(Debug, Default)]
+struct Derived {
+    limits: Limits,
+    memory: MemoryLimits,
+    default_modes: Modes,
+    search_path: Rc<[String]>,
+    style: Style,
+}
+
+/// How long things may take; `None` is for ever.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Limits {
+    /// `statement_timeout`: from a statement's start to its end.
+    pub statement: Option<Duration>,
+    /// `lock_timeout`: waiting for a lock of another transaction.
+    pub lock: Option<Duration>,
+    /// `idle_in_transaction_session_timeout`: waiting for the client in an open transaction.
+    pub idle_in_transaction: Option<Duration>,
+    /// `idle_session_timeout`: waiting for the client outside of one.
+    pub idle_session: Option<Duration>,
+}
+
+/// How much rows of a statement may take before they go elsewhere, in bytes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct MemoryLimits {
+    /// `work_mem`: memory of an operator.
+    pub work: usize,
+    /// `temp_file_limit`: temporary files of a statement on one core.
+    pub temporary: u64,
+}
+
+impl Settings {
+    /// Takes the startup packet's parameters; what it cannot take is an error as for SET. Only of another encoding there is just
+    /// a warning: clients ask for that of their terminal without being told to, and are told in return which one they get.
+    pub fn from_startup(
+        parameters: &[(String, String)],
+        user: &str,
+        connections_max: Option<usize>,
+    ) -> Result<(Settings, Option<Error>)> {
+        let (mut settings, mut warning) = (Settings::default(), None);
+        settings.initial.insert("session_authorization".into(), user.into());
+        settings.initial.extend(connections_max.map(|count| ("max_connections".into(), count.to_string())));
+        for (name, value) in parameters {
+            let name = check_changeable(name)?;
+            match settings.checked(&name, value) {
+                // The transaction that they would be for ends before the first statement.
+                Ok(_) if is_mode(&name) => {}
+                Ok(value) => _ = settings.initial.insert(name, value),
+                Err(error) if name == "client_encoding" => warning = Some(error),
+                Err(error) => return Err(error),
+            }
+        }
+        settings.changed();
+        settings.modes = settings.derived.default_modes;
+        Ok((settings, warning))
+    }
+
+    fn checked(&self, name: &str, value: &str) -> Result<String> {
+        checked(name, value, &|name| self.get(name))
+    }
+
+    /// The value of a setting in its own spelling, or 42704.
+    pub fn show(&self, name: &str) -> Result<String> {
+        let name = canonical(name);
+        self.get(&name).ok_or_else(|| unknown(&name))
+    }
+
+    /// The value of a setting, if it is known.
+    pub fn get(&self, name: &str) -> Option<String> {
+        self.value(&canonical(name)).map(str::to_string)
+    }
+
+    fn value(&self, name: &str) -> Option<&str> {
+        let on_or_off = |on: bool| Some(if on { "on" } else { "off" });
+        match name {
+            "transaction_isolation" => Some(self.modes.isolation.unwrap_or(Isolation::RepeatableRead).name()),
+            "transaction_read_only" => on_or_off(self.modes.read_only),
+            "transaction_deferrable" => on_or_off(self.modes.deferrable),
+            _ => self.entries.get(name).map(|entry| entry.value.as_str()).or_else(|| self.initial_value(name)),
+        }
+    }
+
+    fn initial_value(&self, name: &str) -> Option<&str> {
+        let default = || definition(name).map(|definition| definition.default);
+        let empty = || self.custom.contains(name).then_some("");
+        self.initial.get(name).map(String::as_str).or_else(default).or_else(empty)
+    }
+
+    /// What RESET goes back to, where that is not the default.
+    pub fn initial(&self) -> &BTreeMap<String, String> {
+        &self.initial
+    }
+
+    /// Sets a value; `None` goes back to the session's initial one. The old value comes back when the transaction rolls back, and
+    /// after it ends in any way if `local`. `has_queried`: the transaction has run a query, so most of its modes are fixed.
+    pub fn set(&mut self, name: &str, value: Option<&str>, local: bool, has_queried: bool) -> Result<()> {
+        let name = check_changeable(name)?;
+        let value = value.map(|value| self.checked(&name, value)).transpose()?;
+        if is_mode(&name) {
+            return self.set_mode(&name, value.as_deref(), has_queried);
+        }
+        let initial = self.initial_value(&name).unwrap_or_default().to_string();
+        let is_reset = value.is_none() && !local;
+        let value = value.unwrap_or_else(|| initial.clone());
+        if !is_reset {
+            self.check_room(&name, &value)?;
+        }
+        self.save(&name);
+        if is_reset {
+            self.entries.remove(&name);
+        } else {
+            let before = self.entries.remove(&name).map_or(initial, |entry| entry.lasting);
+            self.entries.insert(name, Entry { lasting: if local { before } else { value.clone() }, value });
+        }
+        self.changed();
+        Ok(())
+    }
+
+    /// Admits one more value, and makes a custom name known.
+    fn check_room(&mut self, name: &str, value: &str) -> Result<()> {
+        let is_new = definition(name).is_none() && !self.custom.contains(name);
+        let is_full = |settings: &Settings| {
+            let entries = settings.entries.iter().map(|(name, entry)| saved_bytes(name, Some(entry)));
+            let bytes = entries.chain(settings.custom.iter().map(String::len)).sum::<usize>() + settings.saved_bytes;
+            bytes + 2 * (name.len() + value.len()) > limits::SESSION_SETTINGS_BYTES_MAX
+                || is_new && settings.custom.len() >= limits::CUSTOM_SETTINGS_MAX
+        };
+        if is_full(self) {
+            // Names without a value are forgotten rather than kept in the way.
+            self.custom.retain(|known| known == name || self.entries.contains_key(known));
+            self.version += 1;
+        }
+        if is_full(self) {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many or too long configuration parameters")
+                .with_hint("RESET those that are not needed, and end the transaction."));
+        }
+        if is_new {
+            self.custom.insert(name.to_string());
+        }
+        Ok(())
+    }
+
+    /// Before a setting changes.
+    fn save(&mut self, name: &str) {
+        let saved = self.savepoints.last_mut().map_or(&mut self.saved, |(saved, _)| saved);
+        let entry = self.entries.get(name);
+        if !saved.contains_key(name) {
+            self.saved_bytes += saved_bytes(name, entry);
+            saved.insert(name.to_string(), entry.cloned());
+        }
+    }
+
+    fn set_mode(&mut self, name: &str, value: Option<&str>, has_queried: bool) -> Result<()> {
+        let (mut modes, default) = (self.modes, self.derived.default_modes);
+        let is_fixed = has_queried || !self.savepoints.is_empty();
+        let too_late = |what: &str| {
+            let message = match has_queried {
+                true => format!("{what} before any query"),
+                false => format!("{what} outside any savepoint"),
+            };
+            Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message).with_hint("Give the modes with BEGIN."))
+        };
+        match name {
+            "transaction_isolation" => {
+                modes.isolation = value.map_or(default.isolation, Isolation::named);
+                // A client that has named no level counts on PostgreSQL's default.
+                let level = |modes: Modes| modes.isolation.unwrap_or(Isolation::ReadCommitted);
+                if is_fixed && level(modes) != level(self.modes) {
+                    return too_late("SET TRANSACTION ISOLATION LEVEL must be called");
+                }
+            }
+            "transaction_read_only" => {
+                modes.read_only = value.map_or(default.read_only, |value| value == "on");
+                if is_fixed && self.modes.read_only && !modes.read_only {
+                    return too_late("transaction read-write mode must be set");
+                }
+            }
+            _ if is_fixed => return too_late("SET TRANSACTION [NOT] DEFERRABLE must be called"),
+            _ => modes.deferrable = value.map_or(default.deferrable, |value| value == "on"),
+        }
+        self.set_modes(modes);
+        Ok(())
+    }
+
+    /// Those of the current transaction.
+    pub fn modes(&self) -> Modes {
+        self.modes
+    }
+
+    /// For a transaction that takes over the modes of the one before it.
+    pub fn set_modes(&mut self, modes: Modes) {
+        self.version += u64::from(self.modes != modes);
+        self.modes = modes;
+    }
+
+    /// Whether the current transaction, or the next one if none is open, must not write.
+    pub fn is_read_only(&self) -> bool {
+        self.modes.read_only
+    }
+
+    /// The session's timeouts.
+    pub fn limits(&self) -> Limits {
+        self.derived.limits
+    }
+
+    /// What statements may hold.
+    pub fn memory(&self) -> MemoryLimits {
+        self.derived.memory
+    }
+
+    /// The schemas that unqualified names are looked up in, `"$user"` resolved.
+    pub fn search_path(&self) -> &Rc<[String]> {
+        &self.derived.search_path
+    }
+
+    /// How values are read and written as text. It does not say what `now` means.
+    pub fn style(&self) -> &Style {
+        &self.derived.style
+    }
+
+    /// Whether `client_min_messages` lets a message of this severity through.
+    pub fn wants(&self, severity: &str) -> bool {
+        !matches!(
+            (severity, self.value("client_min_messages")),
+            ("NOTICE", Some("warning" | "error")) | ("WARNING", Some("error"))
+        )
+    }
+
+    fn changed(&mut self) {
+        self.version += 1;
+        let text = |name: &str| self.value(name).unwrap_or_default();
+        // 0 and -1 mean that there is no limit.
+        let duration = |name| duration_millis(text(name)).filter(|&millis| millis > 0).map(Duration::from_millis);
+        let bytes = |name| size_kib(text(name)).and_then(|kib| u64::try_from(kib).ok()).map(|kib| kib << 10);
+        let level = "default_transaction_isolation";
+        let is_level_named = self.entries.contains_key(level) || self.initial.contains_key(level);
+        let resolved = |name: String| if name == "$user" { text("session_authorization").to_string() } else { name };
+        self.derived = Derived {
+            limits: Limits {
+                statement: duration("statement_timeout"),
+                lock: duration("lock_timeout"),
+                idle_in_transaction: duration("idle_in_transaction_session_timeout"),
+                idle_session: duration("idle_session_timeout"),
+            },
+            memory: MemoryLimits {
+                work: bytes("work_mem").map_or(usize::MAX, |bytes| bytes as usize),
+                temporary: bytes("temp_file_limit").unwrap_or(u64::MAX),
+            },
+            default_modes: Modes {
+                isolation: Isolation::named(text(level)).filter(|_| is_level_named),
+                read_only: text("default_transaction_read_only") == "on",
+                deferrable: text("default_transaction_deferrable") == "on",
+            },
+            search_path: schema_names(text("search_path")).into_iter().flatten().map(resolved).collect(),
+            style: self.chosen_style(),
+        };
+    }
+
+    fn chosen_style(&self) -> Style {
+        let text = |name: &str| self.value(name).unwrap_or_default();
+        Style {
+            bytea: if text("bytea_output") == "escape" { ByteaOutput::Escaped } else { ByteaOutput::Hexadecimal },
+            extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
+            date_order: match text("DateStyle").rsplit(' ').next() {
+                Some("DMY") => DateOrder::DayMonthYear,
+                Some("YMD") => DateOrder::YearMonthDay,
+                _ => DateOrder::MonthDayYear,
+            },
+            interval: match text("IntervalStyle") {
+                "postgres_verbose" => IntervalStyle::PostgresVerbose,
+                "sql_standard" => IntervalStyle::SqlStandard,
+                "iso_8601" => IntervalStyle::Iso8601,
+                _ => IntervalStyle::Postgres,
+            },
+            array_nulls: text("array_nulls") == "on",
+            zone: Zone::named(text("TimeZone")).unwrap_or_default(),
+            now_micros: 0,
+        }
+    }
+
+    /// Grows with every change of a value.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// RESET ALL. It leaves the modes of the transaction alone.
+    pub fn reset_all(&mut self) {
+        for name in self.entries.keys().cloned().collect::<Vec<_>>() {
+            self.save(&name);
+        }
+        self.entries.clear();
+        self.changed();
+    }
+
+    /// A savepoint was made.
+    pub fn savepoint(&mut self) {
+        self.savepoints.push((Saved::new(), self.modes.read_only));
+    }
+
+    /// All savepoints but the first `kept` were released. What was set since stays, except READ ONLY, as in PostgreSQL.
+    pub fn release(&mut self, kept: usize) {
+        while self.savepoints.len() > kept
+            && let Some((released, read_only)) = self.savepoints.pop()
+        {
+            self.set_modes(Modes { read_only, ..self.modes });
+            let outer = self.savepoints.last_mut().map_or(&mut self.saved, |(saved, _)| saved);
+            for (name, entry) in released {
+                match outer.contains_key(&name) {
+                    true => self.saved_bytes -= saved_bytes(&name, entry.as_ref()),
+                    false => _ = outer.insert(name, entry),
+                }
+            }
+        }
+    }
+
+    /// Undoes what was set since the last of the first `kept` savepoints, or with 0 in the whole transaction, which stays open.
+    pub fn roll_back_to(&mut self, kept: usize) {
+        self.release(kept);
+        let saved = match self.savepoints.last_mut() {
+            Some((saved, read_only)) => {
+                self.version += u64::from(std::mem::replace(&mut self.modes.read_only, *read_only) != *read_only);
+                std::mem::take(saved)
+            }
+            None => std::mem::take(&mut self.saved),
+        };
+        if saved.is_empty() {
+            return;
+        }
+        for (name, entry) in saved {
+            self.saved_bytes -= saved_bytes(&name, entry.as_ref());
+            match entry {
+                Some(entry) => self.entries.insert(name, entry),
+                None => self.entries.remove(&name),
+            };
+        }
+        self.changed();
+    }
+
+    /// The transaction ended: local values go, and after a rollback all values go back.
+    pub fn end_transaction(&mut self, committed: bool) {
+        self.release(0);
+        if !self.saved.is_empty() {
+            if committed {
+                self.keep_lasting();
+            } else {
+                self.roll_back_to(0);
+            }
+        }
+        self.set_modes(self.derived.default_modes);
+    }
+
+    fn keep_lasting(&mut self) {
+        self.saved_bytes = 0;
+        for name in std::mem::take(&mut self.saved).into_keys() {
+            if let Some(entry) = self.entries.get_mut(&name) {
+                entry.value.clone_from(&entry.lasting);
+            }
+        }
+        self.changed();
+    }
+
+    /// Every setting with its value, for SHOW ALL, sorted by name.
+    pub fn all(&self) -> Vec<(String, String)> {
+        let given = self.initial.keys().chain(self.entries.keys()).chain(&self.custom).map(String::as_str);
+        let names: BTreeSet<&str> = DEFINITIONS.iter().map(|definition| definition.name).chain(given).collect();
+        self.with_values(names.into_iter())
+    }
+
+    /// Those that clients are told of.
+    pub fn reported(&self) -> Vec<(String, String)> {
+        self.with_values(DEFINITIONS.iter().filter(|definition| definition.reported).map(|definition| definition.name))
+    }
+
+    fn with_values<'a>(&self, names: impl Iterator<Item = &'a str>) -> Vec<(String, String)> {
+        names.map(|name| (name.to_string(), self.value(name).unwrap_or_default().to_string())).collect()
+    }
+}
+
+fn is_mode(name: &str) -> bool {
+    matches!(name, "transaction_isolation" | "transaction_read_only" | "transaction_deferrable")
+}
+
+fn saved_bytes(name: &str, entry: Option<&Entry>) -> usize {
+    ENTRY_BYTES + name.len() + entry.map_or(0, |entry| entry.value.len() + entry.lasting.len())
+}
+
+#[cfg(test)]
+mod tests;

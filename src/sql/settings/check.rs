@@ -1,0 +1,213 @@
+//! Whether a setting takes a value, and how the value is kept and shown.
+
+use super::{
+    definitions::{Kind, canonical, definition, unknown},
+    units::{SIZE_UNITS, duration_millis, shown_duration, shown_size, size_kib},
+};
+use crate::{
+    base::{
+        datetime::Zone,
+        limits,
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+        value::{Interval, Value},
+    },
+    error::{Error, Result},
+    sql::names,
+};
+
+/// Fails unless there can be a setting of this name that a session may change; gives the name as it is kept.
+pub(crate) fn check_changeable(name: &str) -> Result<String> {
+    check_length(name)?;
+    let name = canonical(name);
+    let is_identifier = |part: &str| {
+        let is_letter = |c: char| c.is_ascii_alphabetic() || c == '_' || !c.is_ascii();
+        part.starts_with(is_letter) && part.chars().all(|c| is_letter(c) || c.is_ascii_digit() || c == '$')
+    };
+    match definition(&name).map(|found| found.kind) {
+        Some(Kind::ReadOnly) => {
+            Err(Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed")))
+        }
+        None if !name.contains('.') => Err(unknown(&name)),
+        None if !name.split('.').all(is_identifier) => {
+            Err(Error::new(SqlState::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
+                .with_hint("Write a custom name as two or more identifiers separated by dots."))
+        }
+        _ => Ok(name),
+    }
+}
+
+fn check_length(text: &str) -> Result<()> {
+    if text.len() <= limits::SETTING_BYTES_MAX {
+        return Ok(());
+    }
+    let message = format!("a configuration parameter may have at most {} bytes", limits::SETTING_BYTES_MAX);
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message))
+}
+
+/// The value as it is kept, or why not. `name` comes from [`check_changeable`]; `current` gives the session's present values.
+pub(crate) fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>) -> Result<String> {
+    check_length(value)?;
+    let Some(definition) = definition(name) else { return Ok(value.to_string()) };
+    let out_of_range = |low: String, high: String| {
+        let message = format!("{value} is outside the valid range for parameter \"{name}\" ({low} .. {high})");
+        Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
+    };
+    match definition.kind {
+        Kind::Text | Kind::ReadOnly => text_value(name, value, current),
+        Kind::Encoding if is_utf8(value) => Ok("UTF8".to_string()),
+        Kind::Encoding => {
+            Err(invalid(name, value).with_hint("Text is UTF8 both ways. Set the client, or its terminal, to that."))
+        }
+        Kind::Locale => locale(name, value),
+        Kind::Bool => on_or_off(value).map(str::to_string).ok_or_else(|| {
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("parameter \"{name}\" requires a Boolean value"))
+        }),
+        Kind::Integer(low, high) => match value.trim().parse::<i64>().map_err(|_| invalid(name, value))? {
+            number if (low..=high).contains(&number) => Ok(number.to_string()),
+            _ => out_of_range(low.to_string(), high.to_string()),
+        },
+        Kind::Real(low, high) => match value.trim().parse::<f64>().map_err(|_| invalid(name, value))? {
+            number if (low..=high).contains(&number) => Ok(number.to_string()),
+            _ => out_of_range(format!("{low:?}"), format!("{high:?}")),
+        },
+        Kind::Size { least } => match size_kib(value).ok_or_else(|| invalid(name, value).with_hint(SIZE_UNITS))? {
+            size if (least..=i64::from(i32::MAX)).contains(&size) => Ok(shown_size(size)),
+            _ => out_of_range(format!("{least} kB"), format!("{} kB", i32::MAX)),
+        },
+        Kind::Duration => duration_millis(value).map(shown_duration).ok_or_else(|| {
+            invalid(name, value).with_hint("Give 0 to 2147483647 ms; the units are us, ms, s, min, h and d.")
+        }),
+        Kind::Word(words) => word(name, value, words, &[]),
+        Kind::Only(words, missing) => word(name, value, words, missing),
+    }
+}
+
+fn invalid(name: &str, value: &str) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": \"{value}\""))
+}
+
+fn word(name: &str, value: &str, words: &[&str], missing: &[&str]) -> Result<String> {
+    let is_meant = |word: &&&str| word.eq_ignore_ascii_case(value.trim()) || on_or_off(value) == Some(**word);
+    let hint = || format!("Available values: {}.", words.join(", "));
+    match (words.iter().find(is_meant), missing.iter().find(is_meant)) {
+        (Some(&"serializable"), _) => Err(Error::unsupported("isolation level SERIALIZABLE")
+            .with_hint("Use REPEATABLE READ, which is snapshot isolation.")),
+        (Some(word), _) => Ok(word.to_string()),
+        (None, Some(word)) => Err(Error::unsupported(format!("{name} = {word}")).with_hint(hint())),
+        (None, None) => Err(invalid(name, value).with_hint(hint())),
+    }
+}
+
+/// American English differs from C in its currency only.
+fn locale(name: &str, value: &str) -> Result<String> {
+    match value.split('.').next().unwrap_or_default() {
+        "" | "C" | "POSIX" => Ok(value.to_string()),
+        "en_US" if name != "lc_monetary" => Ok(value.to_string()),
+        _ => Err(invalid(name, value).with_hint("Messages, numbers and dates follow the locale C only.")),
+    }
+}
+
+/// Whether it is a name of UTF8, or of no encoding in particular.
+fn is_utf8(encoding: &str) -> bool {
+    let plain: String = encoding.chars().filter(char::is_ascii_alphanumeric).collect();
+    ["utf8", "unicode", "sqlascii"].iter().any(|known| plain.eq_ignore_ascii_case(known))
+}
+
+fn text_value(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>) -> Result<String> {
+    let refused = |hint: &str| invalid(name, value).with_hint(hint.to_string());
+    match name {
+        "TimeZone" => time_zone(value).map(|zone| zone.to_string()).ok_or_else(|| {
+            refused("Give a name such as Europe/Berlin, hours east of UTC, or an interval without days and months.")
+        }),
+        "DateStyle" => date_style(value, &current(name).unwrap_or_default())
+            .ok_or_else(|| refused("The only style is ISO, with one of the orders MDY, DMY and YMD.")),
+        "search_path" => match schema_names(value) {
+            Some(_) => Ok(value.to_string()),
+            None => Err(refused("Give names of schemas, separated by commas.")),
+        },
+        "application_name" => {
+            let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
+            Ok(names::cut(value.to_string()).bytes().map(printable).collect())
+        }
+        "role" if value == "none" => Ok(value.to_string()),
+        "role" | "session_authorization" if current("session_authorization").as_deref() != Some(value) => {
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{value}\" does not exist"))
+                .with_hint("A session knows only the role that it connected as."))
+        }
+        _ => Ok(value.to_string()),
+    }
+}
+
+/// An interval counts east of UTC, unlike the offset of a POSIX zone.
+fn time_zone(value: &str) -> Option<Zone> {
+    let lower = value.trim().to_ascii_lowercase();
+    let Some(quoted) = lower.strip_prefix("interval") else { return Zone::from_setting(value) };
+    let written = quoted.trim_start().strip_prefix('\'')?.strip_suffix('\'')?;
+    match text::parse(written, DataType::of(TypeKind::Interval)).ok()? {
+        Value::Interval(Interval { months: 0, days: 0, micros }) => {
+            let seconds = i32::try_from(micros / 1_000_000).ok()?;
+            (seconds.unsigned_abs() <= 24 * 3600).then(|| Zone::fixed(seconds))
+        }
+        _ => None,
+    }
+}
+
+/// ISO is the only output style; the input order may be any, and stays if none is named.
+fn date_style(value: &str, current: &str) -> Option<String> {
+    let (mut order, mut unnamed) = (None, current.rsplit(' ').next().filter(|order| !order.is_empty()));
+    for part in value.split(',').map(str::trim) {
+        let named = match part.to_ascii_uppercase().as_str() {
+            "ISO" => continue,
+            "DEFAULT" => {
+                unnamed = None;
+                continue;
+            }
+            "YMD" => "YMD",
+            "DMY" | "EURO" | "EUROPEAN" => "DMY",
+            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => "MDY",
+            _ => return None,
+        };
+        if order.replace(named).is_some_and(|before| before != named) {
+            return None;
+        }
+    }
+    Some(format!("ISO, {}", order.or(unnamed).unwrap_or("MDY")))
+}
+
+/// Any unambiguous beginning of a word for true or false counts.
+fn on_or_off(value: &str) -> Option<&'static str> {
+    let value = value.trim().to_ascii_lowercase();
+    let begins = |words: [&str; 4]| words.iter().any(|word| word.starts_with(&value));
+    match (begins(["on", "true", "yes", "1"]), begins(["off", "false", "no", "0"])) {
+        (true, false) => Some("on"),
+        (false, true) => Some("off"),
+        _ => None,
+    }
+}
+
+/// The names in a value of `search_path`, folded unless they are quoted; `None` if it is not a list.
+pub(crate) fn schema_names(list: &str) -> Option<Vec<String>> {
+    let (mut found, mut rest) = (Vec::new(), list.trim_ascii());
+    while !rest.is_empty() {
+        let mut name = String::new();
+        if rest.starts_with('"') {
+            while let Some(inside) = rest.strip_prefix('"') {
+                let (part, after) = inside.split_once('"')?;
+                name.push_str(part);
+                name.extend(after.starts_with('"').then_some('"'));
+                rest = after;
+            }
+        } else {
+            let end = rest.find(|c: char| c == ',' || c.is_ascii_whitespace()).unwrap_or(rest.len());
+            let (bare, after) = rest.split_at_checked(end).filter(|(bare, _)| !bare.is_empty())?;
+            (name, rest) = (bare.to_ascii_lowercase(), after);
+        }
+        found.push(names::cut(name));
+        if !rest.is_empty() {
+            rest = rest.trim_ascii_start().strip_prefix(',').filter(|more| !more.is_empty())?.trim_ascii_start();
+        }
+    }
+    Some(found)
+}

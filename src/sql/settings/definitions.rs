@@ -1,0 +1,153 @@
+//! The list of settings.
+
+use crate::{
+    base::{limits, sqlstate::SqlState},
+    error::Error,
+};
+
+/// How a value is checked and shown.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Kind {
+    /// Text, which some settings check in a way of their own.
+    Text,
+    /// on/off, true/false, yes/no, 1/0; shown as on or off.
+    Bool,
+    /// A whole number within limits.
+    Integer(i64, i64),
+    /// A number within limits.
+    Real(f64, f64),
+    /// Milliseconds, with units ms, s, min, h, d; shown with the largest unit that is exact.
+    Duration,
+    /// Kibibytes, with units B, kB, MB, GB, TB; shown with the largest unit that is exact. At least so many; -1 is for none, if
+    /// there may be none.
+    Size { least: i64 },
+    /// One of these words.
+    Word(&'static [&'static str]),
+    /// One of the first words; the others are values of PostgreSQL that are not implemented.
+    Only(&'static [&'static str], &'static [&'static str]),
+    /// The name of a locale that formats as C does.
+    Locale,
+    /// The encoding of text, of which there is one.
+    Encoding,
+    /// Cannot be set.
+    ReadOnly,
+}
+
+/// One setting as it is defined.
+pub(crate) struct Definition {
+    pub name: &'static str,
+    pub default: &'static str,
+    pub(super) kind: Kind,
+    /// Whether clients are told of changes (ParameterStatus).
+    pub reported: bool,
+}
+
+const fn setting(name: &'static str, default: &'static str, kind: Kind) -> Definition {
+    Definition { name, default, kind, reported: false }
+}
+
+const fn reported(name: &'static str, default: &'static str, kind: Kind) -> Definition {
+    Definition { name, default, kind, reported: true }
+}
+
+const ISOLATION_LEVELS: &[&str] = &["serializable", "repeatable read", "read committed", "read uncommitted"];
+const MESSAGE_LEVELS: &[&str] =
+    &["debug5", "debug4", "debug3", "debug2", "debug1", "debug", "log", "info", "notice", "warning", "error"];
+
+/// The version of PostgreSQL whose behaviour clients may expect.
+const SERVER_VERSION: &str = "15.0 (distdb)";
+
+/// Every setting that has a name of its own; any name with a dot in it may be set too.
+pub(crate) const DEFINITIONS: &[Definition] = &[
+    reported("DateStyle", "ISO, MDY", Kind::Text),
+    reported("IntervalStyle", "postgres", Kind::Word(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"])),
+    reported("TimeZone", "UTC", Kind::Text),
+    reported("application_name", "", Kind::Text),
+    setting("array_nulls", "on", Kind::Bool),
+    setting("backslash_quote", "safe_encoding", Kind::Only(&["safe_encoding", "on"], &["off"])),
+    setting("bytea_output", "hex", Kind::Word(&["hex", "escape"])),
+    setting("check_function_bodies", "on", Kind::Bool),
+    reported("client_encoding", "UTF8", Kind::Encoding),
+    setting("client_min_messages", "notice", Kind::Word(MESSAGE_LEVELS)),
+    setting("client_connection_check_interval", "0", Kind::Duration),
+    setting("constraint_exclusion", "partition", Kind::Word(&["partition", "on", "off"])),
+    setting("cursor_tuple_fraction", "0.1", Kind::Real(0.0, 1.0)),
+    setting("default_table_access_method", "heap", Kind::Word(&["heap"])),
+    setting("default_tablespace", "", Kind::Word(&["", "pg_default"])),
+    setting("default_transaction_deferrable", "off", Kind::Bool),
+    setting("default_transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
+    reported("default_transaction_read_only", "off", Kind::Bool),
+    setting("enable_hashagg", "on", Kind::Bool),
+    setting("enable_hashjoin", "on", Kind::Bool),
+    setting("enable_indexscan", "on", Kind::Bool),
+    setting("enable_mergejoin", "on", Kind::Bool),
+    setting("enable_nestloop", "on", Kind::Bool),
+    setting("enable_seqscan", "on", Kind::Bool),
+    setting("enable_sort", "on", Kind::Bool),
+    setting("extra_float_digits", "1", Kind::Integer(-15, 3)),
+    setting("idle_in_transaction_session_timeout", "0", Kind::Duration),
+    setting("idle_session_timeout", "0", Kind::Duration),
+    reported("in_hot_standby", "off", Kind::ReadOnly),
+    reported("integer_datetimes", "on", Kind::ReadOnly),
+    reported("is_superuser", "on", Kind::ReadOnly),
+    setting("jit", "off", Kind::Bool),
+    setting("lc_collate", "C", Kind::ReadOnly),
+    setting("lc_ctype", "C", Kind::ReadOnly),
+    setting("lc_messages", "C", Kind::Locale),
+    setting("lc_monetary", "C", Kind::Locale),
+    setting("lc_numeric", "C", Kind::Locale),
+    setting("lc_time", "C", Kind::Locale),
+    setting("lock_timeout", "0", Kind::Duration),
+    setting("maintenance_work_mem", "64MB", Kind::Size { least: 1024 }),
+    setting("max_connections", "1000", Kind::ReadOnly),
+    setting("max_identifier_length", "63", Kind::ReadOnly),
+    setting("max_index_keys", "32", Kind::ReadOnly),
+    setting("max_parallel_workers_per_gather", "2", Kind::Integer(0, 1024)),
+    setting("password_encryption", "scram-sha-256", Kind::Word(&["md5", "scram-sha-256"])),
+    setting("quote_all_identifiers", "off", Kind::Only(&["off"], &["on"])),
+    setting("random_page_cost", "4", Kind::Real(0.0, f64::MAX)),
+    setting("role", "none", Kind::Text),
+    setting("row_security", "on", Kind::Bool),
+    setting("search_path", "\"$user\", public", Kind::Text),
+    reported("server_encoding", "UTF8", Kind::ReadOnly),
+    reported("server_version", SERVER_VERSION, Kind::ReadOnly),
+    setting("server_version_num", "150000", Kind::ReadOnly),
+    reported("session_authorization", "", Kind::Text),
+    reported("standard_conforming_strings", "on", Kind::Word(&["on"])),
+    setting("statement_timeout", "0", Kind::Duration),
+    setting("synchronize_seqscans", "on", Kind::Bool),
+    setting("synchronous_commit", "on", Kind::Word(&["on", "local", "remote_write", "remote_apply"])),
+    setting("timezone_abbreviations", "Default", Kind::Only(&["Default"], &["Australia", "India"])),
+    setting("transaction_deferrable", "off", Kind::Bool),
+    setting("transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
+    setting("transaction_read_only", "off", Kind::Bool),
+    setting("temp_file_limit", "16GB", Kind::Size { least: -1 }),
+    setting("work_mem", "64MB", Kind::Size { least: 64 }),
+    setting("xmloption", "content", Kind::Word(&["content", "document"])),
+];
+
+pub(crate) fn definition(name: &str) -> Option<&'static Definition> {
+    DEFINITIONS.iter().find(|definition| definition.name.eq_ignore_ascii_case(name))
+}
+
+/// The name as it is defined; names with a dot are lower case.
+pub(crate) fn canonical(name: &str) -> String {
+    match definition(name) {
+        Some(definition) => definition.name.to_string(),
+        None => name.to_ascii_lowercase(),
+    }
+}
+
+pub(crate) fn unknown(name: &str) -> Error {
+    let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""));
+    // To compare takes as long as the names are together.
+    let known = DEFINITIONS.iter().filter(|_| name.len() <= limits::IDENTIFIER_BYTES_MAX);
+    let near = known.map(|definition| (strsim::levenshtein(name, definition.name), definition.name)).min();
+    match near {
+        // One mistake in three letters; more make another word.
+        Some((distance, near)) if 3 * distance <= name.len() => {
+            error.with_hint(format!("Perhaps you meant \"{near}\"."))
+        }
+        _ => error,
+    }
+}

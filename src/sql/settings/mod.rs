@@ -1,0 +1,12 @@
+//! Session settings as they are defined: names, defaults, and which values they take. A session's values are the coordinator's.
+//!
+//! A value is honoured or refused. Settings that only tune PostgreSQL's planner, or concern objects that do not exist here, cannot
+//! change a result: they are checked and remembered, because drivers and dumps set them on every connection.
+
+mod check;
+mod definitions;
+mod units;
+
+pub(crate) use check::{check_changeable, checked, schema_names};
+pub(crate) use definitions::{DEFINITIONS, canonical, definition, unknown};
+pub(crate) use units::{duration_millis, size_kib};
