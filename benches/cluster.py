@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Measures a cluster of three nodes on this machine, beside three members of etcd 3.4, and prints the figures.
 
-    benches/cluster.py [--seconds 20] [--faults 24] [--only insert,resume,scatter,scaling,idle] [--bin target/release]
+    benches/cluster.py [--seconds 20] [--faults 24] [--only insert,resume,scatter,scaling,idle] [--bin target/dist]
                        [--keep] [--real-time]
 
 insert   durable single-row INSERTs by 64 clients, spread over the nodes, against as many Puts spread over etcd's members,
@@ -13,7 +13,7 @@ scatter  the processor time that each node spends on counts of a whole table, ag
 scaling  how many times as fast as on one core such a count is with more cores or nodes, as far as there are processors for them
 idle     the processor time of each node when nobody asks for anything
 
-It needs `cargo build --release --workspace` and, for insert, Debian's etcd-server.
+It needs `cargo build --profile dist --workspace` and, for insert, Debian's etcd-server.
 --real-time gives servers and clients real-time priority, so that other work on the machine does not count. But the kernel's
 own workers, which flush disks, then wait until a processor is idle.
 """
@@ -321,7 +321,7 @@ def main():
     parser.add_argument('--seconds', type=float, default=20)
     parser.add_argument('--faults', type=int, default=24)
     parser.add_argument('--only', default='insert,resume,scatter,scaling,idle')
-    parser.add_argument('--bin', default=os.path.join(ROOT, 'target', 'release'), help='where distdb and loadtest are')
+    parser.add_argument('--bin', default=os.path.join(ROOT, 'target', 'dist'), help='where distdb and loadtest are')
     parser.add_argument('--keep', action='store_true', help='keep data and logs')
     parser.add_argument('--real-time', action='store_true', help='run with real-time priority; takes root')
     options = parser.parse_args()

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Measures the figures of benches/README.md against PostgreSQL 15, in one run, and prints the ratios.
+# Measures the figures of docs/performance.md against PostgreSQL 15, in one run, and prints the ratios.
 #
 #   benches/compare.sh [--seconds N] [--memory-mib N] [--only select,insert,tpcb,copy,beside,group,local,memory,idle] [--keep]
 #
-# It starts PostgreSQL (Debian's package, defaults but for shared_buffers) and target/release/distdb, each in a new folder
+# It starts PostgreSQL (Debian's package, defaults but for shared_buffers) and target/dist/distdb, each in a new folder
 # on the same file system and on a loopback port of its own, shows every command and its output, and ends both.
 # Both are up all the time; only one is asked at a time. Durability is on: synchronous_commit, fsync; distdb knows no other way.
 set -euo pipefail
@@ -20,9 +20,9 @@ while [ $# -gt 0 ]; do
 done
 
 bin=/usr/lib/postgresql/15/bin
-distdb=${DISTDB_BIN:-target/release/distdb}
+distdb=${DISTDB_BIN:-target/dist/distdb}
 [ -x $bin/postgres ] || { echo "PostgreSQL 15 is missing: apt-get install postgresql-15"; exit 1; }
-[ -x $distdb ] || { echo "build first: cargo build --release --workspace"; exit 1; }
+[ -x $distdb ] || { echo "build first: cargo build --profile dist --workspace"; exit 1; }
 export PATH=$bin:$PATH PGOPTIONS=
 work=$(mktemp -d "${BENCH_DIR:-/var/tmp}/distdb-bench.XXXXXX")
 chmod 755 "$work"

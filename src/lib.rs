@@ -1,4 +1,12 @@
-#![doc = include_str!("README.md")]
+//! distdb is a distributed SQL database that speaks the PostgreSQL protocol. This crate embeds a node in a Rust program.
+//!
+//! - [`Client::open`] starts a node in a directory, without opening any port, and runs SQL on it.
+//! - [`Node::start`] starts one from a [`Config`], for several clients and threads or as a key-value store.
+//! - Queries return [`Row`]s of [`Value`]s. Every failure is an [`Error`] with a SQLSTATE.
+//!
+//! [`node`] has a complete example. The manual is in the repository's `docs` directory: `library.md` covers embedding, and
+//! `architecture.md` the internal modules, which are hidden here.
+
 #![cfg_attr(not(test), deny(clippy::disallowed_methods, clippy::disallowed_types))]
 
 #[doc(hidden)]

@@ -14,7 +14,7 @@
 //! not; a peer that breaks the protocol loses its connection, never more; nothing here waits for a handler.
 //!
 //! Start at [`Transport`]. Then: `link.rs` (connecting on demand), `caller.rs` and `answerer.rs` (the two sides of a
-//! connection), `outbox.rs` (what waits to be sent), `frame` (bytes), `quic` and `simulated.rs` (what carries them).
+//! connection), `outbox.rs` (what waits to be sent), `frame` (bytes), `quic` and `simulated` (what carries them).
 
 mod answerer;
 pub mod authority;

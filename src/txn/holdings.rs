@@ -1,6 +1,6 @@
 //! Which partitions of SQL tables a tablet holds, and since when.
 //!
-//! Partitions go from one tablet to another while they are read and written (`coordinator/handover.rs`). Who has an old picture
+//! Partitions go from one tablet to another while they are read and written (`coordinator/reshape.rs`). Who has an old picture
 //! of the catalog, or an old snapshot with a new picture, would look for rows where they are not. So each tablet keeps a row
 //! about itself beside its tables' rows, which changes in the same transaction as the catalog: it is replicated, versioned and
 //! decided like any other. Whoever reads or writes is checked against it, and never against a catalog.

@@ -24,15 +24,15 @@ fn people(rows: Vec<Row>) -> Vec<String> {
     shown
 }
 
-/// What the README shows is what the documentation of the module runs.
+/// The manual's examples are lines of the module's documentation test.
 #[test]
-fn the_readme_shows_what_is_tested() {
+fn the_manual_shows_what_is_tested() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let (readme, module) = (read("README.md"), read("src/node/mod.rs"));
-    let (_, example) = readme.split_once("```rust\n").unwrap();
-    let (example, _) = example.split_once("```").unwrap();
+    let (manual, module) = (read("docs/library.md"), read("src/node/mod.rs"));
     let tested: Vec<&str> = module.lines().filter_map(|line| line.strip_prefix("//!")).map(str::trim).collect();
-    for line in example.lines() {
+    let examples: Vec<&str> = manual.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    assert!(!examples.is_empty());
+    for line in examples.iter().flat_map(|example| example.lines()) {
         assert!(tested.contains(&line.trim()), "{line}");
     }
 }

@@ -3,9 +3,12 @@
 use crate::{ROWS, TOP, source::Finding};
 use std::{fs, path::Path};
 
+/// The page that describes every module.
+const MAP: &str = "docs/architecture.md";
+
 pub fn check_tree(root: &Path) -> Vec<Finding> {
     let ignored = fs::read_to_string(root.join(".gitignore")).unwrap_or_default();
-    let map = fs::read_to_string(root.join("src/README.md")).unwrap_or_default();
+    let map = fs::read_to_string(root.join(MAP)).unwrap_or_default();
     let mut findings = check_top(&names(root), &ignored);
     findings.extend(check_src(&names(&root.join("src")), &map));
     findings.extend(check_manifest(&fs::read_to_string(root.join("Cargo.toml")).unwrap_or_default()));
@@ -44,18 +47,14 @@ fn check_src(names: &[String], map: &str) -> Vec<Finding> {
     let mut findings = Vec::new();
     for name in names {
         let area = name.strip_suffix(".rs").unwrap_or(name);
-        let listed = ROWS.iter().any(|(row, _)| *row == area) || ["lib", "testing", "README.md"].contains(&area);
+        let listed = ROWS.iter().any(|(row, _)| *row == area) || ["lib", "testing"].contains(&area);
         if !listed {
             findings.push(finding(
                 &format!("src/{name}"),
                 "it stands on no row: put it in the table of tests/tidy.rs, with a reason",
             ));
-        } else if area != "README.md"
-            && area != "lib"
-            && !map.contains(&format!("`{area}`"))
-            && !map.contains(&format!("`{name}`"))
-        {
-            findings.push(finding("src/README.md", format!("the map does not mention `{area}`")));
+        } else if area != "lib" && !map.contains(&format!("`{area}`")) && !map.contains(&format!("`{name}`")) {
+            findings.push(finding(MAP, format!("the map does not mention `{area}`")));
         }
     }
     findings
