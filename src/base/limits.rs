@@ -14,6 +14,22 @@ pub const KEY_BYTES_MAX: usize = 16 << 10;
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// Columns in a table.
 pub const TABLE_COLUMNS_MAX: usize = 1600;
+/// Columns that a query puts out, with the further expressions that it sorts by; as in PostgreSQL.
+pub const OUTPUT_COLUMNS_MAX: usize = 1664;
+/// Relations that one FROM clause joins.
+pub const JOINED_RELATIONS_MAX: usize = 1000;
+/// Columns of all items of FROM and all uses of `*` in a statement: the text does not show how many they are.
+pub const IMPLIED_COLUMNS_MAX: usize = 1_000_000;
+/// Operators above each other in a bound plan.
+pub const PLAN_DEPTH_MAX: usize = 2500;
+/// Operators and expression nodes that one step of planning may copy. Beyond it, it takes a plan that needs no copies.
+pub const PLAN_COPIED_NODES_MAX: usize = 200_000;
+/// Levels of an expression that the optimizer builds by putting one expression into another.
+pub const SUBSTITUTED_DEPTH_MAX: usize = 100;
+/// Operators above each other in a WITH query that is inlined; a deeper one is materialized.
+pub const CTE_INLINED_DEPTH_MAX: usize = 1200;
+/// Relations in all copies of a WITH query that is inlined more than once; with more, it is materialized.
+pub const CTE_COPIED_RELATIONS_MAX: usize = 200;
 /// Bytes in an identifier; longer ones are cut, as PostgreSQL does.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
 /// Bytes in the name, and in the value, of a setting.
@@ -55,6 +71,9 @@ pub const FRAGMENTS_PER_PEER_MAX: usize = 1024;
 /// Those of them that statements may have. The others are for fragments that read rows of other cores themselves: these
 /// must not wait for statements that wait for them.
 pub const STATEMENT_FRAGMENTS_PER_PEER_MAX: usize = 768;
+/// Exchanges of a query that start with it. Further ones start when their rows are needed: a query of many arms would otherwise
+/// take all fragments that a core may have, and wait for itself.
+pub const EXCHANGES_STARTED_AT_ONCE_MAX: usize = 32;
 /// Batches a fragment may have under way to its reader.
 pub const FRAGMENT_BATCHES_MAX: usize = 8;
 /// Bytes of buffered writes of one transaction on one shard; beyond it they go to the LSM as provisional versions.

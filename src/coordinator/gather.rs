@@ -9,7 +9,7 @@ use crate::{
     base::{
         batch::Batch,
         ids::{DatabaseId, PartitionId, TabletId},
-        limits::FRAGMENT_BATCHES_MAX,
+        limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX},
     },
     catalog::Catalog,
     error::{Error, Result},
@@ -27,6 +27,7 @@ use crate::{
 };
 use std::{
     collections::{BTreeSet, VecDeque},
+    ops::Range,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -146,7 +147,7 @@ impl Query {
             return Ok(Some(batch));
         }
         if !std::mem::replace(&mut self.started, true) {
-            self.start(core).await?;
+            self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?;
         }
         loop {
             match core.shard.env().run_preemptible(|| self.executor.next()).await? {
@@ -163,6 +164,7 @@ impl Query {
                     core.shard.env().yield_if_needed().await;
                 }
                 Step::Need(source) => {
+                    self.start(source..source + 1, core).await?;
                     let began = self.executor.is_watched().then(|| core.shard.env().now());
                     let batch = match &mut self.feeds[source] {
                         Feed::Subquery(subquery) => {
@@ -204,10 +206,10 @@ impl Query {
         self.leftover = batch;
     }
 
-    /// Starts every fragment, so that all cores work at the same time. None waits for the start of another: each leader
-    /// asks others first whether it still leads.
-    async fn start(&mut self, core: &Rc<Core>) -> Result<()> {
-        for feed in &mut self.feeds {
+    /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each
+    /// leader asks others first whether it still leads.
+    async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
+        for feed in self.feeds.iter_mut().skip(sources.start).take(sources.len()) {
             let Feed::Waiting { plan, targets, merge } = feed else { continue };
             let starting = targets.iter().map(|target| {
                 let request = FragmentRequest {

@@ -46,6 +46,7 @@ record!(Gather { input, targets, merge, types });
 choice!(Generator, "set-returning function":
     1 Series { start, stop, step },
     2 Unnest(array),
+    3 Rows(array),
 );
 
 choice!(Bound, "bound":

@@ -48,8 +48,8 @@ impl Generate {
         if matches!(self.state, State::New) {
             self.state = start(&self.generator, &context)?;
         }
-        let Some(&data_type) = self.types.first() else { return Ok(Step::Done) };
-        let mut batch = Batch::new([data_type]);
+        let data_type = self.types.first().copied().unwrap_or(DataType::of(TypeKind::Record));
+        let mut batch = Batch::new(self.types.iter().copied());
         while batch.rows < BATCH_ROWS {
             let value = match &mut self.state {
                 State::Series(series) => series.take(data_type, &context)?,
@@ -57,6 +57,9 @@ impl Generate {
                 State::New | State::Done => None,
             };
             match value {
+                Some(Value::Record(fields)) if matches!(self.generator, Generator::Rows(_)) => {
+                    batch.push_row(fields.iter().cloned());
+                }
                 Some(value) => batch.push_row([value]),
                 None => {
                     self.state = State::Done;
@@ -70,7 +73,7 @@ impl Generate {
 
 fn start(generator: &Generator, context: &Context) -> Result<State> {
     match generator {
-        Generator::Unnest(array) => Ok(match constant(array, context)? {
+        Generator::Unnest(array) | Generator::Rows(array) => Ok(match constant(array, context)? {
             Value::Array(array) => State::Elements(array.values.clone().into_iter()),
             _ => State::Done,
         }),

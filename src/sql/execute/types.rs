@@ -1,7 +1,10 @@
 //! Types of the columns that a plan node puts out.
 
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{
+        fiber,
+        types::{DataType, TypeKind},
+    },
     sql::{
         expr::Expr,
         plan::{AggregateMode, JoinKind, Node},
@@ -10,6 +13,11 @@ use crate::{
 
 /// Types of a node's output columns.
 pub fn output_types(node: &Node) -> Vec<DataType> {
+    fiber::charge(100);
+    fiber::recurse(|| types_of(node))
+}
+
+fn types_of(node: &Node) -> Vec<DataType> {
     match node {
         Node::Scan(scan) => {
             let columns = scan.columns.iter().map(|&position| match scan.table.columns.get(position) {

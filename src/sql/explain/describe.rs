@@ -2,7 +2,7 @@
 
 use crate::{
     base::{
-        text,
+        fiber, text,
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -14,6 +14,11 @@ const SHOWN_MAX: usize = 32;
 
 /// An expression over named columns.
 pub(super) fn expression(expr: &Expr, names: &[String]) -> String {
+    fiber::charge(200);
+    fiber::recurse(|| outermost(expr, names))
+}
+
+fn outermost(expr: &Expr, names: &[String]) -> String {
     match expr {
         Expr::Column { position, .. } => names.get(*position).cloned().unwrap_or_else(|| format!("#{position}")),
         Expr::Literal { value, data_type } => literal(value, *data_type),

@@ -5,12 +5,25 @@ use super::{
     shown::{Detail, Shown},
 };
 use crate::{
-    base::{ids::NodeId, json::write_string},
+    base::{fiber, ids::NodeId, json::write_string},
     sql::{execute::Sent, plan::SubplanKind},
 };
 
+/// Levels that are indented. Deeper ones are not indented further, or the text would grow with the square of the depth.
+const INDENTED_LEVELS_MAX: usize = 100;
+
 /// An operator and those below it, indented. `timing`: with the times that were measured.
 pub fn lines(shown: &Shown, timing: bool, depth: usize) -> Vec<String> {
+    let (mut lines, mut pending) = (Vec::new(), vec![(shown, depth)]);
+    while let Some((shown, depth)) = pending.pop() {
+        fiber::charge(1000);
+        lines.extend(own_lines(shown, timing, depth.min(INDENTED_LEVELS_MAX)));
+        pending.extend(shown.inputs.iter().rev().map(|input| (input, depth + 1)));
+    }
+    lines
+}
+
+fn own_lines(shown: &Shown, timing: bool, depth: usize) -> Vec<String> {
     let mut head = match depth {
         0 => shown.title.clone(),
         depth => format!("{}->  {}", " ".repeat(depth * 6 - 4), shown.title),
@@ -29,8 +42,7 @@ pub fn lines(shown: &Shown, timing: bool, depth: usize) -> Vec<String> {
         let (Sent { fragments, rows, .. }, kib) = (sent, sent.bytes.div_ceil(1024));
         format!("{indent}{}: rows={rows} size={kib}kB {time}fragments={fragments}", place(sent))
     });
-    let below = shown.inputs.iter().flat_map(|input| lines(input, timing, depth + 1));
-    std::iter::once(head).chain(details).chain(sent).chain(below).collect()
+    std::iter::once(head).chain(details).chain(sent).collect()
 }
 
 fn millis(nanos: u64) -> f64 {
@@ -91,7 +103,7 @@ fn members(shown: &Shown, timing: bool) -> Vec<(String, Item)> {
         members.push(("Shards".to_owned(), Item::Array(shown.sent.iter().map(|sent| sender(sent, timing)).collect())));
     }
     if !shown.inputs.is_empty() {
-        let below = shown.inputs.iter().map(|input| Item::Object(self::members(input, timing)));
+        let below = shown.inputs.iter().map(|input| Item::Object(fiber::recurse(|| self::members(input, timing))));
         members.push(("Plans".to_owned(), Item::Array(below.collect())));
     }
     members
@@ -153,11 +165,13 @@ impl Item {
 }
 
 fn write_list<T>(open: char, close: char, items: &[T], depth: usize, out: &mut String, one: impl Fn(&T, &mut String)) {
+    let depth = depth.min(INDENTED_LEVELS_MAX);
     out.push(open);
     for (place, item) in items.iter().enumerate() {
         out.push_str(if place > 0 { ",\n" } else { "\n" });
         out.push_str(&"  ".repeat(depth + 1));
-        one(item, out);
+        fiber::charge(200);
+        fiber::recurse(|| one(item, out));
     }
     out.push('\n');
     out.push_str(&"  ".repeat(depth));

@@ -6,7 +6,7 @@ use super::{
     words::{bound_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
 use crate::{
-    base::{ids::IndexId, types::DataType},
+    base::{fiber, ids::IndexId, types::DataType},
     catalog::Table,
     sql::{
         execute::{Measured, Measurements, Sent, output_types},
@@ -21,6 +21,9 @@ use std::fmt;
 
 /// Length of a value of unknown length.
 const WIDTH_GUESS: usize = 32;
+
+/// Characters of an expression that stand for its column in the operators above.
+const NAME_CHARACTERS_MAX: usize = 256;
 
 /// What stands behind a label.
 #[derive(Debug)]
@@ -171,7 +174,8 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
     }
     let expected = estimate.map(|estimate| (estimate.cost, estimate.rows, width(&output_types(node))));
     let mut builder = Builder { estimate, cursor, next: 0 };
-    let mut shown = builder.shown(node);
+    fiber::charge(1000);
+    let mut shown = fiber::recurse(|| builder.shown(node));
     if let Node::Project { expressions, .. } = node {
         // Subqueries that are run for each row are sources behind those of the input.
         let mut count = |part: &Expr| cursor.source += usize::from(matches!(part, Expr::Correlated { .. }));
@@ -191,8 +195,8 @@ fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>)
     };
     let actual = cursor.next_operator();
     let mut below = cursor.next_source();
-    let input = node(&gather.input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below);
-    let names = input.names.clone();
+    let mut input = node(&gather.input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below);
+    let names = std::mem::take(&mut input.names);
     Shown {
         title: format!("{kind} from {targets}"),
         details: gather.merge.iter().map(|keys| ("Merge Key", Detail::List(sort_keys(keys, &names)))).collect(),
@@ -226,8 +230,8 @@ impl Builder<'_, '_> {
         input: &Node,
         details: impl Fn(&[String]) -> Vec<(&'static str, Detail)>,
     ) -> Shown {
-        let input = self.input(input);
-        let names = input.names.clone();
+        let mut input = self.input(input);
+        let names = std::mem::take(&mut input.names);
         Shown { title, details: details(&names), inputs: vec![input], names, ..Shown::default() }
     }
 
@@ -240,14 +244,14 @@ impl Builder<'_, '_> {
                 let names = columns.iter().map(|column| format!("column{}", column + 1)).collect();
                 Shown { title: format!("Virtual Scan on {relation}"), names, ..Shown::default() }
             }
-            Node::Generate { generator, .. } => generate(generator),
+            Node::Generate { generator, types } => generate(generator, types.len()),
             Node::Filter { input, predicate } => self
                 .over("Filter".to_owned(), input, |names| vec![("Filter", Detail::Text(expression(predicate, names)))]),
             Node::Project { input, expressions } => {
                 let mut shown = self.over("Project".to_owned(), input, |names| {
                     vec![("Output", Detail::List(items(expressions, names)))]
                 });
-                shown.names = expressions.iter().map(|expr| expression(expr, &shown.names)).collect();
+                shown.names = expressions.iter().map(|expr| shortened(expression(expr, &shown.names))).collect();
                 shown
             }
             Node::Aggregate { input, mode, groups, aggregates } => self.aggregate(input, *mode, groups, aggregates),
@@ -273,7 +277,7 @@ impl Builder<'_, '_> {
             }
             Node::LoopJoin { left, right, kind, condition } => {
                 let title = format!("Nested Loop {}", join_name(*kind)).replace(" Join", "");
-                let (mut shown, all) = self.sides(title, left, right, *kind);
+                let (mut shown, all, _) = self.sides(title, left, right, *kind);
                 shown.details.extend(
                     condition.iter().map(|condition| ("Join Filter", Detail::Text(expression(condition, &all)))),
                 );
@@ -301,16 +305,19 @@ impl Builder<'_, '_> {
             both.map(|(label, items)| (label, Detail::List(items))).collect()
         });
         let calls = shown_calls(aggregates, mode, groups.len(), &shown.names);
-        shown.names = groups.iter().map(|group| expression(group, &shown.names)).chain(calls).collect();
+        shown.names = groups.iter().map(|group| expression(group, &shown.names)).chain(calls).map(shortened).collect();
         shown
     }
 
-    /// Two sides, and the names of the columns of both.
-    fn sides(&mut self, title: String, left: &Node, right: &Node, kind: JoinKind) -> (Shown, Vec<String>) {
-        let (left, right) = (self.input(left), self.input(right));
-        let all = [&left.names[..], &right.names[..]].concat();
-        let names = if matches!(kind, JoinKind::Semi | JoinKind::Anti) { left.names.clone() } else { all.clone() };
-        (Shown { title, inputs: vec![left, right], names, ..Shown::default() }, all)
+    /// Two sides, the names of the columns of both, and how many of them are the left side's.
+    fn sides(&mut self, title: String, left: &Node, right: &Node, kind: JoinKind) -> (Shown, Vec<String>, usize) {
+        let (mut left, mut right) = (self.input(left), self.input(right));
+        let mut all = std::mem::take(&mut left.names);
+        let of_left = all.len();
+        all.append(&mut right.names);
+        fiber::charge(50 * all.len());
+        let names = if matches!(kind, JoinKind::Semi | JoinKind::Anti) { all[..of_left].to_vec() } else { all.clone() };
+        (Shown { title, inputs: vec![left, right], names, ..Shown::default() }, all, of_left)
     }
 
     fn hash_join(
@@ -320,8 +327,7 @@ impl Builder<'_, '_> {
         keys: &[(Expr, Expr)],
         residual: &Option<Expr>,
     ) -> Shown {
-        let (mut shown, all) = self.sides(format!("Hash {}", join_name(kind)), left, right, kind);
-        let of_left = shown.inputs.first().map_or(0, |left| left.names.len());
+        let (mut shown, all, of_left) = self.sides(format!("Hash {}", join_name(kind)), left, right, kind);
         let (left_names, right_names) = all.split_at(of_left);
         let conditions = keys
             .iter()
@@ -332,12 +338,27 @@ impl Builder<'_, '_> {
     }
 }
 
-fn generate(generator: &Generator) -> Shown {
+/// An expression as the name of a column. Names are built from the names below, so uncut they could double at each level.
+fn shortened(mut name: String) -> String {
+    fiber::charge(name.len());
+    if let Some((end, _)) = name.char_indices().nth(NAME_CHARACTERS_MAX) {
+        name.truncate(end);
+        name.push('…');
+        name.shrink_to_fit();
+    }
+    name
+}
+
+fn generate(generator: &Generator, width: usize) -> Shown {
     let (name, text) = match generator {
         Generator::Series { start, stop, step } => {
             ("generate_series", list(&[start.clone(), stop.clone(), step.clone()], &[]))
         }
         Generator::Unnest(array) => ("unnest", expression(array, &[])),
+        Generator::Rows(rows) => {
+            let names = (0..width).map(|column| format!("column{}", column + 1)).collect();
+            return Shown { title: format!("CTE Scan on {}", expression(rows, &[])), names, ..Shown::default() };
+        }
     };
     Shown { title: format!("Function Scan on {name}({text})"), names: vec![name.to_owned()], ..Shown::default() }
 }

@@ -1,7 +1,11 @@
 //! How many rows come out of a plan, guessed from what is known of tables and columns.
 
-use super::selectivity::{self, Facts};
+use super::{
+    descend,
+    selectivity::{self, Facts},
+};
 use crate::{
+    base::fiber,
     catalog::Table,
     sql::{
         expr::{Comparison, Expr},
@@ -26,6 +30,9 @@ const EXPRESSION_DISTINCT: f64 = 200.0;
 /// Rows of a set-returning function.
 const GENERATED_ROWS: f64 = 1000.0;
 
+/// Keeps the products of many joins finite.
+const ROWS_MAX: f64 = 1e100;
+
 /// Rows that the operators of a plan put out: a tree of the same shape, made in one pass.
 pub struct Rows {
     pub rows: f64,
@@ -39,9 +46,9 @@ pub fn rows(plan: &Logical, known: &dyn Statistics) -> f64 {
 
 /// Rows that each operator of a plan puts out.
 pub fn tree(plan: &Logical, known: &dyn Statistics) -> Rows {
-    let inputs: Vec<Rows> = plan.inputs().into_iter().map(|input| tree(input, known)).collect();
+    let inputs: Vec<Rows> = plan.inputs().into_iter().map(|input| descend(|| tree(input, known))).collect();
     let of_inputs: Vec<f64> = inputs.iter().map(|input| input.rows).collect();
-    Rows { rows: rows_over(plan, &of_inputs, known), inputs }
+    Rows { rows: rows_over(plan, &of_inputs, known).min(ROWS_MAX), inputs }
 }
 
 /// Rows that an operator puts out over inputs of so many rows.
@@ -151,38 +158,73 @@ fn left_of(all: f64, rows: f64, kept: f64) -> f64 {
     (all * (1.0 - (1.0 - kept / rows).powf(per_value))).clamp(1.0, kept.max(1.0))
 }
 
-/// What is known of a column of a plan's output.
-pub fn facts<'k>(plan: &Logical, position: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
-    match plan {
-        Logical::Scan { table, columns, filter, .. } => {
-            let mut facts = stored(table, *columns.get(position)?, known)?;
-            if !filter.is_empty() {
-                let rows = statistics::rows(known, table);
-                facts.distinct = left_of(facts.distinct, rows, rows * selectivity(filter, table, columns, known));
-                if filter.iter().any(|part| columns_of(part).contains(&position)) {
-                    facts.found = None;
+/// Where the values of a column come from.
+enum Origin<'p> {
+    /// A column of an operator that makes it; whether it was grouped by on the way.
+    Column { plan: &'p Logical, position: usize, is_grouped: bool },
+    /// An expression over a plan's output.
+    Computed(&'p Logical, &'p Expr),
+}
+
+/// Follows a column of a plan's output down through the operators that pass it on.
+fn origin(mut plan: &Logical, mut position: usize) -> Origin<'_> {
+    let mut is_grouped = false;
+    // Within a tree of joins only the right sides are measured, which are the small ones.
+    let mut known_width = None;
+    loop {
+        fiber::charge(10);
+        let width = known_width.take();
+        plan = match plan {
+            Logical::Filter { input, .. }
+            | Logical::Sort { input, .. }
+            | Logical::Limit { input, .. }
+            | Logical::Distinct { input }
+            | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => {
+                known_width = width;
+                input
+            }
+            Logical::Project { input, expressions } | Logical::Aggregate { input, groups: expressions, .. }
+                if position < expressions.len() =>
+            {
+                is_grouped |= matches!(plan, Logical::Aggregate { .. });
+                let Some(below) = selectivity::column_under_casts(&expressions[position]) else {
+                    return Origin::Computed(input, &expressions[position]);
+                };
+                position = below;
+                input
+            }
+            Logical::Join { left, right, .. } => {
+                let left_width = width.map_or_else(|| left.width(), |width: usize| width - right.width());
+                if position < left_width {
+                    known_width = Some(left_width);
+                    left
+                } else {
+                    position -= left_width;
+                    right
                 }
             }
-            Some(facts)
-        }
-        Logical::Filter { input, .. }
-        | Logical::Sort { input, .. }
-        | Logical::Limit { input, .. }
-        | Logical::Distinct { input } => facts(input, position, known),
-        Logical::Project { input, expressions } => {
-            facts(input, selectivity::column_under_casts(expressions.get(position)?)?, known)
-        }
-        Logical::Aggregate { input, groups, .. } => {
-            let of_group = facts(input, selectivity::column_under_casts(groups.get(position)?)?, known)?;
-            // Every value comes as often as any other.
-            Some(Facts { found: None, ..of_group })
-        }
-        Logical::Join { left, right, .. } => {
-            let width = left.width();
-            if position < width { facts(left, position, known) } else { facts(right, position - width, known) }
-        }
-        Logical::Values { .. } | Logical::Virtual { .. } | Logical::Generate { .. } | Logical::Append { .. } => None,
+            _ => return Origin::Column { plan, position, is_grouped },
+        };
     }
+}
+
+/// What is known of a column of a plan's output.
+pub fn facts<'k>(plan: &Logical, position: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
+    let Origin::Column { plan: Logical::Scan { table, columns, filter, .. }, position, is_grouped } =
+        origin(plan, position)
+    else {
+        return None;
+    };
+    let mut facts = stored(table, *columns.get(position)?, known)?;
+    if !filter.is_empty() {
+        let rows = statistics::rows(known, table);
+        facts.distinct = left_of(facts.distinct, rows, rows * selectivity(filter, table, columns, known));
+    }
+    // After grouping, every value comes as often as any other.
+    if is_grouped || filter.iter().any(|part| columns_of(part).contains(&position)) {
+        facts.found = None;
+    }
+    Some(facts)
 }
 
 /// What is known of a stored column.
@@ -194,31 +236,14 @@ pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Op
 
 /// Only leaves look at row counts: looking at every level would visit a plan as often as it has subplans.
 fn distinct_of_column(plan: &Logical, position: usize, known: &dyn Statistics) -> f64 {
-    match facts(plan, position, known) {
-        Some(facts) => facts.distinct.max(1.0),
-        None => match plan {
+    match origin(plan, position) {
+        Origin::Computed(input, expr) => descend(|| distinct(input, expr, known)),
+        Origin::Column { plan, position, .. } => match plan {
+            Logical::Scan { table, .. } => facts(plan, position, known)
+                .map_or_else(|| statistics::rows(known, table), |facts| facts.distinct.max(1.0)),
             Logical::Values { rows, .. } => (rows.len() as f64).max(1.0),
             Logical::Virtual { .. } => VIRTUAL_ROWS,
-            Logical::Scan { table, .. } => statistics::rows(known, table),
-            Logical::Filter { input, .. }
-            | Logical::Sort { input, .. }
-            | Logical::Limit { input, .. }
-            | Logical::Distinct { input } => distinct_of_column(input, position, known),
-            Logical::Project { input, expressions } => {
-                expressions.get(position).map_or(1.0, |expr| distinct(input, expr, known))
-            }
-            Logical::Aggregate { input, groups, .. } => {
-                groups.get(position).map_or(GENERATED_ROWS, |group| distinct(input, group, known))
-            }
-            Logical::Join { left, right, .. } => {
-                let width = left.width();
-                if position < width {
-                    distinct_of_column(left, position, known)
-                } else {
-                    distinct_of_column(right, position - width, known)
-                }
-            }
-            Logical::Generate { .. } | Logical::Append { .. } => GENERATED_ROWS,
+            _ => GENERATED_ROWS,
         },
     }
 }

@@ -9,40 +9,48 @@
 //! ones which run for each row. They stay what they are, for [`correlated`](super::correlated). A LIMIT above is not known here:
 //! the subquery may have cost less for the few rows that it needs.
 
-use super::{cost, estimate, fold, holds_subquery, map_inputs, query};
+use super::{cost, descend, estimate, fold, holds_subquery, map_inputs, query};
+use crate::base::limits::PLAN_COPIED_NODES_MAX;
 use crate::sql::{
     expr::{Comparison, Expr},
     plan::{
         JoinKind, SubplanKind, SubplanRuns,
         expressions::{any, change, move_columns},
-        logical::{BoundSubplan, Logical},
+        logical::{BoundSubplan, Logical, with_plan_stack},
         statistics::Statistics,
     },
 };
+use std::collections::BTreeSet;
+
+/// Operators and expression nodes of all plans that are copied and planned to weigh a join against its subquery. Each join makes
+/// the next one's left side larger, so this also bounds how much deeper a plan becomes.
+const WEIGHED_NODES_MAX: usize = 5 * PLAN_COPIED_NODES_MAX;
 
 /// Goes through a statement's plan, if it has one, and those of its subqueries.
 pub fn rule(plan: Option<&mut Logical>, subplans: &mut [BoundSubplan], known: &dyn Statistics) {
     if !subplans.iter().any(|subplan| subplan.runs == SubplanRuns::PerRow && subplan.kind == SubplanKind::Exists) {
         return;
     }
-    let mut joined = Vec::new();
+    let (mut joined, mut budget) = (Vec::new(), WEIGHED_NODES_MAX);
     // Those within others come before them.
     for number in 0..subplans.len() {
         let plan = std::mem::replace(&mut subplans[number].plan, Logical::one_row());
-        subplans[number].plan = Joining { subplans, known, joined: &mut joined }.plan(plan);
+        subplans[number].plan = Joining { subplans, known, joined: &mut joined, budget: &mut budget }.plan(plan);
     }
     let statement = plan.map(|plan| {
         let taken = std::mem::replace(plan, Logical::one_row());
-        *plan = Joining { subplans, known, joined: &mut joined }.plan(taken);
+        *plan = Joining { subplans, known, joined: &mut joined, budget: &mut budget }.plan(taken);
         &*plan
     });
-    for (number, slots) in joined {
-        let runs =
-            |expr: &Expr| any(expr, &|part| matches!(part, Expr::Correlated { number: run, .. } if *run == number));
-        let plans = subplans.iter().map(|subplan| &subplan.plan);
-        if plans.chain(statement).any(|plan| plan.any_expression(&runs)) {
-            continue;
-        }
+    let mut still_run = BTreeSet::new();
+    for plan in subplans.iter().map(|subplan| &subplan.plan).chain(statement) {
+        plan.walk(&mut |part| {
+            if let Expr::Correlated { number, .. } = part {
+                still_run.insert(*number);
+            }
+        });
+    }
+    for (number, slots) in joined.into_iter().filter(|(number, _)| !still_run.contains(number)) {
         for unused in slots.into_iter().chain([number]) {
             (subplans[unused].plan, subplans[unused].runs) = (Logical::one_row(), SubplanRuns::Never);
         }
@@ -54,6 +62,8 @@ struct Joining<'a> {
     known: &'a dyn Statistics,
     /// Subqueries in whose place there is a join, with their slots.
     joined: &'a mut Vec<(usize, Vec<usize>)>,
+    /// What is left of [`WEIGHED_NODES_MAX`].
+    budget: &'a mut usize,
 }
 
 impl Joining<'_> {
@@ -74,7 +84,7 @@ impl Joining<'_> {
         let mut plan = input.filtered(others);
         let mut left = Vec::new();
         for part in with_subquery {
-            match self.join(&plan, &part) {
+            match with_plan_stack(|| self.join(&plan, &part)) {
                 None => left.push(part),
                 Some((right, kind, condition)) => {
                     plan = Logical::Join { left: Box::new(plan), right: Box::new(right), kind, condition };
@@ -88,9 +98,10 @@ impl Joining<'_> {
     fn join(&mut self, left: &Logical, part: &Expr) -> Option<(Logical, JoinKind, Vec<Expr>)> {
         let (Expr::Correlated { number, slots, keys, .. }, kind) = existence(part)? else { return None };
         let subplan = self.subplans.get(*number)?;
-        if subplan.kind != SubplanKind::Exists || subplan.is_volatile {
+        if subplan.kind != SubplanKind::Exists || subplan.is_volatile || *self.budget == 0 {
             return None;
         }
+        *self.budget = self.budget.saturating_sub(left.size() + 2 * subplan.plan.size());
         // What runs for each row in there would run for rows that meet none here, too.
         let names_row = |expr: &Expr| {
             any(expr, &|part| match part {
@@ -150,14 +161,15 @@ fn existence(part: &Expr) -> Option<(&Expr, JoinKind)> {
 }
 
 /// What has a row if and only if the query has one, without what it makes of its rows; nothing if it may leave out all of them.
-fn rows_of(plan: Logical) -> Option<Logical> {
-    match plan {
-        Logical::Project { input, .. } | Logical::Sort { input, .. } | Logical::Distinct { input } => rows_of(*input),
-        Logical::Limit { input, limit, offset: None } => match limit {
-            Some(limit) if !(1.0..f64::INFINITY).contains(&estimate::literal_count(Some(&limit))) => None,
-            _ => rows_of(*input),
-        },
-        plan => Some(plan),
+fn rows_of(mut plan: Logical) -> Option<Logical> {
+    loop {
+        plan = match plan {
+            Logical::Project { input, .. } | Logical::Sort { input, .. } | Logical::Distinct { input } => *input,
+            Logical::Limit { input, limit: Some(limit), offset: None } => {
+                (1.0..f64::INFINITY).contains(&estimate::literal_count(Some(&limit))).then_some(*input)?
+            }
+            plan => return Some(plan),
+        };
     }
 }
 
@@ -165,22 +177,23 @@ fn rows_of(plan: Logical) -> Option<Logical> {
 fn pull(plan: Logical, names_row: &dyn Fn(&Expr) -> bool) -> (Logical, Vec<Expr>) {
     match plan {
         Logical::Filter { input, predicate } => {
-            let (input, mut pulled) = pull(*input, names_row);
+            let (input, mut pulled) = descend(|| pull(*input, names_row));
             let (named, others) = predicate.into_iter().partition(names_row);
             pulled.extend::<Vec<Expr>>(named);
             (input.filtered(others), pulled)
         }
         Logical::Join { left, right, kind: JoinKind::Inner, condition } => {
-            let (left, mut pulled) = pull(*left, names_row);
-            let (right, mut of_right) = pull(*right, names_row);
-            of_right.iter_mut().for_each(|part| move_columns(part, &|place| place + left.width()));
+            let (left, mut pulled) = descend(|| pull(*left, names_row));
+            let (right, mut of_right) = descend(|| pull(*right, names_row));
+            let width = left.width();
+            of_right.iter_mut().for_each(|part| move_columns(part, &|place| place + width));
             let (named, condition): (Vec<Expr>, Vec<Expr>) = condition.into_iter().partition(names_row);
             pulled.extend(of_right.into_iter().chain(named));
             (Logical::Join { left: Box::new(left), right: Box::new(right), kind: JoinKind::Inner, condition }, pulled)
         }
         // Their output begins with the left side's columns, and has the right ones, if any, whatever the condition leaves.
         Logical::Join { left, right, kind: kind @ (JoinKind::Left | JoinKind::Semi | JoinKind::Anti), condition } => {
-            let (left, pulled) = pull(*left, names_row);
+            let (left, pulled) = descend(|| pull(*left, names_row));
             (Logical::Join { left: Box::new(left), right, kind, condition }, pulled)
         }
         plan => (plan, Vec::new()),

@@ -4,7 +4,7 @@
 
 use super::map_inputs;
 use crate::{
-    base::value::Value,
+    base::{fiber, value::Value},
     sql::{
         expr::{Context, Expr, function::Volatility},
         plan::{Generator, expressions::of_aggregate_mut, logical::Logical},
@@ -31,6 +31,7 @@ fn folded(plan: Logical, context: &Context) -> Logical {
 
 /// Folds one expression.
 pub fn one(expr: &mut Expr, context: &Context) {
+    fiber::charge(50);
     crate::sql::expr::fold(expr, Volatility::Immutable, context);
 }
 
@@ -52,7 +53,7 @@ fn each_expression(plan: &mut Logical, change: &mut dyn FnMut(&mut Expr)) {
         Logical::Limit { limit, offset, .. } => limit.iter_mut().chain(offset).for_each(change),
         Logical::Generate { generator, .. } => match generator {
             Generator::Series { start, stop, step } => [start, stop, step].into_iter().for_each(change),
-            Generator::Unnest(array) => change(array),
+            Generator::Unnest(array) | Generator::Rows(array) => change(array),
         },
         Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => {}
     }

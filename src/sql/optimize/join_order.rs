@@ -1,17 +1,18 @@
 //! Inner joins in an order that keeps intermediate results small and avoids products where a condition connects.
 //!
 //! Up to [`EXACT_MAX`] relations every order is weighed, with joins of joins among them (`search.rs`); beyond it, greedily:
-//! from the smallest relation on, always the connected relation that gives the fewest rows next. Outer joins are units that
-//! are not taken apart.
+//! from the smallest relation on, always the connected relation that gives the fewest rows next. Outer joins, and joins
+//! on a volatile condition, are units that are not taken apart.
 
 mod search;
 
-use super::{estimate, map_inputs};
+use super::{descend, estimate, map_inputs};
+use crate::base::{fiber, limits::JOINED_RELATIONS_MAX};
 use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
-        expressions::{column, columns_of, move_columns},
+        expressions::{column, columns_of, is_volatile, move_columns},
         logical::Logical,
         statistics::Statistics,
     },
@@ -25,15 +26,20 @@ const EXACT_MAX: usize = 10;
 /// Reorders every group of inner joins of three relations or more.
 pub fn rule(plan: Logical, known: &dyn Statistics) -> Logical {
     match plan {
-        Logical::Join { kind: JoinKind::Inner, .. } => {
+        plan if is_reorderable(&plan) => {
             let mut group = Group::default();
             collect(plan, &mut group);
             let relations = std::mem::take(&mut group.relations);
-            group.relations = relations.into_iter().map(|(start, plan)| (start, rule(plan, known))).collect();
+            group.relations =
+                relations.into_iter().map(|(start, plan)| (start, descend(|| rule(plan, known)))).collect();
             if group.relations.len() < 3 { group.unordered() } else { group.ordered(known) }
         }
         plan => map_inputs(plan, &mut |input| rule(input, known)),
     }
+}
+
+fn is_reorderable(plan: &Logical) -> bool {
+    matches!(plan, Logical::Join { kind: JoinKind::Inner, condition, .. } if !condition.iter().any(is_volatile))
 }
 
 /// Relations that are joined with each other, and all conditions, over the columns as written.
@@ -43,14 +49,18 @@ struct Group {
     relations: Vec<(usize, Logical)>,
     conditions: Vec<Expr>,
     width: usize,
+    joins: usize,
 }
 
 fn collect(plan: Logical, group: &mut Group) {
+    // Inlined WITH queries can put more joins in a row than one FROM clause may have.
+    let is_taken_apart = is_reorderable(&plan) && group.joins < JOINED_RELATIONS_MAX;
     match plan {
-        Logical::Join { left, right, kind: JoinKind::Inner, condition } => {
+        Logical::Join { left, right, condition, .. } if is_taken_apart => {
+            group.joins += 1;
             let start = group.width;
-            collect(*left, group);
-            collect(*right, group);
+            descend(|| collect(*left, group));
+            descend(|| collect(*right, group));
             group.conditions.extend(condition.into_iter().map(|mut part| {
                 move_columns(&mut part, &|position| position + start);
                 part
@@ -98,28 +108,28 @@ impl Group {
     }
 
     fn greedy(sizes: &[f64], links: &[Links]) -> Vec<usize> {
-        let smallest = |candidates: &mut dyn Iterator<Item = usize>| {
-            candidates.min_by(|&left, &right| sizes[left].total_cmp(&sizes[right]))
-        };
         let mut order: Vec<usize> = Vec::with_capacity(sizes.len());
-        let mut joined_rows = 1.0;
-        while order.len() < sizes.len() {
-            let mut left = (0..sizes.len()).filter(|relation| !order.contains(relation));
-            let next = if order.is_empty() {
-                smallest(&mut left)
-            } else {
-                let connected = left.clone().filter_map(|relation| {
-                    joined_with(&order, relation, joined_rows * sizes[relation], links).map(|rows| (relation, rows))
-                });
-                let best = connected.min_by(|left, right| left.1.total_cmp(&right.1));
-                best.map(|(relation, _)| relation).or_else(|| smallest(&mut left))
-            };
-            let Some(next) = next else { break };
-            let product = joined_rows * sizes[next];
-            joined_rows = joined_with(&order, next, product, links).unwrap_or(product).max(1.0);
+        let mut is_joined = vec![false; sizes.len()];
+        // By relation: the selectivity of the conditions that connect it with those joined so far, if any does.
+        let mut connected: Vec<Option<f64>> = vec![None; sizes.len()];
+        loop {
+            fiber::charge(10 * (sizes.len() + links.len()));
+            let left = (0..sizes.len()).filter(|&relation| !is_joined[relation]);
+            let growth = |relation: usize| sizes[relation] * connected[relation].unwrap_or(1.0);
+            let best = left.min_by(|&one, &other| {
+                let is_product = |relation: usize| connected[relation].is_none();
+                is_product(one).cmp(&is_product(other)).then(growth(one).total_cmp(&growth(other)))
+            });
+            let Some(next) = best else { return order };
             order.push(next);
+            is_joined[next] = true;
+            for link in links.iter().filter(|link| link.relations.contains(&next)) {
+                let mut missing = link.relations.iter().filter(|&&relation| !is_joined[relation]);
+                if let (Some(&last), None) = (missing.next(), missing.next()) {
+                    *connected[last].get_or_insert(1.0) *= link.selectivity;
+                }
+            }
         }
-        order
     }
 
     fn condition_selectivity(&self, condition: &Expr, known: &dyn Statistics) -> f64 {
@@ -144,7 +154,7 @@ impl Group {
 
     /// The relation that a column as written belongs to.
     fn owner(&self, place: usize) -> Option<usize> {
-        self.relations.iter().rposition(|(start, _)| *start <= place)
+        self.relations.partition_point(|(start, _)| *start <= place).checked_sub(1)
     }
 
     /// The joins of a tree, each condition at the first join that has all it reads; and for each column as written the
@@ -171,17 +181,6 @@ impl Group {
     }
 }
 
-/// Rows after joining one more relation that would give `product` without a condition; `None` if none connects it.
-fn joined_with(joined: &[usize], relation: usize, product: f64, links: &[Links]) -> Option<f64> {
-    let ready = |other: &usize| *other == relation || joined.contains(other);
-    let connecting = links.iter().filter(|link| {
-        link.relations.len() > 1 && link.relations.contains(&relation) && link.relations.iter().all(ready)
-    });
-    let mut connecting = connecting.peekable();
-    connecting.peek()?;
-    Some(product * connecting.map(|link| link.selectivity).product::<f64>())
-}
-
 /// The joins of a tree whose first column stands at `start`; takes the conditions that read nothing else.
 fn joined(tree: &Tree, relations: &mut [Option<Logical>], conditions: &mut Vec<Expr>, start: usize) -> Logical {
     match tree {
@@ -189,8 +188,8 @@ fn joined(tree: &Tree, relations: &mut [Option<Logical>], conditions: &mut Vec<E
             relations.get_mut(*relation).and_then(Option::take).unwrap_or_else(Logical::one_row)
         }
         Tree::Join(left, right) => {
-            let left = joined(left, relations, conditions, start);
-            let right = joined(right, relations, conditions, start + left.width());
+            let left = descend(|| joined(left, relations, conditions, start));
+            let right = descend(|| joined(right, relations, conditions, start + left.width()));
             let end = start + left.width() + right.width();
             let ready = |part: &Expr| columns_of(part).iter().all(|place| (start..end).contains(place));
             let (mut condition, later): (Vec<Expr>, Vec<Expr>) =

@@ -1,10 +1,10 @@
 //! A projection over a projection becomes one, and one that changes nothing goes.
 
-use super::map_inputs;
+use super::{map_inputs, substitution};
 use crate::sql::{
-    expr::{Expr, function::Volatility, volatility},
+    expr::Expr,
     plan::{
-        expressions::{substitute, walk},
+        expressions::{calls_volatile, substitute},
         logical::Logical,
     },
 };
@@ -32,20 +32,7 @@ fn unless_same(input: Logical, expressions: Vec<Expr>) -> Logical {
     if same { input } else { input.projected(expressions) }
 }
 
-/// Nothing is computed twice by merging, and nothing volatile is moved.
+/// A volatile call stays where it is even if nothing above reads its value.
 fn may_merge(above: &[Expr], below: &[Expr]) -> bool {
-    let mut uses = vec![0_usize; below.len()];
-    for expr in above {
-        walk(expr, &mut |part| {
-            if let Expr::Column { position, .. } = part
-                && let Some(count) = uses.get_mut(*position)
-            {
-                *count += 1;
-            }
-        });
-    }
-    below.iter().zip(uses).all(|(expr, uses)| {
-        matches!(expr, Expr::Column { .. } | Expr::Literal { .. })
-            || (uses <= 1 && volatility(expr) < Volatility::Volatile)
-    })
+    substitution::is_allowed(above, below) && !below.iter().any(calls_volatile)
 }

@@ -4,7 +4,8 @@
 //! key or index of each scan, [`physical`] places operators in fragments below exchanges. Costs come from
 //! [`estimate`]; nothing here reads data.
 //!
-//! Invariant: every rule keeps the rows, the columns and their order that a plan puts out.
+//! Invariants: every rule keeps the rows, the columns and their order that a plan puts out. A volatile function is called once
+//! for each row of the place where it was written. What a rule copies is bounded, so plans grow no faster than statements.
 
 mod access;
 mod candidates;
@@ -22,11 +23,13 @@ mod physical;
 mod prune;
 mod push_down;
 mod selectivity;
+mod substitution;
 
 use super::{
     expr::{Context, Expr},
     plan::{Node, estimate::Estimate, logical::Logical, statistics::Statistics},
 };
+use crate::base::fiber;
 
 pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
@@ -58,8 +61,15 @@ pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Logical {
     limits::rule(plan)
 }
 
+/// One step of a recursion over a plan.
+fn descend<T>(step: impl FnOnce() -> T) -> T {
+    fiber::charge(200);
+    fiber::recurse(step)
+}
+
 /// The direct inputs of a plan, each changed.
 fn map_inputs(plan: Logical, change: &mut dyn FnMut(Logical) -> Logical) -> Logical {
+    let mut change = |input: Logical| descend(|| change(input));
     let mut each = |input: Box<Logical>| Box::new(change(*input));
     match plan {
         Logical::Scan { .. } | Logical::Virtual { .. } | Logical::Values { .. } | Logical::Generate { .. } => plan,

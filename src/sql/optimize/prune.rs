@@ -1,10 +1,12 @@
 //! Columns that nobody reads are not read.
 
+use super::descend;
+use crate::base::fiber;
 use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
-        expressions::{add_columns, column, move_columns, of_aggregate, of_aggregate_mut},
+        expressions::{add_columns, calls_volatile, column, move_columns, of_aggregate, of_aggregate_mut},
         logical::{Logical, scan_types},
     },
 };
@@ -49,6 +51,11 @@ fn identity(width: usize) -> Vec<Option<usize>> {
 }
 
 fn prune(plan: Logical, needed: &BTreeSet<usize>) -> Pruned {
+    fiber::charge(50 * needed.len());
+    descend(|| prune_operator(plan, needed))
+}
+
+fn prune_operator(plan: Logical, needed: &BTreeSet<usize>) -> Pruned {
     match plan {
         Logical::Scan { with_key: true, .. } => {
             let places = identity(plan.width());
@@ -78,8 +85,11 @@ fn prune(plan: Logical, needed: &BTreeSet<usize>) -> Pruned {
             (Logical::Filter { input: Box::new(input), predicate }, places)
         }
         Logical::Project { input, expressions } => {
-            let (_, places) = keep(expressions.len(), needed);
-            let mut expressions = pick(expressions, needed);
+            // A volatile function is called for its effects too.
+            let mut computed = needed.clone();
+            computed.extend((0..expressions.len()).filter(|&position| calls_volatile(&expressions[position])));
+            let (_, places) = keep(expressions.len(), &computed);
+            let mut expressions = pick(expressions, &computed);
             let (input, below) = prune(*input, &with(&BTreeSet::new(), &expressions));
             expressions.iter_mut().for_each(|expr| moved(expr, &below));
             (input.projected(expressions), places)
@@ -120,6 +130,7 @@ fn keep(width: usize, needed: &BTreeSet<usize>) -> (Vec<usize>, Vec<Option<usize
 }
 
 fn pick<T>(items: Vec<T>, needed: &BTreeSet<usize>) -> Vec<T> {
+    fiber::charge(20 * items.len());
     let kept = items.into_iter().enumerate().filter(|(place, _)| needed.contains(place));
     kept.map(|(_, item)| item).collect()
 }

@@ -1,58 +1,84 @@
 //! Predicates sink to where their rows come from; outer joins whose missing side a predicate refuses become inner.
 
-use super::{key_value::is_constant, map_inputs};
-use crate::sql::{
-    expr::{Comparison, Expr, function::Volatility, volatility},
-    plan::{
-        JoinKind,
-        expressions::{columns_of, move_columns, same, substitute},
-        logical::Logical,
+use super::{descend, key_value::is_constant, map_inputs, substitution};
+use crate::{
+    base::limits::PLAN_COPIED_NODES_MAX,
+    sql::{
+        expr::{Comparison, Expr},
+        plan::{
+            JoinKind,
+            expressions::{columns_of, is_volatile, move_columns, size, substitute},
+            logical::Logical,
+        },
     },
 };
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Pushes all predicates of a plan down.
 pub fn rule(plan: Logical) -> Logical {
-    push(plan, Vec::new())
+    push(plan, Vec::new(), &mut Budget(PLAN_COPIED_NODES_MAX))
+}
+
+/// Expression nodes that may still be copied. When they are used up, predicates stay where they are.
+struct Budget(usize);
+
+impl Budget {
+    fn take(&mut self, nodes: usize) -> bool {
+        self.0.checked_sub(nodes).map(|left| self.0 = left).is_some()
+    }
 }
 
 /// The plan with predicates over its output on it, as far down as they go.
-fn push(plan: Logical, predicates: Vec<Expr>) -> Logical {
-    match plan {
-        Logical::Filter { input, predicate } => push(*input, predicate.into_iter().chain(predicates).collect()),
+fn push(plan: Logical, predicates: Vec<Expr>, budget: &mut Budget) -> Logical {
+    descend(|| match plan {
+        Logical::Filter { input, predicate } => push(*input, predicate.into_iter().chain(predicates).collect(), budget),
         Logical::Scan { table, columns, mut filter, with_key } => {
             filter.extend(predicates);
             Logical::Scan { table, columns, filter, with_key }
         }
-        Logical::Sort { input, keys } => Logical::Sort { input: Box::new(push(*input, predicates)), keys },
-        Logical::Distinct { input } => Logical::Distinct { input: Box::new(push(*input, predicates)) },
+        Logical::Sort { input, keys } => Logical::Sort { input: Box::new(push(*input, predicates, budget)), keys },
+        Logical::Distinct { input } => {
+            let (above, below) = predicates.into_iter().partition(is_volatile);
+            Logical::Distinct { input: Box::new(push(*input, below, budget)) }.filtered(above)
+        }
         Logical::Append { inputs } => {
-            let inputs = inputs.into_iter().map(|input| push(input, predicates.clone()));
-            Logical::Append { inputs: inputs.collect() }
+            let copies = inputs.len().saturating_sub(1);
+            let (below, above): (Vec<Expr>, Vec<Expr>) =
+                predicates.into_iter().partition(|predicate| budget.take(size(predicate) * copies));
+            let inputs = inputs.into_iter().map(|input| push(input, below.clone(), budget));
+            Logical::Append { inputs: inputs.collect() }.filtered(above)
         }
-        Logical::Project { input, expressions } => through_project(*input, expressions, predicates),
+        Logical::Project { input, expressions } => {
+            let (below, above) = substituted(predicates, &expressions, |_| true, budget);
+            push(*input, below, budget).projected(expressions).filtered(above)
+        }
         Logical::Aggregate { input, groups, aggregates } => {
-            let by_group = |predicate: &Expr| {
-                !groups.is_empty() && columns_of(predicate).iter().all(|&column| column < groups.len())
-            };
-            let (mut below, above): (Vec<Expr>, Vec<Expr>) = predicates.into_iter().partition(by_group);
-            below.iter_mut().for_each(|predicate| substitute(predicate, &groups));
-            let input = Box::new(push(*input, below));
-            Logical::Aggregate { input, groups, aggregates }.filtered(above)
+            // Below the aggregate it would be evaluated for each row, not for each group.
+            let may_sink = |predicate: &Expr| !groups.is_empty() && !is_volatile(predicate);
+            let (below, above) = substituted(predicates, &groups, may_sink, budget);
+            Logical::Aggregate { input: Box::new(push(*input, below, budget)), groups, aggregates }.filtered(above)
         }
-        Logical::Join { left, right, kind, condition } => into_join(*left, *right, kind, condition, predicates),
-        plan => map_inputs(plan, &mut rule).filtered(predicates),
-    }
+        Logical::Join { left, right, kind, condition } => into_join(*left, *right, kind, condition, predicates, budget),
+        plan => map_inputs(plan, &mut |input| push(input, Vec::new(), budget)).filtered(predicates),
+    })
 }
 
-fn through_project(input: Logical, expressions: Vec<Expr>, predicates: Vec<Expr>) -> Logical {
-    let movable = |predicate: &Expr| {
-        columns_of(predicate)
-            .iter()
-            .all(|&column| expressions.get(column).is_some_and(|expr| volatility(expr) < Volatility::Volatile))
+/// The predicates that can be written over the input of `expressions`, so rewritten, and the others.
+fn substituted(
+    predicates: Vec<Expr>,
+    expressions: &[Expr],
+    may_sink: impl Fn(&Expr) -> bool,
+    budget: &mut Budget,
+) -> (Vec<Expr>, Vec<Expr>) {
+    let sinks = |predicate: &Expr| {
+        let read = || columns_of(predicate).into_iter().filter_map(|position| expressions.get(position));
+        may_sink(predicate)
+            && substitution::is_allowed(std::slice::from_ref(predicate), expressions)
+            && budget.take(read().map(|expr| size(expr) - 1).sum())
     };
-    let (mut below, above): (Vec<Expr>, Vec<Expr>) = predicates.into_iter().partition(movable);
-    below.iter_mut().for_each(|predicate| substitute(predicate, &expressions));
-    push(input, below).projected(expressions).filtered(above)
+    let (mut below, above): (Vec<Expr>, Vec<Expr>) = predicates.into_iter().partition(sinks);
+    below.iter_mut().for_each(|predicate| substitute(predicate, expressions));
+    (below, above)
 }
 
 /// Which inputs of a join an expression reads.
@@ -76,12 +102,20 @@ fn reads(expr: &Expr, width: usize) -> Reads {
     }
 }
 
-fn into_join(left: Logical, right: Logical, kind: JoinKind, condition: Vec<Expr>, predicates: Vec<Expr>) -> Logical {
+fn into_join(
+    left: Logical,
+    right: Logical,
+    kind: JoinKind,
+    condition: Vec<Expr>,
+    predicates: Vec<Expr>,
+    budget: &mut Budget,
+) -> Logical {
     let width = left.width();
     let kind = strengthen(kind, &predicates, width);
     let (mut to_left, mut to_right, mut stay, mut above) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
     for part in condition {
         match (kind, reads(&part, width)) {
+            _ if is_volatile(&part) => stay.push(part),
             (JoinKind::Inner, Reads::Left | Reads::Nothing) | (JoinKind::Right | JoinKind::Semi, Reads::Left) => {
                 to_left.push(part)
             }
@@ -90,7 +124,7 @@ fn into_join(left: Logical, right: Logical, kind: JoinKind, condition: Vec<Expr>
         }
     }
     for part in predicates {
-        if volatility(&part) == Volatility::Volatile {
+        if is_volatile(&part) {
             above.push(part);
             continue;
         }
@@ -106,48 +140,48 @@ fn into_join(left: Logical, right: Logical, kind: JoinKind, condition: Vec<Expr>
     let joined: Vec<&Expr> = stay.iter().filter(|part| matches!(reads(part, width), Reads::Both)).collect();
     match kind {
         JoinKind::Inner => {
-            derive(&joined, &to_left, &mut to_right);
-            derive(&joined, &to_right, &mut to_left);
+            derive(&joined, &to_left, &mut to_right, budget);
+            derive(&joined, &to_right, &mut to_left, budget);
         }
-        JoinKind::Left | JoinKind::Semi | JoinKind::Anti => derive(&joined, &to_left, &mut to_right),
+        JoinKind::Left | JoinKind::Semi | JoinKind::Anti => derive(&joined, &to_left, &mut to_right, budget),
         JoinKind::Right | JoinKind::Full => {}
     }
     to_right.iter_mut().for_each(|part| move_columns(part, &|position| position - width));
-    let left = Box::new(push(left, to_left));
-    let right = Box::new(push(right, to_right));
+    let left = Box::new(push(left, to_left, budget));
+    let right = Box::new(push(right, to_right, budget));
     Logical::Join { left, right, kind, condition: stay }.filtered(above)
 }
 
 /// A column that is compared with a constant passes it on to the columns that the join compares it with: `a = b` and
 /// `a = 1` make `b = 1`.
-fn derive(joined: &[&Expr], from: &[Expr], to: &mut Vec<Expr>) {
-    let mut derived = Vec::new();
+fn derive(joined: &[&Expr], from: &[Expr], to: &mut Vec<Expr>, budget: &mut Budget) {
+    // The first constant of each column.
+    let constants: BTreeMap<usize, &Expr> = from.iter().rev().filter_map(equal_constant).collect();
+    let mut bound: BTreeSet<usize> = to.iter().filter_map(equal_constant).map(|(position, _)| position).collect();
     for part in joined {
         let Expr::Compare { operator: Comparison::Equal, left, right } = part else { continue };
         for (one, other) in [(left, right), (right, left)] {
-            let (Expr::Column { data_type, .. }, Expr::Column { data_type: of_other, .. }) = (&**one, &**other) else {
-                continue;
-            };
-            let constants = from.iter().filter_map(|predicate| equal_constant(predicate, one));
-            if data_type == of_other {
-                derived.extend(constants.map(|constant| Expr::Compare {
-                    operator: Comparison::Equal,
-                    left: other.clone(),
-                    right: Box::new(constant.clone()),
-                }));
+            if let Expr::Column { position, data_type } = &**one
+                && let Expr::Column { position: target, data_type: target_type } = &**other
+                && data_type == target_type
+                && let Some(&constant) = constants.get(position)
+                && bound.insert(*target)
+                && budget.take(size(constant))
+            {
+                let (left, right) = (other.clone(), Box::new(constant.clone()));
+                to.push(Expr::Compare { operator: Comparison::Equal, left, right });
             }
         }
     }
-    derived.retain(|part| !to.iter().any(|known| same(known, part)));
-    to.extend(derived);
 }
 
-/// The constant that a predicate says a column equals.
-fn equal_constant<'p>(predicate: &'p Expr, column: &Expr) -> Option<&'p Expr> {
+/// The column and the constant that a predicate says are equal.
+fn equal_constant(predicate: &Expr) -> Option<(usize, &Expr)> {
     let Expr::Compare { operator: Comparison::Equal, left, right } = predicate else { return None };
-    match (same(left, column), same(right, column)) {
-        (true, _) if is_constant(right) => Some(right),
-        (_, true) if is_constant(left) => Some(left),
+    match (&**left, &**right) {
+        (Expr::Column { position, .. }, value) | (value, Expr::Column { position, .. }) if is_constant(value) => {
+            Some((*position, value))
+        }
         _ => None,
     }
 }

@@ -8,7 +8,7 @@ use super::key_value::{is_constant, key_value};
 use crate::{
     base::{
         batch::{Batch, Column},
-        key,
+        fiber, key,
         types::TypeKind,
         value::Value,
     },
@@ -68,12 +68,14 @@ pub fn of_all(parts: &[Expr], known: Known<'_, '_>) -> f64 {
     let mut selectivity = 1.0;
     let mut ends: Vec<End> = Vec::new();
     for part in parts {
+        fiber::charge(100);
         match end_of(part, known) {
             Some(end) => ends.push(end),
-            None => selectivity *= of(part, known),
+            None => selectivity *= fiber::recurse(|| of(part, known)),
         }
     }
     while let Some(end) = ends.pop() {
+        fiber::charge(ends.len());
         let mut of_range = end.selectivity;
         let others = ends.iter().position(|other| other.column == end.column && other.upper != end.upper);
         if let Some(other) = others.map(|place| ends.swap_remove(place)) {
@@ -233,6 +235,7 @@ fn any_of(arguments: &[Expr], known: Known<'_, '_>) -> Option<f64> {
 
 /// Part of the rows that equal a constant.
 pub fn equal(facts: &Facts<'_>, value: &Expr) -> f64 {
+    fiber::charge(facts.found.map_or(10, |found| 200 + 5 * found.common.len()));
     if matches!(value, Expr::Literal { value: Value::Null, .. }) {
         return 0.0;
     }

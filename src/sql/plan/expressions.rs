@@ -1,8 +1,15 @@
 //! Looking at and rebuilding bound expressions: types, columns, children.
 
 use crate::{
-    base::types::{DataType, TypeKind},
-    sql::expr::{Aggregate, Expr},
+    base::{
+        fiber,
+        types::{DataType, TypeKind},
+    },
+    sql::expr::{
+        Aggregate, Expr,
+        function::{self, Volatility},
+        volatility,
+    },
 };
 use std::collections::BTreeSet;
 
@@ -18,13 +25,44 @@ pub fn data_type(expr: &Expr) -> DataType {
 pub fn walk(expr: &Expr, visit: &mut dyn FnMut(&Expr)) {
     visit(expr);
     for child in expr.children() {
-        walk(child, visit);
+        descend(|| walk(child, visit));
     }
+}
+
+/// One step of a recursion over an expression.
+fn descend<T>(step: impl FnOnce() -> T) -> T {
+    fiber::charge(30);
+    fiber::recurse(step)
+}
+
+/// Nodes in an expression.
+pub(crate) fn size(expr: &Expr) -> usize {
+    let mut nodes = 0;
+    walk(expr, &mut |_| nodes += 1);
+    nodes
+}
+
+/// Nodes on the longest path from an expression to a leaf.
+pub(crate) fn depth(expr: &Expr) -> usize {
+    1 + expr.children().into_iter().map(|child| descend(|| depth(child))).max().unwrap_or(0)
+}
+
+/// Whether an expression must be evaluated where it stands, once for each row.
+pub(crate) fn is_volatile(expr: &Expr) -> bool {
+    volatility(expr) == Volatility::Volatile
+}
+
+/// Whether an expression calls a volatile function. Unlike [`is_volatile`], a correlated subquery does not count.
+pub(crate) fn calls_volatile(expr: &Expr) -> bool {
+    any(expr, &|part| match part {
+        Expr::Call { function, .. } => function::volatility(*function) == Volatility::Volatile,
+        _ => false,
+    })
 }
 
 /// Whether `test` holds for the expression or anything in it.
 pub fn any(expr: &Expr, test: &dyn Fn(&Expr) -> bool) -> bool {
-    test(expr) || expr.children().into_iter().any(|child| any(child, test))
+    test(expr) || expr.children().into_iter().any(|child| descend(|| any(child, test)))
 }
 
 /// The columns that an expression reads.
@@ -54,7 +92,7 @@ pub fn move_columns(expr: &mut Expr, place: &dyn Fn(usize) -> usize) {
         *position = place(*position);
     }
     for child in expr.children_mut() {
-        move_columns(child, place);
+        descend(|| move_columns(child, place));
     }
 }
 
@@ -67,14 +105,14 @@ pub fn substitute(expr: &mut Expr, behind: &[Expr]) {
         return;
     }
     for child in expr.children_mut() {
-        substitute(child, behind);
+        descend(|| substitute(child, behind));
     }
 }
 
 /// Calls `change` for every part, the innermost first.
 pub fn change(expr: &mut Expr, change_one: &mut dyn FnMut(&mut Expr)) {
     for child in expr.children_mut() {
-        change(child, change_one);
+        descend(|| change(child, change_one));
     }
     change_one(expr);
 }
@@ -93,7 +131,18 @@ pub fn of_aggregate_mut(aggregate: &mut Aggregate) -> impl Iterator<Item = &mut 
 
 /// Whether two expressions are written the same.
 pub fn same(left: &Expr, right: &Expr) -> bool {
-    format!("{left:?}") == format!("{right:?}")
+    fiber::charge(10);
+    match (left, right) {
+        (Expr::Column { position, data_type }, Expr::Column { position: other, data_type: other_type }) => {
+            position == other && data_type == other_type
+        }
+        _ if std::mem::discriminant(left) != std::mem::discriminant(right) => false,
+        _ => {
+            let (left, right) = (format!("{left:?}"), format!("{right:?}"));
+            fiber::charge(10 * (left.len() + right.len()));
+            left == right
+        }
+    }
 }
 
 /// The parts of a condition that must all hold.
@@ -116,4 +165,9 @@ pub fn conjunction(mut parts: Vec<Expr>) -> Option<Expr> {
 /// A column of the input.
 pub fn column(position: usize, data_type: DataType) -> Expr {
     Expr::Column { position, data_type }
+}
+
+/// All columns of an input of these types, in order.
+pub(crate) fn columns(types: impl IntoIterator<Item = DataType>) -> Vec<Expr> {
+    types.into_iter().enumerate().map(|(position, data_type)| column(position, data_type)).collect()
 }

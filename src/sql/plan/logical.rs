@@ -5,7 +5,7 @@
 
 use super::{Generator, JoinKind, SortKey, SubplanKind, SubplanRuns};
 use crate::{
-    base::types::DataType,
+    base::{fiber, types::DataType},
     catalog::Table,
     sql::{
         expr::{Aggregate, Expr},
@@ -13,6 +13,14 @@ use crate::{
     },
 };
 use std::sync::Arc;
+
+/// Stack for the derived, recursive `Clone` and `Drop` of a plan of the greatest depth with its expressions.
+const WHOLE_PLAN_STACK_BYTES: usize = if cfg!(debug_assertions) { 12 << 20 } else { 3 << 20 };
+
+/// Runs work that clones or drops whole plans, from within another recursion.
+pub(crate) fn with_plan_stack<T>(work: impl FnOnce() -> T) -> T {
+    fiber::with_stack(WHOLE_PLAN_STACK_BYTES, 2 * WHOLE_PLAN_STACK_BYTES, work)
+}
 
 /// An operator with its inputs. Expressions name input columns by position.
 #[derive(Clone, Debug)]
@@ -57,6 +65,7 @@ pub enum Logical {
         input: Box<Logical>,
         keys: Vec<SortKey>,
     },
+    /// Without limit and offset it is a fence: see [`Logical::fenced`].
     Limit {
         input: Box<Logical>,
         limit: Option<Expr>,
@@ -109,6 +118,23 @@ impl Logical {
         }
     }
 
+    /// What it reads from, to be changed.
+    pub(crate) fn inputs_mut(&mut self) -> Vec<&mut Logical> {
+        match self {
+            Logical::Scan { .. } | Logical::Virtual { .. } | Logical::Values { .. } | Logical::Generate { .. } => {
+                Vec::new()
+            }
+            Logical::Filter { input, .. }
+            | Logical::Project { input, .. }
+            | Logical::Aggregate { input, .. }
+            | Logical::Sort { input, .. }
+            | Logical::Limit { input, .. }
+            | Logical::Distinct { input } => vec![input],
+            Logical::Join { left, right, .. } => vec![left, right],
+            Logical::Append { inputs } => inputs.iter_mut().collect(),
+        }
+    }
+
     /// The expressions of this operator alone.
     pub fn expressions(&self) -> Vec<&Expr> {
         match self {
@@ -124,68 +150,124 @@ impl Logical {
             Logical::Limit { limit, offset, .. } => limit.iter().chain(offset).collect(),
             Logical::Generate { generator, .. } => match generator {
                 Generator::Series { start, stop, step } => vec![start, stop, step],
-                Generator::Unnest(array) => vec![array],
+                Generator::Unnest(array) | Generator::Rows(array) => vec![array],
             },
             Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => Vec::new(),
         }
     }
 
+    /// This operator and those below in preorder, each with its level from 1.
+    fn operators(&self) -> impl Iterator<Item = (&Logical, usize)> {
+        let mut pending = vec![(self, 1)];
+        std::iter::from_fn(move || {
+            let (operator, level) = pending.pop()?;
+            fiber::charge(50);
+            pending.extend(operator.inputs().into_iter().rev().map(|input| (input, level + 1)));
+            Some((operator, level))
+        })
+    }
+
+    /// Calls `visit` for this operator and those below.
+    pub(crate) fn each_operator(&self, visit: &mut dyn FnMut(&Logical)) {
+        self.operators().for_each(|(operator, _)| visit(operator));
+    }
+
+    /// Operators on the longest path from this one to a leaf.
+    pub(crate) fn depth(&self) -> usize {
+        self.operators().map(|(_, level)| level).max().unwrap_or(1)
+    }
+
+    /// Operators and expression nodes.
+    pub(crate) fn size(&self) -> usize {
+        let mut nodes = self.operators().count();
+        self.walk(&mut |_| nodes += 1);
+        nodes
+    }
+
+    /// A clone, with the stack that it needs.
+    pub(crate) fn copy(&self) -> Logical {
+        with_plan_stack(|| self.clone())
+    }
+
     /// Calls `visit` for every part of every expression of this operator and those below.
     pub fn walk(&self, visit: &mut dyn FnMut(&Expr)) {
-        self.expressions().into_iter().for_each(|expr| walk(expr, visit));
-        self.inputs().into_iter().for_each(|input| input.walk(visit));
+        self.operators().flat_map(|(operator, _)| operator.expressions()).for_each(|expr| walk(expr, visit));
     }
 
     /// Whether a test holds for an expression of this operator or of one below.
     pub fn any_expression(&self, test: &dyn Fn(&Expr) -> bool) -> bool {
-        self.expressions().into_iter().any(test) || self.inputs().into_iter().any(|input| input.any_expression(test))
+        self.operators().flat_map(|(operator, _)| operator.expressions()).any(test)
+    }
+
+    /// Calls `visit`, from right to left, for the operators that make the columns which come out.
+    fn column_sources(&self, mut visit: impl FnMut(&Logical)) {
+        // Left sides that are still to come. A left-deep tree has one at a time, which needs no allocation.
+        let (mut next, mut later) = (None, Vec::new());
+        let mut plan = self;
+        loop {
+            fiber::charge(5);
+            plan = match plan {
+                Logical::Filter { input, .. }
+                | Logical::Sort { input, .. }
+                | Logical::Limit { input, .. }
+                | Logical::Distinct { input }
+                | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => input,
+                Logical::Join { left, right, .. } => {
+                    later.extend(next.replace(&**left));
+                    right
+                }
+                Logical::Append { inputs } if !inputs.is_empty() => &inputs[0],
+                source => {
+                    visit(source);
+                    let Some(left) = next.take().or_else(|| later.pop()) else { return };
+                    left
+                }
+            };
+        }
     }
 
     /// The types of the columns that come out.
     pub fn types(&self) -> Vec<DataType> {
-        match self {
-            Logical::Scan { table, columns, with_key, .. } => scan_types(table, columns, *with_key),
-            Logical::Virtual { columns, types, .. } => {
-                columns.iter().filter_map(|&column| types.get(column).copied()).collect()
-            }
-            Logical::Values { types, .. } | Logical::Generate { types, .. } => types.clone(),
-            Logical::Filter { input, .. }
-            | Logical::Sort { input, .. }
-            | Logical::Limit { input, .. }
-            | Logical::Distinct { input } => input.types(),
-            Logical::Project { expressions, .. } => expressions.iter().map(data_type).collect(),
-            Logical::Aggregate { groups, aggregates, .. } => {
-                groups.iter().map(data_type).chain(aggregates.iter().map(|call| call.data_type)).collect()
-            }
-            Logical::Join { left, right, kind, .. } => {
-                let mut types = left.types();
-                if !matches!(kind, JoinKind::Semi | JoinKind::Anti) {
-                    types.extend(right.types());
+        let mut reversed = Vec::new();
+        self.column_sources(|source| {
+            let types: Vec<DataType> = match source {
+                Logical::Scan { table, columns, with_key, .. } => scan_types(table, columns, *with_key),
+                Logical::Virtual { columns, types, .. } => {
+                    columns.iter().filter_map(|&column| types.get(column).copied()).collect()
                 }
-                types
-            }
-            Logical::Append { inputs } => inputs.first().map(Logical::types).unwrap_or_default(),
-        }
+                Logical::Values { types, .. } | Logical::Generate { types, .. } => types.clone(),
+                Logical::Project { expressions, .. } => expressions.iter().map(data_type).collect(),
+                Logical::Aggregate { groups, aggregates, .. } => {
+                    groups.iter().map(data_type).chain(aggregates.iter().map(|call| call.data_type)).collect()
+                }
+                _ => Vec::new(),
+            };
+            fiber::charge(5 * types.len());
+            reversed.extend(types.into_iter().rev());
+        });
+        reversed.reverse();
+        reversed
     }
 
     /// How many columns come out.
     pub fn width(&self) -> usize {
-        match self {
-            Logical::Scan { columns, with_key, .. } => columns.len() + usize::from(*with_key),
-            Logical::Virtual { columns, .. } => columns.len(),
-            Logical::Values { types, .. } | Logical::Generate { types, .. } => types.len(),
-            Logical::Filter { input, .. }
-            | Logical::Sort { input, .. }
-            | Logical::Limit { input, .. }
-            | Logical::Distinct { input } => input.width(),
-            Logical::Project { expressions, .. } => expressions.len(),
-            Logical::Aggregate { groups, aggregates, .. } => groups.len() + aggregates.len(),
-            Logical::Join { left, right, kind, .. } => match kind {
-                JoinKind::Semi | JoinKind::Anti => left.width(),
-                _ => left.width() + right.width(),
-            },
-            Logical::Append { inputs } => inputs.first().map_or(0, Logical::width),
-        }
+        let mut width = 0;
+        self.column_sources(|source| {
+            width += match source {
+                Logical::Scan { columns, with_key, .. } => columns.len() + usize::from(*with_key),
+                Logical::Virtual { columns, .. } => columns.len(),
+                Logical::Values { types, .. } | Logical::Generate { types, .. } => types.len(),
+                Logical::Project { expressions, .. } => expressions.len(),
+                Logical::Aggregate { groups, aggregates, .. } => groups.len() + aggregates.len(),
+                _ => 0,
+            };
+        });
+        width
+    }
+
+    /// The same rows behind an optimization fence: no condition moves into the plan, and no expression out of it.
+    pub(crate) fn fenced(self) -> Logical {
+        Logical::Limit { input: Box::new(self), limit: None, offset: None }
     }
 
     /// The same rows with a condition on them.

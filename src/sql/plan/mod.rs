@@ -9,6 +9,7 @@ use super::expr::{Aggregate, Expr};
 use crate::{
     base::{
         batch::{Batch, Column},
+        fiber,
         ids::IndexId,
         limits::BATCH_ROWS,
         types::DataType,
@@ -119,6 +120,8 @@ pub enum Generator {
     Series { start: Expr, stop: Expr, step: Expr },
     /// unnest: the elements of an array.
     Unnest(Expr),
+    /// The records of an array, a column for each field: the rows of a materialized WITH query.
+    Rows(Expr),
 }
 
 /// Reads a table's rows through its primary key or an index.
@@ -443,6 +446,6 @@ impl Node {
 pub fn table_of(node: &Node) -> Option<&Arc<catalog::Table>> {
     match node {
         Node::Scan(scan) => Some(&scan.table),
-        _ => node.inputs().into_iter().find_map(table_of),
+        _ => fiber::recurse(|| node.inputs().into_iter().find_map(table_of)),
     }
 }

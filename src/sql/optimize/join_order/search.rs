@@ -1,7 +1,7 @@
 //! The cheapest order of joins among all there are: dynamic programming over sets of relations.
 
-use crate::sql::optimize::cost;
-use std::collections::BTreeSet;
+use crate::{base::fiber, sql::optimize::cost};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Relations that a condition connects, and the part of their pairs that it keeps.
 pub struct Links {
@@ -26,10 +26,14 @@ impl Tree {
 
     /// Its relations from left to right.
     pub fn leaves(&self) -> Vec<usize> {
-        match self {
-            Tree::Relation(relation) => vec![*relation],
-            Tree::Join(left, right) => [left.leaves(), right.leaves()].concat(),
+        let (mut leaves, mut pending) = (Vec::new(), vec![self]);
+        while let Some(tree) = pending.pop() {
+            match tree {
+                Tree::Relation(relation) => leaves.push(*relation),
+                Tree::Join(left, right) => pending.extend([&**right, &**left]),
+            }
         }
+        leaves
     }
 }
 
@@ -48,7 +52,10 @@ struct Best {
 pub fn cheapest(sizes: &[f64], links: &[Links]) -> Tree {
     let count = sizes.len().min(20);
     let bits = |link: &Links| link.relations.iter().fold(0, |set: u32, relation| set | 1 << relation);
-    let links: Vec<(u32, f64)> = links.iter().map(|link| (bits(link), link.selectivity)).collect();
+    // Conditions on the same relations count as one, so the search does not grow with their number.
+    let mut merged: BTreeMap<u32, f64> = BTreeMap::new();
+    links.iter().for_each(|link| *merged.entry(bits(link)).or_insert(1.0) *= link.selectivity);
+    let links: Vec<(u32, f64)> = merged.into_iter().collect();
     let mut best: Vec<Option<Best>> = vec![None; 1 << count];
     for set in 1_u32..1 << count {
         if set.count_ones() == 1 {
@@ -60,6 +67,7 @@ pub fn cheapest(sizes: &[f64], links: &[Links]) -> Tree {
         // Each split once: the part with the lowest relation stands left until costs are compared.
         let mut left = (set - 1) & set;
         while left != 0 {
+            fiber::charge(10 + links.len());
             if left & set & set.wrapping_neg() != 0
                 && let (Some(one), Some(two)) = (best[left as usize], best[(set ^ left) as usize])
             {

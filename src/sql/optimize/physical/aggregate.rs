@@ -9,7 +9,7 @@ use crate::{
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
             estimate::Estimate,
-            expressions::{column, data_type},
+            expressions::{column, data_type, is_volatile},
             logical::Logical,
             statistics::Statistics,
         },
@@ -62,6 +62,10 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
     }
     let not_null = Expr::IsNull { operand: Box::new(argument.clone()), negated: true };
     let Logical::Scan { table, columns, filter, with_key } = input else { return None };
+    // Each aggregate gets a scan of its own, and all must see the same rows.
+    if filter.iter().any(is_volatile) {
+        return None;
+    }
     let filter = filter.iter().cloned().chain([not_null]).collect();
     let input = Logical::Scan { table: table.clone(), columns: columns.clone(), filter, with_key: *with_key };
     let key = SortKey { expression: argument.clone(), descending, nulls_first: descending };

@@ -7,11 +7,11 @@
 use super::{Part, Place, Placed, gathered, is_partial};
 use crate::sql::{
     expr::{Comparison, Expr},
-    optimize::cost,
+    optimize::{cost, descend},
     plan::{
         JoinKind, Node, Targets,
         estimate::Estimate,
-        expressions::{column, columns_of, conjunction, move_columns},
+        expressions::{column, columns_of, conjunction, is_volatile, move_columns},
         statistics::Statistics,
     },
 };
@@ -102,8 +102,7 @@ fn meet(
         // A join that makes more rows than it reads is better done where the rows end.
         let saved = (left.rows() - rows.min(left.rows() * EXPANDING_MAX)) * cost::SENT + left.rows() * SPREAD_GAIN;
         let splits = matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
-        let flat = !holds_gather(&right.node);
-        if splits && flat && again < saved && right.rows() <= BROUGHT_ROWS_MAX {
+        if splits && again < saved && right.rows() <= BROUGHT_ROWS_MAX && is_repeatable(&right.node) {
             let mut right = gathered(right, None);
             // Every core does the work below.
             right.estimate.cost += again;
@@ -113,9 +112,19 @@ fn meet(
     (gathered(left, None), gathered(right, None))
 }
 
-/// Whether something is brought to a plan already: what is brought in turn would make cores wait for each other.
-fn holds_gather(node: &Node) -> bool {
-    matches!(node, Node::Gather(_)) || node.inputs().into_iter().any(holds_gather)
+/// Whether every core may compute a fragment for itself. A volatile function would give each core other rows, and an exchange
+/// within it would make cores wait for each other.
+fn is_repeatable(node: &Node) -> bool {
+    let is_volatile = match node {
+        Node::Scan(scan) => scan.filter.iter().any(is_volatile),
+        Node::Filter { predicate, .. } => is_volatile(predicate),
+        Node::Project { expressions, .. } => expressions.iter().any(is_volatile),
+        Node::HashJoin { residual: condition, .. } | Node::LoopJoin { condition, .. } => {
+            condition.iter().any(is_volatile)
+        }
+        _ => return false,
+    };
+    !is_volatile && node.inputs().into_iter().all(|input| descend(|| is_repeatable(input)))
 }
 
 /// Rows of a side that may be brought to every core.
@@ -146,6 +155,10 @@ fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
 
 /// An equality between the two sides as a key of each, or the condition back.
 fn equi_key(part: Expr, width: usize) -> Result<(Expr, Expr), Expr> {
+    // A key is computed for each row of its side, a condition for each pair.
+    if is_volatile(&part) {
+        return Err(part);
+    }
     let Expr::Compare { operator: Comparison::Equal, left, right } = part else { return Err(part) };
     let is_left = |expr: &Expr| {
         let columns = columns_of(expr);

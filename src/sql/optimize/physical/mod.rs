@@ -14,11 +14,11 @@ mod sort;
 pub use scan::{fragment_of_rows, narrowed};
 
 use super::{
-    correlated, cost,
+    correlated, cost, descend,
     estimate::{self, Rows},
 };
 use crate::{
-    base::{ids::KeyspaceId, types::DataType},
+    base::{fiber, ids::KeyspaceId, types::DataType},
     sql::{
         expr::Expr,
         plan::{
@@ -94,6 +94,12 @@ fn leaf(node: Node, types: Vec<DataType>, rows: f64) -> Placed {
 
 /// Places a plan of whose operators so many rows are expected.
 fn placed(plan: Logical, expected: Rows, known: &dyn Statistics) -> Placed {
+    let placed = descend(|| placed_operator(plan, expected, known));
+    fiber::charge(10 * placed.types.len());
+    placed
+}
+
+fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Placed {
     let Rows { rows, inputs } = expected;
     let mut below = inputs.into_iter();
     let mut next = || below.next().unwrap_or(Rows { rows: 1.0, inputs: Vec::new() });

@@ -11,13 +11,13 @@ use crate::{
         expr::{Expr, function::Function},
         optimize::{
             access::{Wanted, access},
-            cost,
+            cost, descend,
             estimate::{self, Rows},
             order::{Order, order_keys},
         },
         plan::{
             Node, SortKey,
-            expressions::{add_columns, substitute},
+            expressions::{add_columns, is_volatile, substitute},
             logical::Logical,
             statistics::Statistics,
         },
@@ -112,7 +112,9 @@ fn at_most(below: Placed, most: &Expr, count: f64) -> Placed {
 fn hint(node: &mut Node, count: f64) {
     match node {
         Node::Scan(scan) => scan.first_rows = (count.max(1.0) as usize).min(BATCH_ROWS),
-        Node::Limit { input, .. } | Node::Project { input, .. } | Node::Filter { input, .. } => hint(input, count),
+        Node::Limit { input, .. } | Node::Project { input, .. } | Node::Filter { input, .. } => {
+            descend(|| hint(input, count))
+        }
         _ => {}
     }
 }
@@ -156,8 +158,12 @@ fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Statistic
     Some(project(scan::through(table.clone(), columns, false, access), expressions))
 }
 
-/// LIMIT and OFFSET together: how many rows a fragment has to put out at most.
+/// LIMIT and OFFSET together: how many rows a fragment has to put out at most. A volatile count is evaluated once, above the
+/// exchange.
 fn sum_of_limits(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<Expr> {
+    if limit.into_iter().chain(offset).any(is_volatile) {
+        return None;
+    }
     let limit = limit?;
     let Some(offset) = offset else { return Some(limit.clone()) };
     let int8 = DataType::of(TypeKind::Int8);
