@@ -179,6 +179,8 @@ impl SqlState {
     pub const DUPLICATE_OBJECT: SqlState = SqlState(*b"42710");
     /// `42702`
     pub const AMBIGUOUS_COLUMN: SqlState = SqlState(*b"42702");
+    /// `42P09`
+    pub const AMBIGUOUS_ALIAS: SqlState = SqlState(*b"42P09");
     /// `42P08`
     pub const AMBIGUOUS_PARAMETER: SqlState = SqlState(*b"42P08");
     /// `42725`

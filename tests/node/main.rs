@@ -14,6 +14,7 @@ mod full_disk;
 mod harness;
 mod inspect;
 mod kill;
+mod large_queries;
 mod library;
 mod loads;
 mod locks;

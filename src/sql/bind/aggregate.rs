@@ -174,25 +174,6 @@ impl Binder<'_> {
         Ok(found)
     }
 
-    /// The output column that a bare integer numbers.
-    pub(super) fn output_numbered(&self, tree: &ast::Expr, outputs: &[Output], clause: &str) -> Result<Option<usize>> {
-        let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = tree else {
-            if let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::SingleQuotedString(_), span }) = tree {
-                let message = format!("non-integer constant in {clause}");
-                return Err(self.error(SqlState::SYNTAX_ERROR, message, *span));
-            }
-            return Ok(None);
-        };
-        let Ok(number) = digits.parse::<usize>() else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, format!("non-integer constant in {clause}"), *span));
-        };
-        if number == 0 || number > outputs.len() {
-            let message = format!("{clause} position {number} is not in select list");
-            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, *span));
-        }
-        Ok(Some(number - 1))
-    }
-
     /// Lays out the groups for some expressions. A column outside groups and aggregates is an error, unless the
     /// primary key of its table is grouped by: then it has one value for each group, and is added.
     pub(super) fn grouping(&self, groups: Vec<Expr>, namespace: &Namespace, exprs: &[&Expr]) -> Result<Grouping> {

@@ -10,7 +10,7 @@ use crate::{
     sql::{
         expr::{
             Expr, function,
-            resolve::{Failure, common_type},
+            resolve::{Failure, common_type, is_unknown},
         },
         names,
         plan::{Generator, expressions::data_type, logical::Logical},
@@ -38,6 +38,10 @@ impl Binder<'_> {
             arguments.push((self.expression(tree, scope)?, tree.span()));
         }
         let types: Vec<DataType> = arguments.iter().map(|(argument, _)| data_type(argument)).collect();
+        let counts = if name == "unnest" { 1..=1 } else { 2..=3 };
+        if counts.contains(&types.len()) && types.iter().all(|&data_type| is_unknown(data_type)) {
+            return Err(self.at(function::unresolved(name, &types, Failure::Ambiguous), span));
+        }
         let made = if name == "unnest" { unnest(&arguments) } else { self.series(arguments)? };
         made.map(Some).ok_or_else(|| self.at(function::unresolved(name, &types, Failure::None), span))
     }
@@ -88,7 +92,8 @@ impl Binder<'_> {
         scope: Scope<'_>,
     ) -> Result<Option<(Logical, usize)>> {
         for (place, item) in items.iter().enumerate() {
-            let (ast::SelectItem::UnnamedExpr(tree) | ast::SelectItem::ExprWithAlias { expr: tree, .. }) = item else {
+            let (ast::SelectItem::UnnamedExpr(tree) | ast::SelectItem::ExprWithAlias { expr: tree, alias: _ }) = item
+            else {
                 continue;
             };
             if let Some((name, trees)) = generator_call(tree)
@@ -105,17 +110,39 @@ pub(super) fn is_generator(name: &str) -> bool {
     matches!(name, "generate_series" | "unnest")
 }
 
-/// A call of a set-returning function with plain arguments.
-pub(super) fn generator_call(tree: &ast::Expr) -> Option<(String, Vec<&ast::Expr>)> {
-    let ast::Expr::Function(call) = tree else { return None };
-    let name = names::fold(call.name.0.last()?.as_ident()?);
-    let ast::FunctionArguments::List(list) = &call.args else { return None };
-    let plain = |argument| match argument {
-        &ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ref tree)) => Some(tree),
-        _ => None,
+/// A call of a set-returning function with plain arguments and no further clause. Other calls are refused as expressions.
+fn generator_call(tree: &ast::Expr) -> Option<(String, Vec<&ast::Expr>)> {
+    let ast::Expr::Function(ast::Function {
+        name,
+        uses_odbc_syntax: false,
+        parameters: ast::FunctionArguments::None,
+        args: ast::FunctionArguments::List(ast::FunctionArgumentList { duplicate_treatment: None, args, clauses }),
+        within_group,
+        filter: None,
+        null_treatment: None,
+        over: None,
+    }) = tree
+    else {
+        return None;
     };
-    let trees: Option<Vec<&ast::Expr>> = list.args.iter().map(plain).collect();
-    is_generator(&name).then_some((name, trees?))
+    let name = match name.0.as_slice() {
+        [name] => name,
+        [schema, name] if names::fold(schema.as_ident()?) == "pg_catalog" => name,
+        _ => return None,
+    };
+    let name = names::fold(name.as_ident()?);
+    if !is_generator(&name) || !clauses.is_empty() || !within_group.is_empty() {
+        return None;
+    }
+    Some((name, args.iter().map(plain_argument).collect::<Option<_>>()?))
+}
+
+/// An argument that is an expression without a name.
+pub(super) fn plain_argument(argument: &ast::FunctionArg) -> Option<&ast::Expr> {
+    match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(tree)) => Some(tree),
+        _ => None,
+    }
 }
 
 fn unnest(arguments: &[(Expr, Span)]) -> Option<Logical> {

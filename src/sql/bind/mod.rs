@@ -13,6 +13,7 @@
 mod aggregate;
 mod alter;
 mod call;
+mod clauses;
 mod coerce;
 mod compare;
 mod conflict;
@@ -23,14 +24,18 @@ mod expression;
 mod from;
 mod generate;
 mod insert;
+mod join;
 mod literal;
 mod modify;
+mod order;
 mod output_name;
 mod power;
 mod query;
 mod relation;
 mod scope;
 mod select;
+mod set_operation;
+mod size;
 mod special;
 mod subquery;
 mod types;
@@ -185,25 +190,17 @@ pub(in crate::sql) struct Binder<'a> {
     /// The queries around the subquery that is being bound, the innermost last.
     around: Vec<Around>,
     dependencies: Vec<(TableId, u32)>,
-    /// Queries of WITH, the innermost last.
-    with: Vec<With>,
+    with: With,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
     /// Columns read outside aggregate calls in the SELECT that is being bound: where, and by what name.
     read: BTreeMap<usize, (Span, String)>,
-    /// Relations in the statement so far.
+    /// Relations in the FROM clause that is being bound, so far.
     relations: usize,
+    /// See [`Binder::count_implied`].
+    implied_nodes: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
     volatile_calls: usize,
-}
-
-/// A query of WITH.
-struct WithQuery {
-    alias: ast::TableAlias,
-    query: ast::Query,
-    /// How many of `Binder::with` and of `Binder::around` it may see.
-    visible: usize,
-    around: usize,
 }
 
 impl<'a> Binder<'a> {
@@ -216,15 +213,17 @@ impl<'a> Binder<'a> {
             subplans: Vec::new(),
             around: Vec::new(),
             dependencies: Vec::new(),
-            with: Vec::new(),
+            with: With::default(),
             aggregates: None,
             read: BTreeMap::new(),
             relations: 0,
+            implied_nodes: 0,
             volatile_calls: 0,
         }
     }
 
-    fn finish(self, bound: Bound) -> Result<BoundStatement> {
+    fn finish(mut self, mut bound: Bound) -> Result<BoundStatement> {
+        with::expand(&self.with, bound.plan_mut(), &mut self.subplans)?;
         let mut parameters = Vec::with_capacity(self.parameters.len());
         for (index, decided) in self.parameters.into_iter().enumerate() {
             let Some(data_type) = decided.filter(|data_type| data_type.kind != TypeKind::Unknown) else {

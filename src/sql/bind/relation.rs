@@ -37,7 +37,8 @@ impl Binder<'_> {
     /// Takes a name apart: `[[database.]schema.]name`.
     pub(super) fn name(&self, tree: &ast::ObjectName) -> Result<Name> {
         let span = tree.span();
-        let parts: Vec<String> = tree.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
+        let parts: Option<Vec<String>> = tree.0.iter().map(|part| part.as_ident().map(names::fold)).collect();
+        let parts = parts.ok_or_else(|| self.other_dialect("a function call within a name", span))?;
         let (schema, name) = match parts.as_slice() {
             [name] => (None, name.clone()),
             [schema, name] => (Some(schema.clone()), name.clone()),

@@ -3,6 +3,7 @@
 use super::{Binder, relation::Name};
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -142,6 +143,7 @@ impl Binder<'_> {
             Err(error) => return self.column_around(&names, span, &error)?.ok_or(error),
             Ok(found) => found,
         };
+        self.count_implied(expressions::size(&found.expression) - 1)?;
         self.note_read(&found.expression, &names.join("."), span);
         Ok(found.expression)
     }
@@ -158,6 +160,7 @@ impl Binder<'_> {
     /// As [`Binder::column`], with all that is known of the column.
     pub(super) fn find_column(&self, names: &[String], scope: Scope<'_>, span: Span) -> Result<ScopeColumn> {
         let namespace = scope.namespace;
+        fiber::charge(100 + 5 * namespace.columns.len());
         match names {
             [name] => {
                 let found =
@@ -246,7 +249,7 @@ impl Binder<'_> {
             (Some(table), None) => Ok(table),
             (Some(_), Some(_)) => {
                 let message = format!("table reference \"{name}\" is ambiguous");
-                Err(self.error(SqlState::AMBIGUOUS_COLUMN, message, span))
+                Err(self.error(SqlState::AMBIGUOUS_ALIAS, message, span))
             }
             (None, _) => {
                 let error =
@@ -283,6 +286,7 @@ pub(in crate::sql) fn nearest<'c>(
 ) -> Option<(Option<&'c str>, &'c str)> {
     let farthest = (name.chars().count() / 2).clamp(1, 3);
     candidates
+        .inspect(|candidate| fiber::charge(100 + name.len() * candidate.1.len()))
         .map(|candidate| (strsim::osa_distance(name, candidate.1), candidate))
         .filter(|&(distance, _)| distance <= farthest)
         .min_by_key(|&(distance, _)| distance)

@@ -3,18 +3,19 @@
 use super::{
     Binder, Query,
     aggregate::{Grouping, Output},
-    from,
-    scope::{Clause, Namespace, Scope},
+    clauses::Tail,
+    order::{SortBy, SortItem},
+    output_name,
+    scope::{Clause, Namespace, Scope, ScopeColumn},
 };
 use crate::{
-    base::sqlstate::SqlState,
+    base::{fiber, sqlstate::SqlState},
     error::Result,
     sql::{
         expr::Expr,
         names,
         plan::{
-            Field, SortKey,
-            expressions::{self, conjuncts, data_type},
+            expressions::{self, conjuncts},
             logical::Logical,
         },
     },
@@ -24,66 +25,19 @@ use sqlparser::{
     tokenizer::Span,
 };
 
-/// What one ORDER BY key sorts by.
-enum SortBy {
-    Output(usize),
-    Expression(Expr),
-}
-
-struct SortItem {
-    by: SortBy,
-    descending: bool,
-    nulls_first: bool,
-    span: Span,
-}
-
 impl Binder<'_> {
-    /// Binds a SELECT with the ORDER BY of its query. Literals without a type stay so in the output.
-    pub(super) fn select(&mut self, select: &ast::Select, order_by: Option<&ast::OrderBy>) -> Result<Query> {
-        self.refuse_foreign(select)?;
-        let outer_aggregates = self.aggregates.take();
-        let outer_read = std::mem::take(&mut self.read);
-        let bound = self.select_body(select, order_by);
-        self.aggregates = outer_aggregates;
-        self.read = outer_read;
-        bound
-    }
-
-    /// Refuses clauses of other databases' languages and those that are not there yet.
-    fn refuse_foreign(&self, select: &ast::Select) -> Result<()> {
-        let span = select.select_token.0.span;
-        let foreign = select.top.is_some()
-            || select.prewhere.is_some()
-            || !select.lateral_views.is_empty()
-            || !select.connect_by.is_empty()
-            || !select.cluster_by.is_empty()
-            || !select.distribute_by.is_empty()
-            || !select.sort_by.is_empty()
-            || select.qualify.is_some()
-            || select.exclude.is_some()
-            || select.flavor != ast::SelectFlavor::Standard;
-        if foreign {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "this SELECT is not in PostgreSQL's language", span));
-        }
-        if select.into.is_some() {
-            return Err(self.unsupported("SELECT INTO", span));
-        }
-        if !select.named_window.is_empty() {
-            return Err(self.unsupported("WINDOW", span));
-        }
-        Ok(())
-    }
-
-    fn select_body(&mut self, select: &ast::Select, order_by: Option<&ast::OrderBy>) -> Result<Query> {
-        let (mut plan, namespace) = self.from(&select.from)?;
+    /// Binds a SELECT with the ORDER BY and LIMIT of its query. Literals without a type stay so in the output.
+    pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>) -> Result<Query> {
+        let select = self.select_clauses(select)?;
+        let (mut plan, namespace) = self.from(select.from)?;
         let generated = match select.from.is_empty() && select.selection.is_none() {
             true => {
                 let scope = Scope { namespace: &namespace, clause: Clause::Select };
-                self.generator_item(&select.projection, scope)?
+                self.generator_item(select.items, scope)?
             }
             false => None,
         };
-        if let Some(tree) = &select.selection {
+        if let Some(tree) = select.selection {
             let scope = Scope { namespace: &namespace, clause: Clause::Where };
             let condition = self.condition(tree, "WHERE", scope)?;
             plan = plan.filtered(conjuncts(condition));
@@ -91,24 +45,23 @@ impl Binder<'_> {
         self.read.clear();
         self.aggregates = Some(Vec::new());
         let mut outputs = match generated {
-            None => self.outputs(&select.projection, &namespace, Clause::Select)?,
+            None => self.outputs(select.items, &namespace, Clause::Select)?,
             Some((rows, item)) => {
                 plan = rows;
-                self.outputs_around(&select.projection, item, &plan, &namespace)?
+                self.outputs_around(select.items, item, &plan, &namespace)?
             }
         };
-        let groups = self.group_by(&select.group_by, &outputs, &namespace)?;
-        let mut having = match &select.having {
+        let groups = self.group_by(select.group_by, &outputs, &namespace)?;
+        let mut having = match select.having {
             Some(tree) => {
                 Some(self.condition(tree, "HAVING", Scope { namespace: &namespace, clause: Clause::Having })?)
             }
             None => None,
         };
-        let mut order = self.order_items(order_by, &outputs, &namespace)?;
+        let mut order = self.order_items(tail.order_by, &outputs, &namespace)?;
         let aggregates = self.aggregates.take().unwrap_or_default();
         // Also by nothing: that is one group, of no rows too.
-        let has_groups = matches!(&select.group_by, ast::GroupByExpr::Expressions(trees, _) if !trees.is_empty());
-        if has_groups || !aggregates.is_empty() || having.is_some() {
+        if select.is_grouped || !aggregates.is_empty() || having.is_some() {
             let grouping = self.layout(groups, &namespace, &outputs, having.as_ref(), &order)?;
             outputs.iter_mut().for_each(|output| grouping.place(&mut output.expression));
             having.iter_mut().for_each(|having| grouping.place(having));
@@ -120,8 +73,8 @@ impl Binder<'_> {
             plan = Logical::Aggregate { input: Box::new(plan), groups: grouping.groups, aggregates };
             plan = plan.filtered(having.map(conjuncts).unwrap_or_default());
         }
-        let distinct = self.distinct(select)?;
-        self.finish_select(plan, outputs, order, distinct)
+        let sorted = self.sorted(plan, outputs, order, select.is_distinct)?;
+        self.limited(sorted, tail, &namespace)
     }
 
     /// A select list of which one item is the only column of `rows`.
@@ -139,8 +92,8 @@ impl Binder<'_> {
                 continue;
             }
             let name = match item {
-                SelectItem::ExprWithAlias { alias, .. } => names::fold(alias),
-                SelectItem::UnnamedExpr(tree) => from::anonymous(tree),
+                SelectItem::ExprWithAlias { expr: _, alias } => names::fold(alias),
+                SelectItem::UnnamedExpr(tree) => output_name::of(tree),
                 _ => String::new(),
             };
             for data_type in rows.types() {
@@ -148,6 +101,7 @@ impl Binder<'_> {
                 outputs.push(Output { expression, name: name.clone(), origin: None, span: item.span() });
             }
         }
+        self.check_output_width(outputs.len(), Span::empty())?;
         Ok(outputs)
     }
 
@@ -167,73 +121,6 @@ impl Binder<'_> {
         self.grouping(groups, namespace, &exprs)
     }
 
-    fn distinct(&self, select: &ast::Select) -> Result<bool> {
-        match &select.distinct {
-            None | Some(ast::Distinct::All) => Ok(false),
-            Some(ast::Distinct::Distinct) => Ok(true),
-            Some(ast::Distinct::On(_)) => Err(self.unsupported("DISTINCT ON", select.select_token.0.span)),
-        }
-    }
-
-    /// Projection, DISTINCT and ORDER BY.
-    fn finish_select(
-        &mut self,
-        plan: Logical,
-        mut outputs: Vec<Output>,
-        order: Vec<SortItem>,
-        distinct: bool,
-    ) -> Result<Query> {
-        if distinct || !order.is_empty() {
-            for output in &mut outputs {
-                let settled = self.settle(output.expression.clone(), output.span)?;
-                output.expression = settled;
-            }
-        }
-        let width = outputs.len();
-        let mut columns: Vec<Expr> = outputs.iter().map(|output| output.expression.clone()).collect();
-        let mut keys = Vec::with_capacity(order.len());
-        for item in order {
-            let position = match item.by {
-                SortBy::Output(position) => position,
-                SortBy::Expression(expression) => {
-                    match columns.iter().position(|column| expressions::same(column, &expression)) {
-                        Some(position) => position,
-                        None if distinct => {
-                            let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
-                            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, item.span));
-                        }
-                        None => {
-                            columns.push(expression);
-                            columns.len() - 1
-                        }
-                    }
-                }
-            };
-            let expression = expressions::column(position, data_type(&columns[position]));
-            keys.push(SortKey { expression, descending: item.descending, nulls_first: item.nulls_first });
-        }
-        let fields = outputs.into_iter().map(|output| Field {
-            data_type: data_type(&output.expression),
-            name: output.name,
-            origin: output.origin,
-        });
-        let fields: Vec<Field> = fields.collect();
-        let has_more = columns.len() > width;
-        let mut plan = plan.projected(columns);
-        if distinct {
-            plan = Logical::Distinct { input: Box::new(plan) };
-        }
-        if !keys.is_empty() {
-            plan = Logical::Sort { input: Box::new(plan), keys };
-        }
-        if has_more {
-            let kept =
-                fields.iter().enumerate().map(|(position, field)| expressions::column(position, field.data_type));
-            plan = plan.projected(kept.collect());
-        }
-        Ok(Query { plan, fields })
-    }
-
     /// The select list, with `*` spelled out. Also RETURNING.
     pub(super) fn outputs(
         &mut self,
@@ -245,35 +132,40 @@ impl Binder<'_> {
         let mut outputs = Vec::with_capacity(items.len());
         for item in items {
             match item {
-                SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, from::anonymous(tree), scope)?),
+                SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, output_name::of(tree), scope)?),
                 SelectItem::ExprWithAlias { expr, alias } => {
                     outputs.push(self.output(expr, names::fold(alias), scope)?)
                 }
-                SelectItem::Wildcard(_) => {
+                SelectItem::Wildcard(options) => {
+                    let span = self.plain_wildcard(options)?;
                     if namespace.tables.is_empty() {
                         let message = "SELECT * with no tables specified is not valid";
-                        return Err(self.error(SqlState::SYNTAX_ERROR, message, item.span()));
+                        return Err(self.error(SqlState::SYNTAX_ERROR, message, span));
                     }
-                    self.star(&namespace.columns, item.span(), &mut outputs);
+                    self.star(&namespace.columns, span, &mut outputs)?;
                 }
-                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(tree), _) => {
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(tree), options) => {
+                    self.plain_wildcard(options)?;
                     let name = self.name(tree)?;
                     let table = self.find_table(name.schema.as_deref(), &name.name, namespace, name.span)?;
-                    self.star(&table.columns, name.span, &mut outputs);
+                    self.star(&table.columns, name.span, &mut outputs)?;
                 }
-                _ => return Err(self.unsupported("this item of a select list", item.span())),
+                SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::Expr(_), _) => {
+                    return Err(self.unsupported("this item of a select list", item.span()));
+                }
+                SelectItem::ExprWithAliases { expr, aliases: _ } => {
+                    return Err(self.other_dialect("a list of aliases for one expression", expr.span()));
+                }
             }
+            self.check_output_width(outputs.len(), outputs.last().map_or(Span::empty(), |last| last.span))?;
         }
         Ok(outputs)
     }
 
-    fn star(&mut self, columns: &[super::scope::ScopeColumn], span: Span, outputs: &mut Vec<Output>) {
+    fn star(&mut self, columns: &[ScopeColumn], span: Span, outputs: &mut Vec<Output>) -> Result<()> {
         for column in columns {
-            expressions::walk(&column.expression, &mut |part| {
-                if let Expr::Column { position, .. } = part {
-                    self.read.entry(*position).or_insert_with(|| (span, column.name.clone()));
-                }
-            });
+            self.count_implied(expressions::size(&column.expression))?;
+            self.note_read(&column.expression, &column.name, span);
             outputs.push(Output {
                 expression: column.expression.clone(),
                 name: column.name.clone(),
@@ -281,6 +173,7 @@ impl Binder<'_> {
                 span,
             });
         }
+        Ok(())
     }
 
     fn output(&mut self, tree: &ast::Expr, name: String, scope: Scope<'_>) -> Result<Output> {
@@ -296,44 +189,10 @@ impl Binder<'_> {
 
     fn origin_of(&self, expression: &Expr, namespace: &Namespace) -> Option<(u32, u16)> {
         let Expr::Column { position, .. } = expression else { return None };
+        fiber::charge(5 * namespace.columns.len());
         let columns = namespace.tables.iter().flat_map(|table| &table.columns);
         let mut here = columns
             .filter(|column| matches!(column.expression, Expr::Column { position: other, .. } if other == *position));
         here.next().and_then(|column| column.origin)
-    }
-
-    /// ORDER BY: names and numbers of output columns, or expressions over FROM.
-    fn order_items(
-        &mut self,
-        order_by: Option<&ast::OrderBy>,
-        outputs: &[Output],
-        namespace: &Namespace,
-    ) -> Result<Vec<SortItem>> {
-        let mut items = Vec::new();
-        for key in self.order_keys(order_by)? {
-            let (descending, nulls_first) = self.sort_options(key)?;
-            let span = key.expr.span();
-            let output = match &key.expr {
-                ast::Expr::Identifier(name) => self.output_named(&names::fold(name), outputs, "ORDER BY", span)?,
-                tree => self.output_numbered(tree, outputs, "ORDER BY")?,
-            };
-            let by = match output {
-                Some(output) => SortBy::Output(output),
-                None => {
-                    let bound = self.expression(&key.expr, Scope { namespace, clause: Clause::OrderBy })?;
-                    SortBy::Expression(self.settle(bound, span)?)
-                }
-            };
-            items.push(SortItem { by, descending, nulls_first, span });
-        }
-        Ok(items)
-    }
-
-    pub(super) fn order_keys<'t>(&self, order_by: Option<&'t ast::OrderBy>) -> Result<&'t [ast::OrderByExpr]> {
-        match order_by.map(|order_by| &order_by.kind) {
-            None => Ok(&[]),
-            Some(ast::OrderByKind::Expressions(keys)) => Ok(keys),
-            Some(ast::OrderByKind::All(_)) => Err(crate::error::Error::unsupported("ORDER BY ALL")),
-        }
     }
 }

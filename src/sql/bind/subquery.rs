@@ -42,8 +42,6 @@ pub(super) struct Around {
     captured: Vec<(Expr, String, usize)>,
     /// The subquery names something of this query or of one further out.
     is_named: bool,
-    /// A volatile query of WITH that the subquery uses and that stands outside of it, and where.
-    volatile: Option<(String, Span)>,
 }
 
 /// A bound subquery and what it needs of the row around it.
@@ -160,7 +158,6 @@ impl Binder<'_> {
             aggregates: self.aggregates.take(),
             captured: Vec::new(),
             is_named: false,
-            volatile: None,
         });
         let bound = bind(self);
         let around = self.around.pop().ok_or_else(|| Error::internal("a subquery without a query around it"))?;
@@ -170,9 +167,6 @@ impl Binder<'_> {
             self.note_read(expression, name, span);
         }
         let query = bound?;
-        if let (true, Some((name, span))) = (around.is_named, around.volatile) {
-            return Err(self.computed_again(&name, span));
-        }
         let (keys, slots) = around.captured.into_iter().map(|(expression, _, slot)| (expression, slot)).unzip();
         let is_volatile = self.volatile_calls > calls;
         Ok(Inner { query, keys, slots, is_correlated: around.is_named, is_volatile })
@@ -243,6 +237,10 @@ impl Binder<'_> {
         while let Some(&subquery) = subqueries.get(seen) {
             seen += 1;
             self.subplans[subquery].plan.walk(&mut |part| match part {
+                // The rows of a WITH query.
+                Expr::Subplan { number, .. } if self.subplans[*number].runs == SubplanRuns::Never => {
+                    subqueries.extend(Some(*number).filter(|number| !subqueries.contains(number)));
+                }
                 Expr::Subplan { number, .. } => owner = owner.max(self.slot_around(*number)),
                 Expr::Correlated { number, .. } if !subqueries.contains(number) => subqueries.push(*number),
                 _ => {}
@@ -295,22 +293,18 @@ impl Binder<'_> {
         }
     }
 
-    /// Binds something that sees only the first of the queries around: what WITH names is bound where it is used.
-    pub(super) fn seeing_around<T>(&mut self, depth: usize, bind: impl FnOnce(&mut Self) -> T) -> T {
-        let mut hidden = self.around.split_off(depth.min(self.around.len()));
-        let before: Vec<usize> = self.around.iter().map(|around| around.captured.len()).collect();
+    /// Runs `bind`, and tells the outermost query around of which it named something.
+    pub(super) fn naming_around<T>(&mut self, bind: impl FnOnce(&mut Self) -> T) -> (T, Option<usize>) {
+        let before: Vec<bool> = self.around.iter_mut().map(|around| std::mem::take(&mut around.is_named)).collect();
         let bound = bind(self);
-        let named = self.around.iter().zip(before).any(|(around, before)| around.captured.len() > before);
-        hidden.iter_mut().for_each(|around| around.is_named |= named);
-        self.around.append(&mut hidden);
-        bound
+        let named = self.around.iter().position(|around| around.is_named);
+        self.around.iter_mut().zip(before).for_each(|(around, before)| around.is_named |= before);
+        (bound, named)
     }
 
-    /// Notes for the subqueries between a query of WITH and its use that it is volatile.
-    pub(super) fn note_volatile(&mut self, depth: usize, name: &str, span: Span) {
-        for around in self.around.iter_mut().skip(depth) {
-            around.volatile = Some((name.to_owned(), span));
-        }
+    /// Notes that what is being bound depends on the row of a query around.
+    pub(super) fn name_around(&mut self, depth: usize) {
+        self.around.iter_mut().skip(depth).for_each(|around| around.is_named = true);
     }
 
     fn single_column(&self, query: &Query, tree: &ast::Query) -> Result<DataType> {
