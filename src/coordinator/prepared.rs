@@ -68,6 +68,10 @@ impl Prepared {
                 (statement.fields.as_slice().into(), is_query || !statement.fields.is_empty())
             }
         };
+        // The protocol counts them in 16 bits. The binder's own limit is lower.
+        if u16::try_from(fields.len()).is_err() {
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "the result has too many columns"));
+        }
         Ok(Prepared {
             parameters: statement.parameters.clone(),
             fields,

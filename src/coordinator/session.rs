@@ -402,6 +402,12 @@ impl Session {
         }
     }
 
+    /// Runs work on behalf of the next statement, such as reading its parameters, under the statement's timeout.
+    pub(crate) async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.begin_running()?;
+        self.preemptible(work).await
+    }
+
     /// Makes a portal of a statement and values for its parameters. A query sees what was written before this call.
     pub async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
         let prepared = self.statement(statement).await?;

@@ -148,3 +148,15 @@ fn small_prepared_statements_cannot_outgrow_the_memory_budget() {
     assert_eq!(wire.query("DEALLOCATE ALL"), "C(DEALLOCATE ALL)");
     assert_eq!(wire.batch(&[parse(&padding, "SELECT 1")]), "1");
 }
+
+#[test]
+fn the_timeout_covers_parsing_and_planning() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut wire = with_row(&node);
+    let values: Vec<String> = (0..20_000).map(|number| number.to_string()).collect();
+    let long = format!("SELECT a FROM t WHERE a IN ({})", values.join(","));
+    wire.query("SET statement_timeout = 1");
+    assert_eq!(wire.batch(&[parse("", &long)]), "E(57014)");
+    assert_eq!(wire.query(&format!("PREPARE q AS {long}")), "E(57014)");
+}

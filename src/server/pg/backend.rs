@@ -77,6 +77,8 @@ pub(super) trait Backend {
     async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()>;
     /// 26000 when there is none of that name.
     async fn statement(&mut self, name: &str) -> Result<Rc<Self::Prepared>>;
+    /// Runs work that may take long, so that other connections are served meanwhile and a timeout or a cancel request stops it.
+    async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T>;
     async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()>;
     /// `None` when it returns no rows; 34000 when there is none of that name.
     fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>>;

@@ -125,6 +125,10 @@ impl Backend for Session {
         Session::bind(self, portal, statement, values)
     }
 
+    async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        Session::run_long(self, work).await
+    }
+
     fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
         Session::portal_fields(self, portal)
     }

@@ -14,6 +14,8 @@ use crate::base::limits;
 use futures_lite::{AsyncRead, AsyncWrite};
 use std::pin::pin;
 
+/// The parameters of a Bind of up to this length are read without giving other connections a turn.
+const SHORT_BIND_BYTES: usize = 1 << 10;
 const TEXT: ResultFormats = ResultFormats::All(Format::Text);
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
@@ -32,13 +34,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
     }
 
     pub(super) async fn bind(&mut self, frame: &Frame) -> Result<(), Failure> {
-        let bind = message::bind(self.connection.input.body(frame)?)?;
+        let body = self.connection.input.body(frame)?;
+        let bind = message::bind(body)?;
         let prepared = self.backend.statement(bind.statement).await?;
         let formats = match prepared.fields().map_or(0, <[_]>::len) {
             0 => TEXT, // there is nothing to format, so nothing can be wrong with the formats
             columns => ResultFormats::new(bind.result_formats, columns)?,
         };
-        let values = values::parameters(&bind, prepared.parameters(), &self.backend.style())?;
+        let style = self.backend.style();
+        let decode = || values::parameters(&bind, prepared.parameters(), &style);
+        let values =
+            if body.len() <= SHORT_BIND_BYTES { decode()? } else { Box::pin(self.backend.run_long(decode)).await? };
         self.backend.bind(bind.portal, bind.statement, values).await?;
         if self.formats.len() > 2 * limits::SESSION_PORTALS_MAX {
             // SQL closes portals too, and a transaction may go on for ever.

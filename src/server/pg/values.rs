@@ -17,9 +17,9 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
-        binary,
+        binary, fiber,
         text::{self, Style},
-        types::DataType,
+        types::{DataType, TypeKind},
         value::Value,
     },
     error::{Error, Result},
@@ -69,6 +69,8 @@ pub fn parameters(bind: &Bind<'_>, types: &[DataType], style: &Style) -> Result<
 }
 
 fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -> Result<Value> {
+    // A numeric of a few bytes may have a hundred thousand digits.
+    fiber::charge(bytes.len() + if data_type.kind == TypeKind::Numeric { 10_000 } else { 100 });
     match format {
         Format::Text => text::parse_with(utf8(bytes)?, data_type, style),
         Format::Binary => binary::decode(bytes, data_type),

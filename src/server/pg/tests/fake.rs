@@ -377,6 +377,10 @@ impl Backend for FakeSession {
         Ok(())
     }
 
+    async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        work()
+    }
+
     fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
         self.called();
         match self.portals.get(portal) {
