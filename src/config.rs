@@ -19,6 +19,7 @@ mod machine;
 mod parse;
 #[cfg(test)]
 mod tests;
+pub(crate) mod time_zones;
 
 use crate::{Error, Result, base::sqlstate::SqlState, cluster::Reads};
 use std::{

@@ -8,7 +8,7 @@ use super::numeric::Numeric;
 use super::sqlstate::SqlState;
 use super::text;
 use super::types::{DataType, TypeKind};
-use super::value::{Array, Value};
+use super::value::{Array, ArrayBuilder, Value};
 use crate::error::{Error, Result};
 use std::sync::Arc;
 
@@ -158,7 +158,7 @@ pub fn apply_modifier(value: Value, data_type: DataType, explicit: bool) -> Resu
         Value::Array(array) => {
             let element = data_type.element();
             let values = array.values.iter().map(|value| apply_modifier(value.clone(), element, explicit));
-            let values = values.collect::<Result<_>>()?;
+            let values = ArrayBuilder::collect(values)?;
             Ok(Value::Array(Arc::new(Array { dimensions: array.dimensions.clone(), values })))
         }
         other => match data_type.fraction_digits() {

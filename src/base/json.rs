@@ -1,16 +1,15 @@
 //! JSON: reading with PostgreSQL's strictness, and writing as `jsonb` shows it.
 //!
 //! A `json` value is the text that came in, checked; a `jsonb` value is the text that [`Json::write`] makes: members
-//! sorted by length and then bytes, the last of equal names kept, numbers as `numeric` writes them. So equal `jsonb`
-//! values are equal texts.
+//! sorted by length and then bytes, the last of equal names kept, numbers as `numeric` writes them. Values are compared
+//! as these texts, so `1` and `1.0` differ, unlike in PostgreSQL.
 
+use super::fiber;
+use super::limits::{JSON_DEPTH_MAX, NESTED_VALUE_BYTES_MAX};
 use super::numeric::{self, Numeric};
 use super::sqlstate::SqlState;
 use super::text::shorten;
 use crate::error::{Error, Result};
-
-/// Nesting beyond this is refused, as it would use up the stack.
-const DEPTH_MAX: usize = 1000;
 
 /// A JSON value.
 #[derive(Clone, Debug)]
@@ -26,19 +25,12 @@ pub enum Json {
 
 /// Reads a value for jsonb.
 pub fn parse(text: &str) -> Result<Json> {
-    let mut reader = Reader { text, rest: text };
-    let value = reader.value(0)?;
-    reader.end()?;
-    Ok(value)
+    Reader { text, rest: text, builds: true, bytes: 0 }.document()
 }
 
-/// Checks text for json, which is kept as it is.
+/// Checks the syntax of text for json, which is kept as it is.
 pub fn validate(text: &str) -> Result<()> {
-    match parse(text) {
-        // What json takes and jsonb refuses.
-        Err(error) if error.state() == SqlState::UNTRANSLATABLE_CHARACTER => Ok(()),
-        other => other.map(|_| ()),
-    }
+    Reader { text, rest: text, builds: false, bytes: 0 }.document().map(drop)
 }
 
 /// The text of jsonb for any JSON text.
@@ -51,6 +43,10 @@ pub fn canonical(text: &str) -> Result<String> {
 struct Reader<'a> {
     text: &'a str,
     rest: &'a str,
+    /// Without it only the syntax is checked: nothing is kept, and any number and any `\u` escape will do.
+    builds: bool,
+    /// The memory that the value, or its text, takes so far.
+    bytes: usize,
 }
 
 fn broken(detail: String) -> Error {
@@ -80,9 +76,21 @@ impl Reader<'_> {
         }
     }
 
-    fn end(&mut self) -> Result<()> {
+    fn document(&mut self) -> Result<Json> {
+        let value = self.value(0)?;
         self.skip_space();
-        if self.rest.is_empty() { Ok(()) } else { Err(self.error("end of input")) }
+        if self.rest.is_empty() { Ok(value) } else { Err(self.error("end of input")) }
+    }
+
+    fn account(&mut self, bytes: usize) -> Result<()> {
+        fiber::charge(10 + bytes);
+        self.bytes += if self.builds { bytes } else { 0 };
+        if self.bytes > NESTED_VALUE_BYTES_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "jsonb value is too large").with_hint(format!(
+                "A parsed value may take {NESTED_VALUE_BYTES_MAX} bytes. Type json has no such limit."
+            )));
+        }
+        Ok(())
     }
 
     fn take(&mut self, text: &str) -> bool {
@@ -96,14 +104,15 @@ impl Reader<'_> {
     }
 
     fn value(&mut self, depth: usize) -> Result<Json> {
-        if depth > DEPTH_MAX {
+        if depth > JSON_DEPTH_MAX {
             return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "JSON is nested too deeply")
-                .with_hint(format!("Arrays and objects may be nested {DEPTH_MAX} times.")));
+                .with_hint(format!("Arrays and objects may be nested {JSON_DEPTH_MAX} times.")));
         }
+        self.account(size_of::<(String, Json)>())?;
         self.skip_space();
         match self.rest.as_bytes().first() {
-            Some(b'{') => self.object(depth),
-            Some(b'[') => self.array(depth),
+            Some(b'{') => fiber::recurse(|| self.object(depth)),
+            Some(b'[') => fiber::recurse(|| self.array(depth)),
             Some(b'"') => self.string().map(Json::String),
             Some(b'-' | b'0'..=b'9') => self.number(),
             Some(b'a'..=b'z') => self.word(),
@@ -131,7 +140,13 @@ impl Reader<'_> {
             return Err(broken(format!("Token \"{}\" is invalid.", shorten(text))));
         }
         self.rest = &self.rest[end..];
-        numeric::parse(text).map(Json::Number)
+        if !self.builds {
+            return Ok(Json::Null);
+        }
+        // A short exponent can stand for many digits.
+        let number = numeric::parse(text)?;
+        self.account(3 * number.heap_bytes() + number.scale() as usize)?;
+        Ok(Json::Number(number))
     }
 
     fn string(&mut self) -> Result<String> {
@@ -140,7 +155,8 @@ impl Reader<'_> {
         let mut text = String::new();
         loop {
             let plain = self.rest.find(|c: char| c == '"' || c == '\\' || c < ' ').unwrap_or(self.rest.len());
-            text.push_str(&self.rest[..plain]);
+            self.account(plain + 1)?;
+            text.push_str(if self.builds { &self.rest[..plain] } else { "" });
             self.rest = &self.rest[plain..];
             match self.rest.chars().next() {
                 Some('"') => {
@@ -179,6 +195,7 @@ impl Reader<'_> {
     fn unicode_escape(&mut self) -> Result<char> {
         let first = self.four_digits()?;
         let code = match first {
+            _ if !self.builds => return Ok(char::REPLACEMENT_CHARACTER),
             0 => {
                 let error = Error::new(SqlState::UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence");
                 return Err(error.with_detail("\\u0000 cannot be converted to text."));
@@ -212,7 +229,8 @@ impl Reader<'_> {
             return Ok(Json::Array(values));
         }
         loop {
-            values.push(self.value(depth + 1)?);
+            let value = self.value(depth + 1)?;
+            values.extend(self.builds.then_some(value));
             self.skip_space();
             if self.take("]") {
                 return Ok(Json::Array(values));
@@ -240,7 +258,8 @@ impl Reader<'_> {
             if !self.take(":") {
                 return Err(self.error("\":\""));
             }
-            members.push((name, self.value(depth + 1)?));
+            let value = self.value(depth + 1)?;
+            members.extend((self.builds || members.is_empty()).then_some((name, value)));
             self.skip_space();
             if self.take("}") {
                 return Ok(Json::object(members));
@@ -268,13 +287,17 @@ impl Json {
     /// An object as jsonb keeps it: sorted, the last of equal names kept.
     pub fn object(mut members: Vec<(String, Json)>) -> Json {
         members.reverse();
-        members.sort_by(|(a, _), (b, _)| (a.len(), a.as_bytes()).cmp(&(b.len(), b.as_bytes())));
+        members.sort_by(|(a, _), (b, _)| {
+            fiber::charge(20);
+            (a.len(), a.as_bytes()).cmp(&(b.len(), b.as_bytes()))
+        });
         members.dedup_by(|(a, _), (b, _)| a == b);
         Json::Object(members)
     }
 
     /// Adds the text that jsonb shows.
     pub fn write(&self, out: &mut String) {
+        let before = out.len();
         match self {
             Json::Null => out.push_str("null"),
             Json::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
@@ -284,7 +307,7 @@ impl Json {
                 out.push('[');
                 for (position, value) in values.iter().enumerate() {
                     out.push_str(if position > 0 { ", " } else { "" });
-                    value.write(out);
+                    fiber::recurse(|| value.write(out));
                 }
                 out.push(']');
             }
@@ -294,11 +317,12 @@ impl Json {
                     out.push_str(if position > 0 { ", " } else { "" });
                     write_string(name, out);
                     out.push_str(": ");
-                    value.write(out);
+                    fiber::recurse(|| value.write(out));
                 }
                 out.push('}');
             }
         }
+        fiber::charge(30 + if matches!(self, Json::Array(_) | Json::Object(_)) { 0 } else { 3 * (out.len() - before) });
     }
 }
 

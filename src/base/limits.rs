@@ -12,6 +12,23 @@ pub const COMPUTED_ROW_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 pub const KEY_BYTES_MAX: usize = 16 << 10;
 /// Longest encoded row, in bytes.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
+/// Bytes of memory that an array or a parsed `jsonb` value may take while it is built.
+pub const NESTED_VALUE_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
+/// Arrays and objects within each other in a JSON value.
+pub const JSON_DEPTH_MAX: usize = 1000;
+/// Bytes in the pattern of `to_char`, `to_date`, `to_timestamp` and `to_number`.
+pub const FORMAT_PATTERN_BYTES_MAX: usize = 1 << 20;
+/// Runs of `%` in a LIKE pattern.
+pub const LIKE_WILDCARDS_MAX: usize = 100_000;
+/// Bytes in the pattern of a regular expression.
+pub const REGEX_PATTERN_BYTES_MAX: usize = 256 << 10;
+/// Groups within each other in a regular expression.
+pub const REGEX_DEPTH_MAX: usize = 100;
+/// Bytes of one NFA compiled from a regular expression, and of the DFA states that are cached for it.
+pub const REGEX_NFA_BYTES_MAX: usize = 4 << 20;
+pub const REGEX_DFA_BYTES_MAX: usize = 256 << 10;
+/// Bytes of all automata kept for one regular expression; beyond it they are dropped and compiled again as needed.
+pub const REGEX_BYTES_MAX: usize = 24 << 20;
 /// Columns in a table.
 pub const TABLE_COLUMNS_MAX: usize = 1600;
 /// Columns that a query puts out, with the further expressions that it sorts by; as in PostgreSQL.

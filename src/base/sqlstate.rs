@@ -37,6 +37,8 @@ impl SqlState {
     pub const INVALID_TIME_ZONE_DISPLACEMENT_VALUE: SqlState = SqlState(*b"22009");
     /// `22019`
     pub const INVALID_ESCAPE_CHARACTER: SqlState = SqlState(*b"22019");
+    /// `2200C`
+    pub const INVALID_USE_OF_ESCAPE_CHARACTER: SqlState = SqlState(*b"2200C");
     /// `22011`
     pub const SUBSTRING_ERROR: SqlState = SqlState(*b"22011");
     /// `22012`

@@ -123,6 +123,7 @@ impl Node {
         let _until_it_serves = ports::claim(&config)?;
         folder::check(&config)?;
         probe(&config)?;
+        crate::config::time_zones::load();
         let folder = folder::open(&config)?;
         let shards = folder.shards;
         let config = NodeConfig { cores: usize::from(shards), ..config };

@@ -11,6 +11,7 @@ mod faults;
 mod fences;
 mod founding;
 mod full_disk;
+mod functions;
 mod harness;
 mod inspect;
 mod kill;

@@ -9,7 +9,7 @@
 use super::{decode, encode, malformed, too_short};
 use crate::base::sqlstate::SqlState;
 use crate::base::types::{DataType, TypeKind};
-use crate::base::value::{ARRAY_DIMENSIONS_MAX, Array, Value};
+use crate::base::value::{ARRAY_DIMENSIONS_MAX, Array, ArrayBuilder, Value};
 use crate::error::{Error, Result};
 
 struct Reader<'a> {
@@ -69,14 +69,14 @@ pub(super) fn decode_array(bytes: &[u8], data_type: DataType) -> Result<Array> {
     if total > reader.bytes.len() / 4 {
         return Err(too_short());
     }
-    let mut values = Vec::with_capacity(total);
+    let mut values = ArrayBuilder::default();
     for _ in 0..total {
         values.push(match reader.element(data_type)? {
             Some(bytes) => decode(bytes, element)?,
             None => Value::Null,
-        });
+        })?;
     }
-    let array = Array { dimensions, values };
+    let array = Array { dimensions, values: values.finish() };
     if reader.bytes.is_empty() && array.is_consistent() { Ok(array) } else { Err(malformed(data_type)) }
 }
 

@@ -2,7 +2,7 @@
 
 use super::encode;
 use crate::base::batch::{Column, ColumnData};
-use crate::base::types::DataType;
+use crate::base::types::{DataType, TypeKind};
 
 /// Adds the bytes of a row's value, without their length; nothing for NULL.
 pub fn write_column_value(column: &Column, row: usize, data_type: DataType, out: &mut Vec<u8>) {
@@ -17,7 +17,7 @@ pub fn write_column_value(column: &Column, row: usize, data_type: DataType, out:
             out.extend_from_slice(&vector[row].to_be_bytes());
         }
         ColumnData::Float8(vector) => out.extend_from_slice(&vector[row].to_be_bytes()),
-        ColumnData::Text(_) if data_type.kind == crate::base::types::TypeKind::Jsonb => {
+        ColumnData::Text(_) if matches!(data_type.kind, TypeKind::Jsonb | TypeKind::Char) => {
             encode(&column.value(row), data_type, out);
         }
         ColumnData::Text(strings) => out.extend_from_slice(strings.get_bytes(row)),

@@ -30,6 +30,7 @@ pub fn decode(bytes: &[u8], data_type: DataType) -> Result<Value> {
         TypeKind::Int8 => Value::Int8(i64::from_be_bytes(fixed(bytes, data_type)?)),
         TypeKind::Float4 => Value::Float4(f32::from_be_bytes(fixed(bytes, data_type)?)),
         TypeKind::Float8 => Value::Float8(f64::from_be_bytes(fixed(bytes, data_type)?)),
+        TypeKind::Char if bytes.len() == 1 => Value::text(text::char_text(bytes[0])),
         TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Char | TypeKind::Name | TypeKind::Unknown => {
             return text::parse(utf8(bytes)?, data_type);
         }
@@ -146,6 +147,7 @@ pub fn encode(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
         Value::Oid(number) => out.extend_from_slice(&number.to_be_bytes()),
         Value::Float4(number) => out.extend_from_slice(&number.to_be_bytes()),
         Value::Float8(number) => out.extend_from_slice(&number.to_be_bytes()),
+        Value::Text(text) if data_type.kind == TypeKind::Char => out.push(text::char_byte(text)),
         Value::Text(text) => {
             if data_type.kind == TypeKind::Jsonb {
                 out.push(JSONB_VERSION);

@@ -136,8 +136,8 @@ pub fn timestamp_add(micros: i64, interval: &Interval) -> Result<i64> {
         moment = add_months(moment, interval.months)?;
     }
     if interval.days != 0 {
-        let days = i64::from(interval.days).checked_mul(MICROS_PER_DAY);
-        moment = check_timestamp(days.and_then(|days| moment.checked_add(days)))?;
+        let moved = i128::from(moment) + i128::from(interval.days) * i128::from(MICROS_PER_DAY);
+        moment = check_timestamp(i64::try_from(moved).ok())?;
     }
     check_timestamp(moment.checked_add(interval.micros))
 }
@@ -160,11 +160,13 @@ pub fn timestamptz_add(micros: i64, interval: &Interval, zone: &Zone) -> Result<
     if timestamp_is_infinite(micros) {
         return Ok(micros);
     }
-    let calendar_part = Interval { micros: 0, ..*interval };
     let mut moment = micros;
-    if calendar_part != Interval::default() {
-        let local = timestamptz_to_timestamp(micros, zone)?;
-        moment = timestamp_to_timestamptz(timestamp_add(local, &calendar_part)?, zone)?;
+    // Two steps, since the months may end at a local time that a change of clocks skips.
+    for step in [Interval { days: 0, micros: 0, ..*interval }, Interval { months: 0, micros: 0, ..*interval }] {
+        if step != Interval::default() {
+            let local = timestamptz_to_timestamp(moment, zone)?;
+            moment = timestamp_to_timestamptz(timestamp_add(local, &step)?, zone)?;
+        }
     }
     check_timestamp(moment.checked_add(interval.micros))
 }
@@ -251,10 +253,10 @@ pub fn bin(stride: &Interval, micros: i64, origin: i64) -> Result<i64> {
             "timestamps cannot be binned into intervals containing months or years",
         ));
     }
-    let step = stride.span_micros();
+    let step = i128::from(i64::try_from(stride.span_micros()).map_err(|_| interval_out_of_range())?);
     if step <= 0 {
         return Err(Error::new(SqlState::DATETIME_FIELD_OVERFLOW, "stride must be greater than zero"));
     }
-    let distance = i128::from(micros) - i128::from(origin);
+    let distance = i128::from(micros.checked_sub(origin).ok_or_else(interval_out_of_range)?);
     check_timestamp(i64::try_from(i128::from(origin) + distance.div_euclid(step) * step).ok())
 }

@@ -378,7 +378,10 @@ impl Decoder {
     fn word(&mut self, tokens: &[Token], position: usize) -> Decode<Option<Set>> {
         let text = tokens[position].text.as_str();
         if let Some(found) = abbreviation(text) {
-            self.seconds_east = Some(found.seconds_east);
+            match found.zone {
+                Zone::Named(_) => self.zone = Some(found.zone),
+                fixed => self.seconds_east = Some(fixed.offset_at(0)),
+            }
             return Ok(Some(if found.daylight { ZONE | DAYLIGHT } else { ZONE }));
         }
         let Some(word) = date_word(text) else {
@@ -523,12 +526,13 @@ impl Decoder {
             // A day beyond the range of timestamps may still be a date, and dates have no offset.
             return Ok(fields.to_micros().map_or(0, |local| zone.offset_of_local(local)));
         }
-        let moving = matches!(self.zone, Some(Zone::Named(named)) if !named.name().starts_with("Etc/"));
+        let moving = matches!(self.zone, Some(Zone::Named(named)) if !named.needs_no_date());
         if moving || self.set & DATE != 0 {
             return Err(Problem::Syntax);
         }
-        // A time without a date: the offset of today.
-        Ok(zone.offset_at(self.surroundings.now_micros))
+        // A time without a date: the offset at that time today.
+        let now = self.surroundings.zone.to_local(self.surroundings.now_micros).unwrap_or_default();
+        Ok(zone.offset_of_local(now - now.rem_euclid(MICROS_PER_DAY) + self.time.to_micros()))
     }
 
     fn validate_date(&mut self) -> Decode<()> {

@@ -22,13 +22,14 @@ pub mod pattern;
 pub mod range;
 mod token;
 pub mod truncate;
+pub(crate) mod tzdb;
 mod zone;
 
 pub use format::IntervalStyle;
 pub(crate) use interval_text::{fit as fit_interval, parse as parse_interval};
 pub use parse::DateOrder;
 pub use range::round_fraction;
-pub use zone::{OFFSET_SECONDS_MAX, Zone};
+pub use zone::{NamedZone, OFFSET_SECONDS_MAX, Zone};
 
 pub const MICROS_PER_SECOND: i64 = 1_000_000;
 pub const MICROS_PER_MINUTE: i64 = 60 * MICROS_PER_SECOND;

@@ -165,8 +165,22 @@ pub fn make_timestamp(date: (i32, i32, i32), hour: i32, minute: i32, second: f64
     check_timestamp(micros)
 }
 
-/// A zone as functions take it (`AT TIME ZONE`, `make_timestamptz`): a name, an abbreviation, or an offset, which has
+/// A zone as functions take it (`AT TIME ZONE`, `date_trunc`): a name, an abbreviation, or an offset, which has
 /// the sign of POSIX: positive is west.
 pub fn zone_argument(text: &str) -> Result<Zone> {
     Zone::parse(text)
+}
+
+/// The zone of `make_timestamptz`, where a signed number is east of Greenwich.
+pub(crate) fn zone_or_offset(text: &str) -> Result<Zone> {
+    let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+    if text.starts_with(|first: char| first.is_ascii_digit()) {
+        let message = format!("invalid input syntax for type numeric time zone: \"{}\"", shorten(text));
+        return Err(invalid(message).with_hint("Numeric time zones must have \"-\" or \"+\" as first character."));
+    }
+    match super::parts::offset(text) {
+        Ok(seconds_east) => Ok(Zone::fixed(seconds_east)),
+        Err(Problem::ZoneOverflow) => Err(invalid(format!("numeric time zone \"{}\" out of range", shorten(text)))),
+        Err(_) => Zone::parse(text),
+    }
 }

@@ -68,19 +68,25 @@ pub(super) fn clock_time(text: &str) -> Decode<TimeOfDay> {
 pub(super) fn offset(text: &str) -> Decode<i32> {
     let negative = text.starts_with('-');
     let digits = text.strip_prefix(['+', '-']).ok_or(Problem::Syntax)?;
-    let parts: Vec<&str> = digits.split(':').collect();
-    if parts.len() > 3 || parts.iter().any(|part| part.is_empty() || !part.bytes().all(|b| b.is_ascii_digit())) {
+    let (digits, junk) =
+        digits.split_at(digits.bytes().take_while(|byte| byte.is_ascii_digit() || *byte == b':').count());
+    let parts: Vec<&str> = digits.splitn(4, ':').collect();
+    let value = |position: usize| match parts.get(position) {
+        None | Some(&"") => Ok(0),
+        Some(part) => part.parse::<i32>().map_err(|_| Problem::ZoneOverflow),
+    };
+    if digits.is_empty() || parts.len() > 3 {
         return Err(Problem::Syntax);
     }
-    let value = |part: &&str| part.parse::<i32>().map_err(|_| Problem::ZoneOverflow);
-    let mut hours = value(&parts[0])?;
-    let mut minutes = parts.get(1).map(value).transpose()?.unwrap_or(0);
-    let seconds = parts.get(2).map(value).transpose()?.unwrap_or(0);
-    if parts.len() == 1 && digits.len() > 2 {
+    let (mut hours, mut minutes, seconds) = (value(0)?, value(1)?, value(2)?);
+    if parts.len() == 1 && digits.len() > 2 && junk.is_empty() {
         (hours, minutes) = (hours / 100, hours % 100);
     }
     if hours > 15 || minutes > 59 || seconds > 59 {
         return Err(Problem::ZoneOverflow);
+    }
+    if !junk.is_empty() {
+        return Err(Problem::Syntax);
     }
     let total = hours * 3600 + minutes * 60 + seconds;
     debug_assert!(total <= OFFSET_SECONDS_MAX);

@@ -15,7 +15,7 @@ fn unit(name: &str, kind: TypeKind) -> Result<Unit> {
     match interval_word(&lower) {
         Some(IntervalWord::Unit(unit)) => Ok(unit),
         _ => match lower.as_str() {
-            "dow" | "doy" | "isodow" | "isoyear" | "epoch" | "julian" | "timezone" => Err(not_supported(&lower, kind)),
+            "timezone" | "timezone_hour" | "timezone_minute" => Err(not_supported(&lower, kind)),
             _ => Err(not_recognized(&lower, kind)),
         },
     }

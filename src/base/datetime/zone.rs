@@ -1,12 +1,12 @@
 //! Time zones: fixed offsets and the zones of the IANA database, with PostgreSQL's abbreviations.
 
-use super::abbreviations::ABBREVIATIONS;
-use super::calendar::{Date, Fields, UNIX_EPOCH_DAYS, day_of_week, days_from_date, is_leap};
-use super::{MICROS_PER_DAY, MICROS_PER_SECOND};
+use super::abbreviations::{ABBREVIATIONS, ZONE_ABBREVIATIONS};
+use super::tzdb::{self, Rules};
+use super::{MICROS_PER_SECOND, UNIX_EPOCH_MICROS};
 use crate::base::sqlstate::SqlState;
 use crate::error::{Error, Result};
-use chrono::{DateTime, NaiveDateTime, Offset, TimeZone};
-use chrono_tz::{OffsetName, Tz};
+use jiff::Timestamp;
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
 use std::fmt;
 
 /// A time zone.
@@ -16,13 +16,79 @@ pub enum Zone {
     Utc,
     /// Seconds east of UTC.
     Fixed(i32),
-    Named(Tz),
+    Named(NamedZone),
+}
+
+/// A zone of the IANA database.
+#[derive(Clone, Copy)]
+pub struct NamedZone {
+    rules: &'static Rules,
+    zone: &'static TimeZone,
+    /// The abbreviation that it was named by, if any. The offset is then the one that this abbreviation had at the time.
+    abbreviation: Option<&'static str>,
+}
+
+impl NamedZone {
+    fn find(name: &str) -> Option<NamedZone> {
+        tzdb::find(name).map(|(rules, zone)| NamedZone { rules, zone, abbreviation: None })
+    }
+
+    /// The name as the database spells it.
+    pub fn name(&self) -> &'static str {
+        &self.rules.name
+    }
+
+    /// Whether the offset can be told without a date.
+    pub(super) fn needs_no_date(&self) -> bool {
+        self.abbreviation.is_some() || self.zone.following(Timestamp::MIN).next().is_none()
+    }
+
+    fn offset_at(&self, instant: Timestamp) -> i32 {
+        self.abbreviated_offset(instant).unwrap_or_else(|| self.zone.to_offset(instant)).seconds()
+    }
+
+    fn offset_of_local(&self, local: Timestamp) -> i32 {
+        let offset = match self.zone.to_ambiguous_timestamp(Offset::UTC.to_datetime(local)).offset() {
+            AmbiguousOffset::Unambiguous { offset } => offset,
+            AmbiguousOffset::Gap { before, after: _ } => before,
+            AmbiguousOffset::Fold { before: _, after } => after,
+        };
+        let instant = Timestamp::from_second(local.as_second() - i64::from(offset.seconds())).unwrap_or(local);
+        self.abbreviated_offset(instant).unwrap_or(offset).seconds()
+    }
+
+    /// The offset of the abbreviation's last use up to an instant, or else of its first use after it.
+    fn abbreviated_offset(&self, instant: Timestamp) -> Option<Offset> {
+        let wanted = self.abbreviation.filter(|wanted| self.rules.may_use(wanted))?;
+        let now = self.zone.to_offset_info(instant);
+        if now.abbreviation().eq_ignore_ascii_case(wanted) {
+            return Some(now.offset());
+        }
+        let mut transitions = self.zone.preceding(instant).chain(self.zone.following(instant));
+        transitions
+            .find(|transition| transition.abbreviation().eq_ignore_ascii_case(wanted))
+            .map(|found| found.offset())
+    }
+}
+
+impl PartialEq for NamedZone {
+    fn eq(&self, other: &NamedZone) -> bool {
+        self.name() == other.name() && self.abbreviation == other.abbreviation
+    }
+}
+
+impl Eq for NamedZone {}
+
+impl fmt::Debug for NamedZone {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
 }
 
 /// What a word means where a zone may stand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Abbreviation {
-    pub seconds_east: i32,
+    pub zone: Zone,
     pub daylight: bool,
 }
 
@@ -30,9 +96,13 @@ pub(super) struct Abbreviation {
 pub const OFFSET_SECONDS_MAX: i32 = 16 * 3600 - 1;
 
 pub(super) fn abbreviation(lower: &str) -> Option<Abbreviation> {
-    let found = ABBREVIATIONS.binary_search_by(|(name, _, _)| (*name).cmp(lower)).ok()?;
-    let (_, seconds_east, daylight) = ABBREVIATIONS[found];
-    Some(Abbreviation { seconds_east, daylight })
+    if let Ok(found) = ABBREVIATIONS.binary_search_by(|(name, _, _)| (*name).cmp(lower)) {
+        let (_, seconds_east, daylight) = ABBREVIATIONS[found];
+        return Some(Abbreviation { zone: Zone::fixed(seconds_east), daylight });
+    }
+    let (name, zone) = ZONE_ABBREVIATIONS[ZONE_ABBREVIATIONS.binary_search_by(|(name, _)| (*name).cmp(lower)).ok()?];
+    let zone = NamedZone { abbreviation: Some(name), ..NamedZone::find(zone)? };
+    Some(Abbreviation { zone: Zone::Named(zone), daylight: false })
 }
 
 impl Zone {
@@ -41,18 +111,15 @@ impl Zone {
         if name.eq_ignore_ascii_case("utc") {
             return Some(Zone::Utc);
         }
-        find(name).or_else(|| posix(name))
+        NamedZone::find(name).map(Zone::Named).or_else(|| posix(name))
     }
 
-    /// What `SET TIME ZONE` and `AT TIME ZONE` take: a name, a POSIX zone, or an abbreviation.
+    /// What `AT TIME ZONE` takes: an abbreviation, a name or a POSIX zone, in this order. So `CET` has no summer time here.
     pub fn parse(name: &str) -> Result<Zone> {
         let trimmed = name.trim();
         let lower = trimmed.to_ascii_lowercase();
-        if let Some(found) = Zone::named(trimmed) {
+        if let Some(found) = abbreviation(&lower).map(|found| found.zone).or_else(|| Zone::named(trimmed)) {
             return Ok(found);
-        }
-        if let Some(found) = abbreviation(&lower) {
-            return Ok(Zone::Fixed(found.seconds_east));
         }
         let message = format!("time zone \"{}\" not recognized", crate::base::text::shorten(name));
         Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message))
@@ -79,10 +146,7 @@ impl Zone {
         match self {
             Zone::Utc => 0,
             Zone::Fixed(seconds) => *seconds,
-            Zone::Named(zone) => {
-                let moment = chrono_moment(folded(micros));
-                zone.offset_from_utc_datetime(&moment).fix().local_minus_utc()
-            }
+            Zone::Named(named) => named.offset_at(timestamp(micros)),
         }
     }
 
@@ -91,28 +155,17 @@ impl Zone {
         match self {
             Zone::Utc => "UTC".to_owned(),
             Zone::Fixed(seconds) => show_offset(*seconds),
-            Zone::Named(zone) => {
-                let offset = zone.offset_from_utc_datetime(&chrono_moment(folded(micros)));
-                offset.abbreviation().map_or_else(|| show_offset(offset.fix().local_minus_utc()), str::to_owned)
-            }
+            Zone::Named(named) => named.zone.to_offset_info(timestamp(micros)).abbreviation().to_owned(),
         }
     }
 
     /// Seconds east of UTC for a local time. A time that a change of clocks leaves out is read with the offset before
     /// the change; one that comes twice, with the offset after it.
     pub fn offset_of_local(&self, local_micros: i64) -> i32 {
-        let zone = match self {
-            Zone::Utc => return 0,
-            Zone::Fixed(seconds) => return *seconds,
-            Zone::Named(zone) => zone,
-        };
-        let moment = chrono_moment(folded(local_micros));
-        match zone.offset_from_local_datetime(&moment) {
-            chrono::LocalResult::Single(offset) => offset.fix().local_minus_utc(),
-            chrono::LocalResult::Ambiguous(first, second) => {
-                first.fix().local_minus_utc().min(second.fix().local_minus_utc())
-            }
-            chrono::LocalResult::None => self.offset_at(local_micros.saturating_sub(MICROS_PER_DAY)),
+        match self {
+            Zone::Utc => 0,
+            Zone::Fixed(seconds) => *seconds,
+            Zone::Named(named) => named.offset_of_local(timestamp(local_micros)),
         }
     }
 
@@ -153,13 +206,6 @@ pub(super) fn show_offset(seconds_east: i32) -> String {
     shown
 }
 
-fn find(name: &str) -> Option<Zone> {
-    if let Ok(zone) = name.parse::<Tz>() {
-        return Some(Zone::Named(zone));
-    }
-    chrono_tz::TZ_VARIANTS.iter().find(|zone| zone.name().eq_ignore_ascii_case(name)).map(|zone| Zone::Named(*zone))
-}
-
 /// A POSIX zone without rules: letters (or anything in angle brackets) and hours west: `XYZ-2`, `<+02>-02`.
 fn posix(name: &str) -> Option<Zone> {
     let rest = match name.strip_prefix('<') {
@@ -184,31 +230,20 @@ fn posix(name: &str) -> Option<Zone> {
     (seconds <= 24 * 3600).then(|| Zone::fixed(sign * seconds))
 }
 
-/// The last year for which the zone database carries changes of clocks.
-const TABULATED_YEAR_MAX: i32 = 2099;
-
-/// The same time in a year that the database knows and that has the same calendar: rules go on for ever.
-fn folded(micros: i64) -> i64 {
-    let fields = Fields::from_micros(micros);
-    let year = fields.date.year;
-    if year <= TABULATED_YEAR_MAX {
-        // Before the first entry local mean time holds, also before chrono's range.
-        return micros.max(-300_000_000_000_000_000);
-    }
-    let first_day = |year| day_of_week(days_from_date(Date { year, month: 1, day: 1 }) as i32);
-    let alike = (TABULATED_YEAR_MAX - 28..TABULATED_YEAR_MAX)
-        .find(|other| is_leap(*other) == is_leap(year) && first_day(*other) == first_day(year));
-    let date = Date { year: alike.unwrap_or(TABULATED_YEAR_MAX), ..fields.date };
-    Fields { date, ..fields }.to_micros().unwrap_or(micros)
-}
-
-fn chrono_moment(micros: i64) -> NaiveDateTime {
-    let unix_micros = micros.saturating_add(i64::from(UNIX_EPOCH_DAYS) * MICROS_PER_DAY);
-    DateTime::from_timestamp_micros(unix_micros).unwrap_or_default().naive_utc()
+/// The same second for jiff, whose years end at 9999. Later ones move back by whole cycles of the calendar, in which
+/// the rules of a zone repeat; before all rules, local mean time holds.
+fn timestamp(micros: i64) -> Timestamp {
+    const CYCLE_SECONDS: i64 = 146_097 * 86_400;
+    const FOLD_SECONDS: i64 = 10 * CYCLE_SECONDS;
+    let seconds = micros.div_euclid(MICROS_PER_SECOND) + UNIX_EPOCH_MICROS / MICROS_PER_SECOND;
+    let folded =
+        if seconds > FOLD_SECONDS { FOLD_SECONDS + seconds % CYCLE_SECONDS } else { seconds.max(-FOLD_SECONDS) };
+    Timestamp::from_second(folded).unwrap_or(Timestamp::UNIX_EPOCH)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::calendar::{Date, Fields};
     use super::*;
 
     fn micros(year: i32, month: i32, day: i32, hour: i32) -> i64 {
@@ -222,6 +257,7 @@ mod tests {
         assert_eq!(berlin.offset_at(micros(2024, 1, 15, 0)), 3600);
         assert_eq!(berlin.offset_at(micros(2024, 7, 15, 0)), 7200);
         assert_eq!(berlin.offset_at(micros(2524, 7, 15, 0)), 7200);
+        assert_eq!(berlin.offset_at(micros(250_024, 7, 15, 0)), 7200);
         assert_eq!(berlin.offset_of_local(micros(2024, 3, 31, 2)), 3600, "left out: the offset before");
         assert_eq!(berlin.offset_of_local(micros(2024, 10, 27, 2)), 3600, "twice: the offset after");
         assert_eq!(berlin.abbreviation_at(micros(2024, 7, 15, 0)), "CEST");

@@ -1,6 +1,9 @@
 //! Sums, products, quotients and rounding, with PostgreSQL's result scales.
 
-use super::{DISPLAY_SCALE_MAX, Numeric, SCALE_MAX, SIGNIFICANT_DIGITS_MIN, decimal_digits, overflow, power_of_ten};
+use super::{
+    DISPLAY_SCALE_MAX, Numeric, SCALE_MAX, SIGNIFICANT_DIGITS_MIN, charge_product, decimal_digits, overflow,
+    power_of_ten,
+};
 use crate::base::sqlstate::SqlState;
 use crate::error::{Error, Result};
 use num_bigint::{BigInt, Sign};
@@ -51,6 +54,7 @@ impl Numeric {
             let nan = self.is_nan() || other.is_nan();
             return Ok(if nan { Numeric::NaN } else { signed_infinity(self.sign() * other.sign()) });
         };
+        charge_product(&a, &b);
         let (product, scale) = (&*a * &*b, a_scale + b_scale);
         if scale > SCALE_MAX {
             return Numeric::checked(divide_rounded(product, &power_of_ten(scale - SCALE_MAX)), SCALE_MAX);
@@ -132,12 +136,10 @@ impl Numeric {
     }
 
     fn rescale(&self, scale: i64, divide: impl Fn(BigInt, &BigInt) -> BigInt) -> Result<Numeric> {
-        const ROUND_SCALE_MAX: i64 = 2000;
         let Some((digits, from)) = self.parts() else {
             return Ok(self.clone());
         };
-        // Rounding to more than PostgreSQL would ever show keeps what is there.
-        let scale = scale.clamp(-super::WHOLE_DIGITS_MAX - 1, ROUND_SCALE_MAX.max(from));
+        let scale = scale.clamp(-super::WHOLE_DIGITS_MAX - 1, SCALE_MAX);
         if scale >= from {
             return Numeric::checked(&*digits * power_of_ten(scale - from), scale);
         }
@@ -187,7 +189,9 @@ impl Numeric {
             return Numeric::NaN;
         };
         while !b.is_zero() {
-            (a, b) = (b.clone(), a % b);
+            charge_product(&a, &BigInt::from(1));
+            let rest = &a % &b;
+            (a, b) = (b, rest);
         }
         Numeric::new(a.abs(), scale)
     }
@@ -207,6 +211,7 @@ impl Numeric {
 
 /// The quotient, halves away from zero.
 pub(super) fn divide_rounded(a: BigInt, b: &BigInt) -> BigInt {
+    charge_product(&a, b);
     let negative = (a.sign() == Sign::Minus) != (b.sign() == Sign::Minus);
     let twice: BigInt = (&a % b).abs() * 2;
     let quotient = a / b;
@@ -259,5 +264,10 @@ pub fn factorial(number: i64) -> Result<Numeric> {
     if number > ARGUMENT_MAX {
         return Err(overflow());
     }
-    Numeric::checked((2..=number).fold(BigInt::from(1), |product, factor| product * factor), 0)
+    let mut product = BigInt::from(1);
+    for factor in (2..=number).map(BigInt::from) {
+        charge_product(&product, &factor);
+        product *= factor;
+    }
+    Numeric::checked(product, 0)
 }

@@ -5,7 +5,10 @@
 //! in base 10000.
 
 use super::arithmetic::{divide_rounded, result_scale, weight_and_first_digit};
-use super::{DISPLAY_SCALE_MAX, Numeric, SIGNIFICANT_DIGITS_MIN, decimal_digits, overflow, power_of_ten};
+use super::{
+    DISPLAY_SCALE_MAX, Numeric, SIGNIFICANT_DIGITS_MIN, WHOLE_DIGITS_MAX, charge_product, decimal_digits, overflow,
+    power_of_ten,
+};
 use crate::base::sqlstate::SqlState;
 use crate::error::{Error, Result};
 use num_bigint::BigInt;
@@ -40,6 +43,28 @@ fn fixed_parts(digits: Cow<'_, BigInt>, from: i64, scale: i64) -> BigInt {
     }
 }
 
+/// The root of a number that is not negative, rounded down.
+///
+/// The root of the upper half of the bits is nearly right to half the length, so a few of Newton's steps finish it, and other
+/// tasks can run between them.
+fn square_root(number: &BigInt) -> BigInt {
+    const DIRECT_BITS_MAX: u64 = 4096;
+    if number.bits() <= DIRECT_BITS_MAX {
+        charge_product(number, number);
+        return number.sqrt();
+    }
+    let shift = number.bits() / 4;
+    let mut root: BigInt = (square_root(&(number >> (2 * shift))) + 1_u32) << shift;
+    loop {
+        charge_product(number, &root);
+        let next = (&root + number / &root) >> 1_u32;
+        if next >= root {
+            return root;
+        }
+        root = next;
+    }
+}
+
 fn finish(digits: BigInt, from: i64, scale: i64) -> Result<Numeric> {
     Numeric::checked(divide_rounded(digits, &power_of_ten(from - scale)), scale)
 }
@@ -59,7 +84,7 @@ impl Numeric {
         let wide = scale + 1;
         let shift = 2 * wide - from;
         let square = if shift >= 0 { &*digits * power_of_ten(shift) } else { &*digits / power_of_ten(-shift) };
-        finish(square.sqrt(), wide, scale)
+        finish(square_root(&square), wide, scale)
     }
 
     /// e to this power.
@@ -168,14 +193,14 @@ fn power_special(base: &Numeric, exponent: &Numeric) -> Result<Numeric> {
             _ => Numeric::zero(),
         });
     }
-    if exponent.sign() < 0 {
-        return Ok(Numeric::zero());
-    }
     let odd = exponent.remainder(&Numeric::from(2))?.absolute().same(&one);
     let whole = exponent.truncate(0)?.same(exponent);
     if base.sign() < 0 && !whole {
         let message = "a negative number raised to a non-integer power yields a complex result";
         return Err(power_error(message));
+    }
+    if exponent.sign() < 0 {
+        return Ok(Numeric::zero());
     }
     Ok(if base.sign() < 0 && odd { Numeric::NegativeInfinity } else { Numeric::Infinity })
 }
@@ -245,12 +270,13 @@ fn near_logarithm(number: &Numeric, scale: i64) -> BigInt {
     let one = power_of_ten(wide);
     let mut root = fixed(number, wide);
     for _ in 0..roots {
-        root = (root * &one).sqrt();
+        root = square_root(&(root * &one));
     }
     let ratio = (&root - &one) * &one / (&root + &one);
     let square = &ratio * &ratio / &one;
     let (mut term, mut sum, mut divisor) = (ratio.clone(), ratio, 1_i64);
     while !term.is_zero() {
+        charge_product(&term, &one);
         term = term * &square / &one;
         divisor += 2;
         sum += &term / divisor;
@@ -276,6 +302,7 @@ fn exponential_at(number: &Numeric, scale: i64) -> Result<Numeric> {
     let (mut term, mut sum, mut divisor) = (one.clone(), one.clone(), 0_i64);
     while !term.is_zero() {
         divisor += 1;
+        charge_product(&term, &one);
         term = term * &argument / &one / divisor;
         sum += &term;
         // Shifting right rounds down, so a negative term would end at -1 and not at 0.
@@ -284,6 +311,7 @@ fn exponential_at(number: &Numeric, scale: i64) -> Result<Numeric> {
         }
     }
     for _ in 0..halvings {
+        charge_product(&sum, &sum);
         sum = &sum * &sum / &one;
     }
     finish(sum, wide, scale)
@@ -296,7 +324,7 @@ fn power_whole(base: &Numeric, exponent: i32) -> Result<Numeric> {
         return Ok(Numeric::new(BigInt::from(0), scale));
     }
     let decimal_exponent = f64::from(exponent) * float_logarithm_10(&base.absolute());
-    if exponent != 0 && decimal_exponent > f64::from(3 * i16::MAX as i32 * 4) {
+    if exponent != 0 && decimal_exponent > (WHOLE_DIGITS_MAX + 1) as f64 {
         return Err(overflow());
     }
     if decimal_exponent + 1.0 < -(scale as f64) || decimal_exponent + 1.0 < -(DISPLAY_SCALE_MAX as f64) {
@@ -334,6 +362,7 @@ fn power_by_squaring(base: BigInt, scale: i64, exponent: u32, significant: i64) 
     let (mut square, mut square_scale) = trim(base, scale);
     let mut left = exponent;
     while left > 0 {
+        charge_product(&square, &square);
         if left & 1 == 1 {
             (result, result_scale) = trim(result * &square, result_scale + square_scale);
         }

@@ -15,6 +15,7 @@ mod text;
 
 pub use text::parse;
 
+use crate::base::fiber;
 use crate::base::sqlstate::SqlState;
 use crate::base::types::DataType;
 use crate::error::{Error, Result};
@@ -86,6 +87,11 @@ impl Numeric {
                 Sign::Plus => 1,
             },
         }
+    }
+
+    /// The bytes that the digits take.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.parts().map_or(0, |(digits, _)| 8 * words(&digits))
     }
 
     /// Digits after the point; 0 for NaN and the infinities.
@@ -206,6 +212,16 @@ fn compare_finite(a: &BigDecimal, b: &BigDecimal) -> Ordering {
         Ordering::Less => (&*a_digits * power_of_ten(b_scale - a_scale)).cmp(&b_digits),
         Ordering::Greater => (*a_digits).cmp(&(&*b_digits * power_of_ten(a_scale - b_scale))),
     }
+}
+
+/// The 64-bit words of a number.
+fn words(number: &BigInt) -> usize {
+    number.bits().div_ceil(64) as usize
+}
+
+/// Charges for multiplying or dividing two numbers.
+fn charge_product(a: &BigInt, b: &BigInt) {
+    fiber::charge(50 + words(a) * words(b));
 }
 
 /// 10^exponent; 1 for a negative exponent.

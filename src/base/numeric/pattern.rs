@@ -12,6 +12,7 @@ pub use read::to_number;
 
 use super::{Numeric, power_of_ten};
 use crate::base::convert::{numeric_to_integer, out_of_range};
+use crate::base::fiber;
 use crate::base::sqlstate::SqlState;
 use crate::base::types::TypeKind;
 use crate::error::{Error, Result};
@@ -109,6 +110,7 @@ fn split(pattern: &str) -> Vec<Node> {
     let mut nodes = Vec::new();
     let mut rest = pattern;
     while let Some(first) = rest.chars().next() {
+        fiber::charge(100);
         let key = KEYS.iter().find_map(|(name, key)| {
             let written = rest.get(..name.len())?;
             let small = written != *name;
@@ -442,7 +444,7 @@ impl Layout {
             Key::Minus | Key::Plus => fill(&mut self.out, self.shape.fill_mode),
             Key::SignAnywhere => self.out.push(if self.negative { '-' } else { '+' }),
             Key::Ordinal if !self.negative && !self.shape.point && self.number.first() != Some(&b'#') => {
-                let digits = String::from_utf8_lossy(&self.number).into_owned();
+                let digits = String::from_utf8_lossy(&self.number[self.number.len().saturating_sub(2)..]);
                 let ending = crate::base::datetime::pattern::ordinal(&digits);
                 self.out.push_str(&if small { ending.to_owned() } else { ending.to_ascii_uppercase() });
             }

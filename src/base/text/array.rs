@@ -1,8 +1,9 @@
 //! Text form of arrays: `{1,NULL,"a b",{…}}`, with `[2:3]={…}` where a lower bound is not 1.
 
 use super::number::shorten;
+use crate::base::fiber;
 use crate::base::sqlstate::SqlState;
-use crate::base::value::{ARRAY_DIMENSIONS_MAX, Array, Value};
+use crate::base::value::{ARRAY_DIMENSIONS_MAX, Array, ArrayBuilder, Value, too_many_dimensions};
 use crate::error::{Error, Result};
 
 fn malformed(text: &str, detail: &str) -> Error {
@@ -16,7 +17,7 @@ struct Reader<'a, F> {
     element: F,
     /// Whether a bare NULL is a null.
     nulls: bool,
-    values: Vec<Value>,
+    values: ArrayBuilder,
     /// Length of each dimension, once its first array has ended.
     lengths: Vec<Option<usize>>,
     depth: usize,
@@ -33,7 +34,8 @@ pub(super) fn parse(text: &str, nulls: bool, element: impl FnMut(&str) -> Result
         };
         return Err(malformed(text, detail));
     }
-    let mut reader = Reader { whole: text, rest, element, nulls, values: Vec::new(), lengths: Vec::new(), depth: 0 };
+    let mut reader =
+        Reader { whole: text, rest, element, nulls, values: ArrayBuilder::default(), lengths: Vec::new(), depth: 0 };
     reader.array(0)?;
     if !reader.rest.trim_matches(is_space).is_empty() {
         return Err(malformed(text, "Junk after closing right brace."));
@@ -78,11 +80,6 @@ fn bounds<'a>(whole: &str, text: &'a str) -> Result<(Vec<(i32, i32)>, &'a str)> 
     Ok((found, after.trim_start_matches(is_space)))
 }
 
-fn too_many_dimensions(count: usize) -> Error {
-    let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({ARRAY_DIMENSIONS_MAX})");
-    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-}
-
 const RAGGED: &str = "Multidimensional arrays must have sub-arrays with matching dimensions.";
 
 impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
@@ -95,6 +92,7 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
     }
 
     fn take(&mut self) -> Result<char> {
+        fiber::charge(5);
         let mut characters = self.rest.chars();
         let next = characters.next().ok_or_else(|| self.error("Unexpected end of input."))?;
         self.rest = characters.as_str();
@@ -138,6 +136,7 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
             count += 1;
             self.skip_space();
             match self.take()? {
+                ',' if self.values.is_empty() => return Err(self.error("Unexpected \",\" character.")),
                 ',' => {}
                 '}' => return self.close(depth, count),
                 other => return Err(self.error(&format!("Unexpected \"{other}\" character."))),
@@ -160,14 +159,11 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
     }
 
     fn item(&mut self) -> Result<()> {
-        let (text, quoted) = if self.rest.starts_with('"') { (self.quoted()?, true) } else { (self.bare()?, false) };
-        let value = if self.nulls && !quoted && text.eq_ignore_ascii_case("null") {
-            Value::Null
-        } else {
-            (self.element)(&text)?
-        };
-        self.values.push(value);
-        Ok(())
+        // Compared in the source, since an escaped letter makes it an ordinary word.
+        let spells_null = self.rest.get(..4).is_some_and(|word| word.eq_ignore_ascii_case("null"));
+        let text = if self.rest.starts_with('"') { self.quoted()? } else { self.bare()? };
+        let value = if self.nulls && spells_null && text.len() == 4 { Value::Null } else { (self.element)(&text)? };
+        self.values.push(value)
     }
 
     fn quoted(&mut self) -> Result<String> {
@@ -223,7 +219,7 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
                 declared.zip(bounds).map(|(length, (lower, _))| (length, *lower)).collect()
             }
         };
-        let array = Array { dimensions, values: self.values };
+        let array = Array { dimensions, values: self.values.finish() };
         array.check_bounds()?;
         if array.is_consistent() { Ok(array) } else { Err(malformed(self.whole, RAGGED)) }
     }
@@ -253,6 +249,7 @@ pub(super) fn write(array: &Array, out: &mut Vec<u8>, mut element: impl FnMut(&V
         } else {
             open(position, &sizes, out);
         }
+        fiber::charge(50 + 3 * scratch.len());
         scratch.clear();
         if value.is_null() {
             out.extend_from_slice(b"NULL");
@@ -340,7 +337,7 @@ mod tests {
             ("[0:1]={a,b}", "[0:1]={a,b}"),
             ("[1:1][2:3]={{a,b}}", "[1:1][2:3]={{a,b}}"),
             ("{\"a b\",\"q\\\"q\",\"c\\\\d\",\"{\",a\\,b}", "{\"a b\",\"q\\\"q\",\"c\\\\d\",\"{\",\"a,b\"}"),
-            ("{{},{}}", "{}"),
+            ("{{}}", "{}"),
             ("{{{1},{2}},{{3},{4}}}", "{{{1},{2}},{{3},{4}}}"),
         ] {
             assert_eq!(again(input), shown, "{input}");
@@ -366,6 +363,7 @@ mod tests {
             "[a]={}",
             "{\"a",
             "{a}x",
+            "{{},{}}",
         ] {
             assert!(again(wrong).starts_with("malformed array literal"), "{wrong}: {}", again(wrong));
         }

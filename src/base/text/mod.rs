@@ -19,7 +19,7 @@ pub use style::{ByteaOutput, Style};
 
 pub(crate) use number::{invalid, shorten, write_float_4, write_float_8};
 pub use plain::cut_to_bytes;
-pub(crate) use plain::fit;
+pub(crate) use plain::{char_byte, char_text, fit, parse_hexadecimal};
 
 use crate::base::datetime::{self, format};
 use crate::base::json;

@@ -1,6 +1,7 @@
 //! Text form of bool, strings, bytea and uuid.
 
 use super::number::{invalid, shorten, trim, write_integer};
+use crate::base::fiber;
 use crate::base::limits::IDENTIFIER_BYTES_MAX;
 use crate::base::sqlstate::SqlState;
 use crate::base::types::{DataType, TypeKind};
@@ -27,8 +28,26 @@ pub(super) fn parse_text(text: &str, data_type: DataType) -> Result<String> {
     }
     match data_type.kind {
         TypeKind::Name => Ok(cut_to_bytes(text, IDENTIFIER_BYTES_MAX).to_owned()),
-        TypeKind::Char => Ok(text.chars().take(1).collect()),
+        TypeKind::Char => Ok(char_text(char_byte(text))),
         _ => fit(text, data_type, false),
+    }
+}
+
+/// The byte that a text means as a `"char"`: an octal escape, or else its first byte.
+pub(crate) fn char_byte(text: &str) -> u8 {
+    match *text.as_bytes() {
+        [b'\\', a @ b'0'..=b'7', b @ b'0'..=b'7', c @ b'0'..=b'7'] => (a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'),
+        [first, ..] => first,
+        [] => 0,
+    }
+}
+
+/// The text of a `"char"`, which is also how its value is held.
+pub(crate) fn char_text(byte: u8) -> String {
+    match byte {
+        0 => String::new(),
+        1..0x80 => char::from(byte).to_string(),
+        _ => format!("\\{byte:03o}"),
     }
 }
 
@@ -70,10 +89,11 @@ pub(super) fn parse_bytea(text: &str) -> Result<Vec<u8>> {
     }
 }
 
-fn parse_hexadecimal(digits: &str) -> Result<Vec<u8>> {
+pub(crate) fn parse_hexadecimal(digits: &str) -> Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(digits.len() / 2);
     let mut characters = digits.chars();
     while let Some(high) = characters.next() {
+        fiber::charge(5);
         if matches!(high, ' ' | '\n' | '\t' | '\r') {
             continue;
         }

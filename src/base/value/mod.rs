@@ -2,10 +2,12 @@
 
 mod compare;
 mod rust;
+mod size;
 
 pub(crate) use compare::timetz_order;
 pub use compare::{compare_floats, trim_blanks};
 pub use rust::FromValue;
+pub(crate) use size::ArrayBuilder;
 
 use super::{numeric::Numeric, sqlstate::SqlState};
 use crate::error::{Error, Result};
@@ -106,15 +108,14 @@ impl Array {
 
     /// Refuses bounds that PostgreSQL has not either. What is computed must pass here: else it could be stored, and not be read.
     pub fn check_bounds(&self) -> Result<()> {
-        let refused = |message| Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
         let count = self.dimensions.len();
         if count > ARRAY_DIMENSIONS_MAX {
-            return refused(format!(
-                "number of array dimensions ({count}) exceeds the maximum allowed ({ARRAY_DIMENSIONS_MAX})"
-            ));
+            return Err(too_many_dimensions(count));
         }
         match self.dimensions.iter().find(|dimension| !fits(dimension)) {
-            Some((_, lower)) => refused(format!("array lower bound is too large: {lower}")),
+            Some((_, lower)) => {
+                Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("array lower bound is too large: {lower}")))
+            }
             None => Ok(()),
         }
     }
@@ -127,6 +128,11 @@ impl Array {
         let expected = if self.dimensions.is_empty() { Some(0) } else { product };
         self.check_bounds().is_ok() && expected == Some(self.values.len())
     }
+}
+
+pub(crate) fn too_many_dimensions(count: usize) -> Error {
+    let message = format!("number of array dimensions ({count}) exceeds the maximum allowed ({ARRAY_DIMENSIONS_MAX})");
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
 }
 
 /// Whether a dimension's bounds are 32-bit integers.

@@ -153,7 +153,7 @@ impl Settings {
     }
 
     fn initial_value(&self, name: &str) -> Option<&str> {
-        let default = || definition(name).map(|definition| definition.default);
+        let default = || definition(name).map(|definition| definition.default_value());
         let empty = || self.custom.contains(name).then_some("");
         self.initial.get(name).map(String::as_str).or_else(default).or_else(empty)
     }

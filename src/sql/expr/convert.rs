@@ -6,17 +6,17 @@
 use super::Context;
 use crate::{
     base::{
-        convert::{apply_modifier, number},
+        convert::{apply_modifier, number, out_of_range},
         datetime::{
             MICROS_PER_DAY,
             range::{date_to_timestamp, timestamp_to_date, timestamp_to_timestamptz, timestamptz_to_timestamp},
             timestamp_is_infinite,
         },
-        numeric::Numeric,
+        numeric::{self, Numeric},
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
-        value::{Array, Interval, Value},
+        value::{Array, ArrayBuilder, Interval, Value},
     },
     error::{Error, Result},
     sql::{expr::function::type_name, system::describe},
@@ -43,8 +43,17 @@ fn change_type(value: &Value, from: DataType, to: DataType, explicit: bool, cont
         Value::Array(array) if to.array => {
             let (from, to) = (from.element(), to.element());
             let values = array.values.iter().map(|value| convert(value, from, to, explicit, context));
-            let values = values.collect::<Result<Vec<_>>>()?;
+            let values = ArrayBuilder::collect(values)?;
             return Ok(Value::Array(Arc::new(Array { dimensions: array.dimensions.clone(), values })));
+        }
+        Value::Text(text)
+            if from.kind == TypeKind::Jsonb && !to.array && (to.kind.is_number() || to.kind == TypeKind::Bool) =>
+        {
+            return from_jsonb(text, to);
+        }
+        Value::Int4(code) if to.kind == TypeKind::Char && !to.array => {
+            let byte = i8::try_from(*code).map_err(|_| out_of_range(TypeKind::Char))?;
+            return Ok(Value::text(text::char_text(byte as u8)));
         }
         Value::Text(text) if from.kind.is_textual() => return from_text(text, from, to, context),
         _ => {}
@@ -71,6 +80,21 @@ fn no_cast(from: DataType, to: DataType) -> Error {
     Error::new(SqlState::CANNOT_COERCE, message)
 }
 
+/// A jsonb scalar as a number or a bool. Its text is canonical, so the first byte tells its kind.
+fn from_jsonb(text: &str, to: DataType) -> Result<Value> {
+    let kind = match (text.as_bytes().first(), to.kind == TypeKind::Bool) {
+        (Some(b't' | b'f'), true) => return Ok(Value::Bool(text == "true")),
+        (Some(b't' | b'f'), false) => "boolean",
+        (Some(b'n'), _) => "null",
+        (Some(b'"'), _) => "string",
+        (Some(b'['), _) => "array",
+        (Some(b'{'), _) => "object",
+        (_, true) => "numeric",
+        (_, false) => return number(&Value::Numeric(numeric::parse(text)?), to.kind),
+    };
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot cast jsonb {kind} to type {}", type_name(to))))
+}
+
 /// From a string: relabelled among strings, else read by the type's input syntax.
 fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Result<Value> {
     let bare = to.with_modifier(-1);
@@ -86,9 +110,7 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
             text::parse_with(text.trim_end_matches(' '), bare, &context.style())
         }
         TypeKind::Bpchar => Ok(Value::text(text)),
-        TypeKind::Int4 if from.kind == TypeKind::Char => {
-            Ok(Value::Int4(text.bytes().next().map_or(0, |byte| i32::from(byte as i8))))
-        }
+        TypeKind::Int4 if from.kind == TypeKind::Char => Ok(Value::Int4(i32::from(text::char_byte(text) as i8))),
         _ => text::parse_with(text, bare, &context.style()),
     }
 }
@@ -97,7 +119,6 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
 fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> String {
     match value {
         Value::Bool(truth) if to.kind != TypeKind::Unknown => truth.to_string(),
-        Value::Int4(code) if to.kind == TypeKind::Char => char::from(*code as u8).to_string(),
         _ => to_text(value, from, context),
     }
 }

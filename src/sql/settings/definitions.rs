@@ -1,7 +1,7 @@
 //! The list of settings.
 
 use crate::{
-    base::{limits, sqlstate::SqlState},
+    base::{datetime::tzdb, limits, sqlstate::SqlState},
     error::Error,
 };
 
@@ -36,11 +36,20 @@ pub(super) enum Kind {
 /// One setting as it is defined.
 pub(crate) struct Definition {
     pub name: &'static str,
-    pub default: &'static str,
+    default: &'static str,
     pub(super) kind: Kind,
     /// Whether clients are told of changes (ParameterStatus).
     pub reported: bool,
 }
+
+impl Definition {
+    pub fn default_value(&self) -> &'static str {
+        // The node chooses its time zone rules when it starts.
+        if self.name == TIMEZONE_VERSION { tzdb::version() } else { self.default }
+    }
+}
+
+const TIMEZONE_VERSION: &str = "timezone_version";
 
 const fn setting(name: &'static str, default: &'static str, kind: Kind) -> Definition {
     Definition { name, default, kind, reported: false }
@@ -118,6 +127,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("synchronize_seqscans", "on", Kind::Bool),
     setting("synchronous_commit", "on", Kind::Word(&["on", "local", "remote_write", "remote_apply"])),
     setting("timezone_abbreviations", "Default", Kind::Only(&["Default"], &["Australia", "India"])),
+    setting(TIMEZONE_VERSION, "", Kind::ReadOnly),
     setting("transaction_deferrable", "off", Kind::Bool),
     setting("transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
     setting("transaction_read_only", "off", Kind::Bool),

@@ -3,12 +3,15 @@
 //! A pattern is cut into fields, separators and text by [`split`]; [`write`](mod@write) and [`read`] go through them.
 //! There are no locales: names of months and days are English, as in PostgreSQL with lc_time C.
 
+mod found;
 mod read;
 mod write;
 
 pub use read::{to_date, to_timestamp};
 pub(crate) use write::ordinal;
 pub use write::{interval_to_char, timestamp_to_char, timestamptz_to_char};
+
+use crate::base::fiber;
 
 /// What a field stands for. Names that differ only in how letters are written have a [`Case`] beside them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,7 +74,7 @@ enum Node {
         /// `TH` or `th`.
         ordinal: Option<Case>,
     },
-    Space,
+    Space(char),
     /// Punctuation: where reading, it stands for any.
     Separator(char),
     Text(char),
@@ -179,6 +182,7 @@ fn split(pattern: &str) -> Vec<Node> {
     let mut nodes = Vec::new();
     let mut rest = pattern;
     while let Some(first) = rest.chars().next() {
+        fiber::charge(100);
         let (fill_mode, translated, after) = prefixes(rest);
         if let Some((name, key, case)) = field_at(after) {
             // A translated name is never padded, also where there is nothing to translate to.
@@ -207,7 +211,7 @@ fn split(pattern: &str) -> Vec<Node> {
                 nodes.push(Node::Text('"'));
                 rest = &rest[1..];
             }
-            _ if first.is_ascii_whitespace() => nodes.push(Node::Space),
+            _ if first.is_ascii_whitespace() => nodes.push(Node::Space(first)),
             _ if first.is_ascii_punctuation() => nodes.push(Node::Separator(first)),
             _ => nodes.push(Node::Text(first)),
         }

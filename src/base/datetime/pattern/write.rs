@@ -2,10 +2,12 @@
 
 use super::{Case, DAYS, Key, MONTHS, Node, ROMAN_MONTHS, split};
 use crate::base::datetime::calendar::{
-    EPOCH_JULIAN, Fields, day_of_week, day_of_year, days_from_date, iso_day_of_week, iso_year_and_week, iso_year_start,
+    Date, EPOCH_JULIAN, Fields, day_of_week, day_of_year, days_from_date, iso_day_of_week, iso_year_and_week,
+    iso_year_start,
 };
 use crate::base::datetime::zone::Zone;
 use crate::base::datetime::{MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND, timestamp_is_infinite};
+use crate::base::fiber;
 use crate::base::sqlstate::SqlState;
 use crate::base::value::Interval;
 use crate::error::{Error, Result};
@@ -19,7 +21,7 @@ struct Moment {
     minute: i64,
     second: i64,
     micros: i64,
-    /// Days since 2000-01-01; of an interval 0.
+    /// Days since 2000-01-01; an interval is read as a date.
     days: i32,
     is_interval: bool,
     seconds_east: i32,
@@ -68,15 +70,16 @@ pub fn interval_to_char(interval: &Interval, pattern: &str) -> Result<Option<Str
         return Ok(None);
     }
     let time = interval.micros;
+    let date = Date { year: interval.months / 12, month: interval.months % 12, day: interval.days };
     let moment = Moment {
-        year: interval.months / 12,
-        month: interval.months % 12,
-        day: interval.days,
+        year: date.year,
+        month: date.month,
+        day: date.day,
         hour: time / MICROS_PER_HOUR,
         minute: time % MICROS_PER_HOUR / MICROS_PER_MINUTE,
         second: time % MICROS_PER_MINUTE / MICROS_PER_SECOND,
         micros: time % MICROS_PER_SECOND,
-        days: 0,
+        days: days_from_date(date).clamp(i64::from(i32::MIN), i64::from(i32::MAX)) as i32,
         is_interval: true,
         seconds_east: 0,
         zone: String::new(),
@@ -121,9 +124,9 @@ impl Moment {
     fn write(&self, pattern: &str) -> Result<String> {
         let mut out = String::new();
         for node in split(pattern) {
+            fiber::charge(100);
             match node {
-                Node::Space => out.push(' '),
-                Node::Separator(character) | Node::Text(character) => out.push(character),
+                Node::Space(character) | Node::Separator(character) | Node::Text(character) => out.push(character),
                 Node::Field { key, name, case, unpadded, ordinal: suffix } => {
                     let (text, is_number) = self.field(key, name, case, unpadded)?;
                     out.push_str(&text);
@@ -154,8 +157,8 @@ impl Moment {
             Key::Minute => number(self.minute, 2),
             Key::Second => number(self.second, 2),
             Key::Fraction(digits) => {
-                let text = format!("{:06}", self.micros);
-                Ok((text[..text.len() - 6 + usize::from(digits)].to_owned(), true))
+                let width = usize::from(digits);
+                Ok((format!("{:0width$}", self.micros / 10_i64.pow(6 - u32::from(digits))), true))
             }
             Key::Milliseconds => Ok((format!("{:03}", self.micros / 1000), true)),
             Key::Microseconds => Ok((format!("{:06}", self.micros), true)),
@@ -222,15 +225,14 @@ impl Moment {
         let month = MONTHS.get((self.month - 1) as usize).copied().unwrap_or("");
         let week_day = DAYS[day_of_week(self.days) as usize];
         Ok(match key {
-            Key::Meridiem => dotted(if self.hour.rem_euclid(24) >= 12 { "PM" } else { "AM" }),
-            Key::RomanMonth => match self.month {
-                0 => String::new(),
-                month if month > 0 => filled(ROMAN_MONTHS[month as usize - 1], 4),
-                month => filled(ROMAN_MONTHS[(month + 11).clamp(0, 11) as usize], 4),
+            Key::Meridiem => dotted(if self.hour % 24 >= 12 { "PM" } else { "AM" }),
+            // The months of a negative interval count back from December.
+            Key::RomanMonth => match (self.month, self.year) {
+                (0, 0) => String::new(),
+                (0, year) => filled(ROMAN_MONTHS[if year > 0 { 11 } else { 0 }], 4),
+                (month @ 1.., _) => filled(ROMAN_MONTHS[month as usize - 1], 4),
+                (month, _) => filled(ROMAN_MONTHS[(month + 12) as usize], 4),
             },
-            Key::DayOfYear if self.is_interval => {
-                number(i64::from(self.year) * 360 + i64::from(self.month) * 30 + i64::from(self.day), 3)
-            }
             _ => {
                 self.no_calendar_unless_number(key)?;
                 match key {
@@ -247,14 +249,16 @@ impl Moment {
                         let rest = if minutes == 0 { String::new() } else { format!(":{minutes:02}") };
                         self.zone_hour(if unpadded { 0 } else { 2 }) + &rest
                     }
-                    Key::DayOfYear => number(i64::from(day_of_year(self.days)), 3),
+                    Key::DayOfYear => format!("{:0width$}", self.day_of_year(), width = if unpadded { 0 } else { 3 }),
                     Key::IsoDayOfYear => {
                         let start = iso_year_start(iso_year_and_week(self.days).0);
                         number(i64::from(self.days) - start + 1, 3)
                     }
                     Key::DayOfWeek => (day_of_week(self.days) + 1).to_string(),
                     Key::IsoDayOfWeek => iso_day_of_week(self.days).to_string(),
-                    Key::WeekOfYear => number(i64::from((day_of_year(self.days) - 1) / 7 + 1), 2),
+                    Key::WeekOfYear => {
+                        format!("{:0width$}", (self.day_of_year() - 1) / 7 + 1, width = if unpadded { 0 } else { 2 })
+                    }
                     Key::IsoWeek => number(i64::from(iso_year_and_week(self.days).1), 2),
                     _ => (i64::from(self.days) + i64::from(EPOCH_JULIAN)).to_string(),
                 }
@@ -263,7 +267,16 @@ impl Moment {
     }
 
     fn no_calendar_unless_number(&self, key: Key) -> Result<()> {
-        if self.is_calendar_number(key) { Ok(()) } else { self.no_calendar() }
+        let is_weekday = matches!(key, Key::DayOfWeek | Key::IsoDayOfWeek);
+        if self.is_calendar_number(key) && !is_weekday { Ok(()) } else { self.no_calendar() }
+    }
+
+    /// An interval has months of 30 days.
+    fn day_of_year(&self) -> i64 {
+        match self.is_interval {
+            true => i64::from(self.year) * 360 + i64::from(self.month) * 30 + i64::from(self.day),
+            false => i64::from(day_of_year(self.days)),
+        }
     }
 
     fn zone_hour(&self, width: usize) -> String {

@@ -156,10 +156,8 @@ fn like_column<'a>(
     let ColumnData::Text(strings) = &column.data else { return None };
     let insensitive = matches!(function, Function::InsensitiveLike | Function::NotInsensitiveLike);
     let negated = matches!(function, Function::NotLike | Function::NotInsensitiveLike);
-    let pattern = match like::Pattern::new(pattern, Some('\\'), insensitive) {
-        Ok(pattern) => pattern,
-        Err(error) => return Some(Err(error)),
-    };
+    // A faulty pattern is left to the path for single rows, where only a row that reaches the fault fails.
+    let pattern = like::Pattern::new(pattern, Some('\\'), insensitive).ok()?;
     let values = (0..rows).map(|row| pattern.matches(strings.get_bytes(row)) != negated).collect();
     Some(Ok(Operand::owned(ColumnData::Bool(values), column.nulls.clone())))
 }

@@ -1,11 +1,11 @@
 //! LIKE patterns, compiled once and matched in time proportional to text times pattern at worst.
 //!
 //! A pattern is cut at its `%` into pieces. The first piece stands at the start of the text and the last at its end;
-//! those between are found one after the other, each at the first place it fits. That never goes back, so no pattern is
-//! expensive. Letters without regard to case are ASCII ones, as the C collation has it.
+//! those between are found one after the other, each at the first place it fits. That never goes back to an earlier
+//! piece. Letters without regard to case are ASCII ones, as the C collation has it.
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{fiber, limits::LIKE_WILDCARDS_MAX, sqlstate::SqlState},
     error::{Error, Result},
 };
 
@@ -29,22 +29,52 @@ struct Piece {
 /// Stands for one whole character.
 const ANY: u16 = 256;
 
+/// Matches one text. As in PostgreSQL, an escape character that ends the pattern is an error only if the match gets that far.
+pub(crate) fn matches(text: &[u8], pattern: &str, escape: Option<char>, insensitive: bool) -> Result<bool> {
+    let (mut compiled, ends_with_escape) = Pattern::compile(pattern, escape, insensitive)?;
+    if !ends_with_escape {
+        return Ok(compiled.matches(text));
+    }
+    if let Some(last) = compiled.pieces.last_mut() {
+        last.elements.push(ANY);
+        last.literal = None;
+    }
+    compiled.pieces.push(Piece::default());
+    if compiled.matches(text) { Err(unfinished_escape()) } else { Ok(false) }
+}
+
+fn unfinished_escape() -> Error {
+    Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, "LIKE pattern must not end with escape character")
+}
+
 impl Pattern {
     /// Compiles a pattern. Without an escape character every character stands for itself, except `%` and `_`.
     pub fn new(pattern: &str, escape: Option<char>, insensitive: bool) -> Result<Pattern> {
+        match Pattern::compile(pattern, escape, insensitive)? {
+            (compiled, false) => Ok(compiled),
+            (_, true) => Err(unfinished_escape()),
+        }
+    }
+
+    /// Also tells whether the pattern ends with an escape character, which is left out.
+    fn compile(pattern: &str, escape: Option<char>, insensitive: bool) -> Result<(Pattern, bool)> {
         let mut pieces = vec![Piece::default()];
+        let mut ends_with_escape = false;
         let mut characters = pattern.chars();
         while let Some(character) = characters.next() {
+            fiber::charge(10);
             let last = pieces.len() - 1;
             let elements = &mut pieces[last].elements;
             match character {
                 _ if Some(character) == escape => match characters.next() {
                     Some(escaped) => push(elements, escaped, insensitive),
-                    None => {
-                        let message = "LIKE pattern must not end with escape character";
-                        return Err(Error::new(SqlState::INVALID_ESCAPE_SEQUENCE, message));
-                    }
+                    None => ends_with_escape = true,
                 },
+                '%' if last > 0 && elements.is_empty() => {}
+                '%' if last == LIKE_WILDCARDS_MAX => {
+                    return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "LIKE pattern is too complex")
+                        .with_hint(format!("A pattern may have at most {LIKE_WILDCARDS_MAX} wildcards \"%\".")));
+                }
                 '%' => pieces.push(Piece::default()),
                 '_' => elements.push(ANY),
                 _ => push(elements, character, insensitive),
@@ -54,7 +84,7 @@ impl Pattern {
             let plain = piece.elements.iter().map(|&element| u8::try_from(element).ok()).collect();
             piece.literal = plain;
         }
-        Ok(Pattern { insensitive, pieces })
+        Ok((Pattern { insensitive, pieces }, ends_with_escape))
     }
 
     /// The text that every match starts with: what an index can be searched by.
@@ -74,10 +104,12 @@ impl Pattern {
 
     /// Whether the whole text matches.
     pub fn matches(&self, text: &[u8]) -> bool {
+        fiber::charge(10 + text.len() / 8);
         let Some((first, rest)) = self.pieces.split_first() else { return text.is_empty() };
         let Some(mut at) = self.match_at(first, text, 0) else { return false };
         let Some((last, middle)) = rest.split_last() else { return at == text.len() };
         for piece in middle {
+            fiber::charge(30);
             match self.find(piece, text, at) {
                 Some(end) => at = end,
                 None => return false,
@@ -98,6 +130,7 @@ impl Pattern {
         }
         let mut at = start;
         for &element in &piece.elements {
+            fiber::charge(3);
             let byte = *text.get(at)?;
             if element == ANY {
                 at += character_length(text, at);
@@ -130,6 +163,7 @@ impl Pattern {
 
     /// Whether the text ends with the piece, which may not start before `from`.
     fn ends_with(&self, piece: &Piece, text: &[u8], from: usize) -> bool {
+        fiber::charge(piece.elements.len());
         let characters = piece.elements.iter().filter(|&&element| element == ANY || element & 0xC0 != 0x80).count();
         let mut start = text.len();
         for _ in 0..characters {

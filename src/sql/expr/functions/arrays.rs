@@ -1,11 +1,12 @@
 //! Functions on arrays, and those on any type.
 
-use super::{Call, RESULT_BYTES_MAX, integer, members, too_long};
+use super::{Call, append, charged, integer, members};
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         types::TypeKind,
-        value::{Array, Value},
+        value::{ARRAY_DIMENSIONS_MAX, Array, ArrayBuilder, Value, too_many_dimensions},
     },
     error::{Error, Result},
     sql::expr::{
@@ -17,7 +18,7 @@ use crate::{
         resolve::{Signature, signature},
     },
 };
-use std::{ops::Range, sync::Arc};
+use std::{cmp::Ordering, iter, ops::Range, sync::Arc};
 
 /// Functions of this file.
 pub const SIGNATURES: &[Signature<F>] = &[
@@ -49,7 +50,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
     let value = match call.function {
         F::NullIf => {
             let [left, right] = arguments else { return Err(Error::internal("nullif wants two arguments")) };
-            let same = !left.is_null() && !right.is_null() && compare_values(left, right, padded).is_eq();
+            let same = !left.is_null() && !right.is_null() && compare(left, right, padded).is_eq();
             if same { Value::Null } else { left.clone() }
         }
         F::NumNulls => Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32),
@@ -93,10 +94,13 @@ fn array(arguments: &[Value], position: usize) -> Result<&Array> {
     }
 }
 
-fn one_dimension(values: Vec<Value>, low: i32) -> Result<Value> {
-    if values.len() > RESULT_BYTES_MAX / size_of::<Value>() {
-        return Err(too_long());
-    }
+fn compare(left: &Value, right: &Value, padded: bool) -> Ordering {
+    fiber::charge(10 + left.heap_bytes().min(right.heap_bytes()) / 4);
+    compare_values(left, right, padded)
+}
+
+fn one_dimension(values: impl Iterator<Item = Value>, low: i32) -> Result<Value> {
+    let values = members(values)?;
     let dimensions = if values.is_empty() { Vec::new() } else { vec![(values.len() as u32, low)] };
     Ok(Value::Array(Arc::new(Array { dimensions, values })))
 }
@@ -108,10 +112,10 @@ fn quantified(comparison: Comparison, all: bool, arguments: &[Value], padded: bo
         return Ok(Value::Null);
     }
     let mut unknown = false;
-    for member in &array(arguments, 1)?.values {
+    for member in charged(array(arguments, 1)?.values.iter(), 10) {
         if left.is_null() || member.is_null() {
             unknown = true;
-        } else if comparison.holds(compare_values(left, member, padded)) != all {
+        } else if comparison.holds(compare(left, member, padded)) != all {
             return Ok(Value::Bool(!all));
         }
     }
@@ -120,7 +124,7 @@ fn quantified(comparison: Comparison, all: bool, arguments: &[Value], padded: bo
 
 fn among_rows(negated: bool, arguments: &[Value]) -> Result<Value> {
     let mut unknown = false;
-    for member in &array(arguments, 1)?.values {
+    for member in charged(array(arguments, 1)?.values.iter(), 10) {
         let (Value::Record(left), Value::Record(right)) = (&arguments[0], member) else {
             return Err(Error::internal("a row is looked for among other values"));
         };
@@ -146,9 +150,14 @@ pub(crate) fn rows_equal(left: &[Value], right: &[Value]) -> Option<bool> {
     known.then_some(true)
 }
 
+fn check_rank(count: usize) -> Result<()> {
+    if count <= ARRAY_DIMENSIONS_MAX { Ok(()) } else { Err(too_many_dimensions(count)) }
+}
+
 /// `a[i]…`: NULL outside the array.
 fn subscript(arguments: &[Value]) -> Result<Value> {
     let array = array(arguments, 0)?;
+    check_rank(arguments.len() - 1)?;
     if array.dimensions.len() != arguments.len() - 1 {
         return Ok(Value::Null);
     }
@@ -175,7 +184,7 @@ fn slice(arguments: &[Value]) -> Result<Value> {
     };
     let ranges: Vec<Range<usize>> = array.dimensions.iter().enumerate().map(of_dimension).collect();
     if ranges.is_empty() || ranges.iter().any(Range::is_empty) || arguments.len() > 1 + 2 * ranges.len() {
-        return one_dimension(Vec::new(), 1);
+        return one_dimension(iter::empty(), 1);
     }
     // Where each element that is taken stands, dimension by dimension.
     let mut places = vec![0];
@@ -183,7 +192,7 @@ fn slice(arguments: &[Value]) -> Result<Value> {
         let below = |place: usize| range.clone().map(move |at| place * length as usize + at);
         places = places.into_iter().flat_map(below).collect();
     }
-    let values = places.into_iter().filter_map(|place| array.values.get(place).cloned()).collect();
+    let values = members(places.into_iter().filter_map(|place| array.values.get(place).cloned()))?;
     let dimensions = ranges.iter().map(|range| (range.len() as u32, 1)).collect();
     Ok(Value::Array(Arc::new(Array { dimensions, values })))
 }
@@ -196,13 +205,13 @@ struct Members<'a> {
 
 impl Members<'_> {
     fn of(array: &Array, padded: bool) -> Members<'_> {
-        let mut values: Vec<&Value> = array.values.iter().filter(|value| !value.is_null()).collect();
-        values.sort_unstable_by(|a, b| compare_values(a, b, padded));
+        let mut values: Vec<&Value> = charged(array.values.iter(), 2).filter(|value| !value.is_null()).collect();
+        values.sort_unstable_by(|a, b| compare(a, b, padded));
         Members { values, padded }
     }
 
     fn have(&self, wanted: &Value) -> bool {
-        self.values.binary_search_by(|value| compare_values(value, wanted, self.padded)).is_ok()
+        self.values.binary_search_by(|value| compare(value, wanted, self.padded)).is_ok()
     }
 }
 
@@ -214,7 +223,7 @@ fn contains(whole: &Array, part: &Array, padded: bool) -> bool {
 
 fn overlaps(left: &Array, right: &Array, padded: bool) -> bool {
     let present = Members::of(left, padded);
-    right.values.iter().any(|value| present.have(value))
+    charged(right.values.iter(), 2).any(|value| present.have(value))
 }
 
 fn positions(function: F, arguments: &[Value], padded: bool) -> Result<Value> {
@@ -226,10 +235,10 @@ fn positions(function: F, arguments: &[Value], padded: bool) -> Result<Value> {
         return Err(Error::unsupported("searching for elements in multidimensional arrays"));
     }
     let low = array.dimensions.first().map_or(1, |dimension| dimension.1);
-    let found = array.values.iter().enumerate().filter(|(_, value)| compare_values(value, wanted, padded).is_eq());
+    let found = array.values.iter().enumerate().filter(|(_, value)| compare(value, wanted, padded).is_eq());
     let mut numbers = found.map(|(at, _)| low.wrapping_add(at as i32));
     if function == F::ArrayPositions {
-        return one_dimension(numbers.map(Value::Int4).collect(), 1);
+        return one_dimension(numbers.map(Value::Int4), 1);
     }
     let start = match arguments.get(2) {
         Some(Value::Null) => {
@@ -264,19 +273,15 @@ fn not_one_dimension() -> Error {
 }
 
 fn add_element(to: &Value, element: &Value, first: bool) -> Result<Value> {
-    let (mut values, low) = match to {
-        Value::Null => (Vec::new(), 1),
+    let (values, low): (&[Value], i32) = match to {
+        Value::Null => (&[], 1),
         Value::Array(array) if array.dimensions.len() <= 1 => {
-            (array.values.clone(), array.dimensions.first().map_or(1, |dimension| dimension.1))
+            (&array.values, array.dimensions.first().map_or(1, |dimension| dimension.1))
         }
         _ => return Err(not_one_dimension()),
     };
-    if first {
-        values.insert(0, element.clone());
-    } else {
-        values.push(element.clone());
-    }
-    one_dimension(values, low)
+    let (before, after) = if first { (Some(element), None) } else { (None, Some(element)) };
+    one_dimension(before.into_iter().chain(values).chain(after).cloned(), low)
 }
 
 fn concatenate(left: &Value, right: &Value) -> Result<Value> {
@@ -291,18 +296,14 @@ fn concatenate(left: &Value, right: &Value) -> Result<Value> {
     if right.values.is_empty() {
         return Ok(Value::Array(left.clone()));
     }
-    let values = [left.values.as_slice(), right.values.as_slice()].concat();
-    if values.len() > RESULT_BYTES_MAX / size_of::<Value>() {
-        return Err(too_long());
-    }
-    let lengths = |array: &Array, from: usize| array.dimensions[from..].iter().map(|d| d.0).collect::<Vec<_>>();
+    let values = members(left.values.iter().chain(&right.values).cloned())?;
     let (a, b) = (left.dimensions.len(), right.dimensions.len());
     let mut dimensions = if a >= b { left.dimensions.clone() } else { right.dimensions.clone() };
     // Of equal rank: end to end. Of ranks that differ by one: the smaller is one more member of the larger.
     let (fits, more) = match a as i64 - b as i64 {
-        0 => (lengths(left, 1) == lengths(right, 1), right.dimensions[0].0),
-        1 => (lengths(left, 1) == lengths(right, 0), 1),
-        -1 => (lengths(right, 1) == lengths(left, 0), 1),
+        0 => (left.dimensions[1..] == right.dimensions[1..], right.dimensions[0].0),
+        1 => (left.dimensions[1..] == right.dimensions[..], 1),
+        -1 => (right.dimensions[1..] == left.dimensions[..], 1),
         _ => (false, 0),
     };
     if !fits {
@@ -322,8 +323,8 @@ fn remove(arguments: &[Value], padded: bool) -> Result<Value> {
         return Err(Error::unsupported("removing elements from multidimensional arrays"));
     }
     let low = from.dimensions.first().map_or(1, |dimension| dimension.1);
-    let kept = from.values.iter().filter(|value| compare_values(value, &arguments[1], padded).is_ne());
-    one_dimension(kept.cloned().collect(), low)
+    let kept = from.values.iter().filter(|value| compare(value, &arguments[1], padded).is_ne());
+    one_dimension(kept.cloned(), low)
 }
 
 fn replace(arguments: &[Value], padded: bool) -> Result<Value> {
@@ -331,11 +332,11 @@ fn replace(arguments: &[Value], padded: bool) -> Result<Value> {
         return Ok(Value::Null);
     }
     let from = array(arguments, 0)?;
-    let change = |value: &Value| match compare_values(value, &arguments[1], padded).is_eq() {
+    let change = |value: &Value| match compare(value, &arguments[1], padded).is_eq() {
         true => arguments[2].clone(),
         false => value.clone(),
     };
-    let values = from.values.iter().map(change).collect();
+    let values = members(from.values.iter().map(change))?;
     Ok(Value::Array(Arc::new(Array { dimensions: from.dimensions.clone(), values })))
 }
 
@@ -345,7 +346,7 @@ fn array_to_string(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let element = call.types[0].element();
     let mut out = String::new();
     let mut first = true;
-    for value in &array.values {
+    for value in charged(array.values.iter(), 50) {
         let shown = match value {
             Value::Null => match null_text {
                 Some(text) => text.to_owned(),
@@ -354,13 +355,10 @@ fn array_to_string(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
             value => to_text(value, element, call.context),
         };
         if !first {
-            out.push_str(separator);
+            append(&mut out, separator)?;
         }
         first = false;
-        out.push_str(&shown);
-        if out.len() > RESULT_BYTES_MAX {
-            return Err(too_long());
-        }
+        append(&mut out, &shown)?;
     }
     Ok(Value::text(out))
 }
@@ -370,19 +368,20 @@ fn string_to_array(arguments: &[Value]) -> Result<Value> {
     let Value::Text(whole) = &arguments[0] else { return Ok(Value::Null) };
     let null_text = arguments.get(2).and_then(Value::as_text);
     let element = |part: &str| if Some(part) == null_text { Value::Null } else { Value::text(part) };
-    let values = match &arguments[1] {
-        _ if whole.is_empty() => Vec::new(),
-        Value::Text(delimiter) if delimiter.is_empty() => vec![element(whole)],
-        Value::Text(delimiter) => members(whole.split(&**delimiter).map(element))?,
-        _ => members(whole.chars().map(|character| element(character.encode_utf8(&mut [0; 4]))))?,
-    };
-    one_dimension(values, 1)
+    match &arguments[1] {
+        _ if whole.is_empty() => one_dimension(iter::empty(), 1),
+        Value::Text(delimiter) if delimiter.is_empty() => one_dimension(iter::once(element(whole)), 1),
+        Value::Text(delimiter) => one_dimension(whole.split(&**delimiter).map(element), 1),
+        _ => one_dimension(whole.chars().map(|character| element(character.encode_utf8(&mut [0; 4]))), 1),
+    }
 }
 
 fn fill(arguments: &[Value]) -> Result<Value> {
     let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "dimension array or low bound array cannot be null");
+    let wrong_subscripts = || Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts");
     let numbers = |position: usize| -> Result<Vec<i64>> {
         match &arguments[position] {
+            Value::Array(array) if array.dimensions.len() > 1 => Err(wrong_subscripts()),
             Value::Array(array) => {
                 let message = "dimension values cannot be null";
                 let missing = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message);
@@ -394,21 +393,20 @@ fn fill(arguments: &[Value]) -> Result<Value> {
     let lengths = numbers(1)?;
     let lows = if arguments.len() > 2 { numbers(2)? } else { vec![1; lengths.len()] };
     if lows.len() != lengths.len() {
-        return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts"));
+        return Err(wrong_subscripts());
     }
+    check_rank(lengths.len())?;
     let mut count: usize = 1;
     for &length in &lengths {
         // A negative length is too large, as in PostgreSQL.
         count = count.saturating_mul(usize::try_from(length).unwrap_or(usize::MAX));
-    }
-    if count > RESULT_BYTES_MAX / size_of::<Value>() {
-        return Err(too_long());
+        ArrayBuilder::check_copies(&arguments[0], if length < 0 { usize::MAX } else { count })?;
     }
     if count == 0 || lengths.is_empty() {
-        return one_dimension(Vec::new(), 1);
+        return one_dimension(iter::empty(), 1);
     }
     let dimensions = lengths.iter().zip(&lows).map(|(&length, &low)| (length as u32, low as i32)).collect();
-    Ok(Value::Array(Arc::new(Array { dimensions, values: vec![arguments[0].clone(); count] })))
+    Ok(Value::Array(Arc::new(Array { dimensions, values: members(iter::repeat_n(&arguments[0], count).cloned())? })))
 }
 
 fn trim(arguments: &[Value]) -> Result<Value> {
@@ -420,10 +418,10 @@ fn trim(arguments: &[Value]) -> Result<Value> {
     }
     let stride = from.values.len() / (length.max(1) as usize);
     let keep = (i64::from(length) - count) as usize;
-    let mut dimensions = from.dimensions.clone();
+    let mut dimensions: Vec<_> = from.dimensions.iter().map(|&(length, _)| (length, 1)).collect();
     match dimensions.first_mut() {
         Some(first) if keep > 0 => first.0 = keep as u32,
         _ => dimensions.clear(),
     }
-    Ok(Value::Array(Arc::new(Array { dimensions, values: from.values[..keep * stride].to_vec() })))
+    Ok(Value::Array(Arc::new(Array { dimensions, values: members(from.values[..keep * stride].iter().cloned())? })))
 }

@@ -1,8 +1,8 @@
 //! Digests and encodings. Their signatures stand with the other string functions.
 
-use super::{Call, RESULT_BYTES_MAX, bytea, hash::hash, integer, text, too_long};
+use super::{Call, append, bytea, charged, check_length, hash::hash, integer, text};
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{fiber, sqlstate::SqlState, text::shorten, value::Value},
     error::{Error, Result},
     sql::expr::function::Function as F,
 };
@@ -14,11 +14,11 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
     let value = match call.function {
         F::HashText => Value::Int4(hash(text(arguments, 0)?.as_bytes(), 0) as i32),
         F::HashTextExtended => Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64),
-        F::Md5 => Value::text(hexadecimal(&md5::Md5::digest(raw(arguments)?))),
-        F::Sha224 => Value::bytea(sha2::Sha224::digest(bytea(arguments, 0)?)),
-        F::Sha256 => Value::bytea(sha2::Sha256::digest(bytea(arguments, 0)?)),
-        F::Sha384 => Value::bytea(sha2::Sha384::digest(bytea(arguments, 0)?)),
-        F::Sha512 => Value::bytea(sha2::Sha512::digest(bytea(arguments, 0)?)),
+        F::Md5 => Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))),
+        F::Sha224 => Value::bytea(digest::<sha2::Sha224>(bytea(arguments, 0)?)),
+        F::Sha256 => Value::bytea(digest::<sha2::Sha256>(bytea(arguments, 0)?)),
+        F::Sha384 => Value::bytea(digest::<sha2::Sha384>(bytea(arguments, 0)?)),
+        F::Sha512 => Value::bytea(digest::<sha2::Sha512>(bytea(arguments, 0)?)),
         F::ToHex => Value::text(match &arguments[0] {
             Value::Int4(number) => format!("{:x}", *number as u32),
             _ => format!("{:x}", integer(arguments, 0)? as u64),
@@ -54,6 +54,15 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
     Ok(Some(value))
 }
 
+fn digest<D: Digest>(bytes: &[u8]) -> sha2::digest::Output<D> {
+    let mut state = D::new();
+    for chunk in bytes.chunks(16 << 10) {
+        fiber::charge(3 * chunk.len());
+        state.update(chunk);
+    }
+    state.finalize()
+}
+
 fn raw(arguments: &[Value]) -> Result<&[u8]> {
     match &arguments[0] {
         Value::Bytea(bytes) => Ok(bytes),
@@ -80,7 +89,7 @@ fn utf8_only(encoding: &str) -> Result<()> {
 /// Lower-case hexadecimal digits.
 pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
     let mut out = String::with_capacity(bytes.len() * 2);
-    for byte in bytes {
+    for byte in charged(bytes.iter(), 4) {
         for digit in [byte >> 4, byte & 15] {
             out.push(char::from_digit(u32::from(digit), 16).unwrap_or('0'));
         }
@@ -89,30 +98,34 @@ pub(crate) fn hexadecimal(bytes: &[u8]) -> String {
 }
 
 /// Reads padded base64, as PostgreSQL demands it.
-const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD);
-/// PostgreSQL breaks base64 lines here, as MIME does.
-const LINE_CHARACTERS: usize = 76;
+const BASE64: GeneralPurpose = GeneralPurpose::new(&STANDARD, PAD.with_decode_allow_trailing_bits(true));
+/// PostgreSQL breaks base64 lines after 76 characters, as MIME does.
+const LINE_BYTES: usize = 57;
 
 fn encode(bytes: &[u8], format: &str) -> Result<Value> {
-    if bytes.len() > RESULT_BYTES_MAX / 4 {
-        return Err(too_long());
-    }
     match format.to_ascii_lowercase().as_str() {
-        "hex" => Ok(Value::text(hexadecimal(bytes))),
+        "hex" => check_length(2 * bytes.len()).map(|()| Value::text(hexadecimal(bytes))),
         "base64" => {
-            let encoded = BASE64.encode(bytes);
-            let lines: Vec<&str> =
-                encoded.as_bytes().chunks(LINE_CHARACTERS).filter_map(|c| str::from_utf8(c).ok()).collect();
-            Ok(Value::text(lines.join("\n")))
+            let mut out = String::new();
+            for line in charged(bytes.chunks(LINE_BYTES), 100) {
+                append(&mut out, &BASE64.encode(line))?;
+                // Every full line ends with a newline, also the last one.
+                append(&mut out, if line.len() == LINE_BYTES { "\n" } else { "" })?;
+            }
+            Ok(Value::text(out))
         }
         "escape" => {
             let mut out = String::new();
-            for &byte in bytes {
+            for &byte in charged(bytes.iter(), 10) {
                 match byte {
                     b'\\' => out.push_str("\\\\"),
-                    0 | 0x80.. => out.push_str(&format!("\\{byte:03o}")),
+                    0 | 0x80.. => {
+                        out.push('\\');
+                        out.extend([byte >> 6, (byte >> 3) & 7, byte & 7].map(|digit| char::from(b'0' + digit)));
+                    }
                     _ => out.push(char::from(byte)),
                 }
+                check_length(out.len())?;
             }
             Ok(Value::text(out))
         }
@@ -123,24 +136,9 @@ fn encode(bytes: &[u8], format: &str) -> Result<Value> {
 fn decode(text: &str, format: &str) -> Result<Value> {
     let invalid = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
     match format.to_ascii_lowercase().as_str() {
-        "hex" => {
-            let digits: Vec<char> = text.chars().filter(|character| !character.is_ascii_whitespace()).collect();
-            let digit = |character: char| {
-                let value = character.to_digit(16).map(|digit| digit as u8);
-                value.ok_or_else(|| invalid(format!("invalid hexadecimal digit: \"{character}\"")))
-            };
-            let mut bytes = Vec::with_capacity(digits.len() / 2);
-            for pair in digits.chunks(2) {
-                let [high, low] = pair else {
-                    digit(pair[0])?;
-                    return Err(invalid("invalid hexadecimal data: odd number of digits".to_owned()));
-                };
-                bytes.push(digit(*high)? << 4 | digit(*low)?);
-            }
-            Ok(Value::bytea(bytes))
-        }
+        "hex" => crate::base::text::parse_hexadecimal(text).map(Value::bytea),
         "base64" => {
-            let plain: String = text.chars().filter(|character| !character.is_ascii_whitespace()).collect();
+            let plain: String = charged(text.chars(), 5).filter(|character| !character.is_ascii_whitespace()).collect();
             let foreign = |symbol: &char| !symbol.is_ascii_alphanumeric() && !matches!(symbol, '+' | '/' | '=');
             if let Some(symbol) = plain.chars().find(foreign) {
                 return Err(invalid(format!("invalid symbol \"{symbol}\" found while decoding base64 sequence")));
@@ -178,6 +176,6 @@ fn unescape(mut text: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn unknown_format(format: &str) -> Error {
-    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{format}\""))
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{}\"", shorten(format)))
         .with_hint("Encodings are base64, escape and hex.")
 }

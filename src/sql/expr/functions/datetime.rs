@@ -9,14 +9,14 @@ use crate::{
             MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND, Zone, arithmetic, extract, parse,
             pattern, range, truncate,
         },
+        limits::FORMAT_PATTERN_BYTES_MAX,
         numeric,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
         value::{Interval, Value},
     },
     error::{Error, Result},
     sql::expr::{
-        convert::{to_numeric, to_text},
+        convert::to_numeric,
         function::Function as F,
         kinds::{
             BOOL, DATE, FLOAT4, FLOAT8, INT4, INT8, INTERVAL, NUMERIC, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
@@ -99,12 +99,23 @@ pub const SIGNATURES: &[Signature<F>] = &[
 pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
     let zone = call.context.zone();
     let value = match (call.function, arguments) {
+        (F::ToChar | F::ToDate | F::ToTimestamp | F::ToNumber, [_, Value::Text(format)])
+            if format.len() > FORMAT_PATTERN_BYTES_MAX =>
+        {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "format pattern is too long")
+                .with_hint(format!("A pattern may have at most {FORMAT_PATTERN_BYTES_MAX} bytes.")));
+        }
         (F::Extract, [field, value]) => {
             let field = field.as_text().unwrap_or("");
             extract::extract(field, value, zone)?.map_or(Value::Null, Value::Numeric)
         }
         (F::DatePart, [field, value]) => {
             let field = field.as_text().unwrap_or("");
+            // Unlike `extract`, it takes a date for its midnight.
+            let value = match value {
+                Value::Date(days) => &Value::Timestamp(range::date_to_timestamp(*days)?),
+                other => other,
+            };
             extract::extract(field, value, zone)?.map_or(Value::Null, |part| Value::Float8(part.to_f64()))
         }
         (F::DateTrunc, _) => date_trunc(call, arguments)?,
@@ -143,10 +154,8 @@ fn to_char(value: &Value, format: &str, zone: &Zone) -> Result<Value> {
         Value::Timestamp(micros) => pattern::timestamp_to_char(*micros, format),
         Value::Timestamptz(micros) => pattern::timestamptz_to_char(*micros, zone, format),
         Value::Interval(interval) => pattern::interval_to_char(interval, format)?,
-        Value::Float4(number) if number.is_finite() => {
-            Some(numeric::pattern::float_to_char(f64::from(*number), true, format)?)
-        }
-        Value::Float8(number) if number.is_finite() => Some(numeric::pattern::float_to_char(*number, false, format)?),
+        Value::Float4(number) => Some(numeric::pattern::float_to_char(f64::from(*number), true, format)?),
+        Value::Float8(number) => Some(numeric::pattern::float_to_char(*number, false, format)?),
         number => Some(numeric::pattern::to_char(&to_numeric(number)?, format)?),
     };
     Ok(written.map_or(Value::Null, Value::text))
@@ -163,7 +172,7 @@ fn now(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
         F::ClockTimestamp => Value::Timestamptz(context.clock_timestamp()),
         F::TimeOfDay => {
             let value = Value::Timestamptz(context.clock_timestamp());
-            Value::text(to_text(&value, DataType::of(TypeKind::Timestamptz), context))
+            to_char(&value, "Dy Mon DD HH24:MI:SS.US YYYY TZ", context.zone())?
         }
         F::CurrentDate => Value::Date(range::timestamp_to_date(local()?)),
         F::CurrentTime => Value::Timetz(local()?.rem_euclid(MICROS_PER_DAY), -context.zone().offset_at(now)),
@@ -231,7 +240,7 @@ fn make(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         return Ok(Value::Timestamp(local));
     }
     let zone = match arguments.get(6) {
-        Some(_) => parse::zone_argument(text(arguments, 6)?)?,
+        Some(_) => parse::zone_or_offset(text(arguments, 6)?)?,
         None => *call.context.zone(),
     };
     range::timestamp_to_timestamptz(local, &zone).map(Value::Timestamptz)
@@ -263,7 +272,11 @@ fn at_time_zone(call: &Call<'_>, to: &Value, value: &Value) -> Result<Value> {
     let zone = match to {
         Value::Text(name) => parse::zone_argument(name)?,
         Value::Interval(interval) if interval.months == 0 && interval.days == 0 => {
-            Zone::fixed((interval.micros / MICROS_PER_SECOND).clamp(-86_400, 86_400) as i32)
+            let seconds_max: u32 = if matches!(value, Value::Timetz(..)) { 86_400 } else { 1 << 30 };
+            let seconds = i32::try_from(interval.micros / MICROS_PER_SECOND).ok();
+            Zone::fixed(seconds.filter(|seconds| seconds.unsigned_abs() <= seconds_max).ok_or_else(|| {
+                Error::new(SqlState::INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range")
+            })?)
         }
         _ => {
             let message = "interval time zone must not include months or days";

@@ -9,6 +9,7 @@ use crate::{
                 date_add_days, date_add_time, date_difference, date_subtract_days, time_add, time_subtract,
                 timestamp_add, timestamp_difference, timestamp_subtract, timestamptz_add, timestamptz_subtract,
             },
+            date_is_infinite,
             range::{check_timestamp, date_to_timestamp},
         },
         value::{Interval, Value},
@@ -44,6 +45,9 @@ fn add(call: &Call<'_>, left: &Value, right: &Value) -> Result<Option<Value>> {
             Value::Timestamp(timestamp_add(date_to_timestamp(*days)?, interval)?)
         }
         (Value::Date(days), Value::Time(micros)) => Value::Timestamp(date_add_time(*days, *micros)?),
+        (Value::Date(days), Value::Timetz(..)) if date_is_infinite(*days) => {
+            Value::Timestamptz(date_to_timestamp(*days)?)
+        }
         (Value::Date(days), Value::Timetz(micros, west)) => {
             let utc = date_add_time(*days, *micros)?.checked_add(i64::from(*west) * MICROS_PER_SECOND);
             Value::Timestamptz(check_timestamp(utc)?)

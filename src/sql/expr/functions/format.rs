@@ -1,8 +1,15 @@
 //! `format()`: PostgreSQL's printf.
 
-use super::{Call, RESULT_BYTES_MAX, quote, text, too_long};
+use super::{Call, append, check_length, quote, text};
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{
+        convert::out_of_range,
+        fiber,
+        sqlstate::SqlState,
+        text::parse as parse_value,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     error::{Error, Result},
     sql::expr::convert::to_text,
 };
@@ -30,6 +37,7 @@ pub(super) fn format(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut next = 1;
     let mut characters = text(arguments, 0)?.chars().peekable();
     while let Some(character) = characters.next() {
+        fiber::charge(5);
         if character != '%' {
             out.push(character);
         } else if characters.next_if_eq(&'%').is_some() {
@@ -37,9 +45,7 @@ pub(super) fn format(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         } else {
             directive(call, arguments, &parse(&mut characters)?, &mut next, &mut out)?;
         }
-        if out.len() > RESULT_BYTES_MAX {
-            return Err(too_long());
-        }
+        check_length(out.len())?;
     }
     Ok(Value::text(out))
 }
@@ -67,16 +73,13 @@ fn parse(characters: &mut Peekable<Chars<'_>>) -> Result<Directive> {
     if let Some(position) = leading
         && characters.next_if_eq(&'$').is_some()
     {
-        if position == 0 {
-            return Err(invalid("format specifies argument 0, but arguments are numbered from 1"));
-        }
         directive.position = Some(position as usize);
         leading = None;
     }
     while leading.is_none() && characters.next_if_eq(&'-').is_some() {
         directive.left = true;
     }
-    if characters.next_if_eq(&'*').is_some() {
+    if leading.is_none() && characters.next_if_eq(&'*').is_some() {
         let position = number(characters)?;
         if position.is_some() && characters.next_if_eq(&'$').is_none() {
             return Err(invalid("width argument position must be ended by \"$\""));
@@ -104,6 +107,9 @@ fn directive(
     }
     let mut take = |position: Option<usize>| -> Result<usize> {
         let position = position.unwrap_or(*next);
+        if position == 0 {
+            return Err(invalid("format specifies argument 0, but arguments are numbered from 1"));
+        }
         if position >= arguments.len() {
             return Err(invalid("too few arguments for format()"));
         }
@@ -114,7 +120,7 @@ fn directive(
     let width = match directive.width {
         None => 0,
         Some(Width::Fixed(width)) => width,
-        Some(Width::Argument(position)) => arguments[take(position)?].as_integer().unwrap_or(0),
+        Some(Width::Argument(position)) => width_argument(call, arguments, take(position)?)?,
     };
     left |= width < 0;
     let at = take(directive.position)?;
@@ -129,15 +135,24 @@ fn directive(
         }
         ('L', true) => "NULL".to_owned(),
         (_, true) => String::new(),
-        ('I', false) => quote::identifier(&written()),
-        ('L', false) => quote::literal(&written()),
+        ('I', false) => quote::identifier(quote::checked(&written())?),
+        ('L', false) => quote::literal(quote::checked(&written())?),
         (_, false) => written(),
     };
     let missing = (width.unsigned_abs() as usize).saturating_sub(shown.chars().count());
-    if missing > RESULT_BYTES_MAX {
-        return Err(too_long());
-    }
+    check_length(out.len() + missing + shown.len())?;
     let padding = " ".repeat(missing);
-    out.push_str(&if left { shown + &padding } else { padding + &shown });
-    Ok(())
+    append(out, if left { &shown } else { &padding })?;
+    append(out, if left { &padding } else { &shown })
+}
+
+/// An argument of any type is read as an integer through its text; NULL is no width.
+fn width_argument(call: &Call<'_>, arguments: &[Value], at: usize) -> Result<i64> {
+    if arguments[at].is_null() {
+        return Ok(0);
+    }
+    match parse_value(&to_text(&arguments[at], call.types[at], call.context), DataType::of(TypeKind::Int4))? {
+        Value::Int4(width) if width > i32::MIN => Ok(i64::from(width)),
+        _ => Err(out_of_range(TypeKind::Int4)),
+    }
 }

@@ -163,9 +163,9 @@ fn on_float(function: F, x: f64, rest: &[Value]) -> Result<Option<Value>> {
         F::Floor => x.floor(),
         F::Round => x.round_ties_even(),
         F::Truncate => x.trunc(),
-        F::Sign if x.is_nan() => x,
         F::Sign => f64::from(i8::from(x > 0.0) - i8::from(x < 0.0)),
         F::Degrees => checked(x.to_degrees(), x)?,
+        F::Radians if x != 0.0 && x.to_radians() == 0.0 => return Err(float_underflow()),
         F::Radians => x.to_radians(),
         F::Power => power(x, second)?,
         F::SquareRoot if x < 0.0 => {
@@ -207,6 +207,10 @@ fn trigonometric(function: F, x: f64) -> Result<Option<f64>> {
         F::HyperbolicSine => x.sinh(),
         F::HyperbolicCosine => x.cosh(),
         F::HyperbolicTangent => x.tanh(),
+        // The standard library's formulas overflow for large arguments, where both equal ln(2x).
+        F::HyperbolicArcSine | F::HyperbolicArcCosine if x.abs() > 1e150 => {
+            (x.abs().ln() + std::f64::consts::LN_2).copysign(x)
+        }
         F::HyperbolicArcSine => x.asinh(),
         F::HyperbolicArcCosine => x.acosh(),
         F::HyperbolicArcTangent => x.atanh(),
@@ -295,6 +299,17 @@ fn width_bucket(arguments: &[Value]) -> Result<Value> {
         return Err(invalid("count must be greater than zero"));
     }
     let [operand, low, high, _] = arguments else { return Err(Error::internal("width_bucket wants four arguments")) };
+    let is_nan = |value: &Value| float(value).is_some_and(f64::is_nan);
+    let is_infinite = |value: &Value| match value {
+        Value::Numeric(number) => number.is_infinite(),
+        other => float(other).is_some_and(f64::is_infinite),
+    };
+    if [operand, low, high].into_iter().any(is_nan) {
+        return Err(invalid("operand, lower bound, and upper bound cannot be NaN"));
+    }
+    if is_infinite(low) || is_infinite(high) {
+        return Err(invalid("lower and upper bounds must be finite"));
+    }
     if low.compare(high).is_eq() {
         return Err(invalid("lower bound cannot equal upper bound"));
     }
@@ -316,10 +331,10 @@ fn width_bucket(arguments: &[Value]) -> Result<Value> {
                 let [Some(operand), Some(low), Some(high)] = [operand, low, high].map(float) else {
                     return Err(Error::internal("width_bucket wants numbers"));
                 };
-                if ![operand, low, high].iter().all(|bound| bound.is_finite()) {
-                    return Err(invalid("operand, lower bound, and upper bound cannot be NaN"));
-                }
-                ((operand - low) / (high - low) * count as f64) as i64 + 1
+                // Halved where the width would overflow. Rounding must not carry into the bucket past the upper bound.
+                let scale = if (high - low).is_finite() { 1.0 } else { 0.5 };
+                let share = (operand * scale - low * scale) / (high * scale - low * scale);
+                ((share * count as f64) as i64).min(count - 1) + 1
             }
         },
     };

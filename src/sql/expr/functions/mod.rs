@@ -13,7 +13,6 @@ mod datetime_operators;
 mod format;
 mod hash;
 pub mod math;
-mod preference;
 pub mod quote;
 pub mod regexp;
 pub mod session;
@@ -21,7 +20,12 @@ pub mod strings;
 
 use super::{Context, function::Function};
 use crate::{
-    base::{limits, sqlstate::SqlState, types::DataType, value::Value},
+    base::{
+        fiber, limits,
+        sqlstate::SqlState,
+        types::DataType,
+        value::{ArrayBuilder, Value},
+    },
     error::{Error, Result},
 };
 
@@ -59,15 +63,22 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         bytes::call,
         regexp::call,
     ];
+    // One pass over the arguments and the result. A function that does more, or goes through an array, charges that itself.
+    fiber::charge(100 + arguments.iter().map(flat_bytes).sum::<usize>());
     for theme in themes {
         if let Some(value) = theme(call, arguments)? {
             if let Value::Array(array) = &value {
                 array.check_bounds()?;
             }
+            fiber::charge(flat_bytes(&value));
             return Ok(value);
         }
     }
     Err(Error::internal(format!("{:?} cannot be computed on {:?}", call.function, call.types)))
+}
+
+fn flat_bytes(value: &Value) -> usize {
+    if matches!(value, Value::Array(_)) { 0 } else { value.heap_bytes() }
 }
 
 /// An argument that the signature says is text.
@@ -106,11 +117,27 @@ fn mistyped(expected: &str, position: usize, found: Option<&Value>) -> Error {
     Error::internal(format!("argument {} of a function is not {expected} but {found:?}", position + 1))
 }
 
-/// The members of an array that is made of a text; refused before there are too many.
+/// The members of an array; refused before they take too much memory.
 pub(crate) fn members(values: impl Iterator<Item = Value>) -> Result<Vec<Value>> {
-    const MEMBERS_MAX: usize = RESULT_BYTES_MAX / size_of::<Value>();
-    let values: Vec<Value> = values.take(MEMBERS_MAX + 1).collect();
-    if values.len() > MEMBERS_MAX { Err(too_long()) } else { Ok(values) }
+    ArrayBuilder::collect(values.map(Ok))
+}
+
+/// Adds a piece to a result, unless that would make it too long.
+pub(crate) fn append(out: &mut String, piece: &str) -> Result<()> {
+    check_length(out.len() + piece.len())?;
+    fiber::charge(10 + piece.len() / 4);
+    out.push_str(piece);
+    Ok(())
+}
+
+/// Fails if a result of so many bytes would be too long.
+pub(crate) fn check_length(bytes: usize) -> Result<()> {
+    if bytes > RESULT_BYTES_MAX { Err(too_long()) } else { Ok(()) }
+}
+
+/// Charges `units` for each item, for loops that do more with a character or an element than copy it.
+pub(crate) fn charged<I: Iterator>(items: I, units: usize) -> impl Iterator<Item = I::Item> {
+    items.inspect(move |_| fiber::charge(units))
 }
 
 /// The error for a result that would be too long.

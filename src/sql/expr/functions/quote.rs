@@ -1,28 +1,40 @@
 //! Quoting for SQL text. Their signatures stand with the other string functions.
 
-use super::{Call, boolean, text};
+use super::{Call, boolean, check_length, text};
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{
+        sqlstate::SqlState,
+        text::shorten,
+        types::{DataType, TypeKind},
+        value::{ArrayBuilder, Value},
+    },
     error::{Error, Result},
-    sql::expr::{convert::to_text, function::Function as F},
+    sql::expr::{convert::convert, function::Function as F},
 };
 
 /// Computes a function of this file.
 pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
     let value = match call.function {
-        F::QuoteIdentifier => Value::text(identifier(text(arguments, 0)?)),
-        F::QuoteLiteral => Value::text(literal(&to_text(&arguments[0], call.types[0], call.context))),
-        F::QuoteNullable => match &arguments[0] {
-            Value::Null => Value::text("NULL"),
-            value => Value::text(literal(&to_text(value, call.types[0], call.context))),
-        },
+        F::QuoteIdentifier => Value::text(identifier(checked(text(arguments, 0)?)?)),
+        F::QuoteLiteral | F::QuoteNullable => {
+            match convert(&arguments[0], call.types[0], DataType::of(TypeKind::Text), true, call.context)? {
+                Value::Text(text) => Value::text(literal(checked(&text)?)),
+                _ => Value::text("NULL"),
+            }
+        }
         F::ParseIdentifier => {
             let strict = if arguments.len() > 1 { boolean(arguments, 1)? } else { true };
-            Value::array(parse_identifier(text(arguments, 0)?, strict)?.into_iter().map(Value::text).collect())
+            Value::array(parse_identifier(text(arguments, 0)?, strict)?)
         }
         _ => return Ok(None),
     };
     Ok(Some(value))
+}
+
+/// The text, unless it would be too long with its quotes and backslashes doubled.
+pub(super) fn checked(text: &str) -> Result<&str> {
+    check_length(text.len() + memchr::memchr3_iter(b'\'', b'"', b'\\', text.as_bytes()).count())?;
+    Ok(text)
 }
 
 /// Words that must be quoted to be identifiers (PostgreSQL's keywords that are not "unreserved"), sorted.
@@ -199,13 +211,15 @@ pub fn literal(text: &str) -> String {
 }
 
 /// A qualified name taken apart; names without quotes become lower case.
-fn parse_identifier(name: &str, strict: bool) -> Result<Vec<String>> {
+fn parse_identifier(name: &str, strict: bool) -> Result<Vec<Value>> {
     let invalid = |reason: &str| {
-        let error =
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("string is not a valid identifier: \"{name}\""));
+        let error = Error::new(
+            SqlState::INVALID_PARAMETER_VALUE,
+            format!("string is not a valid identifier: \"{}\"", shorten(name)),
+        );
         if reason.is_empty() { error } else { error.with_detail(reason) }
     };
-    let mut parts = Vec::new();
+    let (mut parts, mut is_first) = (ArrayBuilder::default(), true);
     let mut rest = name.trim_start();
     loop {
         let part;
@@ -221,7 +235,7 @@ fn parse_identifier(name: &str, strict: bool) -> Result<Vec<String>> {
             };
             let end = rest.char_indices().find(|&item| !inside(item)).map_or(rest.len(), |(at, _)| at);
             if end == 0 {
-                return Err(invalid(match (parts.is_empty(), rest.starts_with('.')) {
+                return Err(invalid(match (is_first, rest.starts_with('.')) {
                     (_, true) => "No valid identifier before \".\".",
                     (false, false) => "No valid identifier after \".\".",
                     (true, false) => "",
@@ -229,11 +243,12 @@ fn parse_identifier(name: &str, strict: bool) -> Result<Vec<String>> {
             }
             (part, rest) = (rest[..end].to_ascii_lowercase(), &rest[end..]);
         }
-        parts.push(part);
+        parts.push(Value::text(part))?;
+        is_first = false;
         rest = rest.trim_start();
         match rest.strip_prefix('.') {
             Some(after) => rest = after.trim_start(),
-            None if rest.is_empty() || !strict => return Ok(parts),
+            None if rest.is_empty() || !strict => return Ok(parts.finish()),
             None => return Err(invalid("")),
         }
     }
@@ -273,9 +288,9 @@ mod tests {
         assert_eq!(identifier("a\"b"), "\"a\"\"b\"");
         assert_eq!(literal("it's"), "'it''s'");
         assert_eq!(literal("a\\b"), "E'a\\\\b'");
-        assert_eq!(parse_identifier("\"A b\".Cd", true).unwrap(), ["A b", "cd"]);
+        assert_eq!(parse_identifier("\"A b\".Cd", true).unwrap(), ["A b", "cd"].map(Value::text));
         assert!(parse_identifier("a.", true).is_err());
         assert!(parse_identifier("a b", true).is_err());
-        assert_eq!(parse_identifier("a b", false).unwrap(), ["a"]);
+        assert_eq!(parse_identifier("a b", false).unwrap(), [Value::text("a")]);
     }
 }

@@ -166,7 +166,7 @@ fn set_config(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         (Some(value), _) => settings::checked(&name, value, &|name| context.setting(name))?,
         // NULL resets it.
         (None, Some(initial)) => initial.clone(),
-        (None, None) => settings::definition(&name).map_or("", |definition| definition.default).to_owned(),
+        (None, None) => settings::definition(&name).map_or("", |definition| definition.default_value()).to_owned(),
     };
     let local = local.as_bool().unwrap_or(false);
     context.change_setting(SettingChange { name, value: value.clone(), local })?;

@@ -1,18 +1,21 @@
 //! Functions on text and bytea.
 
-use super::{Call, RESULT_BYTES_MAX, bytea, format, integer, text, too_long};
+use super::{Call, append, bytea, charged, check_length, format, integer, text};
 use crate::{
-    base::{sqlstate::SqlState, types::TypeKind, value::Value},
+    base::{convert::out_of_range, fiber, sqlstate::SqlState, types::TypeKind, value::Value},
     error::{Error, Result},
     sql::expr::{
         convert::to_text,
-        evaluate::like::Pattern,
+        evaluate::like,
         function::Function as F,
         kinds::{ANY, BOOL, BPCHAR, BYTEA, INT4, INT8, NAME, TEXT, TEXT_ARRAY},
         resolve::{Signature, signature},
     },
 };
-use std::collections::BTreeMap;
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 /// Functions of this file.
 pub const SIGNATURES: &[Signature<F>] = &[
@@ -35,7 +38,7 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("substr", F::Substring, &[BYTEA, INT4, INT4], BYTEA).optional(1),
     signature("substring", F::Substring, &[TEXT, INT4, INT4], TEXT).optional(1),
     signature("substring", F::Substring, &[BYTEA, INT4, INT4], BYTEA).optional(1),
-    signature("substring", F::SubstringPattern, &[TEXT, TEXT], TEXT),
+    signature("substring", F::SubstringPattern, &[TEXT, TEXT, TEXT], TEXT).optional(1),
     signature("btrim", F::TrimBoth, &[TEXT, TEXT], TEXT).optional(1),
     signature("btrim", F::TrimBoth, &[BYTEA, BYTEA], BYTEA),
     signature("ltrim", F::TrimLeft, &[TEXT, TEXT], TEXT).optional(1),
@@ -124,7 +127,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::PadLeft => pad(arguments, true)?,
         F::PadRight => pad(arguments, false)?,
         F::Repeat => repeat(text(arguments, 0)?, integer(arguments, 1)?)?,
-        F::Reverse => Value::text(text(arguments, 0)?.chars().rev().collect::<String>()),
+        F::Reverse => Value::text(charged(text(arguments, 0)?.chars().rev(), 3).collect::<String>()),
         F::SplitPart => split_part(arguments)?,
         F::Character => character(integer(arguments, 0)?)?,
         F::CodePoint => Value::Int4(text(arguments, 0)?.chars().next().map_or(0, |first| first as i32)),
@@ -165,7 +168,7 @@ fn initial_capitals(text: &str) -> String {
         inside = character.is_ascii_alphanumeric();
         changed
     };
-    text.chars().map(change).collect()
+    charged(text.chars(), 3).map(change).collect()
 }
 
 /// The window that SUBSTRING means, as how many units to skip and how many to take.
@@ -207,18 +210,31 @@ fn byte_of(text: &str, count: usize) -> usize {
 
 fn trim(arguments: &[Value], start: bool, end: bool) -> Result<Value> {
     if let Value::Bytea(bytes) = &arguments[0] {
-        let set = bytea(arguments, 1)?;
-        let first = bytes.iter().position(|byte| !start || !set.contains(byte)).unwrap_or(bytes.len());
-        let last = bytes.iter().rposition(|byte| !end || !set.contains(byte)).map_or(first, |last| last + 1);
+        let mut set = [false; 256];
+        bytea(arguments, 1)?.iter().for_each(|&byte| set[usize::from(byte)] = true);
+        let first = bytes.iter().position(|&byte| !start || !set[usize::from(byte)]).unwrap_or(bytes.len());
+        let last = bytes.iter().rposition(|&byte| !end || !set[usize::from(byte)]).map_or(first, |last| last + 1);
         return Ok(Value::bytea(&bytes[first..last.max(first)]));
     }
     let mut trimmed = text(arguments, 0)?;
-    let set: Vec<char> = if arguments.len() > 1 { text(arguments, 1)?.chars().collect() } else { vec![' '] };
+    let listed = if arguments.len() > 1 { text(arguments, 1)? } else { " " };
+    let (mut ascii, mut others) = (0_u128, BTreeSet::new());
+    for character in charged(listed.chars(), 20) {
+        if character.is_ascii() {
+            ascii |= 1 << u32::from(character);
+        } else {
+            others.insert(character);
+        }
+    }
+    let is_listed = |character: char| {
+        fiber::charge(5);
+        if character.is_ascii() { ascii & (1 << u32::from(character)) != 0 } else { others.contains(&character) }
+    };
     if start {
-        trimmed = trimmed.trim_start_matches(set.as_slice());
+        trimmed = trimmed.trim_start_matches(is_listed);
     }
     if end {
-        trimmed = trimmed.trim_end_matches(set.as_slice());
+        trimmed = trimmed.trim_end_matches(is_listed);
     }
     Ok(Value::text(trimmed))
 }
@@ -228,12 +244,15 @@ fn replace(arguments: &[Value]) -> Result<Value> {
     if from.is_empty() {
         return Ok(arguments[0].clone());
     }
-    let found = whole.matches(from).count();
-    let bytes = whole.len().saturating_add(found.saturating_mul(to.len()));
-    if bytes > RESULT_BYTES_MAX {
-        return Err(too_long());
+    let found = charged(whole.matches(from), 20).count();
+    let bytes = (whole.len() - found * from.len()).saturating_add(found.saturating_mul(to.len()));
+    check_length(bytes)?;
+    let mut out = String::with_capacity(bytes);
+    for (number, kept) in charged(whole.split(from), 20).enumerate() {
+        out.push_str(if number > 0 { to } else { "" });
+        out.push_str(kept);
     }
-    Ok(Value::text(whole.replace(from, to)))
+    Ok(Value::text(out))
 }
 
 fn position(arguments: &[Value]) -> Result<Value> {
@@ -247,6 +266,7 @@ fn position(arguments: &[Value]) -> Result<Value> {
 }
 
 fn concatenate(arguments: &[Value]) -> Result<Value> {
+    check_length(arguments.iter().map(Value::heap_bytes).sum())?;
     Ok(match arguments {
         [Value::Bytea(left), Value::Bytea(right)] => Value::bytea([&left[..], &right[..]].concat()),
         _ => Value::text([text(arguments, 0)?, text(arguments, 1)?].concat()),
@@ -259,13 +279,10 @@ fn concat(call: &Call<'_>, arguments: &[Value], separator: Option<&str>, from: u
     let mut first = true;
     for (position, value) in arguments.iter().enumerate().skip(from).filter(|(_, value)| !value.is_null()) {
         if !first {
-            out.push_str(separator.unwrap_or(""));
+            append(&mut out, separator.unwrap_or(""))?;
         }
         first = false;
-        out.push_str(&to_text(value, call.types[position], call.context));
-        if out.len() > RESULT_BYTES_MAX {
-            return Err(too_long());
-        }
+        append(&mut out, &to_text(value, call.types[position], call.context))?;
     }
     Ok(Value::text(out))
 }
@@ -291,23 +308,20 @@ fn right(text: &str, count: i64) -> &str {
 fn pad(arguments: &[Value], at_start: bool) -> Result<Value> {
     let whole = text(arguments, 0)?;
     let length = integer(arguments, 1)?.max(0) as usize;
-    let fill: Vec<char> = if arguments.len() > 2 { text(arguments, 2)?.chars().collect() } else { vec![' '] };
-    if length > RESULT_BYTES_MAX / 4 {
-        return Err(too_long());
-    }
-    let present = characters(whole);
-    if present >= length || fill.is_empty() {
+    let fill = if arguments.len() > 2 { text(arguments, 2)? } else { " " };
+    let missing = length.saturating_sub(characters(whole));
+    if missing == 0 || fill.is_empty() {
         return Ok(Value::text(left(whole, length as i64)));
     }
-    let padding: String = fill.iter().cycle().take(length - present).collect();
-    Ok(Value::text(if at_start { padding + whole } else { whole.to_owned() + &padding }))
+    let (rounds, rest) = (missing / characters(fill), left(fill, (missing % characters(fill)) as i64));
+    check_length(rounds.saturating_mul(fill.len()).saturating_add(rest.len() + whole.len()))?;
+    let padding = fill.repeat(rounds);
+    Ok(Value::text(if at_start { [&padding, rest, whole] } else { [whole, &padding, rest] }.concat()))
 }
 
 fn repeat(text: &str, count: i64) -> Result<Value> {
     let count = count.max(0) as usize;
-    if text.len().saturating_mul(count) > RESULT_BYTES_MAX {
-        return Err(too_long());
-    }
+    check_length(text.len().saturating_mul(count))?;
     Ok(Value::text(text.repeat(count)))
 }
 
@@ -319,9 +333,10 @@ fn split_part(arguments: &[Value]) -> Result<Value> {
     if delimiter.is_empty() {
         return Ok(Value::text(if number == 1 || number == -1 { whole } else { "" }));
     }
-    let distance = number.unsigned_abs() as usize - 1;
-    let part = if number > 0 { whole.split(delimiter).nth(distance) } else { whole.rsplit(delimiter).nth(distance) };
-    Ok(Value::text(part.unwrap_or("")))
+    // Delimiters that overlap are found from the left, also when the parts are counted from the right.
+    let parts = || charged(whole.split(delimiter), 20);
+    let position = if number > 0 { number - 1 } else { parts().count() as i64 + number };
+    Ok(Value::text(usize::try_from(position).ok().and_then(|position| parts().nth(position)).unwrap_or("")))
 }
 
 fn character(code: i64) -> Result<Value> {
@@ -341,16 +356,19 @@ fn character(code: i64) -> Result<Value> {
 }
 
 fn translate(arguments: &[Value]) -> Result<String> {
-    let to: Vec<char> = text(arguments, 2)?.chars().collect();
+    let mut to = text(arguments, 2)?.chars();
     let mut map: BTreeMap<char, Option<char>> = BTreeMap::new();
-    for (at, from) in text(arguments, 1)?.chars().enumerate() {
-        map.entry(from).or_insert(to.get(at).copied());
+    for from in charged(text(arguments, 1)?.chars(), 30) {
+        map.entry(from).or_insert(to.next());
     }
-    let changed = text(arguments, 0)?.chars().filter_map(|character| match map.get(&character) {
-        Some(replacement) => *replacement,
-        None => Some(character),
-    });
-    Ok(changed.collect())
+    let mut out = String::new();
+    for character in charged(text(arguments, 0)?.chars(), 20) {
+        if let Some(changed) = map.get(&character).copied().unwrap_or(Some(character)) {
+            check_length(out.len() + changed.len_utf8())?;
+            out.push(changed);
+        }
+    }
+    Ok(out)
 }
 
 fn overlay(arguments: &[Value]) -> Result<Value> {
@@ -359,16 +377,20 @@ fn overlay(arguments: &[Value]) -> Result<Value> {
         return Err(Error::new(SqlState::SUBSTRING_ERROR, "negative substring length not allowed"));
     }
     let skip = start as usize - 1;
+    // Where the rest of the string starts, given the length of the inserted part.
+    let resume = |inserted: usize| -> Result<usize> {
+        let end = start + if arguments.len() > 3 { integer(arguments, 3)? } else { inserted as i64 };
+        if end > i64::from(i32::MAX) { Err(out_of_range(TypeKind::Int4)) } else { Ok((end - 1).max(0) as usize) }
+    };
     if let (Value::Bytea(whole), Value::Bytea(part)) = (&arguments[0], &arguments[1]) {
-        let count = if arguments.len() > 3 { integer(arguments, 3)? } else { part.len() as i64 };
-        let head = &whole[..skip.min(whole.len())];
-        let resume = (start - 1).saturating_add(count).clamp(0, whole.len() as i64) as usize;
-        return Ok(Value::bytea([head, &part[..], &whole[resume..]].concat()));
+        let pieces = [&whole[..skip.min(whole.len())], &part[..], &whole[resume(part.len())?.min(whole.len())..]];
+        check_length(pieces.iter().map(|piece| piece.len()).sum())?;
+        return Ok(Value::bytea(pieces.concat()));
     }
     let (whole, part) = (text(arguments, 0)?, text(arguments, 1)?);
-    let count = if arguments.len() > 3 { integer(arguments, 3)? } else { characters(part) as i64 };
-    let resume = (start - 1).saturating_add(count).max(0) as usize;
-    Ok(Value::text([&whole[..byte_of(whole, skip)], part, &whole[byte_of(whole, resume)..]].concat()))
+    let pieces = [&whole[..byte_of(whole, skip)], part, &whole[byte_of(whole, resume(characters(part))?)..]];
+    check_length(pieces.iter().map(|piece| piece.len()).sum())?;
+    Ok(Value::text(pieces.concat()))
 }
 
 fn like(function: F, arguments: &[Value]) -> Result<Value> {
@@ -378,12 +400,11 @@ fn like(function: F, arguments: &[Value]) -> Result<Value> {
         None => Some('\\'),
         Some(_) => escape_character(text(arguments, 2)?)?,
     };
-    let (whole, pattern) = match (&arguments[0], &arguments[1]) {
-        (Value::Bytea(whole), Value::Bytea(pattern)) => (latin(whole), latin(pattern)),
-        _ => (text(arguments, 0)?.to_owned(), text(arguments, 1)?.to_owned()),
+    let (whole, pattern): (Cow<'_, str>, Cow<'_, str>) = match (&arguments[0], &arguments[1]) {
+        (Value::Bytea(whole), Value::Bytea(pattern)) => (latin(whole).into(), latin(pattern).into()),
+        _ => (text(arguments, 0)?.into(), text(arguments, 1)?.into()),
     };
-    let pattern = Pattern::new(&pattern, escape, insensitive)?;
-    Ok(Value::Bool(pattern.matches(whole.as_bytes()) != negated))
+    Ok(Value::Bool(like::matches(whole.as_bytes(), &pattern, escape, insensitive)? != negated))
 }
 
 /// Bytes as characters of the same number, so that patterns go byte by byte.
@@ -391,7 +412,7 @@ fn latin(bytes: &[u8]) -> String {
     bytes.iter().map(|&byte| char::from(byte)).collect()
 }
 
-fn escape_character(escape: &str) -> Result<Option<char>> {
+pub(super) fn escape_character(escape: &str) -> Result<Option<char>> {
     let mut characters = escape.chars();
     let first = characters.next();
     if characters.next().is_some() {
@@ -405,7 +426,7 @@ fn escape_character(escape: &str) -> Result<Option<char>> {
 fn like_escape(pattern: &str, escape: &str) -> Result<String> {
     let escape = escape_character(escape)?;
     let mut out = String::with_capacity(pattern.len());
-    let mut characters = pattern.chars();
+    let mut characters = charged(pattern.chars(), 3);
     while let Some(character) = characters.next() {
         if Some(character) == escape {
             out.push('\\');
@@ -416,6 +437,7 @@ fn like_escape(pattern: &str, escape: &str) -> Result<String> {
             }
             out.push(character);
         }
+        check_length(out.len())?;
     }
     Ok(out)
 }

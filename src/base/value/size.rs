@@ -1,0 +1,78 @@
+//! The memory that values take, and a builder that bounds it for arrays.
+
+use super::Value;
+use crate::{
+    base::{fiber, limits::NESTED_VALUE_BYTES_MAX, sqlstate::SqlState},
+    error::{Error, Result},
+};
+
+impl Value {
+    /// The bytes that the value holds besides itself. Shared parts count each time, as they are stored and sent each time.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        let of_all = |values: &[Value]| values.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum();
+        match self {
+            Value::Text(text) => text.len(),
+            Value::Bytea(bytes) => bytes.len(),
+            Value::Numeric(number) => number.heap_bytes(),
+            Value::Array(array) => of_all(&array.values),
+            Value::Record(values) => of_all(values),
+            _ => 0,
+        }
+    }
+}
+
+/// Collects the elements of an array, and fails before they take too much memory.
+#[derive(Default)]
+pub(crate) struct ArrayBuilder {
+    values: Vec<Value>,
+    bytes: usize,
+}
+
+impl ArrayBuilder {
+    /// All of these elements, or the first error.
+    pub fn collect(values: impl Iterator<Item = Result<Value>>) -> Result<Vec<Value>> {
+        let mut builder = ArrayBuilder::default();
+        for value in values {
+            builder.push(value?)?;
+        }
+        Ok(builder.finish())
+    }
+
+    /// Fails if an array of `count` copies of a value would be too large.
+    pub fn check_copies(value: &Value, count: usize) -> Result<()> {
+        check(element_bytes(value).saturating_mul(count))
+    }
+
+    pub fn push(&mut self, value: Value) -> Result<()> {
+        let bytes = element_bytes(&value);
+        fiber::charge(bytes);
+        self.bytes += bytes;
+        check(self.bytes)?;
+        self.values.push(value);
+        Ok(())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.values.is_empty()
+    }
+
+    pub fn finish(self) -> Vec<Value> {
+        self.values
+    }
+}
+
+fn element_bytes(value: &Value) -> usize {
+    // Each string is an allocation of its own, with two reference counts.
+    let overhead = if matches!(value, Value::Text(_) | Value::Bytea(_)) { 24 } else { 0 };
+    size_of::<Value>() + overhead + value.heap_bytes()
+}
+
+fn check(bytes: usize) -> Result<()> {
+    if bytes <= NESTED_VALUE_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "array size exceeds the maximum allowed").with_hint(format!(
+        "An array may take {NESTED_VALUE_BYTES_MAX} bytes of memory, at least {} for each element.",
+        size_of::<Value>()
+    )))
+}

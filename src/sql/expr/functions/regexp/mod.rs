@@ -1,0 +1,218 @@
+//! The SQL functions and operators on regular expressions. Their signatures stand with the other string functions.
+//!
+//! [`parse`] reads PostgreSQL's syntax into a [`tree`], [`automaton`] compiles parts of that tree to lazy DFAs, and [`matcher`]
+//! chooses among the possible matches by PostgreSQL's rules. Back references and look-around, which no DFA can match, are refused.
+
+mod automaton;
+mod bracket;
+mod cursor;
+mod matcher;
+mod options;
+mod parse;
+mod similar;
+mod tree;
+
+use super::{Call, append, integer, members, text};
+use crate::{
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        value::{ArrayBuilder, Value},
+    },
+    error::{Error, Result},
+    sql::expr::function::Function as F,
+};
+use matcher::{Matches, Regex};
+use options::Options;
+use std::{cell::Cell, ops::Range, sync::Arc};
+
+/// The expression compiled last: patterns are nearly always the same for all rows.
+#[derive(Default)]
+pub(crate) struct Cache(Cell<Option<Box<Compiled>>>);
+
+struct Compiled {
+    pattern: Arc<str>,
+    options: Options,
+    regex: Regex,
+}
+
+impl Cache {
+    /// Runs `work` with the compiled pattern, which is out of the cache meanwhile.
+    fn with(&self, pattern: &Value, options: Options, work: impl FnOnce(&mut Regex) -> Result<Value>) -> Result<Value> {
+        let Value::Text(pattern) = pattern else { return Err(Error::internal("a pattern is not text")) };
+        let mut compiled = match self.0.take() {
+            Some(last) if last.options == options && last.pattern == *pattern => last,
+            _ => {
+                let regex = Regex::new(parse::parse(pattern, options)?);
+                Box::new(Compiled { pattern: pattern.clone(), options, regex })
+            }
+        };
+        let result = work(&mut compiled.regex);
+        self.0.set(Some(compiled));
+        result
+    }
+}
+
+fn invalid(reason: &str) -> Error {
+    Error::new(SqlState::INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}"))
+}
+
+fn too_complex() -> Error {
+    invalid("regular expression is too complex")
+        .with_hint("Use a shorter pattern, fewer levels of groups or smaller counts.")
+}
+
+/// Computes a function of this file.
+pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
+    let function = call.function;
+    let flags = match function {
+        F::SimilarToEscape => return similar_to_escape(arguments).map(Some),
+        F::InsensitiveMatches | F::NotInsensitiveMatches => "i",
+        F::Matches | F::NotMatches | F::SubstringPattern | F::RegexpSubstr | F::RegexpInstr => "",
+        F::RegexpLike | F::RegexpMatch | F::RegexpSplitToArray => optional_text(arguments, 2)?,
+        F::RegexpReplace | F::RegexpCount => optional_text(arguments, 3)?,
+        _ => return Ok(None),
+    };
+    let options = Options::from_flags(flags)?;
+    let global = flags.contains('g');
+    if global {
+        check_global(function)?;
+    }
+    let pattern = match arguments {
+        [_, _, _] if function == F::SubstringPattern => similar_to_escape(&arguments[1..])?,
+        _ => arguments.get(1).cloned().unwrap_or(Value::Null),
+    };
+    let whole = text(arguments, 0)?;
+    let compute = |regex: &mut Regex| match function {
+        F::NotMatches | F::NotInsensitiveMatches => Ok(Value::Bool(!regex.is_match(whole)?)),
+        F::SubstringPattern => Ok(groups(regex, whole)?.and_then(|mut groups| groups.next()).unwrap_or(Value::Null)),
+        F::RegexpMatch => match groups(regex, whole)? {
+            Some(groups) => members(groups).map(Value::array),
+            None => Ok(Value::Null),
+        },
+        F::RegexpReplace => replace(regex, whole, text(arguments, 2)?, global),
+        F::RegexpCount => count(regex, whole, start(arguments)?),
+        F::RegexpSubstr => Ok(nth(regex, arguments)?.map_or(Value::Null, |found| Value::text(&whole[found]))),
+        F::RegexpInstr => {
+            Ok(Value::Int4(nth(regex, arguments)?.map_or(0, |found| whole[..found.start].chars().count() as i32 + 1)))
+        }
+        F::RegexpSplitToArray => split(regex, whole),
+        _ => regex.is_match(whole).map(Value::Bool),
+    };
+    call.scratch.regexp.with(&pattern, options, compute).map(Some)
+}
+
+fn optional_text(arguments: &[Value], position: usize) -> Result<&str> {
+    if arguments.len() > position { text(arguments, position) } else { Ok("") }
+}
+
+fn similar_to_escape(arguments: &[Value]) -> Result<Value> {
+    let escape = if arguments.len() > 1 { text(arguments, 1)? } else { "\\" };
+    similar::to_regex(text(arguments, 0)?, escape).map(Value::text)
+}
+
+fn check_global(function: F) -> Result<()> {
+    let name = match function {
+        F::RegexpLike => "regexp_like",
+        F::RegexpMatch => "regexp_match",
+        F::RegexpCount => "regexp_count",
+        F::RegexpSplitToArray => "regexp_split_to_array",
+        _ => return Ok(()),
+    };
+    let message = format!("{name}() does not support the \"global\" option");
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Leave out the flag \"g\"."))
+}
+
+/// The byte offset of the start position (in characters, from 1) that argument 3 gives; `None` past the end.
+fn start(arguments: &[Value]) -> Result<Option<usize>> {
+    let whole = text(arguments, 0)?;
+    let skipped = ordinal(arguments, 2, "start")?;
+    Ok(whole.char_indices().map(|(at, _)| at).chain([whole.len()]).nth(skipped))
+}
+
+/// An optional argument that counts from 1, counted from 0.
+fn ordinal(arguments: &[Value], position: usize, name: &str) -> Result<usize> {
+    let number = if arguments.len() > position { integer(arguments, position)? } else { 1 };
+    if number <= 0 {
+        let message = format!("invalid value for parameter \"{name}\": {number}");
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+    }
+    Ok(number as usize - 1)
+}
+
+/// The match that the arguments `start` and `n` select.
+fn nth(regex: &mut Regex, arguments: &[Value]) -> Result<Option<Range<usize>>> {
+    let mut matches = Matches::new(text(arguments, 0)?, start(arguments)?);
+    for _ in 0..ordinal(arguments, 3, "n")? {
+        if matches.next(regex)?.is_none() {
+            break;
+        }
+    }
+    matches.next(regex)
+}
+
+fn count(regex: &mut Regex, whole: &str, from: Option<usize>) -> Result<Value> {
+    let (mut matches, mut count) = (Matches::new(whole, from), 0);
+    while matches.next(regex)?.is_some() {
+        count += 1;
+    }
+    Ok(Value::Int4(count))
+}
+
+/// What the groups capture in the first match; the whole match if the pattern has no group.
+fn groups<'t>(regex: &mut Regex, whole: &'t str) -> Result<Option<impl Iterator<Item = Value> + use<'t>>> {
+    let Some(found) = regex.find(whole, 0)? else { return Ok(None) };
+    let mut groups = regex.captures(whole, found.clone())?;
+    if groups.is_empty() {
+        groups.push(Some(found));
+    }
+    Ok(Some(groups.into_iter().map(move |group| group.map_or(Value::Null, |group| Value::text(&whole[group])))))
+}
+
+/// `regexp_replace`; in the replacement, `\&` stands for the match and `\1` to `\9` for its groups.
+fn replace(regex: &mut Regex, whole: &str, replacement: &str, global: bool) -> Result<Value> {
+    let needs_groups = replacement.as_bytes().windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9']));
+    let (mut out, mut copied) = (String::new(), 0);
+    let mut matches = Matches::new(whole, Some(0));
+    while let Some(found) = matches.next(regex)? {
+        let groups = if needs_groups { regex.captures(whole, found.clone())? } else { Vec::new() };
+        append(&mut out, &whole[copied..found.start])?;
+        copied = found.end;
+        let mut rest = replacement;
+        while let Some((plain, escaped)) = rest.split_once('\\') {
+            fiber::charge(20);
+            let (inserted, used) = match escaped.as_bytes().first() {
+                Some(b'&') => (&whole[found.clone()], 1),
+                Some(digit @ b'1'..=b'9') => {
+                    let group = groups.get(usize::from(digit - b'1')).cloned().flatten();
+                    (group.map_or("", |group| &whole[group]), 1)
+                }
+                Some(b'\\') => ("\\", 1),
+                _ => ("\\", 0),
+            };
+            append(&mut out, plain)?;
+            append(&mut out, inserted)?;
+            rest = &escaped[used..];
+        }
+        append(&mut out, rest)?;
+        if !global {
+            break;
+        }
+    }
+    append(&mut out, &whole[copied..])?;
+    Ok(Value::text(out))
+}
+
+/// The pieces between matches. An empty match splits between two characters, but not at the ends or next to another match.
+fn split(regex: &mut Regex, whole: &str) -> Result<Value> {
+    let mut pieces = ArrayBuilder::default();
+    let (mut matches, mut start) = (Matches::new(whole, Some(0)), 0);
+    while let Some(found) = matches.next(regex)? {
+        if found.start < whole.len() && found.end > start {
+            pieces.push(Value::text(&whole[start..found.start]))?;
+            start = found.end;
+        }
+    }
+    pieces.push(Value::text(&whole[start..]))?;
+    Ok(Value::array(pieces.finish()))
+}

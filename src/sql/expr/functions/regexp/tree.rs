@@ -1,0 +1,85 @@
+//! The syntax tree of a regular expression, with the greediness that PostgreSQL derives for each node.
+
+use super::bracket::Set;
+use regex_syntax::hir::Look;
+
+/// The position of a node in [`Tree::nodes`].
+pub(super) type NodeId = usize;
+
+pub(super) struct Tree {
+    pub nodes: Vec<Node>,
+    pub root: NodeId,
+    /// The number of capturing groups.
+    pub groups: usize,
+}
+
+pub(super) struct Node {
+    pub kind: Kind,
+    pub traits: Traits,
+}
+
+pub(super) enum Kind {
+    Character(char),
+    Set(Set),
+    Assertion(Look),
+    /// The parts claim their share of a match from left to right.
+    Sequence(Vec<NodeId>),
+    Alternation(Vec<NodeId>),
+    Repeat(Repeat),
+    /// A capturing group; `index` counts from 0.
+    Group {
+        index: usize,
+        body: NodeId,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Repeat {
+    pub body: NodeId,
+    pub min: u32,
+    pub max: Option<u32>,
+}
+
+impl Repeat {
+    /// What is left to match after one round.
+    pub fn rest(self) -> Repeat {
+        Repeat { body: self.body, min: self.min.saturating_sub(1), max: self.max.map(|max| max.saturating_sub(1)) }
+    }
+}
+
+/// Which of its possible matches a node takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Preference {
+    Longest,
+    Shortest,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Traits {
+    /// That of the first quantifier or alternation in the node.
+    pub preference: Option<Preference>,
+    /// Both preferences occur in the node.
+    pub mixed: bool,
+    /// The node holds a capturing group.
+    pub captures: bool,
+}
+
+impl Traits {
+    pub fn preferring(preference: Option<Preference>) -> Traits {
+        Traits { preference, ..Traits::default() }
+    }
+
+    /// The traits of a node made of this part and a later one.
+    pub fn then(self, later: Traits) -> Traits {
+        let conflict = self.preference.zip(later.preference).is_some_and(|(first, second)| first != second);
+        Traits {
+            preference: self.preference.or(later.preference),
+            mixed: self.mixed || later.mixed || conflict,
+            captures: self.captures || later.captures,
+        }
+    }
+
+    pub fn prefers_shortest(self) -> bool {
+        self.preference == Some(Preference::Shortest)
+    }
+}
