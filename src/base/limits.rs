@@ -75,6 +75,12 @@ pub const STATEMENT_DEPTH_MAX: usize = 200;
 pub const EXPRESSION_DEPTH_MAX: usize = 2000;
 /// Rows and arrays nested in one value. Each level doubles the quotes in the value's text form.
 pub const VALUE_DEPTH_MAX: usize = 24;
+/// Brackets within each other. Those of `((a OR b) OR c)` make a chain and do not count as nesting.
+pub const PARENTHESES_DEPTH_MAX: usize = 2_000;
+/// Height of an expression, in which each AND, OR or arithmetic operator of a chain counts.
+pub const EXPRESSION_CHAIN_MAX: usize = 20_000;
+/// UNION, INTERSECT and EXCEPT in one statement.
+pub const SET_OPERATIONS_MAX: usize = 10_000;
 /// File operations that one core may have under way; further ones wait.
 pub const FILE_OPERATIONS_MAX: u32 = 1024;
 /// Slow system calls (open, rename, remove) that wait for a core's helper thread; with more, the core itself waits.

@@ -50,7 +50,12 @@ pub use prepared::Prepared;
 pub use session::{Fetch, IdleLimit, Notice, Session, Started, Startup, Watcher};
 
 // What the doors need of the rows below.
-pub use crate::sql::{execute::memory::Held as Memory, parse::Parsed, plan::Field, utility::CopyFormat};
+pub use crate::sql::{
+    execute::memory::Held as Memory,
+    parse::{Parsed, Script},
+    plan::Field,
+    utility::CopyFormat,
+};
 
 use crate::{
     base::ids::{ShardId, TabletId, TransactionId},

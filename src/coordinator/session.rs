@@ -23,7 +23,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{Context, SessionFacts},
-        parse::Parsed,
+        parse::{Parsed, Script},
         plan::Field,
         utility::CopyFormat,
     },
@@ -289,10 +289,21 @@ impl Session {
     }
 
     /// The text of a simple query as statements.
-    pub async fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
+    pub async fn parse_script(&mut self, text: &str) -> Result<Script> {
         self.begin_running()?;
         self.timed_since_parse = true;
-        self.preemptible(|| crate::sql::parse::script(text)).await
+        self.preemptible(|| Script::new(text)).await
+    }
+
+    /// The next statement of a simple query. Other tasks get their turn first, since a statement may never have to wait.
+    pub async fn next_statement(&mut self, script: &mut Script) -> Result<Option<Parsed>> {
+        if !script.must_parse() {
+            return script.next();
+        }
+        self.core.shard.env().yield_if_needed().await;
+        self.begin_running()?;
+        self.timed_since_parse = true;
+        self.preemptible(|| script.next()).await
     }
 
     /// Begins a statement of a simple query with this many statements.
@@ -362,12 +373,12 @@ impl Session {
 
     /// Parses text that may hold one statement or none.
     pub(super) async fn parse_one(&self, text: &str) -> Result<Parsed> {
-        let mut script = self.preemptible(|| crate::sql::parse::script(text)).await?;
-        if script.len() > 1 {
+        let mut script = self.preemptible(|| Script::new(text)).await?;
+        if script.statements() > 1 {
             let message = "cannot insert multiple commands into a prepared statement";
             return Err(Error::new(SqlState::SYNTAX_ERROR, message));
         }
-        Ok(script.pop().unwrap_or_else(Parsed::empty))
+        Ok(script.next()?.unwrap_or_else(Parsed::empty))
     }
 
     /// A prepared statement (26000 if there is none).

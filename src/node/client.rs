@@ -139,11 +139,11 @@ impl Drop for Client {
 pub async fn run_script(session: &mut Session, text: &str) -> Result<(Rows, String)> {
     session.close_statement("");
     let _memory = session.admit(text).await?;
-    let script = session.parse_script(text).await?;
+    let mut script = session.parse_script(text).await?;
     let (mut rows, mut tag) = (Vec::new(), String::new());
-    for statement in &script {
+    while let Some(statement) = session.next_statement(&mut script).await? {
         rows.clear();
-        let started = session.start_simple(statement, script.len()).await?;
+        let started = session.start_simple(&statement, script.statements()).await?;
         tag = finish(session, started, &mut rows).await?.unwrap_or(tag);
     }
     session.end_batch().await?;

@@ -1,5 +1,6 @@
-//! Identifiers as PostgreSQL reads them: unquoted ones are lower-cased, long ones cut.
+//! Identifiers as PostgreSQL reads them: the ASCII letters of unquoted ones are lower-cased, long ones cut.
 
+use super::parse::keywords::{self, Category};
 use crate::base::limits::IDENTIFIER_BYTES_MAX;
 use sqlparser::ast::Ident;
 
@@ -7,7 +8,7 @@ use sqlparser::ast::Ident;
 pub fn fold(identifier: &Ident) -> String {
     let name = match identifier.quote_style {
         Some(_) => identifier.value.clone(),
-        None => identifier.value.to_lowercase(),
+        None => identifier.value.to_ascii_lowercase(),
     };
     cut(name)
 }
@@ -29,7 +30,11 @@ pub fn quote(name: &str) -> String {
     let mut characters = name.chars();
     let plain_start = characters.next().is_some_and(|c| c.is_ascii_lowercase() || c == '_');
     let plain = plain_start && characters.all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_' || c == '$');
-    if plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+    if plain && keywords::category(name) == Category::Unreserved {
+        name.to_owned()
+    } else {
+        format!("\"{}\"", name.replace('"', "\"\""))
+    }
 }
 
 /// An identifier inside a string: lower-cased unless quoted.
@@ -37,6 +42,6 @@ pub fn unquoted(part: &str) -> String {
     let part = part.trim();
     match part.strip_prefix('"').and_then(|part| part.strip_suffix('"')) {
         Some(quoted) => quoted.replace("\"\"", "\""),
-        None => part.to_lowercase(),
+        None => part.to_ascii_lowercase(),
     }
 }

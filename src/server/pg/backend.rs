@@ -45,6 +45,8 @@ pub(super) trait Watcher: Clone {
 
 /// A connection's session.
 pub(super) trait Backend {
+    /// The statements of a simple query.
+    type Script;
     /// One statement of a script.
     type Parsed;
     type Prepared: Description;
@@ -71,7 +73,9 @@ pub(super) trait Backend {
 
     /// Waits for memory for a long text.
     async fn admit(&self, text: &str) -> Result<Self::Memory>;
-    async fn parse_script(&mut self, text: &str) -> Result<Vec<Self::Parsed>>;
+    /// Checks the syntax of all statements, and gives their number.
+    async fn parse_script(&mut self, text: &str) -> Result<(Self::Script, usize)>;
+    async fn next_statement(&mut self, script: &mut Self::Script) -> Result<Option<Self::Parsed>>;
     async fn start_simple(&mut self, parsed: &Self::Parsed, statements_in_script: usize) -> Result<Started>;
 
     async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()>;

@@ -6,7 +6,7 @@
 use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Watcher};
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{self, Coordinator, Memory, Parsed, Prepared, Session},
+    coordinator::{self, Coordinator, Memory, Parsed, Prepared, Script, Session},
     error::{Error, Result},
 };
 use std::{rc::Rc, time::Duration};
@@ -56,6 +56,7 @@ impl Watcher for coordinator::Watcher {
 }
 
 impl Backend for Session {
+    type Script = Script;
     type Parsed = Parsed;
     type Prepared = Prepared;
     type Memory = Memory;
@@ -105,8 +106,14 @@ impl Backend for Session {
         Session::admit(self, text).await
     }
 
-    async fn parse_script(&mut self, text: &str) -> Result<Vec<Parsed>> {
-        Session::parse_script(self, text).await
+    async fn parse_script(&mut self, text: &str) -> Result<(Script, usize)> {
+        let script = Session::parse_script(self, text).await?;
+        let statements = script.statements();
+        Ok((script, statements))
+    }
+
+    async fn next_statement(&mut self, script: &mut Script) -> Result<Option<Parsed>> {
+        Session::next_statement(self, script).await
     }
 
     async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {

@@ -142,14 +142,16 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         let text = message::query(self.connection.input.body(frame)?)?;
         self.backend.close_statement(""); // as PostgreSQL does; it makes room
         let _memory = self.backend.admit(text).await?;
-        let script = self.backend.parse_script(text).await?;
+        let (mut script, statements) = self.backend.parse_script(text).await?;
         let mut last = Done::Empty;
-        for (position, parsed) in script.iter().enumerate() {
+        for position in 0..statements {
             if position > 0 {
-                self.tell(last);
+                self.tell(std::mem::replace(&mut last, Done::Empty));
+                self.connection.make_room().await?;
             }
+            let Some(parsed) = self.backend.next_statement(&mut script).await? else { break };
             let started =
-                self.connection.attend(&self.watcher, pin!(self.backend.start_simple(parsed, script.len()))).await??;
+                self.connection.attend(&self.watcher, pin!(self.backend.start_simple(&parsed, statements))).await??;
             last = self.run(started, true, &ResultFormats::All(Format::Text), 0).await?;
         }
         self.end_batch().await?;

@@ -366,19 +366,10 @@ impl Binder<'_> {
         if end.line == 0 {
             return Span::empty();
         }
-        let text = self.source.text();
-        let from = self.source.offset(end).min(text.len());
-        let rest = text.get(from..).unwrap_or_default();
-        let skipped =
-            rest.chars().take_while(|&c| c.is_whitespace() || c == ')').fold((0_u64, 0_u64), |(lines, columns), c| {
-                if c == '\n' { (lines + 1, 0) } else { (lines, columns + 1) }
-            });
-        let (line, column) = match skipped {
-            (0, columns) => (end.line, end.column + columns),
-            (lines, columns) => (end.line + lines, columns + 1),
-        };
-        let start = sqlparser::tokenizer::Location::new(line, column);
-        Span::new(start, start)
+        let from = self.source.offset(end);
+        let rest = self.source.text().get(from..).unwrap_or_default();
+        let next = from + rest.bytes().take_while(|&byte| byte.is_ascii_whitespace() || byte == b')').count();
+        super::SourceText::span(next..next)
     }
 
     /// `a[i]` and `a[low:high]`, of any number of dimensions. Among slices, `i` means `1:i`.

@@ -21,6 +21,7 @@ mod copy;
 mod define;
 mod errors;
 mod expression;
+mod folding;
 mod from;
 mod generate;
 mod insert;
@@ -166,6 +167,8 @@ pub fn statement(
     if parameter_types.len() > limits::PARAMETERS_MAX {
         return Err(Error::new(SqlState::TOO_MANY_ARGUMENTS, "too many parameters"));
     }
+    let folded = parsed.with_unicode_folding(|name| folding::is_stored_in_lower_case(context, name))?;
+    let parsed = folded.as_ref().unwrap_or(parsed);
     let mut binder = Binder::new(context, &parsed.source);
     binder.parameters = parameter_types.to_vec();
     binder.style = Some(context.style);
@@ -241,6 +244,7 @@ impl<'a> Binder<'a> {
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),
+            Tree::Unsupported(error) => Err(error.clone()),
             Tree::Empty => Ok(Bound::Utility(super::utility::Utility::Empty)),
         }
     }

@@ -34,17 +34,11 @@ impl Reader<'_, '_> {
 
     fn copy_source(&mut self) -> Result<CopySource> {
         if self.parser.consume_token(&Token::LParen) {
-            let query = self.parser.parse_query().map_err(|error| self.syntax(error))?;
+            let query = self.checked(Parser::parse_query)?;
             self.expect(&Token::RParen)?;
             return Ok(CopySource::Query(query));
         }
-        let table_name = self.parser.parse_object_name(false).map_err(|error| self.syntax(error))?;
-        let mut columns = Vec::new();
-        if self.parser.consume_token(&Token::LParen) {
-            columns =
-                self.parser.parse_comma_separated(Parser::parse_identifier).map_err(|error| self.syntax(error))?;
-            self.expect(&Token::RParen)?;
-        }
+        let (table_name, columns) = self.table_with_columns()?;
         Ok(CopySource::Table { table_name, columns })
     }
 
@@ -56,11 +50,19 @@ impl Reader<'_, '_> {
             return Ok(CopyTarget::Stdout);
         }
         if self.accept("program") {
-            let command = self.parser.parse_literal_string().map_err(|error| self.syntax(error))?;
+            let command = self.string()?;
             return Ok(CopyTarget::Program { command });
         }
-        let filename = self.parser.parse_literal_string().map_err(|error| self.syntax(error))?;
+        let filename = self.string()?;
         Ok(CopyTarget::File { filename })
+    }
+
+    fn string(&mut self) -> Result<String> {
+        if matches!(self.parser.peek_token_ref().token, Token::SingleQuotedString(_)) {
+            self.option_word()
+        } else {
+            self.here()
+        }
     }
 
     fn copy_options(&mut self, options: &mut Vec<(String, CopyOptionValue)>) -> Result<()> {
@@ -86,7 +88,7 @@ impl Reader<'_, '_> {
                 return self.copy_columns_in_brackets();
             }
             Token::Mul => CopyOptionValue::All,
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => CopyOptionValue::Text(text.clone()),
+            Token::SingleQuotedString(text) => CopyOptionValue::Text(text.clone()),
             Token::Number(..) | Token::Word(_) | Token::Minus => return self.option_word().map(CopyOptionValue::Word),
             _ => return self.here(),
         };
@@ -128,7 +130,7 @@ impl Reader<'_, '_> {
             {
                 self.parser.next_token();
                 self.accept("as");
-                let value = self.parser.parse_literal_string().map_err(|error| self.syntax(error))?;
+                let value = self.string()?;
                 let name = if name == "delimiters" { "delimiter" } else { name };
                 options.push((name.to_owned(), CopyOptionValue::Text(value)));
             } else if self.accept("force") {

@@ -47,7 +47,7 @@ impl Reader<'_, '_> {
         }
         let start = self.source.offset(self.parser.peek_token_ref().span.start);
         let stop = self.end.map_or(self.source.text().len(), |end| self.source.offset(end));
-        self.statement()?;
+        self.plannable()?;
         let statement = self.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
         Ok(UtilityTree::Declare { name, scroll, statement })
     }

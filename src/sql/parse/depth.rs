@@ -1,13 +1,15 @@
-//! A bound on nesting, found from tokens alone before any recursive code sees the statement.
+//! Bounds on the height of syntax trees, which are parsed, bound, cloned and dropped by recursion.
 //!
-//! The grammar, the binder and even dropping a tree recurse as deep as the tree is. Brackets and CASE nest visibly;
-//! a chain of operators (`NOT NOT …`, `a = b = c …`) nests once per operator. Chains of AND and OR, and of arithmetic and
-//! `||`, are taken apart without recursion by the grammar and the binder, so they may be longer, but their tree is still
-//! that deep and is walked on a larger stack.
+//! The dialect measures each expression as it builds it ([`Height`]), and `sqlparser` counts its own recursion. What is left are
+//! two chains that `sqlparser` builds in a loop, set operations and array types. Each link of those needs its own token, so
+//! counting the tokens gives an upper bound ([`Shape`]).
 
 use super::source::Source;
 use crate::{
-    base::{limits, sqlstate::SqlState},
+    base::{
+        limits::{EXPRESSION_CHAIN_MAX, PARENTHESES_DEPTH_MAX, SET_OPERATIONS_MAX, STATEMENT_DEPTH_MAX},
+        sqlstate::SqlState,
+    },
     error::{Error, Result},
 };
 use sqlparser::{
@@ -15,262 +17,132 @@ use sqlparser::{
     tokenizer::{Token, TokenWithSpan},
 };
 
-/// Trees up to this height are walked on the caller's stack.
-pub const SHALLOW: usize = 64;
-/// Operators above each other, over all levels of brackets.
-const CHAIN_MAX: usize = 600;
-/// ANDs, ORs and arithmetic operators above each other.
-const FLAT_CHAIN_MAX: usize = 20_000;
+/// Trees up to this height are walked on the usual stack.
+const SHALLOW: usize = 64;
+/// The height of a stored DEFAULT: statements get the stack that their own text needs, not what they find in the catalog.
+const STORED_MAX: usize = 80;
+/// Operators above each other, where a call, row, CASE or subquery counts twice.
+const NESTED_MAX: usize = 3 * STATEMENT_DEPTH_MAX;
+/// `sqlparser` counts two levels for each nested query, and some for the statement.
+const RECURSION_MAX: usize = 2 * STATEMENT_DEPTH_MAX + 20;
+/// Stack for one level of `sqlparser`'s recursion, and for dropping one node. Without optimisation, as in the debug build of a
+/// program that links this library, frames are many times as large.
+const RECURSION_BYTES: usize = if cfg!(debug_assertions) { 384 << 10 } else { 32 << 10 };
+const NODE_BYTES: usize = if cfg!(debug_assertions) { 1024 } else { 512 };
 
-/// How high the tree of some tokens may be: operators, and those that are taken apart without recursion.
-#[derive(Clone, Copy, Default)]
-struct Height {
-    operators: usize,
-    flat: usize,
+/// The height of an expression.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Height {
+    /// What the binder recurses over. It goes along a chain of ANDs, of ORs or of arithmetic in a loop.
+    nested: usize,
+    total: usize,
 }
 
 impl Height {
-    fn max(self, other: Height) -> Height {
-        Height { operators: self.operators.max(other.operators), flat: self.flat.max(other.flat) }
+    pub fn max(self, other: Height) -> Height {
+        Height { nested: self.nested.max(other.nested), total: self.total.max(other.total) }
     }
 
-    fn plus(self, other: Height) -> Height {
-        Height { operators: self.operators + other.operators, flat: self.flat + other.flat }
-    }
-}
-
-/// What stands between two brackets (or CASE and END), as far as it was read.
-#[derive(Clone, Copy, Default)]
-struct Level {
-    /// Operators since the last comma or clause.
-    chain: Height,
-    /// The highest bracket since then.
-    inside: Height,
-    /// The highest item before.
-    before: Height,
-    /// UNIONs and the like, which chain across clauses.
-    sets: usize,
-    /// Casts, subscripts and calls of the operand that was read last, which count among the operators of the chain, and
-    /// the most that an operand had.
-    postfixes: usize,
-    postfixes_max: usize,
-    /// BETWEENs whose AND has not come.
-    betweens: usize,
-    case: bool,
-}
-
-impl Level {
-    fn height(&self) -> Height {
-        let sets = Height { operators: self.sets + self.postfixes_max, flat: 0 };
-        self.chain.plus(self.inside).max(self.before).plus(sets)
+    /// The height of a node above this one, which the binder needs so many levels for.
+    pub fn above(self, levels: usize) -> Height {
+        Height { nested: self.nested + levels, total: self.total + 1 }
     }
 
-    fn postfix(&mut self) {
-        self.postfixes += 1;
-        self.chain.operators += 1;
-        self.postfixes_max = self.postfixes_max.max(self.postfixes);
+    /// The height without the top node, which took one level.
+    pub fn below(self) -> Height {
+        Height { nested: self.nested.saturating_sub(1), total: self.total.saturating_sub(1) }
     }
-}
 
-/// The height a tree of these tokens may have, or an error when it is more than a statement may have.
-pub fn check(source: &Source, tokens: &[TokenWithSpan]) -> Result<usize> {
-    let mut levels = vec![Level::default()];
-    let mut highest = 0;
-    let mut before = Before::Nothing;
-    for token in tokens {
-        if matches!(token.token, Token::Whitespace(_)) {
-            continue;
+    pub fn is_allowed(self) -> bool {
+        self.nested <= NESTED_MAX && self.total <= EXPRESSION_CHAIN_MAX
+    }
+
+    pub fn is_deep(self) -> bool {
+        self.total > SHALLOW
+    }
+
+    /// Refuses an expression that is too tall for the catalog.
+    pub fn check_stored(self) -> Result<()> {
+        if self.total <= STORED_MAX {
+            return Ok(());
         }
-        let kind = classify(&token.token, before);
-        before = Before::after(&token.token, kind);
-        step(&mut levels, kind);
-        let Some(top) = levels.last() else { continue };
-        let height = top.height();
-        highest = highest.max(levels.len() + height.operators + height.flat);
-        if levels.len() > limits::STATEMENT_DEPTH_MAX || height.operators > CHAIN_MAX || height.flat > FLAT_CHAIN_MAX {
-            return Err(too_deep().with_position(source.position(token.span.start)));
-        }
+        Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "default expression nests too deeply")
+            .with_detail(format!("It may be {STORED_MAX} levels high, operators and parentheses included."))
+            .with_hint("Simplify it, or give the value where rows are inserted."))
     }
-    Ok(highest)
 }
 
-fn too_deep() -> Error {
+/// What the tokens of a statement tell about its tree.
+#[derive(Debug, Default)]
+pub struct Shape {
+    tokens: usize,
+    brackets: usize,
+    cases: usize,
+    /// Queries, joins and set operations: each may stand above all others in the plan.
+    relations: usize,
+}
+
+impl Shape {
+    pub fn of(source: &Source, tokens: &[TokenWithSpan]) -> Result<Shape> {
+        let mut shape = Shape { tokens: tokens.len(), ..Shape::default() };
+        let (mut open, mut set_operations, mut dimensions) = (0_usize, 0, 0);
+        for token in tokens {
+            match &token.token {
+                Token::LParen | Token::LBracket => open += 1,
+                Token::RParen | Token::RBracket => open = open.saturating_sub(1),
+                Token::Word(word) => match word.keyword {
+                    Keyword::CASE => shape.cases += 1,
+                    Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => set_operations += 1,
+                    Keyword::SELECT | Keyword::VALUES | Keyword::JOIN => shape.relations += 1,
+                    _ => {}
+                },
+                _ => {}
+            }
+            dimensions = match token.token {
+                Token::LBracket => dimensions + 1,
+                Token::RBracket | Token::Number(..) => dimensions,
+                _ => 0,
+            };
+            shape.brackets = shape.brackets.max(open);
+            if set_operations > SET_OPERATIONS_MAX {
+                return Err(too_many_set_operations().with_position(source.position(token.span.start)));
+            }
+            if dimensions > STATEMENT_DEPTH_MAX {
+                return Err(too_deep().with_position(source.position(token.span.start)));
+            }
+        }
+        shape.relations += set_operations;
+        Ok(shape)
+    }
+
+    /// The limit for `sqlparser`'s own count. It is no higher than these tokens can need, since the stack is sized by it.
+    pub fn recursion_max(&self) -> usize {
+        (3 * self.brackets + self.cases + 8).min(RECURSION_MAX)
+    }
+
+    /// Stack that suffices between two calls of the dialect, and for dropping the tree after an error.
+    pub fn stack_bytes(&self) -> usize {
+        let nodes = self.tokens.min(EXPRESSION_CHAIN_MAX + SET_OPERATIONS_MAX);
+        (self.recursion_max() + 2) * RECURSION_BYTES + nodes * NODE_BYTES
+    }
+
+    /// The height of the whole tree, given that of its tallest expression.
+    pub fn height(&self, expression: Height) -> Height {
+        Height { total: expression.total + self.brackets + self.relations, ..expression }
+    }
+}
+
+pub fn too_deep() -> Error {
     Error::new(SqlState::STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
         .with_detail(format!(
-            "A statement may nest {} levels deep, and chain {CHAIN_MAX} operators, or {FLAT_CHAIN_MAX} of AND, OR, ||, + - * / %.",
-            limits::STATEMENT_DEPTH_MAX
+            "A statement may nest {STATEMENT_DEPTH_MAX} queries or calls, {NESTED_MAX} operators and {PARENTHESES_DEPTH_MAX} \
+             parentheses, and chain {EXPRESSION_CHAIN_MAX} of AND, OR, ||, + - * / %."
         ))
-        .with_hint("Rewrite the statement with less nesting, for instance with IN or = ANY instead of many ORs.")
+        .with_hint("Rewrite the statement with less nesting. IN and = ANY can replace a long chain of ORs.")
 }
 
-/// For an expression that others would have to be walked with.
-pub fn too_deep_to_keep() -> Error {
-    Error::new(SqlState::STATEMENT_TOO_COMPLEX, "default expression nests too deeply")
-        .with_detail(format!("It may be {SHALLOW} levels high, operators included."))
-        .with_hint("Simplify it, or give the value where rows are inserted.")
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Open,
-    Close,
-    Case,
-    End,
-    Separator,
-    Logic,
-    Between,
-    Set,
-    /// Arithmetic and `||` between two operands.
-    Flat,
-    /// `::` and `.`, which stand above their operand and not above the one before.
-    Postfix,
-    Operator,
-    Other,
-}
-
-/// What the token before means for the next one.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Before {
-    /// The end of an operand: what follows stands between two.
-    Operand,
-    /// A `::`: what follows is the name of a type.
-    Cast,
-    Nothing,
-}
-
-impl Before {
-    fn after(token: &Token, kind: Kind) -> Before {
-        match (token, kind) {
-            (Token::DoubleColon, _) => Before::Cast,
-            (Token::RParen | Token::RBracket, _) | (_, Kind::End) => Before::Operand,
-            (token, Kind::Other) if *token != Token::EOF => Before::Operand,
-            _ => Before::Nothing,
-        }
-    }
-}
-
-fn step(levels: &mut Vec<Level>, kind: Kind) {
-    let Some(top) = levels.last_mut() else { return };
-    match kind {
-        // `x[1][1]…` and `f(…)(…)` chain as well as nest.
-        Kind::Open => {
-            top.postfix();
-            levels.push(Level::default());
-        }
-        Kind::Case => levels.push(Level { case: true, ..Level::default() }),
-        Kind::Close => {
-            while levels.len() > 1 {
-                if !close(levels) {
-                    break;
-                }
-            }
-        }
-        Kind::End => {
-            if top.case {
-                close(levels);
-            }
-        }
-        Kind::Separator => {
-            top.before = top.before.max(top.chain.plus(top.inside));
-            (top.chain, top.inside, top.betweens, top.postfixes) = (Height::default(), Height::default(), 0, 0);
-        }
-        // The AND of BETWEEN.
-        Kind::Logic if top.betweens > 0 => {
-            top.betweens -= 1;
-            top.chain.operators += 1;
-        }
-        // Operators on the two sides of AND and OR do not stand above each other.
-        Kind::Logic => {
-            let operators = top.chain.operators + top.inside.operators;
-            top.before.operators = top.before.operators.max(operators);
-            (top.chain.operators, top.inside.operators, top.postfixes) = (0, 0, 0);
-            top.chain.flat += 1;
-        }
-        Kind::Between => {
-            top.betweens += 1;
-            top.chain.operators += 1;
-        }
-        Kind::Set => top.sets += 1,
-        Kind::Flat => {
-            top.chain.operators -= std::mem::take(&mut top.postfixes);
-            top.chain.flat += 1;
-        }
-        Kind::Postfix => top.postfix(),
-        Kind::Operator => top.chain.operators += 1,
-        Kind::Other => {}
-    }
-}
-
-/// Closes the innermost level; whether it was a CASE.
-fn close(levels: &mut Vec<Level>) -> bool {
-    if levels.len() < 2 {
-        return false;
-    }
-    let Some(closed) = levels.pop() else { return false };
-    if let Some(top) = levels.last_mut() {
-        top.inside = top.inside.max(closed.height());
-    }
-    closed.case
-}
-
-fn classify(token: &Token, before: Before) -> Kind {
-    match token {
-        Token::DoubleColon | Token::Period => Kind::Postfix,
-        Token::Plus | Token::Minus | Token::Mul | Token::Div | Token::Mod | Token::StringConcat
-            if before == Before::Operand =>
-        {
-            Kind::Flat
-        }
-        Token::Word(word) if before == Before::Cast && word.keyword != Keyword::ARRAY => Kind::Other,
-        Token::LParen | Token::LBracket | Token::LBrace => Kind::Open,
-        Token::RParen | Token::RBracket | Token::RBrace => Kind::Close,
-        Token::Comma | Token::SemiColon => Kind::Separator,
-        Token::Word(word) => classify_word(word.keyword),
-        Token::EOF
-        | Token::Number(..)
-        | Token::SingleQuotedString(_)
-        | Token::DoubleQuotedString(_)
-        | Token::DollarQuotedString(_)
-        | Token::NationalStringLiteral(_)
-        | Token::EscapedStringLiteral(_)
-        | Token::UnicodeStringLiteral(_)
-        | Token::HexStringLiteral(_)
-        | Token::Whitespace(_)
-        | Token::Placeholder(_) => Kind::Other,
-        _ => Kind::Operator,
-    }
-}
-
-fn classify_word(keyword: Keyword) -> Kind {
-    match keyword {
-        Keyword::CASE => Kind::Case,
-        Keyword::END => Kind::End,
-        Keyword::AND | Keyword::OR => Kind::Logic,
-        Keyword::BETWEEN => Kind::Between,
-        Keyword::UNION | Keyword::INTERSECT | Keyword::EXCEPT => Kind::Set,
-        Keyword::SELECT
-        | Keyword::FROM
-        | Keyword::WHERE
-        | Keyword::VALUES
-        | Keyword::WHEN
-        | Keyword::THEN
-        | Keyword::ELSE
-        | Keyword::HAVING
-        | Keyword::ON
-        | Keyword::BY => Kind::Separator,
-        Keyword::NoKeyword | Keyword::NULL | Keyword::TRUE | Keyword::FALSE => Kind::Other,
-        // Functions whose names are keywords; others count as what a keyword may be.
-        Keyword::ABS
-        | Keyword::AVG
-        | Keyword::COALESCE
-        | Keyword::COUNT
-        | Keyword::LOWER
-        | Keyword::MAX
-        | Keyword::MIN
-        | Keyword::MOD
-        | Keyword::SUM
-        | Keyword::UPPER => Kind::Other,
-        // Any other keyword may be a prefix or a connective that nests: NOT, INTERVAL, UNION, EXPLAIN, JOIN …
-        _ => Kind::Operator,
-    }
+fn too_many_set_operations() -> Error {
+    let message = format!("a statement can have at most {SET_OPERATIONS_MAX} of UNION, INTERSECT and EXCEPT");
+    Error::new(SqlState::STATEMENT_TOO_COMPLEX, message)
+        .with_hint("Write constant rows with VALUES, or split the statement.")
 }

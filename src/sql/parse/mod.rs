@@ -1,54 +1,60 @@
-//! Text → syntax trees, bounded.
+//! Text → syntax trees, as PostgreSQL 15 reads it and at bounded cost.
 //!
-//! `sqlparser` (PostgreSQL dialect) does the grammar of queries and DDL; [`utility`] parses the statements it does not
-//! know or reads differently from PostgreSQL, and [`rewrite`] and [`strings`] turn a few spellings into ones it takes.
-//! Nothing here looks at the catalog.
+//! [`scan`] and [`tokens`] make the tokens of one statement at a time. `sqlparser` parses queries and DDL from them, with a
+//! [`dialect`] that brings PostgreSQL's expressions and reserved words, after [`rewrite`] has adapted what no hook reaches.
+//! [`utility`] parses the statements that `sqlparser` lacks or reads differently. Nothing here looks at the catalog.
 //!
-//! Invariants: a text of any bytes gives a tree or an [`Error`], never a panic or a stack overflow ([`depth`] bounds
-//! nesting before the grammar runs); a syntax error names the token and its position as PostgreSQL does ([`errors`]).
+//! Invariants: a text of any bytes gives a tree or an [`Error`], never a panic or a stack overflow ([`depth`]); parsing can be
+//! preempted; a syntax error names the token and its position as PostgreSQL does ([`errors`]). A tree may hold markers for the
+//! members of long lists ([`deferred`]).
 //!
-//! Start at [`script`].
+//! Start at [`Script`].
 
 mod copy;
 mod cursor;
+mod database;
+mod deferred;
 mod depth;
 mod dialect;
 mod errors;
+mod expression;
+mod identifiers;
+pub(super) mod keywords;
+mod lists;
+mod operand;
 mod rewrite;
+mod scan;
+mod script;
 mod session;
 mod source;
+mod special;
 mod strings;
+mod tokens;
 mod unsupported;
 mod utility;
 mod weight;
-mod wildcard;
 
 use crate::{
-    base::{limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState},
+    base::sqlstate::SqlState,
     error::{Error, Result},
 };
+use scan::Scanner;
 use source::Source;
-use sqlparser::{
-    ast,
-    dialect::PostgreSqlDialect,
-    parser::Parser,
-    tokenizer::{Token, TokenWithSpan, Tokenizer},
-};
-use std::sync::Arc;
+use sqlparser::{ast, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Token};
+use std::{collections::BTreeSet, sync::Arc};
+use tokens::{OddNames, Tokens};
 
+pub(super) use deferred::{each_item, each_row, with_expression_at};
+pub(super) use rewrite::CONFLICT_PREDICATE;
+pub use script::Script;
 pub use source::Source as SourceText;
 pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};
 pub use weight::{kept_bytes, memory_bytes, text_bytes_max};
 
-/// Nesting that the grammar itself is allowed; [`depth`] refuses deeper statements before.
-const RECURSION_MAX: usize = 4 * crate::base::limits::STATEMENT_DEPTH_MAX;
 /// Stack for a statement, and for one that nests deeply: trees are built, bound and dropped by recursion. Grammar that was compiled
 /// without optimisation, as in the debug build of a program that links this library, needs many times as much.
 const STACK_BYTES: usize = if cfg!(debug_assertions) { 8 << 20 } else { 1 << 20 };
 const DEEP_STACK_BYTES: usize = if cfg!(debug_assertions) { 512 << 20 } else { 64 << 20 };
-
-/// Tokens that are looked at to tell what a statement is, space between them included.
-const FIRST_TOKENS: usize = 8;
 
 /// One statement of a script. Cheap to clone.
 #[derive(Clone)]
@@ -59,8 +65,7 @@ pub struct Parsed {
     tree: Option<Arc<Tree>>,
     /// Whether it nests so deeply that whoever walks the tree needs more stack.
     deep: bool,
-    /// Identifiers that were cut, in full.
-    long_names: Vec<String>,
+    names: OddNames,
 }
 
 /// What a statement was parsed into.
@@ -70,11 +75,47 @@ pub enum Tree {
     Utility(UtilityTree),
     Explain(ExplainTree),
     Copy(Box<CopyTree>),
+    /// A statement of PostgreSQL that needs a missing feature. It is no syntax error, so it fails only when its turn comes.
+    Unsupported(Error),
     /// Nothing but space and comments.
     Empty,
 }
 
 impl Parsed {
+    /// Parses the next statement that is not empty.
+    fn read(source: &Arc<Source>, scanner: &mut Scanner<'_>) -> Result<Option<Parsed>> {
+        while !scanner.is_at_end() {
+            let mut tokens = tokens::read(source, scanner)?;
+            let Some(first) = tokens.list.first() else { continue };
+            let (semicolon, names) = (tokens.semicolon, std::mem::take(&mut tokens.names));
+            let bytes = source.offset(first.span.start)..semicolon.unwrap_or(scanner.offset());
+            let end = semicolon.map(|offset| Source::span(offset..offset).start);
+            let read = dialect::parse(source, tokens, |dialect, parser| utility::parse(source, dialect, parser, end));
+            let (tree, deep) = match read.map_err(|error| unsupported::instead_of(error, source, bytes.clone())) {
+                Ok((tree, height)) => (tree, height.is_deep()),
+                Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => (Tree::Unsupported(error), false),
+                Err(error) => return Err(errors::at_semicolon(source, error, semicolon)),
+            };
+            let mut parsed =
+                Parsed { text: String::new(), source: source.clone(), tree: Some(Arc::new(tree)), deep, names };
+            source.text().get(bytes).unwrap_or_default().trim_ascii_end().clone_into(&mut parsed.text);
+            return Ok(Some(parsed));
+        }
+        Ok(None)
+    }
+
+    /// The statement with those unquoted names folded by Unicode's rules for which `chosen` holds; `None` if there are none.
+    /// Release 0.1.0 folded all names so, and its catalogs have `ärger` for what was created as `Ärger`.
+    pub(super) fn with_unicode_folding(&self, chosen: impl Fn(&str) -> bool) -> Result<Option<Parsed>> {
+        let names: BTreeSet<String> = self.names.with_capitals.iter().filter(|name| chosen(name)).cloned().collect();
+        if names.is_empty() {
+            return Ok(None);
+        }
+        let mut source = Source::new(&self.text);
+        source.unicode_folded = names;
+        Parsed::read(&Arc::new(source), &mut Scanner::new(&self.text, 0..self.text.len()))
+    }
+
     /// The syntax tree.
     pub fn tree(&self) -> &Tree {
         self.tree.as_deref().unwrap_or(&Tree::Empty)
@@ -87,7 +128,7 @@ impl Parsed {
             source: Arc::new(Source::new("")),
             tree: None,
             deep: false,
-            long_names: Vec::new(),
+            names: OddNames::default(),
         }
     }
 
@@ -102,7 +143,7 @@ impl Parsed {
 
     /// What there is to say about names that are too long.
     pub fn notices(&self) -> impl Iterator<Item = Error> {
-        self.long_names.iter().map(|name| {
+        self.names.long.iter().map(|name| {
             let cut = super::names::cut(name.clone());
             Error::new(SqlState::NAME_TOO_LONG, format!("identifier \"{name}\" will be truncated to \"{cut}\""))
         })
@@ -139,109 +180,37 @@ fn on_stack<T>(deep: bool, run: impl FnOnce() -> T) -> T {
     crate::base::fiber::with_stack(bytes, bytes + STACK_BYTES, run)
 }
 
-/// Parses a script: statements separated by semicolons. Empty statements between semicolons are left out; a script
-/// with nothing in it is one [`Tree::Empty`].
+/// All statements of a [`Script`] at once.
 pub fn script(text: &str) -> Result<Vec<Parsed>> {
-    let source = Arc::new(Source::new(text));
-    let tokens = tokenize(&source)?;
-    let mut statements = Vec::new();
-    for (tokens, end) in split(tokens) {
-        if tokens.iter().all(|token| matches!(token.token, Token::Whitespace(_))) {
-            continue;
-        }
-        statements.push(statement(&source, tokens, end)?);
-    }
-    if statements.is_empty() {
-        let text = String::new();
-        statements.push(Parsed { text, source, tree: None, deep: false, long_names: Vec::new() });
-    }
-    Ok(statements)
+    let mut script = Script::new(text)?;
+    std::iter::from_fn(|| script.next().transpose()).collect()
 }
 
 /// Parses a DEFAULT as the catalog keeps it, and shows it to `walk`, which recurses over it. It must be shallow: statements are
 /// given the stack that their own text needs, not what they find in the catalog.
 pub fn with_expression<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source) -> Result<T>) -> Result<T> {
     let source = Source::new(text);
-    let tokens = tokenize(&source)?;
-    if depth::check(&source, &tokens)? > depth::SHALLOW {
-        return Err(depth::too_deep_to_keep());
-    }
-    on_stack(false, || {
-        let mut parser = parser(tokens);
-        let parsed = parser.parse_expr().map_err(|error| errors::syntax(&source, &parser, error))?;
-        match parser.peek_token().token {
-            Token::EOF => walk(&parsed, &source),
-            _ => Err(errors::at_token(&source, &parser.peek_token())),
-        }
-    })
-}
-
-fn tokenize(source: &Source) -> Result<Vec<TokenWithSpan>> {
-    let mut tokens = Tokenizer::new(&dialect::Tokens, source.text())
-        .tokenize_with_location()
-        .map_err(|error| errors::tokenizer(source, &error))?;
-    strings::join(source, &mut tokens)?;
-    rewrite::tokens(&mut tokens);
-    Ok(tokens)
-}
-
-fn parser(tokens: Vec<TokenWithSpan>) -> Parser<'static> {
-    Parser::new(&PostgreSqlDialect {}).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens)
-}
-
-/// Cuts the tokens at semicolons; with each statement the location where it ends.
-fn split(tokens: Vec<TokenWithSpan>) -> Vec<(Vec<TokenWithSpan>, Option<sqlparser::tokenizer::Location>)> {
-    let mut statements = Vec::new();
-    let mut current = Vec::new();
-    for token in tokens {
-        if token.token == Token::SemiColon {
-            statements.push((std::mem::take(&mut current), Some(token.span.start)));
-        } else if token.token != Token::EOF {
-            current.push(token);
-        }
-    }
-    statements.push((current, None));
-    statements
-}
-
-fn statement(
-    source: &Arc<Source>,
-    tokens: Vec<TokenWithSpan>,
-    end: Option<sqlparser::tokenizer::Location>,
-) -> Result<Parsed> {
-    let deep = depth::check(source, &tokens)? > depth::SHALLOW;
-    let start = tokens.iter().find(|token| !matches!(token.token, Token::Whitespace(_))).map(|token| token.span.start);
-    let start = start.map_or(0, |location| source.offset(location));
-    let stop = end.map_or(source.text().len(), |location| source.offset(location)).max(start);
-    let text = source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
-    let long_names = long_names(&tokens);
-    let tree =
-        on_stack(deep, || tree(source, tokens, end)).map_err(|error| errors::at_semicolon(source, error, end))?;
-    Ok(Parsed { text, source: source.clone(), tree: Some(Arc::new(tree)), deep, long_names })
-}
-
-/// The identifiers that are longer than names may be, as they would be if they were not cut.
-fn long_names(tokens: &[TokenWithSpan]) -> Vec<String> {
-    let word = |token: &TokenWithSpan| match &token.token {
-        Token::Word(word) if word.value.len() > IDENTIFIER_BYTES_MAX => Some(match word.quote_style {
-            Some(_) => word.value.clone(),
-            None => word.value.to_lowercase(),
-        }),
-        _ => None,
+    let read = |tokens: Tokens| {
+        dialect::parse(&source, tokens, |dialect, parser| {
+            dialect.expression(parser).map_err(|error| errors::syntax(&source, parser, error))
+        })
     };
-    tokens.iter().filter_map(word).collect()
+    let tree = match tokens::read(&source, &mut Scanner::new(text, 0..text.len())).and_then(read) {
+        Ok((tree, height)) => on_stack(height.is_deep(), move || height.check_stored().map(|()| tree))?,
+        Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => return Err(error),
+        Err(error) => released_expression(text).ok_or(error)?,
+    };
+    on_stack(false, || walk(&tree, &source))
 }
 
-fn tree(source: &Source, tokens: Vec<TokenWithSpan>, end: Option<sqlparser::tokenizer::Location>) -> Result<Tree> {
-    wildcard::check(source, &tokens)?;
-    let first: Vec<TokenWithSpan> = tokens.iter().take(FIRST_TOKENS).cloned().collect();
-    let mut parser = parser(tokens);
-    let tree = utility::parse(source, &mut parser, end).map_err(|error| unsupported::instead_of(error, &first))?;
-    let next = parser.peek_token();
-    if next.token != Token::EOF {
-        return Err(unsupported::instead_of(errors::at_token(source, &next), &first));
-    }
-    Ok(tree)
+/// Release 0.1.0 stored what `sqlparser`'s own dialect had read, such as `[1, 2]` or `1 = 1 = true`, if it was shallow.
+fn released_expression(text: &str) -> Option<ast::Expr> {
+    const RECURSION_MAX: usize = 200;
+    on_stack(true, || {
+        let mut parser =
+            Parser::new(&PostgreSqlDialect {}).with_recursion_limit(RECURSION_MAX).try_with_sql(text).ok()?;
+        parser.parse_expr().ok().filter(|_| parser.peek_token_ref().token == Token::EOF)
+    })
 }
 
 #[cfg(test)]

@@ -1,138 +1,275 @@
-//! Token-level rewriting of spellings that the grammar does not take into ones it takes.
+//! Adapts tokens to `sqlparser`'s grammar of queries and DDL, where the dialect has no hook.
+//!
+//! Spellings that it lacks become ones that it has, words that it would take for another database's clause become plain names, and
+//! mistakes that would leave no trace in the tree are refused.
 
+use super::{depth, errors, keywords, source::Source, tokens};
+use crate::{
+    base::{fiber, limits::STATEMENT_DEPTH_MAX},
+    error::Result,
+};
 use sqlparser::{
     keywords::Keyword,
-    tokenizer::{Token, TokenWithSpan, Word},
+    tokenizer::{Location, Span, Token, TokenWithSpan},
 };
+use std::collections::{BTreeSet, VecDeque};
 
-/// Rewrites all tokens of a script in place.
-pub fn tokens(tokens: &mut Vec<TokenWithSpan>) {
-    let needed = tokens.iter().any(|token| match &token.token {
-        Token::Word(word) => {
-            matches!(
-                word.keyword,
-                Keyword::ONLY
-                    | Keyword::OPERATOR
-                    | Keyword::BOTH
-                    | Keyword::LEADING
-                    | Keyword::TRAILING
-                    | Keyword::INTERVAL
-                    | Keyword::CONCURRENTLY
-            )
+/// The quoted name of a last column of ON CONFLICT that stands for the index predicate, and spans it.
+pub const CONFLICT_PREDICATE: &str = "\0where";
+
+/// The work of passing a token on, in the units of [`fiber::charge`].
+const TOKEN_UNITS: usize = 30;
+
+/// The joins inside one pair of parentheses.
+#[derive(Default)]
+struct Joins {
+    count: usize,
+    /// Those whose ON or USING has not come: the index of their right side, and `count` there.
+    open: Vec<(usize, usize)>,
+}
+
+struct Rewriter<'s> {
+    source: &'s Source,
+    input: VecDeque<TokenWithSpan>,
+    output: Vec<TokenWithSpan>,
+    labels: BTreeSet<Location>,
+    joins: Joins,
+    joins_around: Vec<Joins>,
+}
+
+/// Gives the new tokens, and the places where a reserved word may stand for a name.
+pub fn tokens(source: &Source, tokens: Vec<TokenWithSpan>) -> Result<(Vec<TokenWithSpan>, BTreeSet<Location>)> {
+    let mut rewriter = Rewriter {
+        source,
+        output: Vec::with_capacity(tokens.len()),
+        input: tokens.into(),
+        labels: BTreeSet::new(),
+        joins: Joins::default(),
+        joins_around: Vec::new(),
+    };
+    while let Some(token) = rewriter.input.front() {
+        fiber::charge(TOKEN_UNITS);
+        match &token.token {
+            Token::Word(word) if word.quote_style.is_none() => rewriter.word()?,
+            _ => rewriter.punctuation()?,
         }
-        _ => false,
-    });
-    if !needed {
-        return;
     }
-    let mut rewritten: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    let mut index = 0;
-    while let Some(token) = tokens.get(index) {
-        let used = match keyword(token) {
-            Keyword::ONLY => only(&rewritten, tokens, index),
-            Keyword::OPERATOR => operator(tokens, index, &mut rewritten),
-            Keyword::BOTH | Keyword::LEADING | Keyword::TRAILING => trim_of_blanks(tokens, index, &mut rewritten),
-            Keyword::INTERVAL => interval_with_digits(tokens, index, &mut rewritten),
-            Keyword::CONCURRENTLY => concurrently(&rewritten),
-            _ => 0,
+    Ok((rewriter.output, rewriter.labels))
+}
+
+impl Rewriter<'_> {
+    /// The text of a token that is still to come; 0 is the current one.
+    fn ahead(&self, count: usize) -> &str {
+        self.input.get(count).map_or("", tokens::text)
+    }
+
+    /// The text of a token that was passed on; 1 is the last. It is empty for a word that is known to be a name.
+    fn behind(&self, count: usize) -> &str {
+        match self.output.len().checked_sub(count).and_then(|index| self.output.get(index)) {
+            Some(token) if !self.labels.contains(&token.span.start) => tokens::text(token),
+            _ => "",
+        }
+    }
+
+    fn first(&self) -> &str {
+        self.output.first().map_or("", tokens::text)
+    }
+
+    fn span(&self, ahead: usize) -> Span {
+        self.input.get(ahead).map_or(Span::empty(), |token| token.span)
+    }
+
+    fn pass(&mut self) {
+        self.output.extend(self.input.pop_front());
+    }
+
+    fn skip(&mut self, count: usize) {
+        self.input.drain(..count.min(self.input.len()));
+    }
+
+    fn refuse(&self, ahead: usize) -> Result<()> {
+        Err(errors::at_location(self.source, self.span(ahead).start))
+    }
+
+    fn punctuation(&mut self) -> Result<()> {
+        match self.ahead(0) {
+            "(" if self.ahead(1) == "*" && self.ahead(2) == ")" && !self.follows_name() => return self.refuse(1),
+            "(" | "[" => self.joins_around.push(std::mem::take(&mut self.joins)),
+            ")" | "]" => self.joins = self.joins_around.pop().unwrap_or_default(),
+            "," => self.joins.open.clear(),
+            _ => {}
+        }
+        self.pass();
+        Ok(())
+    }
+
+    fn follows_name(&self) -> bool {
+        self.output.last().is_some_and(tokens::is_name)
+    }
+
+    fn word(&mut self) -> Result<()> {
+        if self.is_name_here() {
+            self.pass_name();
+            return Ok(());
+        }
+        let next_is_name = self.input.get(1).is_some_and(tokens::is_name);
+        match (self.behind(1), self.ahead(0), self.ahead(1)) {
+            (_, "table", _) if next_is_name && self.begins_query() => self.table(),
+            (_, "table", "only") if self.begins_query() => self.table(),
+            ("as", _, _) => self.pass(),
+            // There is no inheritance.
+            ("from" | "update" | "join" | "using" | "," | "on", "only", _) if next_is_name => self.skip(1),
+            ("from" | "update" | "join" | "using" | ",", "only", "(") => self.only_in_parentheses(),
+            // A plain DROP INDEX keeps others waiting no longer.
+            ("index", "concurrently", _) if self.behind(2) == "drop" => self.skip(1),
+            // They differ only with grouping sets.
+            ("by", "all" | "distinct", _) if self.behind(2) == "group" => self.skip(1),
+            ("for", "no", "key") if self.ahead(2) == "update" => self.skip(2),
+            ("for", "key", "share") => self.skip(1),
+            (_, "for", "read") if self.ahead(2) == "only" => self.skip(3),
+            (_, "national", "character" | "char") => self.skip(1),
+            (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
+            (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
+            ("on", "conflict", "(") => self.conflict(),
+            (_, "join", _) => return self.join(),
+            (_, "on" | "using", _) => self.join_condition(),
+            _ => self.pass(),
+        }
+        Ok(())
+    }
+
+    /// Whether the current word is a name here, though it may be a keyword elsewhere.
+    fn is_name_here(&self) -> bool {
+        match (self.behind(1), self.ahead(0), self.ahead(1)) {
+            (".", _, _) | ("authorization", "current_user" | "current_role" | "session_user", _) => true,
+            ("from", "current_schema" | "current_user" | "session_user" | "current_catalog", _) => true,
+            ("from", "left" | "right", "(") => true,
+            (_, word, ".") => keywords::is_name(word),
+            (before, "global" | "local", _) => before != "create",
+            (_, "partition", next) => !matches!(next, "by" | "of"),
+            (_, "cube" | "rollup" | "unnest", next) => next != "(",
+            (_, "filter", next) => next != "(" || self.ahead(2) != "where",
+            ("drop", "index", _) => self.first() == "alter",
+            ("lateral", "view", _) => true,
+            _ => false,
+        }
+    }
+
+    fn pass_name(&mut self) {
+        if let Some(TokenWithSpan { token: Token::Word(word), span }) = self.input.front_mut() {
+            if !keywords::is_name(&word.value) {
+                self.labels.insert(span.start);
+            }
+            word.keyword = Keyword::NoKeyword;
+        }
+        self.pass();
+    }
+
+    fn begins_query(&self) -> bool {
+        match self.behind(1) {
+            "(" | ")" | "union" | "intersect" | "except" | "all" | "distinct" | "as" | "for" => true,
+            "into" => false,
+            _ => self.output.is_empty() || matches!(self.first(), "explain" | "insert"),
+        }
+    }
+
+    /// `TABLE t` is `SELECT * FROM t`.
+    fn table(&mut self) {
+        let span = self.span(0);
+        self.skip(1);
+        let select = [tokens::unquoted("select".to_owned()), Token::Mul, tokens::unquoted("from".to_owned())];
+        self.output.extend(select.map(|token| tokens::at(token, span)));
+    }
+
+    /// `ONLY (t)` is `t`.
+    fn only_in_parentheses(&mut self) {
+        let close = if self.ahead(3) == "." { 5 } else { 3 };
+        if self.ahead(close) == ")" {
+            self.input.remove(close);
+            self.skip(2);
+        } else {
+            self.pass();
+        }
+    }
+
+    /// How far ahead the parenthesis closes that opens so far ahead.
+    fn closing(&self, opening: usize) -> usize {
+        let mut depth = 0_usize;
+        let closes = |token: &TokenWithSpan| {
+            fiber::charge(TOKEN_UNITS);
+            match token.token {
+                Token::LParen => depth += 1,
+                Token::RParen => depth = depth.saturating_sub(1),
+                _ => {}
+            }
+            depth == 0
         };
-        if used == 0 {
-            rewritten.push(token.clone());
+        self.input.iter().skip(opening).position(closes).map_or(self.input.len(), |found| opening + found)
+    }
+
+    /// `sqlparser` takes every word after FETCH as optional, and only a literal as the count: another count becomes a LIMIT.
+    fn fetch(&mut self) -> Result<()> {
+        if !matches!(self.ahead(1), "first" | "next") {
+            return self.refuse(1);
         }
-        index += used.max(1);
-    }
-    *tokens = rewritten;
-}
-
-fn keyword(token: &TokenWithSpan) -> Keyword {
-    match &token.token {
-        Token::Word(word) => word.keyword,
-        _ => Keyword::NoKeyword,
-    }
-}
-
-fn is_space(token: &TokenWithSpan) -> bool {
-    matches!(token.token, Token::Whitespace(_))
-}
-
-/// The index of the first token at or behind `index` that is not space.
-fn skip_space(tokens: &[TokenWithSpan], index: usize) -> usize {
-    index + tokens.get(index..).unwrap_or_default().iter().take_while(|token| is_space(token)).count()
-}
-
-/// `FROM ONLY t` means `FROM t`: there is no inheritance.
-fn only(before: &[TokenWithSpan], tokens: &[TokenWithSpan], index: usize) -> usize {
-    let previous = before.iter().rev().find(|token| !is_space(token)).map_or(Keyword::NoKeyword, keyword);
-    let follows = matches!(tokens.get(skip_space(tokens, index + 1)).map(|token| &token.token), Some(Token::Word(_)));
-    usize::from(follows && matches!(previous, Keyword::FROM | Keyword::UPDATE | Keyword::JOIN))
-}
-
-/// `DROP INDEX CONCURRENTLY i` means `DROP INDEX i`, which keeps others waiting no longer.
-fn concurrently(before: &[TokenWithSpan]) -> usize {
-    let mut previous = before.iter().rev().filter(|token| !is_space(token)).map(keyword);
-    usize::from(previous.next() == Some(Keyword::INDEX) && previous.next() == Some(Keyword::DROP))
-}
-
-/// `OPERATOR(pg_catalog.=)` means `=`.
-fn operator(tokens: &[TokenWithSpan], index: usize, into: &mut Vec<TokenWithSpan>) -> usize {
-    let mut next = skip_space(tokens, index + 1);
-    if tokens.get(next).is_none_or(|token| token.token != Token::LParen) {
-        return 0;
-    }
-    next = skip_space(tokens, next + 1);
-    let schema =
-        matches!(tokens.get(next).map(|token| &token.token), Some(Token::Word(word)) if word.value == "pg_catalog");
-    if schema {
-        next = skip_space(tokens, next + 1);
-        if tokens.get(next).is_none_or(|token| token.token != Token::Period) {
-            return 0;
+        let is_signed = self.input.get(2).is_some_and(|token| matches!(token.token, Token::Plus | Token::Minus));
+        let rows = match (self.ahead(2), self.ahead(3)) {
+            ("row" | "rows", _) => 2,
+            ("(", _) => self.closing(2) + 1,
+            (_, "(") => self.closing(3) + 1,
+            _ => 3 + usize::from(is_signed),
+        };
+        match (self.ahead(rows), self.ahead(rows + 1), self.ahead(rows + 2)) {
+            ("row" | "rows", "only", _) if rows > 3 => {
+                self.input.drain(rows..rows + 2);
+                self.output.push(tokens::at(tokens::unquoted("limit".to_owned()), self.span(0)));
+                self.skip(2);
+            }
+            ("row" | "rows", "only", _) | ("row" | "rows", "with", "ties") => self.pass(),
+            ("row" | "rows", _, _) => return self.refuse(rows + 1),
+            _ => return self.refuse(rows),
         }
-        next = skip_space(tokens, next + 1);
+        Ok(())
     }
-    let Some(operator) = tokens.get(next) else { return 0 };
-    if matches!(operator.token, Token::Word(_) | Token::RParen | Token::LParen) {
-        return 0;
-    }
-    let close = skip_space(tokens, next + 1);
-    if tokens.get(close).is_none_or(|token| token.token != Token::RParen) {
-        return 0;
-    }
-    into.push(operator.clone());
-    close + 1 - index
-}
 
-/// `TRIM(BOTH FROM x)` means `TRIM(BOTH ' ' FROM x)`.
-fn trim_of_blanks(tokens: &[TokenWithSpan], index: usize, into: &mut Vec<TokenWithSpan>) -> usize {
-    let next = skip_space(tokens, index + 1);
-    if tokens.get(next).map_or(Keyword::NoKeyword, keyword) != Keyword::FROM {
-        return 0;
+    /// `ON CONFLICT (columns) WHERE predicate DO`
+    fn conflict(&mut self) {
+        let close = self.closing(1);
+        if self.ahead(close + 1) == "where" {
+            let ends = |&ahead: &usize| self.ahead(ahead) == "do" && self.ahead(ahead - 1) != ".";
+            let action = (close + 2..self.input.len()).inspect(|_| fiber::charge(TOKEN_UNITS)).find(ends);
+            if let Some(action) = action.filter(|&action| action > close + 2) {
+                let span = self.span(close + 2).union(&self.span(action - 1));
+                self.input.drain(close + 1..action);
+                self.input.insert(close, tokens::at(tokens::quoted(CONFLICT_PREDICATE.to_owned()), span));
+                self.input.insert(close, tokens::at(Token::Comma, span));
+            }
+        }
+        self.pass();
     }
-    let span = tokens[index].span;
-    into.push(tokens[index].clone());
-    into.push(TokenWithSpan { token: Token::SingleQuotedString(" ".to_owned()), span });
-    next - index
-}
 
-/// `INTERVAL(3) '1.5'` means `CAST('1.5' AS INTERVAL(3))`. The grammar would drop the digits.
-fn interval_with_digits(tokens: &[TokenWithSpan], index: usize, into: &mut Vec<TokenWithSpan>) -> usize {
-    let mut places = (index + 1..tokens.len()).filter(|&at| !is_space(&tokens[at]));
-    let next: [Option<usize>; 4] = std::array::from_fn(|_| places.next());
-    let [Some(open), Some(digits), Some(close), Some(text)] = next else { return 0 };
-    let fits = tokens[open].token == Token::LParen
-        && matches!(tokens[digits].token, Token::Number(..))
-        && tokens[close].token == Token::RParen
-        && matches!(tokens[text].token, Token::SingleQuotedString(_) | Token::EscapedStringLiteral(_));
-    if !fits {
-        return 0;
+    fn join(&mut self) -> Result<()> {
+        let before = (1..=3).map(|count| self.behind(count));
+        let mut kinds = before.skip_while(|word| matches!(*word, "outer" | "inner" | "left" | "right" | "full"));
+        let has_condition = !matches!(kinds.next(), Some("cross" | "natural"));
+        self.pass();
+        self.joins.count += 1;
+        if has_condition {
+            self.joins.open.push((self.output.len(), self.joins.count));
+        }
+        if self.joins.open.len() > STATEMENT_DEPTH_MAX { Err(depth::too_deep()) } else { Ok(()) }
     }
-    into.extend([word("CAST", Keyword::CAST, &tokens[index]), tokens[open].clone(), tokens[text].clone()]);
-    into.push(word("AS", Keyword::AS, &tokens[text]));
-    into.extend([index, open, digits, close, close].map(|at| tokens[at].clone()));
-    text + 1 - index
-}
 
-/// A keyword as a token, at the place of another.
-pub fn word(value: &str, keyword: Keyword, at: &TokenWithSpan) -> TokenWithSpan {
-    let word = Word { value: value.to_owned(), quote_style: None, keyword };
-    TokenWithSpan { token: Token::Word(word), span: at.span }
+    /// Puts the inner join of `a JOIN b JOIN c ON x ON y` in parentheses. `sqlparser` could nest it itself, but does not count that
+    /// recursion.
+    fn join_condition(&mut self) {
+        if let Some((right_side, count)) = self.joins.open.pop()
+            && count < self.joins.count
+            && let Some(first) = self.output.get(right_side)
+        {
+            self.output.insert(right_side, tokens::at(Token::LParen, first.span));
+            self.output.push(tokens::at(Token::RParen, self.span(0)));
+        }
+        self.pass();
+    }
 }

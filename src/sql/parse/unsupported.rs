@@ -1,8 +1,9 @@
-//! Statements of PostgreSQL that are not there and that the grammar does not know either: they are told as what they are, not
-//! as a mistake in the text.
+//! Statements and clauses of PostgreSQL that distdb lacks and the grammar does not know: they are refused by name, not as a mistake
+//! in the text.
 
+use super::{scan::Scanner, source::Source};
 use crate::{base::sqlstate::SqlState, error::Error};
-use sqlparser::tokenizer::{Token, TokenWithSpan};
+use std::{collections::VecDeque, ops::Range};
 
 const IN_THE_CLIENT: &str = "Run the statements one by one, with loops and conditions in the client.";
 const NOT_NEEDED: &str = "Leave it out: what it takes care of is done without being asked.";
@@ -10,73 +11,120 @@ const NO_OBJECTS: &str = "There are databases, schemas, tables and indexes; leav
 const NO_ROLES: &str = "Every user may do everything; leave out what manages roles and privileges.";
 const NO_SETTINGS: &str = "Use SET in the session, or the flags and the configuration file of the server.";
 const NO_PREPARED: &str = "Transactions end within their session; use COMMIT or ROLLBACK.";
+const NO_SEQUENCES: &str = "Give the column its values, or use uuid DEFAULT gen_random_uuid().";
+const NO_MESSAGES: &str = "Write to a table and let the other session poll it.";
+const LEAVE_OUT: &str = "Leave it out.";
 
-/// How statements begin, and what to do instead.
-const KNOWN: &[(&[&str], &str)] = &[
-    (&["do"], IN_THE_CLIENT),
-    (&["call"], IN_THE_CLIENT),
-    (&["create", "procedure"], IN_THE_CLIENT),
-    (&["create", "event"], IN_THE_CLIENT),
-    (&["reindex"], NOT_NEEDED),
-    (&["cluster"], NOT_NEEDED),
-    (&["checkpoint"], NOT_NEEDED),
-    (&["load"], NOT_NEEDED),
-    (&["create", "statistics"], "ANALYZE gathers what is known of columns one by one."),
-    (&["create", "tablespace"], "Choose the folders with --data-dir and --wal-dir."),
-    (&["create", "rule"], NO_OBJECTS),
-    (&["create", "publication"], NO_OBJECTS),
-    (&["create", "subscription"], NO_OBJECTS),
-    (&["create", "foreign"], NO_OBJECTS),
-    (&["create", "aggregate"], NO_OBJECTS),
-    (&["create", "cast"], NO_OBJECTS),
-    (&["create", "conversion"], NO_OBJECTS),
-    (&["create", "language"], NO_OBJECTS),
-    (&["create", "transform"], NO_OBJECTS),
-    (&["create", "access"], NO_OBJECTS),
-    (&["create", "text"], NO_OBJECTS),
-    (&["create", "materialized"], NO_OBJECTS),
-    (&["refresh"], NO_OBJECTS),
-    (&["import"], NO_OBJECTS),
-    (&["security"], NO_OBJECTS),
-    (&["alter", "view"], NO_OBJECTS),
-    (&["alter", "sequence"], NO_OBJECTS),
-    (&["alter", "function"], NO_OBJECTS),
-    (&["alter", "type"], NO_OBJECTS),
-    (&["alter", "domain"], NO_OBJECTS),
-    (&["alter", "extension"], NO_OBJECTS),
-    (&["alter", "publication"], NO_OBJECTS),
-    (&["alter", "subscription"], NO_OBJECTS),
-    (&["alter", "materialized"], NO_OBJECTS),
-    (&["alter", "foreign"], NO_OBJECTS),
-    (&["alter", "trigger"], NO_OBJECTS),
-    (&["alter", "database"], NO_SETTINGS),
-    (&["alter", "system"], NO_SETTINGS),
-    (&["alter", "default"], NO_ROLES),
-    (&["alter", "group"], NO_ROLES),
-    (&["create", "group"], NO_ROLES),
-    (&["reassign"], NO_ROLES),
-    (&["drop", "owned"], NO_ROLES),
-    (&["prepare", "transaction"], NO_PREPARED),
-    (&["commit", "prepared"], NO_PREPARED),
-    (&["rollback", "prepared"], NO_PREPARED),
+/// What CREATE, ALTER and DROP work on, and what to do instead.
+const OBJECTS: &[(&str, &str)] = &[
+    ("procedure|function|routine|trigger|event trigger|rule", IN_THE_CLIENT),
+    ("user|role|group|policy|owned|default privileges", NO_ROLES),
+    ("sequence", NO_SEQUENCES),
+    ("statistics", "ANALYZE gathers what is known of columns one by one."),
+    ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
+    ("view|materialized view|type|domain|extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
+    ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
+    ("text search|large object", NO_OBJECTS),
 ];
 
-/// The better error, if a text that is refused as a syntax error is a statement that exists elsewhere.
-pub fn instead_of(error: Error, tokens: &[TokenWithSpan]) -> Error {
+/// Words between CREATE and the kind of object.
+const MODIFIERS: &str = "or|replace|global|local|temp|temporary|unlogged|recursive|constraint|trusted|procedural";
+
+/// How other statements begin.
+const STATEMENTS: &[(&str, &str)] = &[
+    ("do|call", IN_THE_CLIENT),
+    ("reindex|cluster|checkpoint|load", NOT_NEEDED),
+    ("refresh materialized view|import foreign schema|security label|create default conversion", NO_OBJECTS),
+    ("alter database|alter system", NO_SETTINGS),
+    ("alter schema", "Create another schema and copy the tables."),
+    ("grant|revoke|reassign owned", NO_ROLES),
+    ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),
+    ("listen|notify", NO_MESSAGES),
+    ("lock", "Leave it out: conflicting transactions fail with 40001, and can be run again."),
+    ("comment on", LEAVE_OUT),
+];
+
+/// Clauses, with the first word of the statements that have them (empty: any). They count only at the place of the error.
+const CLAUSES: &[(&str, &str, &str)] = &[
+    ("", "merge into", "Use INSERT … ON CONFLICT, UPDATE and DELETE."),
+    ("", "overriding system value|overriding user value", "Leave it out: there are no identity columns."),
+    ("", "where current of", "Name the row by its primary key."),
+    ("", "rows from", "Join the functions in FROM."),
+    ("", "search depth first|search breadth first", LEAVE_OUT),
+    ("", "for update of|for share of", LEAVE_OUT),
+    ("", "using index tablespace|no inherit", LEAVE_OUT),
+    ("create", "tablespace|without oids|using heap", LEAVE_OUT),
+    ("create", "as execute", "Create the table, then fill it with INSERT … SELECT."),
+    ("alter", "add generated|set generated|drop identity|drop expression|restart", NO_SEQUENCES),
+    ("alter", "set schema", "Create the table in the other schema and copy its rows."),
+    ("alter", "set statistics|set storage|set compression|set tablespace|set access method|set without", LEAVE_OUT),
+    ("alter", "set (|reset (|cluster on|inherit|not of|attach partition|detach partition", LEAVE_OUT),
+    ("alter", "alter constraint|depends on extension|all in tablespace", LEAVE_OUT),
+];
+
+/// Lexemes that are looked at from the start of a statement, and on each side of an error.
+const WINDOW: usize = 5;
+
+/// The better error, if the statement in these bytes has a syntax error because of a feature that distdb lacks.
+pub fn instead_of(error: Error, source: &Source, bytes: Range<usize>) -> Error {
     if error.state() != SqlState::SYNTAX_ERROR {
         return error;
     }
-    let words = tokens.iter().filter_map(|token| match &token.token {
-        Token::Word(word) if word.quote_style.is_none() => Some(Some(word.value.to_ascii_lowercase())),
-        Token::Whitespace(_) => None,
-        _ => Some(None),
-    });
-    let words: Vec<String> =
-        words.map_while(|word| word).filter(|word| word != "or" && word != "replace").take(2).collect();
-    let known =
-        KNOWN.iter().find(|(start, _)| start.len() <= words.len() && start.iter().zip(&words).all(|(a, b)| a == b));
-    match known {
-        Some((start, hint)) => Error::unsupported(start.join(" ").to_uppercase()).with_hint(*hint),
+    let text = source.text();
+    let characters = error.position().map_or(0, |position| position.saturating_sub(1) as usize);
+    let place = text.char_indices().nth(characters).map_or(text.len(), |(offset, _)| offset);
+    let (mut first, mut around, mut after) = (Vec::new(), VecDeque::new(), 0);
+    let mut scanner = Scanner::new(text, bytes);
+    while let Ok(Some(lexeme)) = scanner.next()
+        && (after < WINDOW || first.len() < 2 * WINDOW)
+    {
+        if first.len() < 2 * WINDOW {
+            first.push(lexeme.text);
+        }
+        if lexeme.start < place && around.len() == WINDOW {
+            around.pop_front();
+        }
+        if after < WINDOW {
+            around.push_back(lexeme.text);
+            after += usize::from(lexeme.start >= place);
+        }
+    }
+    let starts = around.len() - after + 1;
+    match statement(&first).or_else(|| clause(first.first()?, around.make_contiguous(), starts)) {
+        Some((name, hint)) => Error::unsupported(name.to_uppercase()).with_hint(hint),
         None => error,
     }
+}
+
+/// The one of the phrases that the words begin with.
+fn phrase(phrases: &'static str, words: &[&str]) -> Option<&'static str> {
+    phrases.split('|').find(|phrase| {
+        let mut words = words.iter();
+        phrase.split(' ').all(|expected| words.next().is_some_and(|word| word.eq_ignore_ascii_case(expected)))
+    })
+}
+
+fn statement(words: &[&str]) -> Option<(String, &'static str)> {
+    let find = |table: &[(&'static str, &'static str)], words: &[&str]| {
+        table.iter().find_map(|&(phrases, hint)| Some((phrase(phrases, words)?, hint)))
+    };
+    if let Some((name, hint)) = find(STATEMENTS, words) {
+        return Some((name.to_owned(), hint));
+    }
+    let verb = phrase("create|alter|drop", words)?;
+    let mut rest = words.get(1..)?;
+    while phrase(MODIFIERS, rest).is_some() {
+        rest = rest.get(1..)?;
+    }
+    find(OBJECTS, rest).map(|(object, hint)| (format!("{verb} {object}"), hint))
+}
+
+/// A clause that begins at one of the first `starts` words.
+fn clause(first: &str, words: &[&str], starts: usize) -> Option<(String, &'static str)> {
+    let mut clauses =
+        CLAUSES.iter().filter(|(statement, ..)| statement.is_empty() || first.eq_ignore_ascii_case(statement));
+    clauses.find_map(|&(_, phrases, hint)| {
+        let name = (0..starts).find_map(|start| phrase(phrases, words.get(start..)?))?;
+        Some((name.replace('(', "(…)"), hint))
+    })
 }

@@ -1,7 +1,13 @@
 //! Statements that are parsed here and not by the grammar: settings, prepared statements, EXPLAIN, COPY, VACUUM and
 //! what else `sqlparser` lacks or reads in another database's way.
 
-use super::{Tree, errors, rewrite, source::Source};
+use super::{
+    Tree,
+    dialect::{self, Postgres},
+    errors, operand,
+    source::Source,
+    tokens,
+};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -9,11 +15,12 @@ use crate::{
 };
 use sqlparser::{
     ast,
-    keywords::Keyword,
     parser::Parser,
     tokenizer::{Location, Token},
 };
 
+const EXPLAIN_OPTIONS: &[&str] =
+    &["analyze", "verbose", "costs", "settings", "buffers", "wal", "timing", "summary", "format"];
 const ANALYZE_OPTIONS: &[&str] = &["verbose", "skip_locked"];
 /// Most are about files and pages that are not there; they have no effect.
 const VACUUM_OPTIONS: &[&str] = &[
@@ -21,7 +28,6 @@ const VACUUM_OPTIONS: &[&str] = &[
     "freeze",
     "verbose",
     "analyze",
-    "analyse",
     "disable_page_skipping",
     "skip_locked",
     "index_cleanup",
@@ -154,26 +160,22 @@ pub enum CopyOptionValue {
 /// The parser with the text it reads, for errors.
 pub struct Reader<'a, 'p> {
     pub source: &'a Source,
+    pub dialect: &'a Postgres,
     pub parser: &'a mut Parser<'p>,
     /// Where the statement ends in the text; `None` is the end of the text.
     pub end: Option<Location>,
 }
 
 /// Parses one statement.
-pub fn parse(source: &Source, parser: &mut Parser<'_>, end: Option<Location>) -> Result<Tree> {
-    Reader { source, parser, end }.statement()
+pub fn parse(source: &Source, dialect: &Postgres, parser: &mut Parser<'_>, end: Option<Location>) -> Result<Tree> {
+    Reader { source, dialect, parser, end }.statement()
 }
 
 impl Reader<'_, '_> {
     pub(super) fn statement(&mut self) -> Result<Tree> {
-        let Token::Word(word) = &self.parser.peek_token_ref().token else { return self.grammar() };
-        if word.quote_style.is_some() {
-            return self.here();
-        }
-        let utility = match word.value.to_ascii_lowercase().as_str() {
+        let utility = match dialect::peek(self.parser, 0) {
             "explain" => return self.explain(),
             "copy" => return self.copy(),
-            "table" => return self.table(),
             "set" => self.set()?,
             "show" => self.show()?,
             "reset" => self.reset()?,
@@ -193,71 +195,76 @@ impl Reader<'_, '_> {
             "rollback" if !self.is_rollback_to() => self.end_transaction(false)?,
             "close" => self.close()?,
             "unlisten" => self.unlisten()?,
-            _ => return self.grammar(),
+            "create" | "alter" | "drop" | "truncate" | "savepoint" | "release" | "rollback" => return self.grammar(),
+            _ => return self.plannable(),
         };
         Ok(Tree::Utility(utility))
     }
 
-    fn grammar(&mut self) -> Result<Tree> {
-        let first = self.parser.peek_token();
-        let starts = match &first.token {
-            Token::Word(word) => word.quote_style.is_none() && word.keyword != Keyword::NoKeyword,
-            Token::LParen => true,
-            _ => false,
-        };
-        if !starts {
-            return self.here();
+    /// A statement that has a plan, as EXPLAIN, PREPARE and DECLARE take it.
+    pub(super) fn plannable(&mut self) -> Result<Tree> {
+        match dialect::peek(self.parser, 0) {
+            "select" | "values" | "with" | "(" | "insert" | "update" | "delete" => self.grammar(),
+            _ => self.here(),
         }
-        let statement = self.parser.parse_statement();
-        statement.map(|statement| Tree::Sql(Box::new(statement))).map_err(|error| self.syntax(error))
     }
 
-    /// `TABLE t` is `SELECT * FROM t`.
-    fn table(&mut self) -> Result<Tree> {
-        let first = self.parser.next_token();
-        let mut tokens = vec![
-            rewrite::word("SELECT", Keyword::SELECT, &first),
-            sqlparser::tokenizer::TokenWithSpan { token: Token::Mul, span: first.span },
-            rewrite::word("FROM", Keyword::FROM, &first),
-        ];
-        loop {
-            let token = self.parser.next_token();
-            if token.token == Token::EOF {
-                break;
-            }
-            tokens.push(token);
+    fn grammar(&mut self) -> Result<Tree> {
+        let start = self.parser.index();
+        let mut statement = Box::new(self.parser.parse_statement().map_err(|error| self.syntax(error))?);
+        self.dialect.check_names(self.parser, &mut statement).map_err(|error| self.syntax(error))?;
+        // `sqlparser` reads some words after CREATE and then has no place for them.
+        let second = self.parser.token_at(start + 1);
+        let expected: &[&str] = match *statement {
+            ast::Statement::CreateTable(_) => &["table", "unlogged", "temp", "temporary", "global", "local"],
+            ast::Statement::CreateIndex(_) => &["index", "unique"],
+            ast::Statement::CreateSchema { .. } => &["schema"],
+            ast::Statement::CreateDatabase { .. } => &["database"],
+            _ => &[tokens::text(second)],
+        };
+        if !expected.contains(&tokens::text(second)) {
+            return Err(errors::at_token(self.source, second));
         }
-        super::tree(self.source, tokens, self.end)
+        match &*statement {
+            ast::Statement::CreateTable(table) if table.query.is_none() && table.partition_of.is_none() => {
+                let mut read = (start..self.parser.index()).map(|index| self.parser.token_at(index));
+                if !read.any(|token| token.token == Token::LParen) {
+                    return if self.next_is("of") { Err(Error::unsupported("CREATE TABLE OF")) } else { self.here() };
+                }
+            }
+            ast::Statement::CreateDatabase { .. } => self.create_database_options()?,
+            ast::Statement::Drop { object_type: ast::ObjectType::Database, .. } => self.drop_database_options()?,
+            _ => {}
+        }
+        Ok(Tree::Sql(statement))
     }
 
     fn explain(&mut self) -> Result<Tree> {
         self.parser.next_token();
         let mut options = Vec::new();
-        if self.parser.consume_token(&Token::LParen) {
-            loop {
-                let name = self.word()?;
-                let value = match self.parser.peek_token_ref().token {
-                    Token::Comma | Token::RParen => "true".to_owned(),
-                    _ => self.option_word()?,
-                };
-                options.push((name, value));
-                if !self.parser.consume_token(&Token::Comma) {
-                    break;
-                }
-            }
-            self.expect(&Token::RParen)?;
+        if !operand::is_subquery(self.parser) && self.parser.consume_token(&Token::LParen) {
+            options = self.options("EXPLAIN", EXPLAIN_OPTIONS)?;
         } else {
-            for option in ["analyze", "verbose"] {
-                if self.accept(option) {
-                    options.push((option.to_owned(), "true".to_owned()));
-                }
+            if self.accept("analyze") || self.accept("analyse") {
+                options.push(("analyze".to_owned(), "true".to_owned()));
+            }
+            if self.accept("verbose") {
+                options.push(("verbose".to_owned(), "true".to_owned()));
             }
         }
-        let statement = Box::new(self.statement()?);
-        if matches!(*statement, Tree::Explain(_) | Tree::Utility(_) | Tree::Copy(_) | Tree::Empty) {
-            return Err(Error::new(SqlState::SYNTAX_ERROR, "EXPLAIN takes a SELECT, INSERT, UPDATE, DELETE or VALUES"));
+        if let Some(name) = ["timing", "wal"].into_iter().find(|name| is_on(&options, name))
+            && !is_on(&options, "analyze")
+        {
+            let message = format!("EXPLAIN option {} requires ANALYZE", name.to_uppercase());
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
         }
-        Ok(Tree::Explain(ExplainTree { options, statement }))
+        if let word @ ("execute" | "declare" | "create" | "refresh") = dialect::peek(self.parser, 0)
+            && !matches!(dialect::peek(self.parser, 1), "index" | "unique" | "schema" | "database")
+        {
+            let error = Error::unsupported(format_args!("EXPLAIN {}", word.to_uppercase()));
+            return Err(error.with_hint("Explain the query itself."));
+        }
+        Ok(Tree::Explain(ExplainTree { options, statement: Box::new(self.plannable()?) }))
     }
 
     fn prepare(&mut self) -> Result<UtilityTree> {
@@ -265,7 +272,7 @@ impl Reader<'_, '_> {
         let name = self.identifier()?;
         let mut types = Vec::new();
         if self.parser.consume_token(&Token::LParen) {
-            types = self.parser.parse_comma_separated(Parser::parse_data_type).map_err(|error| self.syntax(error))?;
+            types = self.checked(|parser| parser.parse_comma_separated(Parser::parse_data_type))?;
             self.expect(&Token::RParen)?;
         }
         if !self.accept("as") {
@@ -273,10 +280,7 @@ impl Reader<'_, '_> {
         }
         let start = self.source.offset(self.parser.peek_token_ref().span.start);
         let stop = self.end.map_or(self.source.text().len(), |end| self.source.offset(end));
-        let first = self.parser.peek_token();
-        if !matches!(self.statement()?, Tree::Sql(_)) {
-            return Err(errors::at_token(self.source, &first));
-        }
+        self.plannable()?;
         let statement = self.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
         Ok(UtilityTree::Prepare { name, types, statement })
     }
@@ -330,10 +334,8 @@ impl Reader<'_, '_> {
         self.parser.next_token();
         let (mut analyze, mut verbose) = (false, false);
         if self.parser.consume_token(&Token::LParen) {
-            for (name, value) in self.options("VACUUM", VACUUM_OPTIONS)? {
-                analyze |= matches!(name.as_str(), "analyze" | "analyse") && is_on(&value);
-                verbose |= name == "verbose" && is_on(&value);
-            }
+            let options = self.options("VACUUM", VACUUM_OPTIONS)?;
+            (analyze, verbose) = (is_on(&options, "analyze"), is_on(&options, "verbose"));
         } else {
             for word in ["full", "freeze", "verbose", "analyze", "analyse"] {
                 let accepted = self.accept(word);
@@ -347,10 +349,14 @@ impl Reader<'_, '_> {
     fn analyze(&mut self) -> Result<UtilityTree> {
         self.parser.next_token();
         let verbose = if self.parser.consume_token(&Token::LParen) {
-            self.options("ANALYZE", ANALYZE_OPTIONS)?.iter().any(|(name, value)| name == "verbose" && is_on(value))
+            is_on(&self.options("ANALYZE", ANALYZE_OPTIONS)?, "verbose")
         } else {
             self.accept("verbose")
         };
+        // MySQL's spelling.
+        if self.accept("table") && self.parser.peek_token_ref().token == Token::EOF {
+            return self.here();
+        }
         Ok(UtilityTree::Analyze { tables: self.tables()?, verbose })
     }
 
@@ -359,21 +365,46 @@ impl Reader<'_, '_> {
         let mut options = Vec::new();
         loop {
             let place = self.parser.peek_token_ref().span.start;
-            let name = self.word()?;
+            let name = if self.accept("analyse") { "analyze".to_owned() } else { self.word()? };
             if !known.contains(&name.as_str()) {
                 let message = format!("unrecognized {statement} option \"{name}\"");
                 return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_position(self.source.position(place)));
             }
-            let value = match self.parser.peek_token_ref().token {
-                Token::Comma | Token::RParen => "true".to_owned(),
-                _ => self.option_word()?,
-            };
+            let value = self.option_value(&name)?;
             options.push((name, value));
             if !self.parser.consume_token(&Token::Comma) {
                 self.expect(&Token::RParen)?;
                 return Ok(options);
             }
         }
+    }
+
+    /// The value of an option, where a Boolean is `true` or `false` however it is written.
+    fn option_value(&mut self, name: &str) -> Result<String> {
+        let is_number = matches!(self.parser.peek_token_ref().token, Token::Number(..));
+        let value = match self.parser.peek_token_ref().token {
+            Token::Comma | Token::RParen => None,
+            _ => Some(self.option_word()?),
+        };
+        let requires = |what: &str| Err(Error::new(SqlState::SYNTAX_ERROR, format!("{name} requires {what}")));
+        let is_on = match (name, value) {
+            ("format", Some(value)) if ["text", "json", "xml", "yaml"].contains(&value.as_str()) => return Ok(value),
+            ("format", Some(value)) => {
+                let message = format!("unrecognized value for EXPLAIN option \"format\": \"{value}\"");
+                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Use text or json."));
+            }
+            ("format", None) => return requires("a parameter"),
+            ("parallel", Some(value)) if is_number && value.parse::<u16>().is_ok() => return Ok(value),
+            ("parallel", _) => return requires("an integer value"),
+            ("index_cleanup", Some(value)) if value.eq_ignore_ascii_case("auto") => return Ok(value),
+            (_, None) => true,
+            (_, Some(value)) => match (value.to_ascii_lowercase().as_str(), is_number) {
+                ("true" | "on", _) | ("1", true) => true,
+                ("false" | "off", _) | ("0", true) => false,
+                _ => return requires("a Boolean value"),
+            },
+        };
+        Ok(is_on.to_string())
     }
 
     /// Table names with column lists, possibly none.
@@ -383,13 +414,7 @@ impl Reader<'_, '_> {
             return Ok(tables);
         }
         loop {
-            let table = self.parser.parse_object_name(false).map_err(|error| self.syntax(error))?;
-            let mut columns = Vec::new();
-            if self.parser.consume_token(&Token::LParen) {
-                let listed = self.parser.parse_comma_separated(Parser::parse_identifier);
-                columns = listed.map_err(|error| self.syntax(error))?;
-                self.expect(&Token::RParen)?;
-            }
+            let (table, columns) = self.table_with_columns()?;
             tables.push(AnalyzeTree { table, columns });
             if !self.parser.consume_token(&Token::Comma) {
                 return Ok(tables);
@@ -402,13 +427,13 @@ impl Reader<'_, '_> {
     }
 }
 
-/// The value of an option that is on or off.
-fn is_on(value: &str) -> bool {
-    !matches!(value, "false" | "off" | "0")
+/// Whether a Boolean option is given and true. Of several, the last counts.
+fn is_on(options: &[(String, String)], option: &str) -> bool {
+    options.iter().rfind(|(name, _)| name == option).is_some_and(|(_, value)| value == "true")
 }
 
 /// Small steps that the statements share.
-impl Reader<'_, '_> {
+impl<'p> Reader<'_, 'p> {
     pub(super) fn syntax(&self, error: sqlparser::parser::ParserError) -> Error {
         errors::syntax(self.source, self.parser, error)
     }
@@ -454,8 +479,28 @@ impl Reader<'_, '_> {
     }
 
     pub(super) fn identifier(&mut self) -> Result<String> {
-        let identifier = self.parser.parse_identifier().map_err(|error| self.syntax(error))?;
-        Ok(crate::sql::names::fold(&identifier))
+        self.checked(Parser::parse_identifier).map(|identifier| crate::sql::names::fold(&identifier))
+    }
+
+    /// Lets `sqlparser` read something, and checks the names in it.
+    pub(super) fn checked<T: ast::VisitMut>(
+        &mut self,
+        read: impl FnOnce(&mut Parser<'p>) -> dialect::Step<T>,
+    ) -> Result<T> {
+        let mut tree = read(self.parser).map_err(|error| self.syntax(error))?;
+        self.dialect.check_names(self.parser, &mut tree).map_err(|error| self.syntax(error))?;
+        Ok(tree)
+    }
+
+    /// `table [(columns)]`
+    pub(super) fn table_with_columns(&mut self) -> Result<(ast::ObjectName, Vec<ast::Ident>)> {
+        let table = self.checked(|parser| parser.parse_object_name(false))?;
+        let mut columns = Vec::new();
+        if self.parser.consume_token(&Token::LParen) {
+            columns = self.checked(|parser| parser.parse_comma_separated(Parser::parse_identifier))?;
+            self.expect(&Token::RParen)?;
+        }
+        Ok((table, columns))
     }
 
     /// The value of an option: a word, number or string.
@@ -465,7 +510,7 @@ impl Reader<'_, '_> {
             Token::Word(word) if word.quote_style.is_none() => word.value.to_ascii_lowercase(),
             Token::Word(word) => word.value.clone(),
             Token::Number(number, _) => number.clone(),
-            Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => text.clone(),
+            Token::SingleQuotedString(text) => text.clone(),
             _ => return self.here(),
         };
         self.parser.next_token();

@@ -1,31 +1,76 @@
-//! What it takes to parse, plan and run a text, by a look at it.
+//! The memory that it takes to parse, plan and run a text, estimated from its lexemes.
 
-/// For each byte: the text is copied by the door, the tokens, the tree, the plan and the row.
-const OF_A_BYTE: usize = 12;
-/// For each member of a list: a token and its place, a node of the tree, a value of the plan.
-const OF_A_MEMBER: usize = 500;
-/// For each row of VALUES, besides its members: the lists that it is.
-const OF_A_ROW: usize = 1500;
+use super::{
+    lists::Lists,
+    scan::{Kind, Lexeme, Scanner},
+};
 
-/// About how many bytes of memory a text needs until it has run: right within a factor of two for what may be long, which is
-/// INSERTs of many rows, lists behind IN, and literals. A quote in a comment or behind a backslash makes it less exact.
+/// For each byte of the message: the connection's buffer and the script's copy.
+const OF_A_BYTE: usize = 2;
+/// For each byte of the statement that runs: its own copy and the row. A literal in the tree is in its token or the plan too.
+const OF_A_STATEMENT_BYTE: usize = 2;
+const OF_A_KEPT_BYTE: usize = 2;
+/// For each token that stays: itself, and its share of the tree and the plan.
+const OF_A_TOKEN: usize = 400;
+/// For each query, besides its tokens: `sqlparser`'s nodes for one are large.
+const OF_A_QUERY: usize = 14_000;
+/// For each token of a list item that is deferred: its share of the plan.
+const OF_A_DEFERRED_TOKEN: usize = 60;
+
+/// What one statement needs.
+#[derive(Default)]
+struct Weight {
+    lists: Lists,
+    /// For each token that stays, the bytes of text and the queries up to it.
+    totals: Vec<(usize, usize)>,
+    bytes: usize,
+    tokens: usize,
+    /// The most that tokens and trees have taken at once.
+    peak: usize,
+}
+
+impl Weight {
+    /// `false` if the parser stops here.
+    fn add(&mut self, lexeme: &Lexeme<'_>) -> bool {
+        let Ok(chunk) = self.lists.step(lexeme) else { return false };
+        if let Some(chunk) = chunk {
+            self.totals.truncate(chunk.first);
+        }
+        let begins_query = lexeme.kind == Kind::Word
+            && ["select", "values", "table"].iter().any(|word| lexeme.text.eq_ignore_ascii_case(word));
+        let (bytes, queries) = self.totals.last().copied().unwrap_or_default();
+        let (bytes, queries) = (bytes + lexeme.text.len(), queries + usize::from(begins_query));
+        self.totals.resize(self.lists.kept(), (bytes, queries));
+        self.peak = self.peak.max(bytes * OF_A_KEPT_BYTE + queries * OF_A_QUERY + self.lists.kept() * OF_A_TOKEN);
+        self.bytes += lexeme.text.len();
+        self.tokens += 1;
+        true
+    }
+
+    fn total(&self) -> usize {
+        self.peak
+            + self.bytes * OF_A_STATEMENT_BYTE
+            + self.tokens.saturating_sub(self.lists.kept()) * OF_A_DEFERRED_TOKEN
+    }
+}
+
+/// About how many bytes of memory a text needs until it has run. Its statements run one at a time.
 pub fn memory_bytes(text: &str) -> usize {
-    let bytes = text.as_bytes();
-    let (mut needed, mut in_literal) = (bytes.len() * OF_A_BYTE, false);
-    for at in memchr::memchr2_iter(b'\'', b',', bytes) {
-        if bytes[at] == b'\'' {
-            in_literal = !in_literal;
-        } else if !in_literal {
-            let next = bytes[at + 1..].iter().find(|byte| !byte.is_ascii_whitespace());
-            needed += OF_A_MEMBER + if next == Some(&b'(') { OF_A_ROW } else { 0 };
+    let mut scanner = Scanner::new(text, 0..text.len());
+    let (mut weight, mut heaviest) = (Weight::default(), 0);
+    while let Ok(Some(lexeme)) = scanner.next() {
+        if lexeme.text == ";" {
+            heaviest = heaviest.max(std::mem::take(&mut weight).total());
+        } else if !weight.add(&lexeme) {
+            break;
         }
     }
-    needed
+    text.len() * OF_A_BYTE + heaviest.max(weight.total())
 }
 
 /// No longer text can be run with so much memory, whatever it says.
 pub fn text_bytes_max(memory_bytes: usize) -> usize {
-    memory_bytes / OF_A_BYTE
+    memory_bytes / (OF_A_BYTE + OF_A_STATEMENT_BYTE)
 }
 
 /// About how many bytes a text takes for as long as it is prepared: its tree and its plan, which have something for every word.
@@ -58,10 +103,10 @@ mod tests {
     }
 
     #[test]
-    fn rows_weigh_more_than_text() {
-        let weight = |text: &str| memory_bytes(text) - text.len() * OF_A_BYTE;
-        assert_eq!(weight("SELECT 'a, (b', f(c)"), OF_A_MEMBER);
-        assert_eq!(weight("INSERT INTO t VALUES (1, 'x,y'), (2, 'it''s'),\n(3, NULL)"), 5 * OF_A_MEMBER + 2 * OF_A_ROW);
-        assert_eq!(weight(&"(".repeat(100)), 0);
+    fn long_lists_and_scripts_weigh_less_than_their_trees() {
+        let members = ", 1".repeat(100_000);
+        assert!(memory_bytes(&format!("SELECT 1 IN (1{members})")) < 24 << 20);
+        assert!(memory_bytes(&format!("SELECT coalesce(1{members})")) > 64 << 20);
+        assert!(memory_bytes(&"SELECT 1;".repeat(100_000)) < 2 << 20);
     }
 }

@@ -283,6 +283,7 @@ impl FakeSession {
 }
 
 impl Backend for FakeSession {
+    type Script = std::vec::IntoIter<FakePrepared>;
     type Parsed = FakePrepared;
     type Prepared = FakePrepared;
     type Memory = ();
@@ -334,10 +335,17 @@ impl Backend for FakeSession {
         Ok(())
     }
 
-    async fn parse_script(&mut self, text: &str) -> Result<Vec<FakePrepared>> {
+    async fn parse_script(&mut self, text: &str) -> Result<(Self::Script, usize)> {
         self.called();
         self.portals.remove("");
-        text.split(';').filter(|text| !text.trim().is_empty()).map(|text| self.understand(text)).collect()
+        let texts = text.split(';').filter(|text| !text.trim().is_empty());
+        let script: Vec<FakePrepared> = texts.map(|text| self.understand(text)).collect::<Result<_>>()?;
+        let statements = script.len();
+        Ok((script.into_iter(), statements))
+    }
+
+    async fn next_statement(&mut self, script: &mut Self::Script) -> Result<Option<FakePrepared>> {
+        Ok(script.next())
     }
 
     async fn start_simple(&mut self, parsed: &FakePrepared, _: usize) -> Result<Started> {
