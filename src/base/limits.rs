@@ -35,14 +35,16 @@ pub const TABLE_COLUMNS_MAX: usize = 1600;
 pub const OUTPUT_COLUMNS_MAX: usize = 1664;
 /// Relations that one FROM clause joins.
 pub const JOINED_RELATIONS_MAX: usize = 1000;
+/// Columns of the relations that one FROM clause joins; as for a join in PostgreSQL.
+pub const JOINED_COLUMNS_MAX: usize = 32_767;
 /// Columns of all items of FROM and all uses of `*` in a statement: the text does not show how many they are.
-pub const IMPLIED_COLUMNS_MAX: usize = 1_000_000;
+pub const IMPLIED_COLUMNS_MAX: usize = 500_000;
 /// Operators above each other in a bound plan.
 pub const PLAN_DEPTH_MAX: usize = 2500;
 /// Operators and expression nodes that one step of planning may copy. Beyond it, it takes a plan that needs no copies.
 pub const PLAN_COPIED_NODES_MAX: usize = 200_000;
 /// Levels of an expression that the optimizer builds by putting one expression into another.
-pub const SUBSTITUTED_DEPTH_MAX: usize = 100;
+pub const SUBSTITUTED_DEPTH_MAX: usize = 32;
 /// Operators above each other in a WITH query that is inlined; a deeper one is materialized.
 pub const CTE_INLINED_DEPTH_MAX: usize = 1200;
 /// Relations in all copies of a WITH query that is inlined more than once; with more, it is materialized.

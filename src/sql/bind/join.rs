@@ -6,7 +6,7 @@ use super::{
     scope::{Clause, Namespace, Scope, ScopeColumn, ScopeTable},
 };
 use crate::{
-    base::{fiber, sqlstate::SqlState},
+    base::{fiber, limits::JOINED_COLUMNS_MAX, sqlstate::SqlState},
     error::Result,
     sql::{
         expr::{Comparison, Expr},
@@ -53,6 +53,12 @@ impl Binder<'_> {
                 let message = format!("table name \"{}\" specified more than once", table.name);
                 return Err(self.error(SqlState::DUPLICATE_ALIAS, message, span));
             }
+        }
+        if namespace.columns.len() + added.columns.len() > JOINED_COLUMNS_MAX {
+            let message = format!("joins can have at most {JOINED_COLUMNS_MAX} columns");
+            return Err(self
+                .error(SqlState::PROGRAM_LIMIT_EXCEEDED, message, span)
+                .with_hint("Join subqueries that select only the columns that are needed."));
         }
         namespace.tables.extend(added.tables);
         namespace.columns.extend(added.columns);

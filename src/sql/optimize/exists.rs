@@ -25,6 +25,8 @@ use std::collections::BTreeSet;
 /// Operators and expression nodes of all plans that are copied and planned to weigh a join against its subquery. Each join makes
 /// the next one's left side larger, so this also bounds how much deeper a plan becomes.
 const WEIGHED_NODES_MAX: usize = 5 * PLAN_COPIED_NODES_MAX;
+/// Conditions of one filter after whose join the left side is estimated again, which means planning it.
+const REESTIMATED_JOINS_MAX: usize = 8;
 
 /// Goes through a statement's plan, if it has one, and those of its subqueries.
 pub fn rule(plan: Option<&mut Logical>, subplans: &mut [BoundSubplan], known: &dyn Statistics) {
@@ -82,20 +84,22 @@ impl Joining<'_> {
     fn filtered(&mut self, input: Logical, predicate: Vec<Expr>) -> Logical {
         let (with_subquery, others): (Vec<Expr>, Vec<Expr>) = predicate.into_iter().partition(holds_subquery);
         let mut plan = input.filtered(others);
-        let mut left = Vec::new();
-        for part in with_subquery {
-            match with_plan_stack(|| self.join(&plan, &part)) {
+        let (mut left, mut rows) = (Vec::new(), None);
+        for (place, part) in with_subquery.into_iter().enumerate() {
+            match with_plan_stack(|| self.join(&plan, &mut rows, &part)) {
                 None => left.push(part),
                 Some((right, kind, condition)) => {
                     plan = Logical::Join { left: Box::new(plan), right: Box::new(right), kind, condition };
+                    rows = rows.filter(|_| place >= REESTIMATED_JOINS_MAX);
                 }
             }
         }
         plan.filtered(left)
     }
 
-    /// The right side, kind and condition of a join in place of a subquery, if there can be one and it costs less.
-    fn join(&mut self, left: &Logical, part: &Expr) -> Option<(Logical, JoinKind, Vec<Expr>)> {
+    /// The right side, kind and condition of a join in place of a subquery, if there can be one and it costs less. `rows`
+    /// keeps the estimate for the left side between calls.
+    fn join(&mut self, left: &Logical, rows: &mut Option<f64>, part: &Expr) -> Option<(Logical, JoinKind, Vec<Expr>)> {
         let (Expr::Correlated { number, slots, keys, .. }, kind) = existence(part)? else { return None };
         let subplan = self.subplans.get(*number)?;
         if subplan.kind != SubplanKind::Exists || subplan.is_volatile || *self.budget == 0 {
@@ -131,7 +135,7 @@ impl Joining<'_> {
             }
             _ => false,
         };
-        if !condition.iter().any(is_key) || self.costs_more(left, &right, keys, subplan) {
+        if !condition.iter().any(is_key) || self.costs_more(left, rows, &right, keys, subplan) {
             return None;
         }
         self.joined.push((*number, slots.clone()));
@@ -139,15 +143,22 @@ impl Joining<'_> {
     }
 
     /// Whether to join costs more than to run the subquery for the values that its keys have.
-    fn costs_more(&self, left: &Logical, right: &Logical, keys: &[Expr], subplan: &BoundSubplan) -> bool {
+    fn costs_more(
+        &self,
+        left: &Logical,
+        rows: &mut Option<f64>,
+        right: &Logical,
+        keys: &[Expr],
+        subplan: &BoundSubplan,
+    ) -> bool {
         let known = self.known;
-        let (_, of_left) = query(left.clone(), known);
+        let left_rows = *rows.get_or_insert_with(|| query(left.clone(), known).1.rows);
         let (_, of_right) = query(right.clone(), known);
         let (_, of_run) = query(subplan.plan.clone(), known);
         // A value that comes again is remembered.
         let different: f64 = keys.iter().map(|key| estimate::distinct(left, key, known)).product();
-        let runs = of_left.rows.min(different);
-        of_right.cost + of_right.rows * cost::HASHED + of_left.rows * cost::PROBED >= runs * of_run.cost
+        let runs = left_rows.min(different);
+        of_right.cost + of_right.rows * cost::HASHED + left_rows * cost::PROBED >= runs * of_run.cost
     }
 }
 

@@ -211,7 +211,7 @@ fn refuses_nulls(predicate: &Expr, of_side: &dyn Fn(usize) -> bool) -> bool {
             !matches!(operator, Comparison::DistinctFrom | Comparison::NotDistinctFrom)
                 && (is_column(left) || is_column(right))
         }
-        Expr::InList { operand, .. } => is_column(operand),
+        Expr::InList { operand, .. } | Expr::InSorted { operand, .. } => is_column(operand),
         Expr::IsNull { operand, negated: true } => is_column(operand),
         Expr::And(parts) => parts.iter().any(|part| refuses_nulls(part, of_side)),
         Expr::Or(parts) => parts.iter().all(|part| refuses_nulls(part, of_side)),

@@ -161,6 +161,11 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
             let found: f64 = list.iter().map(|value| equal(&facts, value)).sum();
             if *negated { (facts.present() - found).max(0.0) } else { found.min(facts.present()) }
         }
+        Expr::InSorted { operand, members, negated } => {
+            let Some(facts) = column_under_casts(operand).and_then(known) else { return UNKNOWN };
+            let found = facts.present() * (members.len() as f64 / facts.distinct.max(1.0)).min(1.0);
+            if *negated { facts.present() - found } else { found }
+        }
         Expr::IsNull { operand, negated } => {
             let nulls = column_under_casts(operand).and_then(known).map_or(NULLS, |facts| facts.nulls());
             if *negated { 1.0 - nulls } else { nulls }

@@ -131,18 +131,7 @@ pub fn of_aggregate_mut(aggregate: &mut Aggregate) -> impl Iterator<Item = &mut 
 
 /// Whether two expressions are written the same.
 pub fn same(left: &Expr, right: &Expr) -> bool {
-    fiber::charge(10);
-    match (left, right) {
-        (Expr::Column { position, data_type }, Expr::Column { position: other, data_type: other_type }) => {
-            position == other && data_type == other_type
-        }
-        _ if std::mem::discriminant(left) != std::mem::discriminant(right) => false,
-        _ => {
-            let (left, right) = (format!("{left:?}"), format!("{right:?}"));
-            fiber::charge(10 * (left.len() + right.len()));
-            left == right
-        }
-    }
+    left.is_same(right)
 }
 
 /// The parts of a condition that must all hold.

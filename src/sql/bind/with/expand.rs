@@ -21,6 +21,8 @@ use crate::{
 
 /// Operators that a correlated subquery counts for in the depth of a plan: at run time it nests a whole query.
 const SUBQUERY_DEPTH: usize = 8;
+/// How many times the relations of a correlated subquery count: it reads them again for each row.
+const SUBQUERY_RUNS: usize = 4;
 
 /// What is known of one subplan.
 #[derive(Clone, Copy, Default)]
@@ -159,7 +161,9 @@ impl Expansion<'_> {
             walk(expr, &mut |part| {
                 size.nodes = size.nodes.saturating_add(1);
                 if let Expr::Correlated { number, .. } = part {
-                    size.include(self.facts[*number].size, SUBQUERY_DEPTH);
+                    let of_run = self.facts[*number].size;
+                    let relations = of_run.relations.saturating_mul(SUBQUERY_RUNS);
+                    size.include(Size { relations, ..of_run }, SUBQUERY_DEPTH);
                 }
             });
         }
