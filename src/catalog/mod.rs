@@ -8,6 +8,7 @@
 //! used twice; every table's keyspace and schema exist. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
 mod descriptor;
+mod map;
 mod statistics;
 mod stored;
 
@@ -15,6 +16,7 @@ pub use descriptor::{Column, Database, Index, IndexColumn, Keyspace, PrimaryKey,
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 
+use map::Map;
 use stored::Header;
 
 use crate::{
@@ -22,10 +24,7 @@ use crate::{
     base::key,
     base::limits::PARTITIONS_PER_TABLET,
 };
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The system keyspace: one partition, on the first shard.
 pub const SYSTEM_KEYSPACE: KeyspaceId = KeyspaceId(1);
@@ -49,21 +48,23 @@ const FIRST_USER_OID: u32 = 16_384;
 /// The first storage of users' tables; those below are the system's own.
 pub const FIRST_USER_STORAGE: StorageId = StorageId(100);
 
-/// Everything that exists, at one version.
+/// Everything that exists, at one version. A copy takes constant time, and a change of it logarithmic time.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
     /// Counters and version, stored as a row of its own, so that two changes at once collide there.
     header: Header,
-    databases: BTreeMap<DatabaseId, Arc<Database>>,
-    schemas: BTreeMap<SchemaId, Arc<Schema>>,
-    keyspaces: BTreeMap<KeyspaceId, Arc<Keyspace>>,
-    tables: BTreeMap<TableId, Arc<Table>>,
+    databases: Map<DatabaseId, Arc<Database>>,
+    schemas: Map<SchemaId, Arc<Schema>>,
+    keyspaces: Map<KeyspaceId, Arc<Keyspace>>,
+    tables: Map<TableId, Arc<Table>>,
     /// Of tables that were analyzed.
-    statistics: BTreeMap<TableId, Arc<TableStatistics>>,
+    statistics: Map<TableId, Arc<TableStatistics>>,
     /// Derived: tables and their indexes by name.
-    relations: BTreeMap<SchemaId, BTreeMap<String, Relation>>,
+    relations: Map<SchemaId, Map<Arc<str>, Relation>>,
+    /// Derived: schemas by name.
+    schema_names: Map<DatabaseId, Map<Arc<str>, SchemaId>>,
     /// Derived: which table a storage belongs to.
-    storages: BTreeMap<StorageId, TableId>,
+    storages: Map<StorageId, TableId>,
 }
 
 /// What a relation name stands for.
@@ -109,7 +110,7 @@ impl Catalog {
         for (database, name, schema) in [(5, "postgres", 2200), (6, "distdb", 2201)] {
             let (id, schema) = (DatabaseId(database), SchemaId(schema));
             catalog.databases.insert(id, Arc::new(Database { id, name: name.into() }));
-            catalog.schemas.insert(schema, Arc::new(Schema { id: schema, database: id, name: "public".into() }));
+            catalog.put_schema(Schema { id: schema, database: id, name: "public".into() });
         }
         catalog
     }
@@ -151,6 +152,14 @@ impl Catalog {
         StorageId(self.header.next_storage)
     }
 
+    /// This catalog with the id counters of a copy that has drawn more ids; `None` if the copy has drawn none.
+    pub fn with_counters_of(&self, copy: &Catalog) -> Option<Catalog> {
+        let next_oid = self.header.next_oid.max(copy.header.next_oid);
+        let next_storage = self.header.next_storage.max(copy.header.next_storage);
+        let header = Header { next_oid, next_storage, ..self.header };
+        (header != self.header).then(|| Catalog { header, ..self.clone() })
+    }
+
     /// All databases.
     pub fn databases(&self) -> impl Iterator<Item = &Arc<Database>> {
         self.databases.values()
@@ -173,7 +182,7 @@ impl Catalog {
 
     /// A schema by name.
     pub fn resolve_schema(&self, database: DatabaseId, name: &str) -> Option<&Arc<Schema>> {
-        self.schemas(database).find(|schema| schema.name == name)
+        self.schemas.get(self.schema_names.get(&database)?.get(name)?)
     }
 
     /// A keyspace by id.
@@ -196,6 +205,18 @@ impl Catalog {
         self.tables.values()
     }
 
+    /// The tables of a schema, oldest first.
+    pub fn tables_of(&self, schema: SchemaId) -> Vec<TableId> {
+        let relations = self.relations.get(&schema).into_iter().flat_map(|names| names.values());
+        let tables = relations.filter_map(|relation| match relation {
+            Relation::Table(id) => Some(*id),
+            Relation::Index(..) => None,
+        });
+        let mut tables: Vec<TableId> = tables.collect();
+        tables.sort_unstable();
+        tables
+    }
+
     /// The table whose rows lie in a storage.
     pub fn table_of_storage(&self, storage: StorageId) -> Option<&Arc<Table>> {
         self.tables.get(self.storages.get(&storage)?)
@@ -203,7 +224,7 @@ impl Catalog {
 
     /// Whether a storage was a table's once and is none's any more. Of one that is newer than this catalog nobody can say so.
     pub fn is_gone(&self, storage: StorageId) -> bool {
-        (FIRST_USER_STORAGE..self.storages_end()).contains(&storage) && !self.storages.contains_key(&storage)
+        (FIRST_USER_STORAGE..self.storages_end()).contains(&storage) && self.storages.get(&storage).is_none()
     }
 
     /// What a name in a schema stands for.
@@ -275,15 +296,21 @@ impl Catalog {
 
     /// Adds or replaces a schema.
     pub fn put_schema(&mut self, schema: Schema) {
+        self.forget_schema(schema.id);
+        add_name(&mut self.schema_names, schema.database, &schema.name, schema.id);
         self.schemas.insert(schema.id, Arc::new(schema));
     }
 
     /// Removes a schema and its tables.
     pub fn remove_schema(&mut self, id: SchemaId) {
-        let tables: Vec<TableId> =
-            self.tables.values().filter(|table| table.schema == id).map(|table| table.id).collect();
-        tables.into_iter().for_each(|table| self.remove_table(table));
-        self.schemas.remove(&id);
+        self.tables_of(id).into_iter().for_each(|table| self.remove_table(table));
+        self.forget_schema(id);
+    }
+
+    fn forget_schema(&mut self, id: SchemaId) {
+        if let Some(schema) = self.schemas.remove(&id) {
+            remove_name(&mut self.schema_names, schema.database, &schema.name);
+        }
     }
 
     /// Adds or replaces a keyspace.
@@ -294,9 +321,8 @@ impl Catalog {
     /// Adds a table, or replaces the one with its id. The caller has seen to it that its names are free.
     pub fn put_table(&mut self, table: Table) {
         self.forget_table(table.id);
-        let names = self.relations.entry(table.schema).or_default();
         for (name, relation) in relations_of(&table) {
-            names.insert(name, relation);
+            add_name(&mut self.relations, table.schema, name, relation);
         }
         self.storages.insert(table.storage, table.id);
         self.tables.insert(table.id, Arc::new(table));
@@ -320,10 +346,8 @@ impl Catalog {
 
     fn forget_table(&mut self, id: TableId) {
         let Some(table) = self.tables.remove(&id) else { return };
-        if let Some(names) = self.relations.get_mut(&table.schema) {
-            relations_of(&table).for_each(|(name, _)| {
-                names.remove(&name);
-            });
+        for (name, _) in relations_of(&table) {
+            remove_name(&mut self.relations, table.schema, name);
         }
         self.storages.remove(&table.storage);
     }
@@ -335,8 +359,23 @@ pub fn system_tablet(catalog: &Catalog) -> TabletId {
 }
 
 /// The names a table takes in its schema.
-fn relations_of(table: &Table) -> impl Iterator<Item = (String, Relation)> + '_ {
-    let primary = table.primary_key.iter().map(|key| (key.name.clone(), Relation::Index(table.id, None)));
-    let indexes = table.indexes.iter().map(|index| (index.name.clone(), Relation::Index(table.id, Some(index.id))));
-    std::iter::once((table.name.clone(), Relation::Table(table.id))).chain(primary).chain(indexes)
+fn relations_of(table: &Table) -> impl Iterator<Item = (&str, Relation)> {
+    let primary = table.primary_key.iter().map(|key| (key.name.as_str(), Relation::Index(table.id, None)));
+    let indexes = table.indexes.iter().map(|index| (index.name.as_str(), Relation::Index(table.id, Some(index.id))));
+    std::iter::once((table.name.as_str(), Relation::Table(table.id))).chain(primary).chain(indexes)
+}
+
+fn add_name<Parent: Ord + Copy, T: Clone>(all: &mut Map<Parent, Map<Arc<str>, T>>, parent: Parent, name: &str, it: T) {
+    let mut names = all.remove(&parent).unwrap_or_default();
+    names.insert(name.into(), it);
+    all.insert(parent, names);
+}
+
+/// A parent without names has no entry, so that equal catalogs are equal whatever their history.
+fn remove_name<Parent: Ord + Copy, T: Clone>(all: &mut Map<Parent, Map<Arc<str>, T>>, parent: Parent, name: &str) {
+    let Some(mut names) = all.remove(&parent) else { return };
+    names.remove(name);
+    if names.iter().next().is_some() {
+        all.insert(parent, names);
+    }
 }

@@ -4,7 +4,7 @@
 //! MessagePack with field names, so that later versions may add fields. The header row (kind 0) is written by every
 //! change, so that of two concurrent changes the second one fails as a write conflict.
 
-use super::{Catalog, Database, Keyspace, SYSTEM_STORAGE, Schema, Table, TableStatistics};
+use super::{Catalog, Database, Keyspace, SYSTEM_STORAGE, Schema, Table, TableStatistics, map::Map};
 use crate::{
     base::{
         ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, TableId},
@@ -13,7 +13,7 @@ use crate::{
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 /// Counters of the catalog.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,20 +56,21 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     Ok(rows)
 }
 
-fn compare<Id: Ord, T: PartialEq + Serialize>(
+fn compare<Id: Ord + Clone, T: PartialEq + Serialize>(
     rows: &mut Vec<(Vec<u8>, Option<Vec<u8>>)>,
     kind: Kind,
-    old: &BTreeMap<Id, Arc<T>>,
-    new: &BTreeMap<Id, Arc<T>>,
+    old: &Map<Id, Arc<T>>,
+    new: &Map<Id, Arc<T>>,
     number: impl Fn(&Id) -> u32,
 ) -> Result<()> {
-    for (id, object) in new {
-        let same = old.get(id).is_some_and(|before| Arc::ptr_eq(before, object) || before == object);
+    let [old, new] = old.unshared(new);
+    for (&id, &object) in &new {
+        let same = old.get(id).is_some_and(|&before| Arc::ptr_eq(before, object) || before == object);
         if !same {
             rows.push((row_key(kind, number(id)), Some(encode(object.as_ref())?)));
         }
     }
-    for id in old.keys().filter(|id| !new.contains_key(id)) {
+    for id in old.into_keys().filter(|id| !new.contains_key(id)) {
         rows.push((row_key(kind, number(id)), None));
     }
     Ok(())

@@ -11,7 +11,7 @@
 
 use super::{
     Core,
-    ddl::{commit_definition, unfence},
+    ddl::{commit_definition, undo_definition, undo_definition_to_savepoint, unfence},
     insert::{all, all_answers},
     session::Session,
     transaction::Transaction,
@@ -110,18 +110,12 @@ async fn let_go(core: &Rc<Core>, transaction: &mut Transaction) {
         transaction.writers.clear();
         transaction.touched.clear();
         decide(core, id, &shards, Decision::Abort, true).await;
-        transaction.definition = None;
-        if !std::mem::take(&mut transaction.fences).is_empty() {
-            unfence(core, id, None).await;
-        }
-        return;
+        return undo_definition(core, transaction).await;
     };
-    if transaction.definition.is_some() || shards.is_empty() {
-        return;
-    }
     let statements = savepoint.statement..=transaction.statement;
-    if let Err(error) = transaction.take_back(core, statements, false).await {
-        tracing::warn!(%error, "writes of a failed statement stay until their transaction ends");
+    match transaction.take_back(core, statements, false).await {
+        Ok(()) => undo_definition_to_savepoint(core, transaction).await,
+        Err(error) => tracing::warn!(%error, "writes of a failed statement stay until their transaction ends"),
     }
 }
 
@@ -300,11 +294,9 @@ pub(super) fn every_tablet(core: &Core) -> Vec<TabletId> {
 }
 
 /// Takes a transaction's writes and fences back.
-pub(super) async fn roll_back(core: &Rc<Core>, transaction: Transaction) {
+pub(super) async fn roll_back(core: &Rc<Core>, mut transaction: Transaction) {
     decide(core, transaction.id, &transaction.known_at(), Decision::Abort, true).await;
-    if !transaction.fences.is_empty() {
-        unfence(core, transaction.id, None).await;
-    }
+    undo_definition(core, &mut transaction).await;
 }
 
 /// A session ended with its transaction open: it is rolled back in the background.

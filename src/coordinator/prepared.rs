@@ -1,7 +1,7 @@
-//! A prepared statement: its text, its syntax tree, and its plan, which is made again when the search path or a table it uses has
+//! A prepared statement: its text, its syntax tree, and its plan, which is made again when the search path or the catalog has
 //! changed.
 
-use super::{admit::Retained, live::Live, newer::Newer, session::Session};
+use super::{admit::Retained, ddl::CatalogStamp, live::Live, newer::Newer, session::Session};
 use crate::{
     base::{
         sqlstate::SqlState,
@@ -49,7 +49,7 @@ struct Plan {
     statement: Arc<Statement>,
     /// What it was planned for.
     search_path: Rc<[String]>,
-    catalog_version: u64,
+    catalog: CatalogStamp,
     /// Indexes that it leaves aside.
     newer: Newer,
 }
@@ -170,23 +170,11 @@ impl Prepared {
     }
 
     fn cached(&self, session: &Session) -> Option<Arc<Statement>> {
-        let catalog = session.catalog();
-        let in_definition = session.transaction.as_ref().is_some_and(|open| open.definition.is_some());
-        let mut plan = self.plan.borrow_mut();
-        if plan.newer != session.newer() || plan.search_path != *session.settings.search_path() {
-            return None;
-        }
-        if plan.catalog_version == catalog.version() && !in_definition {
-            return Some(plan.statement.clone());
-        }
-        let same = !plan.statement.dependencies.is_empty()
-            && matches!(plan.statement.body, Body::Query(_) | Body::Insert { .. } | Body::PointRead { .. })
-            && is_current(&plan, &catalog);
-        if !same {
-            return None;
-        }
-        plan.catalog_version = catalog.version();
-        Some(plan.statement.clone())
+        let plan = self.plan.borrow();
+        let is_valid = plan.catalog == CatalogStamp::of(&session.catalog(), session.transaction.as_ref())
+            && plan.newer == session.newer()
+            && plan.search_path == *session.settings.search_path();
+        is_valid.then(|| plan.statement.clone())
     }
 
     async fn replan(&self, session: &Session) -> Result<Arc<Statement>> {
@@ -196,11 +184,10 @@ impl Prepared {
             if !self.forwards {
                 check_types(&plan.statement.fields, &self.fields)?;
             }
-            // Planning yields, so the catalog may have changed since it began.
-            let is_fresh = plan.catalog_version == session.catalog().version();
-            let fresh = is_fresh.then(|| plan.statement.clone());
+            // Planning yields, so others may have changed the catalog since it began.
+            let fresh = plan.can_run_once(session).then(|| plan.statement.clone());
             *self.plan.borrow_mut() = plan;
-            if let Some(statement) = fresh.or_else(|| self.cached(session)) {
+            if let Some(statement) = fresh {
                 return Ok(statement);
             }
         }
@@ -210,6 +197,14 @@ impl Prepared {
 }
 
 impl Plan {
+    /// Whether a plan that was just made can serve the statement that it was made for. A change of other tables that was
+    /// committed meanwhile counts as coming after that statement.
+    fn can_run_once(&self, session: &Session) -> bool {
+        let catalog = session.catalog();
+        let is_unchanged = |&(id, version): &(_, u32)| catalog.table(id).is_some_and(|table| table.version == version);
+        self.statement.dependencies.iter().all(is_unchanged)
+    }
+
     /// Binds and plans.
     async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>], style: &Style) -> Result<Plan> {
         let (catalog, newer) = (session.catalog(), session.newer());
@@ -218,7 +213,7 @@ impl Plan {
         Ok(Plan {
             statement: session.preemptible(work).await?,
             search_path: session.settings.search_path().clone(),
-            catalog_version: catalog.version(),
+            catalog: CatalogStamp::of(&catalog, session.transaction.as_ref()),
             newer,
         })
     }
@@ -242,17 +237,6 @@ fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {
     }
     Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
         .with_hint("Prepare the statement again."))
-}
-
-/// Whether every table the statement was planned with is as it was then, and no more is known about it.
-fn is_current(plan: &Plan, catalog: &Catalog) -> bool {
-    let current = |&(table, version): &(_, u32)| {
-        catalog.table(table).is_some_and(|table| {
-            let known = catalog.statistics(table).map_or(0, |found| found.version);
-            table.version == version && known <= plan.catalog_version
-        })
-    };
-    plan.statement.dependencies.iter().all(current)
 }
 
 fn declared_type(oid: u32) -> Option<DataType> {

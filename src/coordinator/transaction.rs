@@ -14,7 +14,12 @@ use crate::{
     error::Result,
     shard::{Begun, Request, Snapshot},
 };
-use std::{collections::BTreeSet, ops::RangeInclusive, rc::Rc, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+    rc::Rc,
+    sync::Arc,
+};
 
 /// An open transaction.
 pub struct Transaction {
@@ -41,8 +46,9 @@ pub struct Transaction {
     pub earlier_runs: Option<RangeInclusive<u32>>,
     pub savepoints: Vec<Savepoint>,
     pub definition: Option<Definition>,
-    /// Tables fenced on every shard against other writers; includes those made in this transaction.
-    pub fences: BTreeSet<TableId>,
+    /// Tables fenced on every shard against other writers, each with the statement that took the fence; includes those made in
+    /// this transaction.
+    pub fences: BTreeMap<TableId, u32>,
     /// What now() says, in microseconds since the Unix epoch.
     pub started_micros: i64,
 }
@@ -86,7 +92,7 @@ impl Transaction {
             earlier_runs: None,
             savepoints: Vec::new(),
             definition: None,
-            fences: BTreeSet::new(),
+            fences: BTreeMap::new(),
             started_micros,
         }
     }
@@ -98,7 +104,12 @@ impl Transaction {
 
     /// Whether this transaction alone may write a table now.
     pub fn has_fenced(&self, table: TableId) -> bool {
-        self.fences.contains(&table)
+        self.fences.contains_key(&table)
+    }
+
+    /// The running statement has taken a table's fence, or has made the table.
+    pub fn note_fence(&mut self, table: TableId) {
+        self.fences.insert(table, self.statement);
     }
 
     /// Every shard that may know the transaction.
@@ -118,14 +129,5 @@ impl Transaction {
     /// Position of the newest savepoint of a name.
     pub fn savepoint(&self, name: &str) -> Option<usize> {
         self.savepoints.iter().rposition(|savepoint| savepoint.name == name)
-    }
-
-    /// Goes back to the catalog of a savepoint. Fences stay until the end.
-    pub fn undo_definition(&mut self, saved: Option<Definition>) {
-        let Some(definition) = &mut self.definition else { return };
-        match saved {
-            Some(saved) => definition.current = saved.current,
-            None => definition.current = definition.base.clone(),
-        }
     }
 }

@@ -199,14 +199,14 @@ impl Session {
         let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
         transaction.savepoints.truncate(position + 1);
         let savepoint = &transaction.savepoints[position];
-        let (statement, portals, definition) = (savepoint.statement, savepoint.portals, savepoint.definition.clone());
+        let (statement, portals) = (savepoint.statement, savepoint.portals);
         self.portals.remove_since(portals);
         self.settings.roll_back_to(position + 1);
         let transaction = self.open_transaction();
         transaction.take_back(&core, statement..=transaction.statement, false).await?;
         // What was read under the locks that are given back may change from here on.
         transaction.reads.give_up();
-        transaction.undo_definition(definition);
+        super::ddl::undo_definition_to_savepoint(&core, transaction).await;
         transaction.failed = false;
         Ok(())
     }

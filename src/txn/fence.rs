@@ -211,7 +211,7 @@ impl Transactions {
         while let Some(obstacle) = self.check_tables(Some(writer.transaction), tables)? {
             self.wait_for(writer, obstacle).await?;
         }
-        writer.open(&mut self.0.state.borrow_mut())?.use_tables(tables);
+        writer.open(&mut self.0.state.borrow_mut())?.use_tables(tables, writer.statement);
         Ok(())
     }
 
@@ -315,13 +315,13 @@ impl Transactions {
     }
 
     /// The second step: the holders of the table, on whatever core they are, write on. Those that waited for the fence look
-    /// again.
+    /// again. Holders that an earlier call named and this one does not are kept out from now on.
     pub fn let_finish(&self, table: TableId, transaction: TransactionId, finishing: &[TransactionId]) {
         let mut state = self.0.state.borrow_mut();
         let Some(fence) = state.fences.standing.get_mut(&table).filter(|fence| fence.owner == transaction) else {
             return;
         };
-        fence.holders.extend(finishing);
+        fence.holders = finishing.iter().copied().collect();
         std::mem::take(&mut fence.gone).open();
         // Before anybody who waits for them enters edges of its own.
         let freed = |waiter: &&Rc<Waiter>| waiter.table == table && finishing.contains(&waiter.transaction);

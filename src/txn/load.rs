@@ -150,7 +150,6 @@ impl Transactions {
         if self.0.journal.is_replicated() {
             // What goes past the journal goes past the replicas.
             self.admit(writer, tables).await?;
-            writer.open(&mut self.0.state.borrow_mut())?.use_tables(tables);
             return self.write_pack(writer, &pack).await;
         }
         let transaction = writer.transaction;

@@ -1,9 +1,9 @@
 //! Who may write which key: one transaction at a time, the others in the order they came.
 //!
 //! A transaction takes a key's lock with its first write of it, or ahead of the read that an UPDATE begins with, and keeps it
-//! until its commit has its place in the log, until it rolls back, or until the write is rolled back to a savepoint. Waiters
-//! queue; the lock is handed to the first of them directly, so nobody overtakes. Locks are kept by 64-bit hashes of keys: two
-//! keys that collide make somebody wait without need.
+//! until its commit has its place in the log, until it rolls back, until the write is rolled back to a savepoint, or until
+//! the UPDATE has found nothing to change. Waiters queue; the lock is handed to the first of them directly, so nobody
+//! overtakes. Locks are kept by 64-bit hashes of keys: two keys that collide make somebody wait without need.
 //!
 //! What it does not do: locks lie in memory and are lost in a crash, with all the transactions that held them. They spare
 //! transactions a conflict; that none is missed rests on the versions in the tree, the pending commits and the dooming of

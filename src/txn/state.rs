@@ -28,7 +28,7 @@ use crate::{
 use std::{
     cell::Cell,
     collections::{BTreeMap, VecDeque},
-    ops::Bound,
+    ops::{Bound, RangeInclusive},
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -63,6 +63,8 @@ pub struct Open {
     pub written: Written,
     /// Tables its writes were planned with.
     pub tables: Vec<TableUse>,
+    /// For each of `tables`, the first and the last statement that wrote to it.
+    table_statements: Vec<(u32, u32)>,
     /// A key of it that was committed by somebody who takes no locks, and whether that left a live version.
     pub doomed: Option<(Vec<u8>, bool)>,
     /// When it was last used.
@@ -71,7 +73,7 @@ pub struct Open {
     pub has_session: bool,
     /// See [`Transactions::is_confirmed`](super::Transactions::is_confirmed).
     pub is_confirmed: bool,
-    /// Opens when it is not open any more, if somebody wants to know.
+    /// Opens when it is not open any more or has released a table, if somebody wants to know.
     pub ended: Option<Gate>,
 }
 
@@ -249,6 +251,7 @@ impl Open {
             waits: Vec::new(),
             written: Written::default(),
             tables: Vec::new(),
+            table_statements: Vec::new(),
             doomed: None,
             used: now,
             has_session: true,
@@ -264,11 +267,29 @@ impl Open {
     }
 
     /// Remembers the tables that writes were planned with.
-    pub fn use_tables(&mut self, tables: &[TableUse]) {
+    pub fn use_tables(&mut self, tables: &[TableUse], statement: u32) {
         for table in tables {
-            if !self.tables.contains(table) {
-                self.tables.push(*table);
+            match self.tables.iter().zip(&mut self.table_statements).find(|(used, _)| *used == table) {
+                Some((_, (first, last))) => (*first, *last) = (statement.min(*first), statement.max(*last)),
+                None => {
+                    self.tables.push(*table);
+                    self.table_statements.push((statement, statement));
+                }
             }
+        }
+    }
+
+    /// Releases the tables that only these statements wrote to, and wakes those who wait to change one.
+    pub fn release_tables(&mut self, statements: &RangeInclusive<u32>) {
+        let is_kept = |(first, last): &(u32, u32)| !statements.contains(first) || !statements.contains(last);
+        if self.table_statements.iter().all(is_kept) {
+            return;
+        }
+        let mut kept = self.table_statements.iter().map(is_kept);
+        self.tables.retain(|_| kept.next().unwrap_or(true));
+        self.table_statements.retain(is_kept);
+        if let Some(ended) = self.ended.take() {
+            ended.open();
         }
     }
 }

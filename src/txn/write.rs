@@ -306,12 +306,27 @@ impl Transactions {
         }
         state.fences.end_statements(transaction, *statements.end());
         if !keep_locks {
+            open.release_tables(&statements);
             let kept: HashSet<u64> = open.buffer.keys().map(key_hash).collect();
             let (keep, release) = mem::take(&mut open.claims).into_iter().partition(|claim| kept.contains(claim));
             open.claims = keep;
             state.release(release, transaction);
         }
         self.settle_waits();
+    }
+
+    /// Releases the lock that [`Transactions::lock`] took ahead of a write that did not follow, unless an earlier statement
+    /// has written the key.
+    pub fn unlock(&self, writer: &Writer, key: &[u8]) {
+        let mut state = self.0.state.borrow_mut();
+        let Ok(open) = writer.open(&mut state) else { return };
+        let hash = key_hash(key);
+        if open.buffer.newest(key) == Own::Nothing
+            && let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash)
+        {
+            open.claims.swap_remove(claim);
+            state.release(vec![hash], writer.transaction);
+        }
     }
 
     /// Ends a transaction that may have writes here, now or on their way by way of another core: those come too late.

@@ -24,7 +24,7 @@ use crate::{
 use std::collections::BTreeSet;
 
 /// The fence that serialises changes of the catalog: no table has this id.
-const CATALOG_FENCE: TableId = TableId(0);
+pub(super) const CATALOG_FENCE: TableId = TableId(0);
 
 impl Session {
     /// Waits until no other transaction that has written to the table is open; others wait from now on until this one ends.
@@ -43,10 +43,11 @@ impl Session {
         let patience = self.settings.limits().lock;
         let transaction = self.open_transaction();
         let id = transaction.id;
-        // Before it is asked for: also the end of a session that does not wait for the answer gives it back.
-        if !transaction.fences.insert(table) {
+        if transaction.has_fenced(table) {
             return Ok(());
         }
+        // Before it is asked for: also the end of a session that does not wait for the answer gives it back.
+        transaction.note_fence(table);
         let cancel = self.cancel.clone();
         let taking = cancel.race(take(&core, table, id, tablets));
         let taken = match patience {
@@ -82,15 +83,26 @@ async fn take(core: &Core, table: TableId, transaction: TransactionId, tablets: 
         }
     }
     if !holders.is_empty() {
-        let request = || Request::LetFinish { table, transaction, holders: holders.iter().copied().collect() };
-        all(tablets.iter().map(|&tablet| core.shard.call(tablet, request())).collect()).await?;
-    }
-    // Each holder has ended on the core where it was found after the first round. It may have gone on to others before, and
-    // is perhaps still committing there: these it leaves before the second is through.
-    for _ in 0..if holders.is_empty() { 1 } else { 2 } {
+        let_finish(core, table, transaction, tablets, &holders).await?;
         drain(core, table, transaction, tablets).await?;
+        // A holder that has released the table by rolling back to a savepoint is still open, and must not come back.
+        let_finish(core, table, transaction, tablets, &BTreeSet::new()).await?;
     }
-    Ok(())
+    // Each holder has left the core where it was found by now. It may have gone on to others before, and is perhaps still
+    // committing there.
+    drain(core, table, transaction, tablets).await
+}
+
+/// Sets who may write to the table on these tablets in spite of the fence.
+async fn let_finish(
+    core: &Core,
+    table: TableId,
+    transaction: TransactionId,
+    tablets: &[TabletId],
+    holders: &BTreeSet<TransactionId>,
+) -> Result<()> {
+    let request = || Request::LetFinish { table, transaction, holders: holders.iter().copied().collect() };
+    all(tablets.iter().map(|&tablet| core.shard.call(tablet, request())).collect()).await.map(drop)
 }
 
 /// Waits until nobody else writes to the table on these tablets. Fails if the fence does not stand on one.
@@ -103,7 +115,7 @@ async fn drain(core: &Core, table: TableId, transaction: TransactionId, tablets:
 /// another leader since has lost the fence.
 pub(super) async fn check_fences(core: &Core, transaction: &Transaction, before: &Catalog) -> Result<()> {
     let tablets = every_tablet(core);
-    for table in transaction.fences.iter().copied().filter(|table| before.table(*table).is_some()) {
+    for table in transaction.fences.keys().copied().filter(|table| before.table(*table).is_some()) {
         drain(core, table, transaction.id, &tablets).await.map_err(|error| error.with_effect(Effect::NotDone))?;
     }
     Ok(())
@@ -124,7 +136,6 @@ fn lock_timeout() -> Error {
 
 /// The existing tables that a statement changes.
 pub(super) fn tables_changed(define: &Define, catalog: &Catalog, own: crate::base::ids::DatabaseId) -> Vec<TableId> {
-    let in_schema = |schema| catalog.tables().filter(move |table| table.schema == schema).map(|table| table.id);
     let mut tables: Vec<TableId> = match define {
         Define::CreateDatabase { .. }
         | Define::CreateSchema { .. }
@@ -133,11 +144,11 @@ pub(super) fn tables_changed(define: &Define, catalog: &Catalog, own: crate::bas
         Define::DropDatabase { name, .. } => {
             let database = catalog.database(name).filter(|database| database.id != own);
             let schemas = database.into_iter().flat_map(|database| catalog.schemas(database.id));
-            schemas.flat_map(|schema| in_schema(schema.id)).collect()
+            schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
         }
         Define::DropSchema { names, .. } => {
             let schemas = names.iter().filter_map(|name| catalog.resolve_schema(own, name));
-            schemas.flat_map(|schema| in_schema(schema.id)).collect()
+            schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
         }
         Define::DropTable { tables, .. } | Define::Truncate { tables } => tables.clone(),
         Define::CreateIndex(create) => vec![create.table],

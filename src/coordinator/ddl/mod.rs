@@ -12,10 +12,14 @@ mod fence;
 mod fill;
 mod index;
 mod schema;
+mod stamp;
 mod table;
+mod undo;
 
 pub(super) use end::commit_definition;
 pub(super) use fence::unfence;
+pub(super) use stamp::CatalogStamp;
+pub(super) use undo::{undo_definition, undo_definition_to_savepoint};
 
 use super::{prepared::Prepared, session::Session, transaction::Definition};
 use crate::{
@@ -65,6 +69,8 @@ impl Session {
             let define = as_define(&statement)?;
             self.check_writable(tag_of(define))?;
             let tables = fence::tables_changed(define, &catalog, self.database);
+            // Fences carry the number of their statement, by which a savepoint tells those that came after it.
+            self.begin_statement();
             for &table in &tables {
                 self.fence(table).await?;
             }
@@ -76,7 +82,7 @@ impl Session {
             }
             if current.tablets() != catalog.tablets() {
                 // Those that have come since have no fence yet.
-                self.open_transaction().fences.retain(|fenced| !tables.contains(fenced));
+                self.open_transaction().fences.retain(|fenced, _| !tables.contains(fenced));
             }
         }
     }

@@ -43,7 +43,7 @@ impl Session {
         }
         let schemas: Vec<SchemaId> = self.catalog().schemas(database).map(|schema| schema.id).collect();
         for schema in schemas {
-            let tables = self.tables_of(schema);
+            let tables = self.catalog().tables_of(schema);
             self.drop_tables(&tables, &[]).await?;
         }
         self.catalog_mut()?.remove_database(database);
@@ -81,7 +81,7 @@ impl Session {
                 }
                 return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, message));
             };
-            let tables = self.tables_of(schema);
+            let tables = self.catalog().tables_of(schema);
             if !tables.is_empty() && !cascade {
                 let message = format!("cannot drop schema {name} because other objects depend on it");
                 let error = Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message);
@@ -115,11 +115,6 @@ impl Session {
             lines.push(format!("and {} other objects", tables.len() - LISTED_MAX));
         }
         lines.join("\n")
-    }
-
-    fn tables_of(&self, schema: SchemaId) -> Vec<TableId> {
-        let catalog = self.catalog();
-        catalog.tables().filter(|table| table.schema == schema).map(|table| table.id).collect()
     }
 
     /// What PostgreSQL does not do in a transaction block.

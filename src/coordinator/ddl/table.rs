@@ -55,7 +55,7 @@ impl Session {
             table.indexes.push(Index { constraint: true, ..index });
         }
         self.catalog_mut()?.put_table(table);
-        self.open_transaction().fences.insert(id);
+        self.open_transaction().note_fence(id);
         Ok(())
     }
 

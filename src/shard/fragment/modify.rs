@@ -55,6 +55,8 @@ pub struct Modifier {
     pending: Pending,
     summary: Summary,
     remote_bytes: usize,
+    /// The key that was locked before its row was read.
+    locked: Option<Vec<u8>>,
     /// The summary was taken: the coordinator knows of everything.
     told: bool,
 }
@@ -86,6 +88,7 @@ impl Modifier {
             pending: Pending::default(),
             summary,
             remote_bytes: 0,
+            locked: None,
             told: false,
         })
     }
@@ -97,6 +100,7 @@ impl Modifier {
         let locked = transactions.lock(&self.writer, key, self.view.snapshot, self.modify.may_move).await;
         let snapshot = locked.map_err(|failure| self.tablet.error(failure))?;
         self.summary.locked = true;
+        self.locked = Some(key.to_vec());
         if snapshot != self.view.snapshot {
             self.summary.moved = Some(snapshot);
             self.view.snapshot = snapshot;
@@ -252,8 +256,11 @@ impl Modifier {
         Ok(())
     }
 
-    /// What was changed, after the end.
+    /// What was changed, after the end. A row that was locked and then left alone is released.
     pub fn take_summary(&mut self) -> Summary {
+        if let Some(key) = self.locked.take().filter(|_| self.summary.rows == 0) {
+            self.tablet.transactions.unlock(&self.writer, &key);
+        }
         self.told = true;
         std::mem::take(&mut self.summary)
     }
