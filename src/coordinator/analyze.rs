@@ -5,7 +5,7 @@
 
 use super::{Core, run::READ_TRIES_MAX, session::Session};
 use crate::{
-    base::{ids::ColumnId, sqlstate::SqlState},
+    base::{ids::ColumnId, limits::SIZE_SAMPLES_MAX, sqlstate::SqlState},
     catalog::{Catalog, ColumnStatistics, Table, TableStatistics},
     error::{Error, Result},
     sql::{
@@ -57,6 +57,32 @@ impl Session {
         let catalog = self.catalog_mut()?;
         found.into_iter().for_each(|found| store(catalog, found, gathered_micros));
         Ok(())
+    }
+
+    /// A copy of the catalog whose statistics give the present sizes of tables. Known statistics are scaled by the rows written
+    /// since. The newest tables without any are sampled; automatic ANALYZE soon reaches those that have more than a few rows.
+    pub(super) async fn catalog_with_sizes(&mut self) -> Result<Catalog> {
+        super::live::tell_now(&self.core).await?;
+        let current = self.catalog();
+        let mut sized = Catalog::clone(&current);
+        // A node of a cluster counts only the writes to the tablets that it leads.
+        let counts_all =
+            self.core.shard.nodes().is_none() && self.transaction.as_ref().is_none_or(|it| it.writers.is_empty());
+        let mut unknown = Vec::new();
+        for table in current.tables() {
+            let rows = self.core.live.rows(&current, table);
+            match (current.statistics(table).filter(|known| known.rows > 0.0), rows) {
+                (Some(known), Some(rows)) if rows != known.rows => {
+                    sized.put_statistics(TableStatistics { rows, ..TableStatistics::clone(known) });
+                }
+                (None, _) if !counts_all || rows.is_some_and(|rows| rows > 0.0) => unknown.push(table),
+                _ => {}
+            }
+        }
+        for table in unknown.into_iter().rev().take(SIZE_SAMPLES_MAX) {
+            store(&mut sized, self.look_at(table, &[]).await?, 0);
+        }
+        Ok(sized)
     }
 
     /// Reads a table, and again if a part of it got another leader meanwhile, unless a client's own transaction is under way.

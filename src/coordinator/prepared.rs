@@ -283,7 +283,7 @@ impl Session {
         })
     }
 
-    fn with_bind_context<T>(
+    pub(super) fn with_bind_context<T>(
         &self,
         catalog: &Catalog,
         style: &Style,

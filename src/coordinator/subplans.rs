@@ -34,7 +34,12 @@ impl Session {
         statement: &Statement,
         parameters: Vec<Value>,
     ) -> Result<Arc<Context>> {
+        // Boxed: every statement would need room for it.
+        let sized = if statement.reads_sizes { Some(Box::pin(self.catalog_with_sizes()).await?) } else { None };
         let mut context = self.context(parameters);
+        if let Some(catalog) = sized {
+            Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
+        }
         if statement.subplans.iter().any(|subplan| subplan.runs == SubplanRuns::PerRow) {
             Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
         }

@@ -3,6 +3,7 @@
 use crate::{
     base::{
         ids::{SchemaId, TableId},
+        sqlstate::SqlState,
         types::DataType,
     },
     catalog::IndexColumn,
@@ -30,6 +31,12 @@ pub enum Define {
     CreateTable(CreateTable),
     DropTable {
         tables: Vec<TableId>,
+        missing: Vec<String>,
+    },
+    /// DROP … IF EXISTS of a kind of relation that cannot exist, such as a view.
+    DropAbsent {
+        tag: &'static str,
+        kind: String,
         missing: Vec<String>,
     },
     Truncate {
@@ -82,16 +89,15 @@ pub struct ColumnDefinition {
     pub name: String,
     pub data_type: DataType,
     pub not_null: bool,
-    /// Canonical SQL text of the default, and for ADD COLUMN its value now (for rows that exist).
+    /// SQL text of the default. Its literals are read when the statement runs.
     pub default: Option<String>,
 }
 
-/// One action of ALTER TABLE.
+/// One action of ALTER TABLE. Positions are those of the table as the actions before it leave it.
 #[derive(Clone, Debug)]
 pub enum AlterTable {
     AddColumn {
         column: ColumnDefinition,
-        if_not_exists: bool,
     },
     DropColumn {
         position: usize,
@@ -122,6 +128,9 @@ pub enum AlterTable {
         position: usize,
         not_null: bool,
     },
-    /// Accepted without effect (storage parameters, OWNER TO).
-    Nothing,
+    /// IF EXISTS or IF NOT EXISTS has found nothing to do.
+    Skip {
+        state: SqlState,
+        notice: String,
+    },
 }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 /// Binds, optimizes and plans a statement. `parameter_types` are those that the client declared.
 pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Option<DataType>]) -> Result<Statement> {
-    let BoundStatement { mut bound, parameters, mut subplans, dependencies } =
+    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
         let known = bind.statistics;
@@ -33,7 +33,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
             Subplan { plan, kind: bound.kind, runs: bound.runs, is_volatile: bound.is_volatile, estimate }
         };
         let subplans: Arc<[Subplan]> = subplans.into_iter().map(plan).collect();
-        let whole = Whole { parameters, subplans, dependencies };
+        let whole = Whole { parameters, subplans, dependencies, reads_sizes };
         whole.statement(bound, known)
     })
 }
@@ -44,13 +44,14 @@ struct Whole {
     parameters: Vec<DataType>,
     subplans: Arc<[Subplan]>,
     dependencies: Vec<(crate::base::ids::TableId, u32)>,
+    reads_sizes: bool,
 }
 
 impl Whole {
     fn statement(self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let (body, fields, estimate) = self.body(bound, known)?;
-        let Whole { parameters, subplans, dependencies } = self;
-        Ok(Statement { body, parameters, fields, dependencies, subplans, estimate })
+        let Whole { parameters, subplans, dependencies, reads_sizes } = self;
+        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, subplans, estimate })
     }
 
     fn body(&self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {

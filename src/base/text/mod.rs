@@ -36,6 +36,10 @@ pub fn parse(text: &str, data_type: DataType) -> Result<Value> {
 
 /// Reads a value.
 pub fn parse_with(text: &str, data_type: DataType, style: &Style) -> Result<Value> {
+    if data_type.is_vector() {
+        let values = text.split_ascii_whitespace().map(|item| parse_with(item, data_type.element(), style));
+        return Ok(Value::vector(values.collect::<Result<_>>()?));
+    }
     if data_type.array {
         let element = data_type.element();
         let array = array::parse(text, style.array_nulls, |item| parse_with(item, element, style))?;
@@ -102,6 +106,12 @@ pub fn write_with(value: &Value, data_type: DataType, style: &Style, out: &mut V
         Value::Timestamp(micros) => format::write_timestamp(*micros, out),
         Value::Timestamptz(micros) => format::write_timestamptz(*micros, &style.zone, out),
         Value::Interval(interval) => format::write_interval(*interval, style.interval, out),
+        Value::Array(array) if data_type.is_vector() => {
+            for (position, value) in array.values.iter().enumerate() {
+                out.extend((position > 0).then_some(b' '));
+                write_with(value, data_type.element(), style, out);
+            }
+        }
         Value::Array(values) => {
             let element = data_type.element();
             array::write(values, out, |value, out| write_with(value, element, style, out));

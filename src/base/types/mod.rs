@@ -73,7 +73,27 @@ impl DataType {
     pub const fn array_of(kind: TypeKind) -> DataType {
         DataType { kind, array: true, modifier: -1 }
     }
+
+    /// `int2vector` or `oidvector`. They are arrays to every operator and function, and differ in their oid and their text.
+    pub(crate) const fn vector_of(kind: TypeKind) -> DataType {
+        DataType { kind, array: true, modifier: VECTOR_MODIFIER }
+    }
+
+    /// Whether it is one of [`DataType::vector_of`].
+    pub(crate) fn is_vector(&self) -> bool {
+        self.array && self.modifier == VECTOR_MODIFIER
+    }
+
+    /// The modifier as clients are told it.
+    pub(crate) fn shown_modifier(&self) -> i32 {
+        if self.is_vector() { -1 } else { self.modifier }
+    }
 }
+
+/// Marks an array type as a vector; PostgreSQL has no modifier below -1.
+const VECTOR_MODIFIER: i32 = -2;
+const INT2_VECTOR_OID: u32 = 22;
+const OID_VECTOR_OID: u32 = 30;
 
 /// What PostgreSQL's `pg_type` knows of a kind, in one row.
 struct Facts {
@@ -255,13 +275,20 @@ impl DataType {
 
     /// Object id of the type.
     pub fn oid(&self) -> u32 {
-        if self.array { self.kind.array_oid() } else { self.kind.oid() }
+        match self.kind {
+            TypeKind::Int2 if self.is_vector() => INT2_VECTOR_OID,
+            TypeKind::Oid if self.is_vector() => OID_VECTOR_OID,
+            kind if self.array => kind.array_oid(),
+            kind => kind.oid(),
+        }
     }
 
     /// The type of an object id, without a modifier.
     pub fn from_oid(oid: u32) -> Option<DataType> {
         FACTS.iter().find_map(|facts| match oid {
             0 => None,
+            INT2_VECTOR_OID => Some(DataType::vector_of(TypeKind::Int2)),
+            OID_VECTOR_OID => Some(DataType::vector_of(TypeKind::Oid)),
             _ if facts.oid == oid => Some(DataType::of(facts.kind)),
             _ if facts.array_oid == oid => Some(DataType::array_of(facts.kind)),
             _ => None,
@@ -285,12 +312,16 @@ impl DataType {
 
     /// The type of the elements of an array; of anything else, the type itself.
     pub fn element(&self) -> DataType {
-        DataType { array: false, ..*self }
+        DataType { kind: self.kind, array: false, modifier: self.shown_modifier() }
     }
 
     /// `typname`: `int4`, `_int4`.
     pub fn catalog_name(&self) -> String {
-        if self.array { format!("_{}", self.kind.name()) } else { self.kind.name().to_owned() }
+        match self.kind.name() {
+            name if self.is_vector() => format!("{name}vector"),
+            name if self.array => format!("_{name}"),
+            name => name.to_owned(),
+        }
     }
 }
 

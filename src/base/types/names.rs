@@ -147,6 +147,9 @@ pub fn format_modifier(data_type: DataType) -> String {
 /// As `format_type` shows it: `timestamp(3) with time zone`, `character varying(20)[]`.
 impl fmt::Display for DataType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.is_vector() {
+            return f.write_str(&self.catalog_name());
+        }
         let shown = self.kind.shown();
         let modifier = format_modifier(*self);
         match self.kind {

@@ -77,6 +77,13 @@ impl Value {
         Value::Array(Arc::new(Array::from_values(values)))
     }
 
+    /// An `int2vector` or `oidvector`: an array whose first subscript is 0.
+    pub(crate) fn vector(values: Vec<Value>) -> Value {
+        let mut array = Array::from_values(values);
+        array.dimensions.iter_mut().for_each(|(_, lower)| *lower = 0);
+        Value::Array(Arc::new(array))
+    }
+
     pub fn is_null(&self) -> bool {
         matches!(self, Value::Null)
     }

@@ -8,7 +8,6 @@ use super::{relation_exists, table::plain_part};
 use crate::{
     base::{
         ids::{ColumnId, IndexId, TableId},
-        limits,
         sqlstate::SqlState,
         value::Value,
     },
@@ -25,15 +24,12 @@ use std::sync::Arc;
 
 impl Session {
     pub(super) async fn alter_table(&mut self, id: TableId, actions: &[AlterTable]) -> Result<()> {
-        if actions.iter().all(|action| matches!(action, AlterTable::Nothing)) {
-            return Ok(());
-        }
         for action in actions {
+            self.cancel.check()?;
+            self.core.shard.env().yield_if_needed().await;
             let table = self.table(id)?;
             match action {
-                AlterTable::AddColumn { column, if_not_exists } => {
-                    self.add_column(&table, column, *if_not_exists).await?;
-                }
+                AlterTable::AddColumn { column } => self.add_column(&table, column).await?,
                 AlterTable::DropColumn { position } => self.drop_column(&table, *position).await?,
                 AlterTable::AddPrimaryKey { name, columns } => {
                     self.add_primary_key(&table, name.as_deref(), columns).await?;
@@ -51,28 +47,17 @@ impl Session {
                 AlterTable::SetNotNull { position, not_null } => {
                     self.set_not_null(&table, *position, *not_null).await?;
                 }
-                AlterTable::Nothing => {}
+                AlterTable::Skip { state, notice } => self.skipping(*state, notice.clone()),
             }
         }
         Ok(())
     }
 
-    async fn add_column(&mut self, table: &Arc<Table>, column: &ColumnDefinition, if_not_exists: bool) -> Result<()> {
-        if table.column_by_name(&column.name).is_some() {
-            let message = format!("column \"{}\" of relation \"{}\" already exists", column.name, table.name);
-            if if_not_exists {
-                self.skipping(SqlState::DUPLICATE_COLUMN, format!("{message}, skipping"));
-                return Ok(());
-            }
-            return Err(Error::new(SqlState::DUPLICATE_COLUMN, message));
-        }
-        if table.columns.len() >= limits::TABLE_COLUMNS_MAX {
-            let message = format!("tables can have at most {} columns", limits::TABLE_COLUMNS_MAX);
-            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
-        }
-        let default = column.default.as_ref().map(|text| self.bind_default(text, column.data_type)).transpose()?;
+    async fn add_column(&mut self, table: &Arc<Table>, column: &ColumnDefinition) -> Result<()> {
+        let stored = self.stored_column(table.columns.len(), column)?;
+        let default = stored.default.as_ref().map(|text| self.bind_default(text, column.data_type)).transpose()?;
         let mut changed = Table::clone(table);
-        changed.columns.push(self.stored_column(table.columns.len(), column)?);
+        changed.columns.push(stored);
         if let Some(default) = &default
             && sql::expr::volatility(default) == Volatility::Volatile
         {
@@ -101,7 +86,8 @@ impl Session {
                 "cannot drop column {} of table {} because it is part of the primary key",
                 table.columns[position].name, table.name
             );
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            let hint = "Drop the primary key first, with DROP CONSTRAINT.";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint));
         }
         let mut changed = Table::clone(table);
         // As in PostgreSQL, indexes over the column go with it.
@@ -116,10 +102,6 @@ impl Session {
     }
 
     async fn add_primary_key(&mut self, table: &Arc<Table>, name: Option<&str>, columns: &[usize]) -> Result<()> {
-        if table.primary_key.is_some() {
-            let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-            return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
-        }
         for &position in columns {
             if !table.columns[position].not_null {
                 self.check_no_nulls(table, position).await?;
@@ -133,8 +115,7 @@ impl Session {
     }
 
     async fn add_unique(&mut self, table: &Arc<Table>, name: Option<String>, columns: &[usize]) -> Result<()> {
-        let wish = self.constraint_name(table, columns, "key");
-        let name = name.unwrap_or_else(|| self.free_name(table.schema, &wish));
+        let name = name.unwrap_or_else(|| self.free_name(table, columns, "key"));
         let parts = columns.iter().map(|&position| plain_part(position)).collect();
         let mut changed = Table::clone(table);
         let index = self.new_index(&mut changed, name, parts, true)?;

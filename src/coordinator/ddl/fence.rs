@@ -140,6 +140,7 @@ pub(super) fn tables_changed(define: &Define, catalog: &Catalog, own: crate::bas
         Define::CreateDatabase { .. }
         | Define::CreateSchema { .. }
         | Define::CreateTable(_)
+        | Define::DropAbsent { .. }
         | Define::AlterMissingTable { .. } => Vec::new(),
         Define::DropDatabase { name, .. } => {
             let database = catalog.database(name).filter(|database| database.id != own);

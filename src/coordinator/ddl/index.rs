@@ -34,7 +34,7 @@ impl Session {
             Some(name) => name.clone(),
             None => {
                 let positions: Vec<usize> = create.columns.iter().map(|part| usize::from(part.column.0)).collect();
-                self.free_name(table.schema, &self.constraint_name(&table, &positions, "idx"))
+                self.free_name(&table, &positions, "idx")
             }
         };
         let mut changed = Table::clone(&table);
@@ -46,9 +46,7 @@ impl Session {
     }
 
     pub(super) async fn drop_indexes(&mut self, indexes: &[(TableId, u32)], missing: &[String]) -> Result<()> {
-        for name in missing {
-            self.skipping(SqlState::SUCCESSFUL_COMPLETION, format!("index \"{name}\" does not exist, skipping"));
-        }
+        self.skip_missing("index", missing);
         for &(id, oid) in indexes {
             let table = self.table(id)?;
             let Some(index) = table.indexes.iter().find(|index| index.oid == oid) else {

@@ -6,7 +6,6 @@
 //! are filled under the same transaction: a crash or a rollback leaves nothing behind.
 
 mod alter;
-mod default;
 mod end;
 mod fence;
 mod fill;
@@ -24,8 +23,10 @@ pub(super) use undo::{undo_definition, undo_definition_to_savepoint};
 use super::{prepared::Prepared, session::Session, transaction::Definition};
 use crate::{
     base::{
-        ids::{SchemaId, StorageId, TableId},
+        ids::{StorageId, TableId},
+        limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
+        text::cut_to_bytes,
     },
     catalog::{Catalog, Table},
     error::{Error, Result},
@@ -48,6 +49,7 @@ impl Session {
             Define::DropSchema { names, if_exists, cascade } => self.drop_schemas(names, *if_exists, *cascade).await?,
             Define::CreateTable(create) => self.create_table(create)?,
             Define::DropTable { tables, missing } => self.drop_tables(tables, missing).await?,
+            Define::DropAbsent { tag: _, kind, missing } => self.skip_missing(kind, missing),
             Define::Truncate { tables } => self.truncate(tables).await?,
             Define::CreateIndex(create) => self.create_index(create).await?,
             Define::DropIndex { indexes, missing } => self.drop_indexes(indexes, missing).await?,
@@ -129,25 +131,37 @@ impl Session {
         table.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, "the table does not exist any more"))
     }
 
-    /// A free relation name: the wish itself, or with a number behind it.
-    fn free_name(&self, schema: SchemaId, wish: &str) -> String {
-        let catalog = self.catalog();
-        let longest = crate::base::limits::IDENTIFIER_BYTES_MAX;
-        let cut = |keep: usize| {
-            let keep = (0..=keep.min(wish.len())).rev().find(|&end| wish.is_char_boundary(end)).unwrap_or(0);
-            &wish[..keep]
-        };
-        let plain = cut(longest).to_string();
-        if catalog.relation(schema, &plain).is_none() {
-            return plain;
-        }
-        let mut number = 1;
+    /// Whether a name is used in a table's schema, or by the table itself, which may not be in the catalog yet.
+    fn is_name_taken(&self, table: &Table, name: &str) -> bool {
+        table.name == name
+            || table.primary_key.as_ref().is_some_and(|key| key.name == name)
+            || table.indexes.iter().any(|index| index.name == name)
+            || self.catalog().relation(table.schema, name).is_some()
+    }
+
+    /// A free name for an index over these columns: `<table>_<columns>_<suffix>`, with a number after it if that is taken. As in
+    /// PostgreSQL, the longer of the first two parts is shortened until the name fits.
+    fn free_name(&self, table: &Table, positions: &[usize], suffix: &str) -> String {
+        let columns: Vec<&str> = positions.iter().map(|&position| table.columns[position].name.as_str()).collect();
+        let columns = columns.join("_");
+        let mut label = suffix.to_owned();
+        let mut number = 0;
         loop {
-            let name = format!("{}{number}", cut(longest - 6));
-            if catalog.relation(schema, &name).is_none() {
+            let room = IDENTIFIER_BYTES_MAX - label.len() - 1 - usize::from(!columns.is_empty());
+            let second = columns.len().min((room / 2).max(room.saturating_sub(table.name.len())));
+            let parts = [cut_to_bytes(&table.name, room - second), cut_to_bytes(&columns, second), label.as_str()];
+            let name = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_");
+            if !self.is_name_taken(table, &name) {
                 return name;
             }
             number += 1;
+            label = format!("{suffix}{number}");
+        }
+    }
+
+    fn skip_missing(&mut self, kind: &str, missing: &[String]) {
+        for name in missing {
+            self.skipping(SqlState::SUCCESSFUL_COMPLETION, format!("{kind} \"{name}\" does not exist, skipping"));
         }
     }
 
@@ -175,6 +189,7 @@ fn tag_of(define: &Define) -> &'static str {
         Define::DropSchema { .. } => "DROP SCHEMA",
         Define::CreateTable(_) => "CREATE TABLE",
         Define::DropTable { .. } => "DROP TABLE",
+        Define::DropAbsent { tag, .. } => tag,
         Define::Truncate { .. } => "TRUNCATE TABLE",
         Define::CreateIndex(_) => "CREATE INDEX",
         Define::DropIndex { .. } => "DROP INDEX",

@@ -8,6 +8,7 @@ use crate::{
     catalog::{Database, Schema},
     coordinator::session::Session,
     error::{Error, Result},
+    sql::system,
 };
 
 /// Tables that a message names.
@@ -52,12 +53,7 @@ impl Session {
 
     pub(super) fn create_schema(&mut self, name: &str, if_not_exists: bool) -> Result<()> {
         let database = self.database;
-        if name.starts_with("pg_") {
-            let message = format!("unacceptable schema name \"{name}\"");
-            return Err(Error::new(SqlState::RESERVED_NAME, message)
-                .with_detail("The prefix \"pg_\" is reserved for system schemas."));
-        }
-        if self.catalog().resolve_schema(database, name).is_some() {
+        if self.catalog().resolve_schema(database, name).is_some() || system::namespace_oid(name).is_some() {
             let message = format!("schema \"{name}\" already exists");
             if if_not_exists {
                 self.skipping(SqlState::DUPLICATE_SCHEMA, format!("{message}, skipping"));

@@ -6,11 +6,15 @@ use crate::{
         ids::{ColumnId, IndexId, TableId},
         limits,
         sqlstate::SqlState,
+        types::DataType,
     },
     catalog::{Column, Index, IndexColumn, PrimaryKey, SQL_KEYSPACE, Table},
     coordinator::session::Session,
     error::{Error, Result},
-    sql::define::{ColumnDefinition, CreateTable},
+    sql::{
+        bind::stored_default,
+        define::{ColumnDefinition, CreateTable},
+    },
 };
 
 impl Session {
@@ -49,8 +53,7 @@ impl Session {
         }
         for (name, positions) in &create.unique {
             let parts = positions.iter().map(|&position| plain_part(position)).collect();
-            let wish = self.constraint_name(&table, positions, "key");
-            let name = name.clone().unwrap_or_else(|| self.free_name(table.schema, &wish));
+            let name = name.clone().unwrap_or_else(|| self.free_name(&table, positions, "key"));
             let index = self.new_index(&mut table, name, parts, true)?;
             table.indexes.push(Index { constraint: true, ..index });
         }
@@ -72,13 +75,21 @@ impl Session {
         })
     }
 
+    /// The text of a default to store, with its literals read now: `'now'` is the time at which the default is made.
+    pub(super) fn default_to_keep(&mut self, text: Option<&str>, data_type: DataType) -> Result<Option<String>> {
+        let Some(text) = text else { return Ok(None) };
+        let context = self.context(Vec::new());
+        self.with_bind_context(&self.catalog(), self.settings.style(), |bind| {
+            stored_default(text, data_type, bind, &context)
+        })
+    }
+
     /// Gives a table its primary key; the columns become NOT NULL.
     pub(super) fn set_primary_key(&mut self, table: &mut Table, name: Option<&str>, positions: &[usize]) -> Result<()> {
-        let wish = format!("{}_pkey", table.name);
         let name = match name {
-            Some(name) if self.catalog().relation(table.schema, name).is_some() => return Err(relation_exists(name)),
+            Some(name) if self.is_name_taken(table, name) => return Err(relation_exists(name)),
             Some(name) => name.to_string(),
-            None => self.free_name(table.schema, &wish),
+            None => self.free_name(table, &[], "pkey"),
         };
         for &position in positions {
             table.columns[position].not_null = true;
@@ -97,8 +108,7 @@ impl Session {
         columns: Vec<IndexColumn>,
         unique: bool,
     ) -> Result<Index> {
-        let taken = table.indexes.iter().any(|index| index.name == name);
-        if taken || self.catalog().relation(table.schema, &name).is_some() {
+        if self.is_name_taken(table, &name) {
             return Err(relation_exists(&name));
         }
         let id = table.next_index;
@@ -110,16 +120,8 @@ impl Session {
         Ok(Index { id, oid, name, columns, unique, constraint: false })
     }
 
-    /// `<table>_<columns>_<suffix>`.
-    pub(super) fn constraint_name(&self, table: &Table, positions: &[usize], suffix: &str) -> String {
-        let columns: Vec<&str> = positions.iter().map(|&position| table.columns[position].name.as_str()).collect();
-        format!("{}_{}_{suffix}", table.name, columns.join("_"))
-    }
-
     pub(super) async fn drop_tables(&mut self, tables: &[TableId], missing: &[String]) -> Result<()> {
-        for name in missing {
-            self.skipping(SqlState::SUCCESSFUL_COMPLETION, format!("table \"{name}\" does not exist, skipping"));
-        }
+        self.skip_missing("table", missing);
         for &id in tables {
             self.table(id)?;
             self.catalog_mut()?.remove_table(id);

@@ -203,7 +203,7 @@ impl Output {
                 bytes.extend_from_slice(&column.to_be_bytes());
                 bytes.extend_from_slice(&field.data_type.oid().to_be_bytes());
                 bytes.extend_from_slice(&field.data_type.length_bytes().to_be_bytes());
-                bytes.extend_from_slice(&field.data_type.modifier.to_be_bytes());
+                bytes.extend_from_slice(&field.data_type.shown_modifier().to_be_bytes());
                 bytes.extend_from_slice(&format_code(format(position)));
             }
         });

@@ -206,7 +206,8 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     /// Types like regclass are numbers, but names where they are text.
     fn name_objects(&mut self, batch: &mut Batch, fields: &[Field], formats: &ResultFormats) {
         for (position, (column, field)) in batch.columns.iter_mut().zip(fields).enumerate() {
-            let is_named = matches!(field.data_type.kind, TypeKind::Regclass | TypeKind::Regnamespace);
+            let is_named =
+                matches!(field.data_type.kind, TypeKind::Regclass | TypeKind::Regnamespace | TypeKind::Regproc);
             if is_named && !field.data_type.array && formats.get(position) == Format::Text {
                 *column = self.backend.names_of(column, field.data_type);
             }

@@ -143,6 +143,7 @@ impl Binder<'_> {
                 return Err(self.at(error, span));
             }
         };
+        self.reads_sizes |= resolved.function.reads_sizes();
         self.volatile_calls += usize::from(resolved.volatility == Volatility::Volatile);
         let mut converted = Vec::with_capacity(arguments.len());
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {

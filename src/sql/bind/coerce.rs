@@ -44,6 +44,7 @@ impl Binder<'_> {
             Expr::Array { elements, data_type } if data_type.array && is_unknown(data_type.element()) && to.array => {
                 self.array_of(elements, to, explicit, span)
             }
+            expr if from.is_vector() && explicit => Ok(Expr::Cast { operand: Box::new(expr), to, explicit }),
             expr if same_type(from, to) && to.modifier == -1 => Ok(expr),
             expr if is_relabel(from, to) && !explicit && to.modifier == -1 && is_column(&expr) => Ok(expr),
             expr => Ok(Expr::Cast { operand: Box::new(expr), to, explicit }),

@@ -2,6 +2,7 @@
 
 use super::{
     Binder,
+    constraint::located,
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
@@ -11,10 +12,7 @@ use crate::{
     },
     catalog::Table,
     error::{Error, Result},
-    sql::{
-        names,
-        plan::{ConflictUpdate, OnConflict},
-    },
+    sql::plan::{ConflictUpdate, OnConflict},
 };
 use sqlparser::{
     ast::{self, ConflictTarget, OnConflictAction, OnInsert},
@@ -31,14 +29,12 @@ impl Binder<'_> {
         own: &Namespace,
         span: Span,
     ) -> Result<Option<OnConflict>> {
-        let tree = match tree {
+        let ast::OnConflict { conflict_target, action } = match tree {
             None => return Ok(None),
             Some(OnInsert::OnConflict(tree)) => tree,
-            Some(_) => {
-                return Err(self.error(SqlState::SYNTAX_ERROR, "this INSERT is not in PostgreSQL's language", span));
-            }
+            Some(_) => return Err(self.no_such_clause("INSERT", "ON DUPLICATE KEY UPDATE", span)),
         };
-        let arbiters = match (&tree.conflict_target, &tree.action) {
+        let arbiters = match (conflict_target, action) {
             (Some(ConflictTarget::Columns(columns)), _) => self.arbiters_over(table, columns)?,
             (Some(ConflictTarget::OnConstraint(name)), _) => vec![self.arbiter_named(table, name)?],
             (None, OnConflictAction::DoNothing) => unique_indexes(table).map(|(id, _)| id).collect(),
@@ -49,7 +45,7 @@ impl Binder<'_> {
                 );
             }
         };
-        let update = match &tree.action {
+        let update = match action {
             OnConflictAction::DoNothing => None,
             OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, table, own)?),
         };
@@ -59,10 +55,9 @@ impl Binder<'_> {
     /// The unique indexes over exactly these columns, in any order.
     fn arbiters_over(&self, table: &Table, columns: &[ast::Ident]) -> Result<Vec<IndexId>> {
         let mut wanted = Vec::with_capacity(columns.len());
-        for name in columns {
-            let Some((_, column)) = table.column_by_name(&names::fold(name)) else {
-                let message = format!("column \"{}\" does not exist", names::fold(name));
-                return Err(self.error(SqlState::UNDEFINED_COLUMN, message, name.span));
+        for (name, span) in columns.iter().map(located) {
+            let Some((_, column)) = table.column_by_name(&name) else {
+                return Err(self.error(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"), span));
             };
             wanted.push(column.id);
         }
@@ -79,27 +74,28 @@ impl Binder<'_> {
     }
 
     fn arbiter_named(&self, table: &Table, name: &ast::ObjectName) -> Result<IndexId> {
-        let name = self.name(name)?;
-        let primary = table.primary_key.as_ref().filter(|key| key.name == name.name).map(|_| IndexId::PRIMARY);
-        let other = || table.indexes.iter().find(|index| index.constraint && index.name == name.name);
+        let name = self.plain_name(name)?;
+        let primary = table.primary_key.as_ref().filter(|key| key.name == name).map(|_| IndexId::PRIMARY);
+        let other = || table.indexes.iter().find(|index| index.constraint && index.name == name);
         primary.or_else(|| other().map(|index| index.id)).ok_or_else(|| {
-            let message = format!("constraint \"{}\" for table \"{}\" does not exist", name.name, table.name);
+            let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })
     }
 
     /// `excluded` is the row that was to be inserted.
     fn conflict_update(&mut self, tree: &ast::DoUpdate, table: &Arc<Table>, own: &Namespace) -> Result<ConflictUpdate> {
+        let ast::DoUpdate { assignments: set, selection } = tree;
         let mut namespace = own.clone();
         let mut excluded = Namespace::of_table("excluded", None, own.columns.clone());
         excluded.shift(own.columns.len());
         namespace.tables.extend(excluded.tables);
         namespace.columns.extend(excluded.columns);
-        let mut assignments = Vec::with_capacity(tree.assignments.len());
-        for assignment in &tree.assignments {
+        let mut assignments = Vec::with_capacity(set.len());
+        for assignment in set {
             self.assignment(assignment, table, &namespace, &mut assignments)?;
         }
-        let condition = match &tree.selection {
+        let condition = match selection {
             None => None,
             Some(tree) => {
                 let scope = Scope { namespace: &namespace, clause: Clause::Where };

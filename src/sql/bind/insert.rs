@@ -2,15 +2,15 @@
 
 use super::{
     Binder, Bound, Returning,
+    constraint::located,
     scope::{Clause, Namespace, Scope, nearest},
 };
 use crate::{
-    base::{sqlstate::SqlState, types::DataType, value::Value},
+    base::{fiber, sqlstate::SqlState},
     catalog::{Column, Table},
     error::{Error, Result},
     sql::{
         expr::Expr,
-        names, parse,
         plan::{
             Field,
             expressions::{column, data_type},
@@ -22,31 +22,50 @@ use sqlparser::{
     ast::{self, SetExpr, Spanned},
     tokenizer::Span,
 };
-use std::{ops::ControlFlow, sync::Arc};
+use std::sync::Arc;
 
 impl Binder<'_> {
     pub(super) fn insert(&mut self, insert: &ast::Insert) -> Result<Bound> {
-        let span = insert.insert_token.0.span;
-        let ast::TableObject::TableName(tree) = &insert.table else {
-            return Err(self.unsupported("INSERT INTO something that is no table", span));
+        // Optimizer hints are comments.
+        #[rustfmt::skip]
+        let ast::Insert {
+            insert_token, optimizer_hints: _, or, ignore, into, table, table_alias, columns, overwrite, source,
+            assignments, partitioned, after_columns, has_table_keyword, on, returning, output, replace_into, priority,
+            insert_alias, settings, format_clause, multi_table_insert_type, multi_table_into_clauses,
+            multi_table_when_clauses, multi_table_else_clause,
+        } = insert;
+        let span = insert_token.0.span;
+        let alias = table_alias.as_ref().map(|ast::TableAliasWithoutColumns { explicit, alias }| (*explicit, alias));
+        let foreign = [
+            (or.is_some() || *replace_into, "OR or REPLACE"),
+            (*ignore, "IGNORE"),
+            (*overwrite, "OVERWRITE"),
+            (!into, "a table without INTO"),
+            (*has_table_keyword, "TABLE"),
+            (alias.is_some_and(|(explicit, _)| !explicit), "an alias without AS"),
+            (!assignments.is_empty(), "SET"),
+            (partitioned.is_some() || !after_columns.is_empty(), "PARTITION"),
+            (output.is_some(), "OUTPUT"),
+            (priority.is_some(), "a priority"),
+            (insert_alias.is_some(), "an alias for its rows"),
+            (settings.is_some() || format_clause.is_some(), "SETTINGS or FORMAT"),
+            (multi_table_insert_type.is_some() || !multi_table_into_clauses.is_empty(), "several tables"),
+            (!multi_table_when_clauses.is_empty() || multi_table_else_clause.is_some(), "several tables"),
+            (source.is_none() && !columns.is_empty(), "a column list with DEFAULT VALUES"),
+        ];
+        self.reject_clauses("INSERT", &foreign, span)?;
+        let ast::TableObject::TableName(tree) = table else {
+            return Err(self.no_such_clause("INSERT", "a function or query as its target", span));
         };
-        if insert.or.is_some()
-            || insert.ignore
-            || insert.overwrite
-            || insert.replace_into
-            || !insert.assignments.is_empty()
-        {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "this INSERT is not in PostgreSQL's language", span));
-        }
         let name = self.name(tree)?;
         let table = self.table(&name)?;
-        let targets = self.targets(&table, &insert.columns)?;
-        let input = match &insert.source {
+        let targets = self.targets(&table, columns)?;
+        let input = match source {
             None => self.default_rows(&table)?,
-            Some(query) => self.insert_source(&table, targets, query, &insert.columns)?,
+            Some(query) => self.insert_source(&table, targets, query, columns)?,
         };
-        let alias = insert.table_alias.as_ref().map(|alias| names::fold(&alias.alias));
-        let namespace = match (&insert.on, &insert.returning) {
+        let alias = alias.map(|(_, alias)| located(alias).0);
+        let namespace = match (on, returning) {
             // Nothing can name a column of the table.
             (None, None) => Namespace::default(),
             _ => {
@@ -54,8 +73,8 @@ impl Binder<'_> {
                 Namespace::of_target(&table, &name, alias.as_deref(), columns)
             }
         };
-        let on_conflict = self.on_conflict(insert.on.as_ref(), &table, &namespace, span)?;
-        let returning = self.returning(insert.returning.as_deref(), &namespace)?;
+        let on_conflict = self.on_conflict(on.as_ref(), &table, &namespace, span)?;
+        let returning = self.returning(returning.as_deref(), &namespace)?;
         Ok(Bound::Insert { table, input, on_conflict, returning })
     }
 
@@ -79,7 +98,10 @@ impl Binder<'_> {
     /// The position of a column that is written to.
     pub(super) fn target_column(&self, table: &Table, tree: &ast::ObjectName) -> Result<usize> {
         match tree.0.as_slice() {
-            [ast::ObjectNamePart::Identifier(name)] => self.column_of_table(table, &names::fold(name), name.span),
+            [ast::ObjectNamePart::Identifier(name)] => {
+                let (name, span) = located(name);
+                self.column_of_table(table, &name, span)
+            }
             _ => Err(self.unsupported("a part of a column as the target", tree.span())),
         }
     }
@@ -106,9 +128,7 @@ impl Binder<'_> {
         query: &ast::Query,
         named: &[ast::ObjectName],
     ) -> Result<Logical> {
-        if let (SetExpr::Values(values), None, None, None) =
-            (&*query.body, &query.with, &query.order_by, &query.limit_clause)
-        {
+        if let Some(values) = plain_values(query) {
             return self.insert_values(table, &targets, values, named);
         }
         let bound = self.open_query(query)?;
@@ -146,23 +166,26 @@ impl Binder<'_> {
         values: &ast::Values,
         named: &[ast::ObjectName],
     ) -> Result<Logical> {
+        let ast::Values { explicit_row, value_keyword, rows: written } = values;
+        let foreign = [(*value_keyword, "VALUE for VALUES"), (*explicit_row, "ROW before a row of VALUES")];
+        self.reject_clauses("INSERT", &foreign, Span::empty())?;
         let columns: Vec<(usize, &Column)> = table.live_columns().collect();
-        let mut defaults = Vec::with_capacity(columns.len());
-        for (_, column) in &columns {
-            defaults.push(self.default_of(column)?);
-        }
+        // Each is parsed and bound when a row first needs it.
+        let mut defaults: Vec<Option<Expr>> = vec![None; columns.len()];
         // For each column of the row the place of its value in a VALUES row.
         let places: Vec<Option<usize>> =
             columns.iter().map(|(position, _)| targets.iter().position(|target| target == position)).collect();
         let namespace = Namespace::default();
         let scope = Scope { namespace: &namespace, clause: Clause::Values };
-        let mut rows = Vec::with_capacity(values.rows.len());
-        let width = values.rows.first().map_or(0, |row| row.content.len());
-        for row in &values.rows {
-            self.check_width(&row.content, width, targets.len(), named)?;
+        let mut rows = Vec::with_capacity(written.len());
+        let mut width = None;
+        for ast::Parens { opening_token, content: row, closing_token: _ } in written {
+            fiber::charge(100 * columns.len());
+            self.reject_clauses("VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
+            self.check_width(row, *width.get_or_insert(row.len()), targets.len(), named)?;
             let mut cells = Vec::with_capacity(columns.len());
             for (index, (_, stored)) in columns.iter().enumerate() {
-                let tree = places[index].and_then(|place| row.content.get(place));
+                let tree = places[index].and_then(|place| row.get(place));
                 cells.push(match tree {
                     Some(tree) if !is_default(tree) => {
                         let bound = self.expression(tree, scope)?;
@@ -172,7 +195,10 @@ impl Binder<'_> {
                             self.assign(bound, &stored.name, stored.data_type, tree.span())?
                         }
                     }
-                    _ => defaults[index].clone(),
+                    _ => match &defaults[index] {
+                        Some(default) => default.clone(),
+                        None => defaults[index].insert(self.default_of(stored)?).clone(),
+                    },
                 });
             }
             rows.push(cells);
@@ -210,57 +236,6 @@ impl Binder<'_> {
         Ok(Logical::Values { rows: vec![row], types })
     }
 
-    /// The default of a column in its type; NULL if it has none.
-    pub(super) fn default_of(&mut self, column: &Column) -> Result<Expr> {
-        let Some(text) = &column.default else {
-            return Ok(Expr::Literal { value: Value::Null, data_type: column.data_type });
-        };
-        parse::with_expression(text, |tree, source| {
-            Binder::new(self.context, source).default(tree, &column.name, column.data_type)
-        })
-    }
-
-    /// The text of a DEFAULT for the catalog, from which it can be had again.
-    pub(super) fn default_to_keep(&mut self, tree: &ast::Expr, name: &str, to: DataType) -> Result<String> {
-        self.default(tree, name, to)?;
-        let text = text_of(tree);
-        parse::with_expression(&text, |_, _| Ok(()))?;
-        Ok(text)
-    }
-
-    /// A default expression in the type of its column.
-    pub(super) fn default(&mut self, tree: &ast::Expr, name: &str, to: DataType) -> Result<Expr> {
-        let namespace = Namespace::default();
-        let scope = Scope { namespace: &namespace, clause: Clause::Default };
-        if let ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) = tree {
-            let message = "cannot use column reference in DEFAULT expression";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()));
-        }
-        let (parameters, subplans) = (self.parameters.len(), self.subplans.len());
-        let bound = self.expression(tree, scope)?;
-        if self.subplans.len() != subplans {
-            let message = "cannot use subquery in DEFAULT expression";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()));
-        }
-        if self.parameters.len() != parameters {
-            return Err(self.error(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1", tree.span()));
-        }
-        let from = data_type(&bound);
-        self.assign(bound, name, to, tree.span()).map_err(|error| {
-            if error.state() != SqlState::DATATYPE_MISMATCH {
-                return error;
-            }
-            let type_name = crate::sql::expr::function::type_name;
-            let message = format!(
-                "column \"{name}\" is of type {} but default expression is of type {}",
-                type_name(to),
-                type_name(from)
-            );
-            let error = Error::new(SqlState::DATATYPE_MISMATCH, message);
-            self.at(error.with_hint("You will need to rewrite or cast the expression."), tree.span())
-        })
-    }
-
     /// RETURNING, over the columns of the table that is changed, and of those that the statement names besides.
     pub(super) fn returning(
         &mut self,
@@ -282,20 +257,19 @@ impl Binder<'_> {
 
 /// Whether a value is the word DEFAULT.
 pub(super) fn is_default(tree: &ast::Expr) -> bool {
-    matches!(tree, ast::Expr::Identifier(name)
-        if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
+    matches!(tree, ast::Expr::Identifier(ast::Ident { value, quote_style: None, span: _ })
+        if value.eq_ignore_ascii_case("default"))
 }
 
-/// The text of an expression. Signs in a row are put in brackets: `- -1` would become `--1`, which is a comment.
-fn text_of(tree: &ast::Expr) -> String {
-    let mut tree = tree.clone();
-    let _ = ast::visit_expressions_mut(&mut tree, |expr| {
-        if let ast::Expr::UnaryOp { expr: operand, .. } = expr
-            && matches!(**operand, ast::Expr::UnaryOp { .. })
-        {
-            **operand = ast::Expr::Nested(operand.clone());
-        }
-        ControlFlow::<()>::Continue(())
-    });
-    tree.to_string()
+/// The VALUES list that a query consists of, if it has no other clause. Only there may a value be DEFAULT.
+fn plain_values(query: &ast::Query) -> Option<&ast::Values> {
+    #[rustfmt::skip]
+    let ast::Query {
+        with: None, body, order_by: None, limit_clause: None, fetch: None, locks, for_clause: None, settings: None,
+        format_clause: None, pipe_operators,
+    } = query else { return None };
+    match &**body {
+        SetExpr::Values(values) if locks.is_empty() && pipe_operators.is_empty() => Some(values),
+        _ => None,
+    }
 }

@@ -17,13 +17,18 @@ mod clauses;
 mod coerce;
 mod compare;
 mod conflict;
+mod constraint;
 mod copy;
+mod create_table;
+mod default;
 mod define;
+mod drop;
 mod errors;
 mod expression;
 mod folding;
 mod from;
 mod generate;
+mod index;
 mod insert;
 mod join;
 mod literal;
@@ -38,6 +43,7 @@ mod select;
 mod set_operation;
 mod size;
 mod special;
+mod storage;
 mod subquery;
 mod types;
 mod utility;
@@ -68,6 +74,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
+pub(crate) use default::stored_default;
 pub use types::data_type as ast_type;
 
 /// What binding may look at.
@@ -156,6 +163,7 @@ pub struct BoundStatement {
     pub parameters: Vec<DataType>,
     pub subplans: Vec<BoundSubplan>,
     pub dependencies: Vec<(TableId, u32)>,
+    pub reads_sizes: bool,
 }
 
 /// Binds a statement. `parameter_types` are those that the client declared.
@@ -204,6 +212,8 @@ pub(in crate::sql) struct Binder<'a> {
     implied_nodes: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
     volatile_calls: usize,
+    /// Whether a function that gives the size of a table or database is called.
+    reads_sizes: bool,
 }
 
 impl<'a> Binder<'a> {
@@ -222,6 +232,7 @@ impl<'a> Binder<'a> {
             relations: 0,
             implied_nodes: 0,
             volatile_calls: 0,
+            reads_sizes: false,
         }
     }
 
@@ -235,7 +246,13 @@ impl<'a> Binder<'a> {
             };
             parameters.push(data_type);
         }
-        Ok(BoundStatement { bound, parameters, subplans: self.subplans, dependencies: self.dependencies })
+        Ok(BoundStatement {
+            bound,
+            parameters,
+            subplans: self.subplans,
+            dependencies: self.dependencies,
+            reads_sizes: self.reads_sizes,
+        })
     }
 
     fn tree(&mut self, tree: &Tree) -> Result<Bound> {
@@ -262,7 +279,8 @@ impl<'a> Binder<'a> {
             ast::Statement::ReleaseSavepoint { name } => {
                 Ok(Bound::Utility(super::utility::Utility::ReleaseSavepoint(super::names::fold(name))))
             }
-            ast::Statement::Rollback { savepoint: Some(name), .. } => {
+            ast::Statement::Rollback { savepoint: Some(name), chain } => {
+                self.reject_clauses("ROLLBACK TO", &[(*chain, "AND CHAIN")], Span::empty())?;
                 Ok(Bound::Utility(super::utility::Utility::RollbackTo(super::names::fold(name))))
             }
             other => self.define(other).map(Bound::Define),

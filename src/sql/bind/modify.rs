@@ -9,7 +9,7 @@ use super::{
 use crate::{
     base::sqlstate::SqlState,
     catalog::Table,
-    error::{Error, Result},
+    error::Result,
     sql::{
         define::Define,
         expr::Expr,
@@ -73,23 +73,35 @@ fn runs_for_each_row(expr: &Expr) -> bool {
 
 impl Binder<'_> {
     pub(super) fn update(&mut self, update: &ast::Update) -> Result<Bound> {
-        let span = update.update_token.0.span;
-        let from: &[ast::TableWithJoins] = match &update.from {
+        // Optimizer hints are comments.
+        #[rustfmt::skip]
+        let ast::Update {
+            update_token, optimizer_hints: _, table, assignments: set, from, selection, returning, output, or, order_by,
+            limit,
+        } = update;
+        let span = update_token.0.span;
+        let foreign = [
+            (output.is_some(), "OUTPUT"),
+            (or.is_some(), "OR"),
+            (!order_by.is_empty(), "ORDER BY"),
+            (limit.is_some(), "LIMIT"),
+        ];
+        self.reject_clauses("UPDATE", &foreign, span)?;
+        let from: &[ast::TableWithJoins] = match from {
             None => &[],
             Some(UpdateTableFromKind::AfterSet(tables)) => tables,
-            Some(UpdateTableFromKind::BeforeSet(_)) => return Err(self.foreign("UPDATE", span)),
+            Some(UpdateTableFromKind::BeforeSet(_)) => {
+                return Err(self.no_such_clause("UPDATE", "FROM before SET", span));
+            }
         };
-        if !update.order_by.is_empty() || update.limit.is_some() || update.or.is_some() {
-            return Err(self.foreign("UPDATE", span));
-        }
-        let target = self.target(&update.table, span)?;
+        let target = self.target("UPDATE", table, span)?;
         let target = self.beside(target, from, span)?;
-        let mut assignments = Vec::with_capacity(update.assignments.len());
-        for assignment in &update.assignments {
+        let mut assignments = Vec::with_capacity(set.len());
+        for assignment in set {
             self.assignment(assignment, &target.table, &target.namespace, &mut assignments)?;
         }
-        let condition = self.restriction(&target, update.selection.as_ref())?;
-        let returning = self.returning(update.returning.as_deref(), &target.namespace)?;
+        let condition = self.restriction(&target, selection.as_ref())?;
+        let returning = self.returning(returning.as_deref(), &target.namespace)?;
         let values = assignments.iter().map(|(_, value)| value);
         if !from.is_empty() || condition.iter().chain(values).any(runs_for_each_row) {
             return Ok(found(target, condition, Some(assignments), returning));
@@ -99,19 +111,30 @@ impl Binder<'_> {
     }
 
     pub(super) fn delete(&mut self, delete: &ast::Delete) -> Result<Bound> {
-        let span = delete.delete_token.0.span;
-        if !delete.order_by.is_empty() || delete.limit.is_some() || !delete.tables.is_empty() {
-            return Err(self.foreign("DELETE", span));
-        }
-        let (ast::FromTable::WithFromKeyword(tables) | ast::FromTable::WithoutKeyword(tables)) = &delete.from;
+        // Optimizer hints are comments.
+        #[rustfmt::skip]
+        let ast::Delete {
+            delete_token, optimizer_hints: _, tables, from, using, selection, returning, output, order_by, limit,
+        } = delete;
+        let span = delete_token.0.span;
+        let foreign = [
+            (!tables.is_empty(), "tables before FROM"),
+            (output.is_some(), "OUTPUT"),
+            (!order_by.is_empty(), "ORDER BY"),
+            (limit.is_some(), "LIMIT"),
+        ];
+        self.reject_clauses("DELETE", &foreign, span)?;
+        let ast::FromTable::WithFromKeyword(tables) = from else {
+            return Err(self.no_such_clause("DELETE", "a table without FROM", span));
+        };
         let [table] = tables.as_slice() else {
             return Err(self.error(SqlState::SYNTAX_ERROR, "DELETE takes one table", span));
         };
-        let using = delete.using.as_deref().unwrap_or_default();
-        let target = self.target(table, span)?;
+        let using = using.as_deref().unwrap_or_default();
+        let target = self.target("DELETE", table, span)?;
         let target = self.beside(target, using, span)?;
-        let condition = self.restriction(&target, delete.selection.as_ref())?;
-        let returning = self.returning(delete.returning.as_deref(), &target.namespace)?;
+        let condition = self.restriction(&target, selection.as_ref())?;
+        let returning = self.returning(returning.as_deref(), &target.namespace)?;
         if !using.is_empty() || condition.iter().any(runs_for_each_row) {
             return Ok(found(target, condition, None, returning));
         }
@@ -119,22 +142,32 @@ impl Binder<'_> {
         Ok(Bound::Delete { table, input, returning })
     }
 
-    fn foreign(&self, statement: &str, span: Span) -> Error {
-        let message = format!("this {statement} is not in PostgreSQL's language");
-        self.error(SqlState::SYNTAX_ERROR, message, span)
-    }
-
-    fn target(&mut self, tree: &ast::TableWithJoins, span: Span) -> Result<Target> {
-        let TableFactor::Table { name, alias, args: None, .. } = &tree.relation else {
+    fn target(&mut self, statement: &str, tree: &ast::TableWithJoins, span: Span) -> Result<Target> {
+        let ast::TableWithJoins { relation, joins } = tree;
+        #[rustfmt::skip]
+        let TableFactor::Table {
+            name, alias, args: None, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints,
+        } = relation else {
             return Err(self.error(SqlState::SYNTAX_ERROR, "the target must be a table", span));
         };
-        if !tree.joins.is_empty() {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "the target must be a table", span));
-        }
+        let alias = alias.as_ref().map(|ast::TableAlias { explicit: _, name, columns, at }| {
+            (names::fold(name), !columns.is_empty() || at.is_some())
+        });
+        let foreign = [
+            (!joins.is_empty(), "a join as its target"),
+            (alias.as_ref().is_some_and(|(_, renames_columns)| *renames_columns), "column aliases on its target"),
+            (!with_hints.is_empty() || !index_hints.is_empty(), "table hints"),
+            (version.is_some(), "a table version"),
+            (*with_ordinality, "WITH ORDINALITY on its target"),
+            (!partitions.is_empty(), "PARTITION"),
+            (json_path.is_some(), "a path"),
+            (sample.is_some(), "TABLESAMPLE on its target"),
+        ];
+        self.reject_clauses(statement, &foreign, span)?;
         let name = self.name(name)?;
         let table = self.table(&name)?;
         let (plan, columns) = scan(&table, true);
-        let alias = alias.as_ref().map(|alias| names::fold(&alias.name));
+        let alias = alias.map(|(alias, _)| alias);
         let namespace = Namespace::of_target(&table, &name, alias.as_deref(), columns);
         Ok(Target { table, plan, namespace })
     }
@@ -165,10 +198,11 @@ impl Binder<'_> {
         assignments: &mut Vec<(usize, Expr)>,
     ) -> Result<()> {
         let target = (table, namespace);
-        match &assignment.target {
-            AssignmentTarget::ColumnName(name) => self.assign_column(name, &assignment.value, target, assignments),
+        let ast::Assignment { target: written, value: source } = assignment;
+        match written {
+            AssignmentTarget::ColumnName(name) => self.assign_column(name, source, target, assignments),
             AssignmentTarget::Tuple(columns) => {
-                let values: Vec<&ast::Expr> = match super::compare::unnested(&assignment.value) {
+                let values: Vec<&ast::Expr> = match super::compare::unnested(source) {
                     ast::Expr::Tuple(values) => values.iter().collect(),
                     ast::Expr::Subquery(query) => {
                         return Err(self.unsupported("UPDATE … SET (…) = (SELECT …)", query.span()));
@@ -182,7 +216,7 @@ impl Binder<'_> {
                 };
                 if values.len() != columns.len() {
                     let message = "number of columns does not match number of values";
-                    return Err(self.error(SqlState::SYNTAX_ERROR, message, assignment.value.span()));
+                    return Err(self.error(SqlState::SYNTAX_ERROR, message, source.span()));
                 }
                 for (name, value) in columns.iter().zip(values) {
                     self.assign_column(name, value, target, assignments)?;
@@ -217,14 +251,20 @@ impl Binder<'_> {
     }
 
     pub(super) fn truncate(&mut self, truncate: &ast::Truncate) -> Result<Define> {
-        let mut tables = Vec::with_capacity(truncate.table_names.len());
-        for target in &truncate.table_names {
-            let name = self.name(&target.name)?;
-            let table = self.table(&name)?;
-            if !tables.contains(&table.id) {
-                tables.push(table.id);
-            }
+        // There are no sequences for RESTART IDENTITY, no foreign keys for CASCADE and no child tables for ONLY.
+        let ast::Truncate { table_names, partitions, table: _, if_exists, identity: _, cascade: _, on_cluster } =
+            truncate;
+        let foreign =
+            [(partitions.is_some(), "PARTITION"), (*if_exists, "IF EXISTS"), (on_cluster.is_some(), "ON CLUSTER")];
+        self.reject_clauses("TRUNCATE", &foreign, Span::empty())?;
+        let mut tables = Vec::with_capacity(table_names.len());
+        for ast::TruncateTableTarget { name, only, has_asterisk } in table_names {
+            let name = self.name(name)?;
+            self.reject_clauses("TRUNCATE", &[(*only && *has_asterisk, "both ONLY and *")], name.span)?;
+            tables.push(self.table(&name)?.id);
         }
+        tables.sort_unstable();
+        tables.dedup();
         Ok(Define::Truncate { tables })
     }
 }

@@ -126,6 +126,7 @@ impl Binder<'_> {
             TypeKind::Regtype => crate::base::types::DataType::from_name(written).map(|data_type| data_type.oid()),
             TypeKind::Regnamespace => self.namespace_oid(&unquoted(written)),
             TypeKind::Regclass => self.class_oid(written, span)?,
+            TypeKind::Regproc => system::functions::oid_of(written),
             _ => None,
         };
         let (what, state) = match kind {

@@ -125,7 +125,7 @@ fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> St
 
 /// The text of a value as clients of the session see it; empty for NULL.
 pub fn to_text(value: &Value, data_type: DataType, context: &Context) -> String {
-    if let (Value::Oid(oid), TypeKind::Regclass | TypeKind::Regnamespace) = (value, data_type.kind)
+    if let (Value::Oid(oid), TypeKind::Regclass | TypeKind::Regnamespace | TypeKind::Regproc) = (value, data_type.kind)
         && let Some(name) = describe::object_name(context, *oid, data_type.kind)
     {
         return name;

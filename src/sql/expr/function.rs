@@ -227,7 +227,7 @@ pub enum Function {
     /// pg_type_is_visible and its kin: all there is of these lies in `pg_catalog`.
     IsVisible,
     /// has_table_privilege and its kin: everybody may do everything.
-    HasPrivilege,
+    HasPrivilege(crate::sql::system::privileges::Securable),
     EncodingName,
     EncodingNumber,
     ClientEncoding,
@@ -284,11 +284,17 @@ impl Function {
             self,
             Function::ToRegclass
                 | Function::TableIsVisible
+                | Function::HasPrivilege(_)
                 | Function::RelationSize(_)
                 | Function::DatabaseSize
                 | Function::IndexDefinition
                 | Function::ConstraintDefinition
         )
+    }
+
+    /// Whether it gives the size of a table or database.
+    pub(crate) fn reads_sizes(self) -> bool {
+        matches!(self, Function::RelationSize(_) | Function::DatabaseSize)
     }
 }
 

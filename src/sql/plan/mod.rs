@@ -240,6 +240,8 @@ pub struct Statement {
     pub fields: Vec<Field>,
     /// Tables it was planned with (id and descriptor version): when one changed, it is planned again.
     pub dependencies: Vec<(crate::base::ids::TableId, u32)>,
+    /// Whether it asks for the size of a table or database, which must be estimated before it runs.
+    pub reads_sizes: bool,
     /// Subqueries in expressions. Those that are run once are run before the statement, in this order; their values are
     /// `Context::subplans`, and later ones may use earlier ones.
     pub subplans: Arc<[Subplan]>,

@@ -5,8 +5,13 @@ use super::{
     words::{BOOL, CHAR, INT2, INT4, NAME, NO, NULL, OID, TEXT, TEXT_ARRAY, YES, int2, text},
 };
 use crate::{
-    base::{types::DataType, value::Value},
+    base::{
+        text::parse,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog,
+    sql::expr::{Context, convert::to_text},
 };
 
 /// What a default's row is numbered from; defaults are no objects of their own here.
@@ -82,7 +87,7 @@ impl Attribute<'_> {
             int2(self.number),
             Value::Int4(i32::from(self.data_type.array)),
             Value::Int4(-1),
-            Value::Int4(self.data_type.modifier),
+            Value::Int4(self.data_type.shown_modifier()),
             Value::Bool(self.data_type.length_bytes() > 0 && self.data_type.length_bytes() <= 8),
             text("i"),
             text(if self.data_type.length_bytes() < 0 { "x" } else { "p" }),
@@ -148,20 +153,31 @@ fn attributes(view: &View<'_>) -> Vec<Vec<Value>> {
     rows
 }
 
-/// A column's default as PostgreSQL shows it: a string that is all of it has its type behind it.
-pub(super) fn shown_default(column: &catalog::Column) -> Option<String> {
+/// A column's default as PostgreSQL shows it. A constant is stored in a form that no setting changes, and shown in the session's.
+pub(super) fn shown_default(column: &catalog::Column, context: &Context) -> Option<String> {
     let default = column.default.as_deref()?;
-    let inside = default.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
-    let is_string = inside.is_some_and(|inside| !inside.replace("''", "").contains('\''));
-    let data_type = if is_string { format!("::{}", column.data_type.with_modifier(-1).name()) } else { String::new() };
-    Some(format!("{default}{data_type}"))
+    let data_type = column.data_type.with_modifier(-1);
+    let cast = format!("::{}", data_type.name());
+    // Earlier releases stored a string without its type.
+    let literal = default.strip_suffix(&cast).unwrap_or(default);
+    let inside = literal.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\''));
+    let Some(inside) = inside.filter(|inside| !inside.replace("''", "").contains('\'')) else {
+        return Some(default.to_owned());
+    };
+    let follows_session = matches!(data_type.kind, TypeKind::Timestamptz | TypeKind::Interval | TypeKind::Regclass);
+    Some(match parse(inside, data_type) {
+        Ok(value) if follows_session && literal != default => {
+            format!("'{}'{cast}", to_text(&value, data_type, context).replace('\'', "''"))
+        }
+        _ => format!("{literal}{cast}"),
+    })
 }
 
 fn defaults(view: &View<'_>) -> Vec<Vec<Value>> {
     let mut rows = Vec::new();
     for (_, table) in view.tables() {
         for (position, column) in table.live_columns() {
-            if let Some(default) = shown_default(column) {
+            if let Some(default) = shown_default(column, view.context) {
                 let oid = DEFAULT_OID_BASE + rows.len() as u32;
                 rows.push(vec![Value::Oid(oid), Value::Oid(table.id.0), int2(position + 1), text(default)]);
             }

@@ -1,11 +1,16 @@
 //! What functions tell about objects: definitions of indexes and constraints, sizes, names.
 //!
-//! Sizes are what ANALYZE found, in PostgreSQL's pages, as `pg_class.relpages` shows them; nothing where nobody has
-//! counted.
+//! Sizes are estimates from the statistics in the session's catalog, in PostgreSQL's pages. The coordinator brings those up
+//! to date for a statement that asks for a size.
 
 use super::{View, constraints, namespace_oid, relations};
 use crate::{
-    base::{ids::TableId, types::TypeKind},
+    base::{
+        ids::TableId,
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::{Catalog, Relation, Schema, Table},
     sql::{expr::Context, names},
 };
@@ -98,8 +103,11 @@ fn relation_named(context: &Context, oid: u32) -> Option<(&str, &str)> {
 }
 
 /// What text shows in place of the number of an object: a relation's name, with its schema where the name alone means
-/// something else, or a schema's. `None` if there is no such object.
+/// something else, or a schema's or function's. `None` if there is no such object.
 pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String> {
+    if kind == TypeKind::Regproc {
+        return super::functions::name_of(oid);
+    }
     if kind == TypeKind::Regnamespace {
         let session = &context.session;
         let schema = session.catalog.schemas(session.database_id).find(|schema| schema.id.0 == oid);
@@ -123,6 +131,37 @@ fn find(context: &Context, schema: Option<&str>, name: &str) -> Option<u32> {
             None => table.primary_key.as_ref().map(|key| key.oid),
         }),
         None => super::relation(schema, name).map(|relation| relation.oid),
+    }
+}
+
+/// `pg_column_size`: the bytes that PostgreSQL takes for a value, uncompressed and with a header of four bytes.
+pub(crate) fn value_bytes(value: &Value, data_type: DataType) -> usize {
+    const HEADER: usize = 4;
+    if let Ok(fixed) = usize::try_from(data_type.length_bytes()) {
+        return fixed;
+    }
+    match value {
+        Value::Text(text) => HEADER + text.len(),
+        Value::Bytea(bytes) => HEADER + bytes.len(),
+        Value::Numeric(_) => {
+            // Two bytes for each group of four digits, counted from the point, without groups of zeros at the ends.
+            let text = text::to_text(value, data_type);
+            let (whole, fraction) = text.split_once('.').unwrap_or((&text, ""));
+            let places = whole.bytes().rev().zip(0_i64..).chain(fraction.bytes().zip((1_i64..).map(|place| -place)));
+            let groups =
+                places.filter(|(digit, _)| (b'1'..=b'9').contains(digit)).map(|(_, place)| place.div_euclid(4));
+            let count = groups.clone().max().zip(groups.min()).map_or(0, |(first, last)| first - last + 1);
+            HEADER + 2 + 2 * count as usize
+        }
+        Value::Array(array) => {
+            let has_nulls = array.values.iter().any(Value::is_null);
+            let header = 16 + 8 * array.dimensions.len() + if has_nulls { array.values.len().div_ceil(8) } else { 0 };
+            let alignment = if data_type.element().length_bytes() < 0 { 4 } else { 1 };
+            let present = array.values.iter().filter(|value| !value.is_null());
+            let sizes = present.map(|value| value_bytes(value, data_type.element()).next_multiple_of(alignment));
+            header.next_multiple_of(8) + sizes.sum::<usize>()
+        }
+        other => HEADER + text::to_text(other, data_type).len(),
     }
 }
 

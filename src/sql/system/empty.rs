@@ -3,7 +3,7 @@
 use super::{
     Relation, View,
     words::{
-        BOOL, CHAR, FLOAT4, INT2, INT2_ARRAY, INT4, INT8, NAME, OID, OID_ARRAY, REGPROC, TEXT, TEXT_ARRAY, TIMESTAMPTZ,
+        BOOL, CHAR, FLOAT4, INT2, INT2_VECTOR, INT4, INT8, NAME, OID, OID_ARRAY, REGPROC, TEXT, TEXT_ARRAY, TIMESTAMPTZ,
     },
 };
 use crate::base::{types::DataType, value::Value};
@@ -125,7 +125,7 @@ pub(super) const ALL: &[Relation] = &[
             ("partstrat", CHAR),
             ("partnatts", INT2),
             ("partdefid", OID),
-            ("partattrs", INT2_ARRAY),
+            ("partattrs", INT2_VECTOR),
             ("partexprs", TEXT),
         ],
     ),
@@ -153,7 +153,7 @@ pub(super) const ALL: &[Relation] = &[
             ("stxnamespace", OID),
             ("stxowner", OID),
             ("stxstattarget", INT4),
-            ("stxkeys", INT2_ARRAY),
+            ("stxkeys", INT2_VECTOR),
             ("stxkind", CHAR_ARRAY),
             ("stxexprs", TEXT),
         ],
@@ -176,7 +176,7 @@ pub(super) const ALL: &[Relation] = &[
     empty(
         6106,
         "pg_publication_rel",
-        &[("oid", OID), ("prpubid", OID), ("prrelid", OID), ("prqual", TEXT), ("prattrs", INT2_ARRAY)],
+        &[("oid", OID), ("prpubid", OID), ("prrelid", OID), ("prqual", TEXT), ("prattrs", INT2_VECTOR)],
     ),
     empty(
         3466,

@@ -2,7 +2,10 @@
 
 use super::{
     OWNER_OID, PG_CATALOG_OID, Relation, View,
-    words::{BOOL, CHAR, FLOAT4, INT2, NAME, NO, NO_OID, NULL, OID, OID_ARRAY, REGPROC, TEXT, TEXT_ARRAY, int2, text},
+    words::{
+        BOOL, CHAR, FLOAT4, INT2, NAME, NO, NO_OID, NULL, OID, OID_ARRAY, OID_VECTOR, REGPROC, TEXT, TEXT_ARRAY, int2,
+        text, vector,
+    },
 };
 use crate::{
     base::value::Value,
@@ -46,7 +49,7 @@ pub(super) const ALL: &[Relation] = &[Relation {
         ("pronargs", INT2),
         ("pronargdefaults", INT2),
         ("prorettype", OID),
-        ("proargtypes", OID_ARRAY),
+        ("proargtypes", OID_VECTOR),
         ("proallargtypes", OID_ARRAY),
         ("proargmodes", TEXT_ARRAY),
         ("proargnames", TEXT_ARRAY),
@@ -88,6 +91,22 @@ fn all() -> impl Iterator<Item = (u32, Described)> {
     let plain = function::all().map(|signature| described(signature, "f"));
     let aggregates = aggregate::SIGNATURES.iter().map(|signature| described(signature, "a"));
     plain.chain(aggregates).zip(FUNCTION_OID_BASE..).map(|(found, oid)| (oid, found))
+}
+
+/// The name that `regproc` shows for an oid.
+pub(super) fn name_of(oid: u32) -> Option<String> {
+    match oid {
+        0 => Some("-".to_owned()),
+        FUNCTION_OID_BASE.. => all().find(|(number, _)| *number == oid).map(|(_, found)| found.name.to_owned()),
+        _ => super::types::io_functions().find(|(number, _)| *number == oid).map(|(_, name)| name),
+    }
+}
+
+/// The oid of the first function with a name, which may be qualified by `pg_catalog`.
+pub(crate) fn oid_of(written: &str) -> Option<u32> {
+    let name = crate::sql::names::unquoted(written.strip_prefix("pg_catalog.").unwrap_or(written));
+    let callable = all().find(|(_, found)| found.name == name).map(|(oid, _)| oid);
+    callable.or_else(|| super::types::io_functions().find(|(_, known)| *known == name).map(|(oid, _)| oid))
 }
 
 /// What a function with this oid takes, as `pg_get_function_arguments` shows it.
@@ -157,7 +176,7 @@ fn row(oid: u32, found: &Described) -> Vec<Value> {
         int2(found.arguments.len()),
         int2(0),
         Value::Oid(slot_oid(found.result)),
-        Value::array(found.arguments.iter().map(|&slot| Value::Oid(slot_oid(slot))).collect()),
+        vector(found.arguments.iter().map(|&slot| Value::Oid(slot_oid(slot)))),
         NULL,
         NULL,
         NULL,

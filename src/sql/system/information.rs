@@ -175,13 +175,13 @@ fn columns(view: &View<'_>) -> Vec<Vec<Value>> {
     for (schema, table) in view.tables() {
         for (position, column) in table.live_columns() {
             let place = [text(&database), text(&schema.name), text(&table.name)];
-            rows.push(column_row(place, position, column, &database));
+            rows.push(column_row(view, place, position, column, &database));
         }
     }
     rows
 }
 
-fn column_row(place: [Value; 3], position: usize, column: &Column, database: &str) -> Vec<Value> {
+fn column_row(view: &View<'_>, place: [Value; 3], position: usize, column: &Column, database: &str) -> Vec<Value> {
     let data_type = column.data_type;
     let shown = match data_type.kind {
         _ if data_type.array => "ARRAY".to_owned(),
@@ -203,7 +203,7 @@ fn column_row(place: [Value; 3], position: usize, column: &Column, database: &st
     row.extend([
         text(&column.name),
         int4(position + 1),
-        shown_default(column).map_or(NULL, text),
+        shown_default(column, view.context).map_or(NULL, text),
         text(if column.not_null { "NO" } else { "YES" }),
         text(shown),
         length,

@@ -10,6 +10,7 @@ pub mod describe;
 mod empty;
 pub mod functions;
 mod information;
+pub(crate) mod privileges;
 mod relations;
 mod statistics;
 mod types;
@@ -98,6 +99,20 @@ pub fn namespace_oid(name: &str) -> Option<u32> {
     }
 }
 
+/// PostgreSQL's predefined roles, without their prefix `pg_`. Clients ask whether the user is a member of one.
+const PREDEFINED_ROLES: &str = "checkpoint database_owner execute_server_program monitor read_all_data read_all_settings \
+    read_all_stats read_server_files signal_backend stat_scan_tables write_all_data write_server_files";
+
+/// Fails unless a role exists: the session's user, a predefined role, or a default superuser, which dumps name as the owner.
+pub(crate) fn check_role(name: &str, user: &str) -> Result<()> {
+    let is_predefined = PREDEFINED_ROLES.split(' ').any(|role| name.strip_prefix("pg_") == Some(role));
+    if is_predefined || [user, "postgres", "distdb"].contains(&name) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
+        .with_hint("Roles cannot be created yet. Use CURRENT_USER, or dump with pg_dump --no-owner."))
+}
+
 /// All rows of a relation, named `schema.name`, as a session in `database` sees them.
 pub fn rows(relation: &str, catalog: &Catalog, database: DatabaseId, context: &Context) -> Result<Vec<Vec<Value>>> {
     let found = relation.split_once('.').and_then(|(schema, name)| self::relation(Some(schema), name));
@@ -140,6 +155,8 @@ mod words {
     pub const REGPROC: DataType = DataType::of(TypeKind::Regproc);
     pub const INT2_ARRAY: DataType = DataType::array_of(TypeKind::Int2);
     pub const OID_ARRAY: DataType = DataType::array_of(TypeKind::Oid);
+    pub const INT2_VECTOR: DataType = DataType::vector_of(TypeKind::Int2);
+    pub const OID_VECTOR: DataType = DataType::vector_of(TypeKind::Oid);
     pub const TEXT_ARRAY: DataType = DataType::array_of(TypeKind::Text);
     pub const NULL: Value = Value::Null;
     pub const NO: Value = Value::Bool(false);
@@ -159,7 +176,11 @@ mod words {
         Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
     }
 
-    /// Column numbers as `int2vector`.
+    pub fn vector(values: impl Iterator<Item = Value>) -> Value {
+        Value::vector(values.collect())
+    }
+
+    /// Column numbers as an array.
     pub fn numbers(positions: impl Iterator<Item = usize>) -> Value {
         Value::array(positions.map(|position| int2(position + 1)).collect())
     }

@@ -3,8 +3,8 @@
 use super::{
     INFORMATION_SCHEMA_OID, OWNER_OID, PG_CATALOG_OID, Relation, View, all,
     words::{
-        BOOL, CHAR, FLOAT4, INT2, INT2_ARRAY, INT4, NAME, NO, NO_OID, NULL, OID, OID_ARRAY, TEXT, TEXT_ARRAY, YES,
-        ZERO, int2, numbers, text,
+        BOOL, CHAR, FLOAT4, INT2, INT2_VECTOR, INT4, NAME, NO, NO_OID, NULL, OID, OID_VECTOR, TEXT, TEXT_ARRAY, YES,
+        ZERO, int2, text, vector,
     },
 };
 use crate::{
@@ -94,10 +94,10 @@ pub(super) const ALL: &[Relation] = &[
             ("indisready", BOOL),
             ("indislive", BOOL),
             ("indisreplident", BOOL),
-            ("indkey", INT2_ARRAY),
-            ("indcollation", OID_ARRAY),
-            ("indclass", OID_ARRAY),
-            ("indoption", INT2_ARRAY),
+            ("indkey", INT2_VECTOR),
+            ("indcollation", OID_VECTOR),
+            ("indclass", OID_VECTOR),
+            ("indoption", INT2_VECTOR),
             ("indexprs", TEXT),
             ("indpred", TEXT),
         ],
@@ -268,7 +268,7 @@ fn indexes(view: &View<'_>) -> Vec<Vec<Value>> {
 }
 
 fn index_row(oid: u32, table: &Table, unique: bool, primary: bool, positions: &[usize], options: &[i16]) -> Vec<Value> {
-    let zeros = || Value::array(positions.iter().map(|_| NO_OID).collect());
+    let zeros = || vector(positions.iter().map(|_| NO_OID));
     vec![
         Value::Oid(oid),
         Value::Oid(table.id.0),
@@ -285,10 +285,10 @@ fn index_row(oid: u32, table: &Table, unique: bool, primary: bool, positions: &[
         YES,
         YES,
         NO,
-        numbers(positions.iter().copied()),
+        vector(positions.iter().map(|position| int2(position + 1))),
         zeros(),
         zeros(),
-        Value::array(options.iter().map(|&option| Value::Int2(option)).collect()),
+        vector(options.iter().map(|&option| Value::Int2(option))),
         NULL,
         NULL,
     ]

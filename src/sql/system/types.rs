@@ -2,7 +2,10 @@
 
 use super::{
     OWNER_OID, PG_CATALOG_OID, Relation, View,
-    words::{BOOL, CHAR, INT2, INT4, NAME, NO, NO_OID, NULL, OID, REGPROC, TEXT, TEXT_ARRAY, YES, ZERO, text},
+    words::{
+        BOOL, CHAR, INT2, INT2_VECTOR, INT4, NAME, NO, NO_OID, NULL, OID, OID_VECTOR, REGPROC, TEXT, TEXT_ARRAY, YES,
+        ZERO, text,
+    },
 };
 use crate::base::{
     types::{DataType, TypeKind},
@@ -108,10 +111,36 @@ pub(super) const ALL: &[Relation] = &[
     },
 ];
 
-fn types(_: &View<'_>) -> Vec<Vec<Value>> {
+/// Oids of the input and output functions of types are counted from here. They have names, but cannot be called.
+const IO_OID_BASE: u32 = 1 << 27;
+/// In the order of the columns of `pg_type`.
+const IO_SUFFIXES: [&str; 4] = ["in", "out", "recv", "send"];
+
+fn all_types() -> impl Iterator<Item = DataType> {
     let plain = KINDS.iter().map(|&kind| DataType::of(kind));
     let arrays = KINDS.iter().filter(|kind| kind.array_oid() != 0).map(|&kind| DataType::array_of(kind));
-    plain.chain(arrays).map(type_row).collect()
+    plain.chain([INT2_VECTOR, OID_VECTOR]).chain(arrays)
+}
+
+fn types(_: &View<'_>) -> Vec<Vec<Value>> {
+    all_types().map(type_row).collect()
+}
+
+/// Oid and name of a type's input or output function. All arrays share theirs.
+fn io_function(data_type: DataType, which: usize) -> (u32, String) {
+    use TypeKind as K;
+    let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
+    let (number, stem) = match data_type {
+        _ if data_type.is_vector() => (data_type.oid(), data_type.catalog_name()),
+        _ if data_type.array => (0, "array_".to_owned()),
+        _ if is_joined || data_type.kind == K::Bytea => (data_type.oid(), data_type.catalog_name()),
+        _ => (data_type.oid(), format!("{}_", data_type.catalog_name())),
+    };
+    (IO_OID_BASE + 4 * number + which as u32, stem + IO_SUFFIXES[which])
+}
+
+pub(super) fn io_functions() -> impl Iterator<Item = (u32, String)> {
+    all_types().flat_map(|data_type| (0..IO_SUFFIXES.len()).map(move |which| io_function(data_type, which)))
 }
 
 fn type_row(data_type: DataType) -> Vec<Value> {
@@ -121,6 +150,7 @@ fn type_row(data_type: DataType) -> Vec<Value> {
     let category = char::from(data_type.category()).to_string();
     let collation = if data_type.category() == b'S' { DEFAULT_COLLATION_OID } else { 0 };
     let (element, array) = if data_type.array { (kind.oid(), 0) } else { (0, kind.array_oid()) };
+    let io = |which| Value::Oid(io_function(data_type, which).0);
     vec![
         Value::Oid(data_type.oid()),
         text(data_type.catalog_name()),
@@ -137,10 +167,10 @@ fn type_row(data_type: DataType) -> Vec<Value> {
         NO_OID,
         Value::Oid(element),
         Value::Oid(array),
-        NO_OID,
-        NO_OID,
-        NO_OID,
-        NO_OID,
+        io(0),
+        io(1),
+        io(2),
+        io(3),
         NO_OID,
         NO_OID,
         NO_OID,

@@ -7,12 +7,13 @@ use crate::{
     sql::{
         expr::{
             function::Function as F,
-            kinds::{BOOL, INT4, INT8, NAME, OID, REGCLASS, TEXT},
+            kinds::{ANY, BOOL, INT4, INT8, NAME, OID, REGCLASS, TEXT},
             resolve::{Signature, signature},
         },
         system::{
             describe::{self, Part},
             functions,
+            privileges::{self, Securable},
         },
     },
 };
@@ -35,6 +36,20 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("pg_get_function_arguments", F::FunctionArguments, &[OID], TEXT).stable(),
     signature("pg_get_function_identity_arguments", F::FunctionArguments, &[OID], TEXT).stable(),
     signature("pg_get_function_result", F::FunctionResult, &[OID], TEXT).stable(),
+    signature("pg_get_userbyid", F::RoleName, &[OID], NAME).stable(),
+    signature("pg_column_size", F::ColumnSize, &[ANY], INT4).stable(),
+    signature("has_table_privilege", F::HasPrivilege(Securable::Table), &[ANY, TEXT], BOOL).stable(),
+    signature("has_table_privilege", F::HasPrivilege(Securable::Table), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_any_column_privilege", F::HasPrivilege(Securable::AnyColumn), &[ANY, TEXT], BOOL).stable(),
+    signature("has_any_column_privilege", F::HasPrivilege(Securable::AnyColumn), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_column_privilege", F::HasPrivilege(Securable::Column), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_column_privilege", F::HasPrivilege(Securable::Column), &[ANY, ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_schema_privilege", F::HasPrivilege(Securable::Schema), &[ANY, TEXT], BOOL).stable(),
+    signature("has_schema_privilege", F::HasPrivilege(Securable::Schema), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_database_privilege", F::HasPrivilege(Securable::Database), &[ANY, TEXT], BOOL).stable(),
+    signature("has_database_privilege", F::HasPrivilege(Securable::Database), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("pg_has_role", F::HasPrivilege(Securable::Role), &[ANY, TEXT], BOOL).stable(),
+    signature("pg_has_role", F::HasPrivilege(Securable::Role), &[ANY, ANY, TEXT], BOOL).stable(),
 ];
 
 /// Computes a function of this file.
@@ -55,6 +70,12 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::ConstraintDefinition => shown(describe::constraint_definition(context, oid(arguments)?)),
         F::FunctionArguments => shown(functions::arguments(oid(arguments)?)),
         F::FunctionResult => shown(functions::result(oid(arguments)?)),
+        F::RoleName => Value::text(privileges::role_name(context, oid(arguments)?)),
+        F::HasPrivilege(kind) => privileges::has_privilege(context, kind, arguments)?,
+        F::ColumnSize => {
+            let bytes = arguments.iter().zip(call.types).map(|(value, of)| describe::value_bytes(value, *of));
+            Value::Int4(i32::try_from(bytes.sum::<usize>()).unwrap_or(i32::MAX))
+        }
         _ => return Ok(None),
     }))
 }

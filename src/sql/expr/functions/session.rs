@@ -8,7 +8,6 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         context::SettingChange,
-        convert::to_text,
         function::Function as F,
         kinds::{ANY, BOOL, FLOAT8, INT4, INT8, NAME, NAME_ARRAY, NUMERIC, OID, REGTYPE, TEXT, UUID},
         resolve::{Signature, signature},
@@ -39,7 +38,6 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("obj_description", F::Description, &[OID, NAME], TEXT).optional(1).stable(),
     signature("shobj_description", F::Description, &[OID, NAME], TEXT).stable(),
     signature("col_description", F::Description, &[OID, INT4], TEXT).stable(),
-    signature("pg_get_userbyid", F::RoleName, &[OID], NAME).stable(),
     signature("pg_type_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_function_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_statistics_obj_is_visible", F::IsVisible, &[OID], BOOL).stable(),
@@ -48,16 +46,6 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("pg_relation_is_publishable", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_collation_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_operator_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("has_table_privilege", F::HasPrivilege, &[ANY, TEXT], BOOL).stable(),
-    signature("has_table_privilege", F::HasPrivilege, &[ANY, ANY, TEXT], BOOL).stable(),
-    signature("has_schema_privilege", F::HasPrivilege, &[ANY, TEXT], BOOL).stable(),
-    signature("has_schema_privilege", F::HasPrivilege, &[ANY, ANY, TEXT], BOOL).stable(),
-    signature("has_database_privilege", F::HasPrivilege, &[ANY, TEXT], BOOL).stable(),
-    signature("has_database_privilege", F::HasPrivilege, &[ANY, ANY, TEXT], BOOL).stable(),
-    signature("has_column_privilege", F::HasPrivilege, &[ANY, ANY, TEXT], BOOL).stable(),
-    signature("has_any_column_privilege", F::HasPrivilege, &[ANY, TEXT], BOOL).stable(),
-    signature("pg_has_role", F::HasPrivilege, &[ANY, TEXT], BOOL).stable(),
-    signature("pg_has_role", F::HasPrivilege, &[ANY, ANY, TEXT], BOOL).stable(),
     signature("pg_encoding_to_char", F::EncodingName, &[INT4], NAME).stable(),
     signature("pg_char_to_encoding", F::EncodingNumber, &[NAME], INT4).stable(),
     signature("getdatabaseencoding", F::ClientEncoding, &[], NAME).stable(),
@@ -72,7 +60,6 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("inet_client_addr", F::AlwaysNull, &[], TEXT).stable(),
     signature("inet_server_port", F::AlwaysNull, &[], INT4).stable(),
     signature("inet_client_port", F::AlwaysNull, &[], INT4).stable(),
-    signature("pg_column_size", F::ColumnSize, &[ANY], INT4).stable(),
 ];
 
 /// What `version()` and `server_version` say: the PostgreSQL release whose behaviour is followed.
@@ -110,8 +97,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::CurrentTransactionId => Value::Int8(context.transaction_id as i64),
         F::FormatType => format_type(arguments)?,
         F::Description | F::AlwaysNull => Value::Null,
-        F::RoleName => Value::text(&session.user),
-        F::IsVisible | F::HasPrivilege => Value::Bool(true),
+        F::IsVisible => Value::Bool(true),
         F::EncodingName => Value::text(if integer(arguments, 0)? == UTF8_ENCODING { "UTF8" } else { "" }),
         F::EncodingNumber => {
             Value::Int4(if text(arguments, 0)?.eq_ignore_ascii_case("UTF8") { UTF8_ENCODING as i32 } else { -1 })
@@ -122,9 +108,6 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::StoredExpression => arguments[0].clone(),
         F::ToRegtype => {
             DataType::from_name(text(arguments, 0)?.trim()).map_or(Value::Null, |found| Value::Oid(found.oid()))
-        }
-        F::ColumnSize => {
-            Value::Int4(to_text(&arguments[0], call.types[0], context).len().min(i32::MAX as usize) as i32)
         }
         _ => return Ok(None),
     };

@@ -1,0 +1,134 @@
+//! CREATE INDEX.
+
+use super::{Binder, constraint::located};
+use crate::{
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
+    catalog::{IndexColumn, Table},
+    error::{Error, Result},
+    sql::define::{CreateIndex, Define},
+};
+use sqlparser::{
+    ast::{self, IndexType, Spanned},
+    tokenizer::Span,
+};
+
+impl Binder<'_> {
+    pub(super) fn create_index(&mut self, create: &ast::CreateIndex) -> Result<Define> {
+        #[rustfmt::skip]
+        let ast::CreateIndex {
+            name, table_name, using, columns, unique, concurrently, r#async, if_not_exists, include, nulls_distinct,
+            with, predicate, index_options, alter_options,
+        } = create;
+        let table_name = self.name(table_name)?;
+        let span = table_name.span;
+        let foreign = [
+            (*r#async, "ASYNC"),
+            (!index_options.is_empty(), "USING or COMMENT after the columns"),
+            (!alter_options.is_empty(), "ALGORITHM or LOCK"),
+        ];
+        self.reject_clauses("CREATE INDEX", &foreign, span)?;
+        let name = name.as_ref().map(|name| self.plain_name(name)).transpose()?;
+        let table = self.table(&table_name)?;
+        self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
+        self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
+        self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
+        self.check_index_method(using.as_ref(), span)?;
+        self.index_parameters(with, span)?;
+        let columns = columns.iter().map(|tree| self.index_column(tree, &table)).collect::<Result<_>>()?;
+        let (unique, if_not_exists, concurrently) = (*unique, *if_not_exists, *concurrently);
+        Ok(Define::CreateIndex(CreateIndex { table: table.id, name, columns, unique, if_not_exists, concurrently }))
+    }
+
+    /// An ordered index answers all that a hash index does.
+    fn check_index_method(&self, method: Option<&IndexType>, span: Span) -> Result<()> {
+        let (name, exists) = match method {
+            None | Some(IndexType::BTree | IndexType::Hash) => return Ok(()),
+            Some(IndexType::Custom(name)) => (located(name).0, false),
+            Some(other) => (other.to_string().to_lowercase(), true),
+        };
+        let error = match exists {
+            _ if name == "btree" || name == "hash" => return Ok(()),
+            true => self.unsupported(&format!("the index method {name}"), span),
+            false => self.error(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"), span),
+        };
+        Err(error.with_hint("The index methods are btree and hash."))
+    }
+
+    fn index_column(&self, tree: &ast::IndexColumn, table: &Table) -> Result<IndexColumn> {
+        fiber::charge(10 * table.columns.len());
+        let ast::IndexColumn { column, operator_class } = tree;
+        let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = column;
+        let (operand, collation) = match expr {
+            ast::Expr::Collate { expr, collation } => (&**expr, Some(collation)),
+            other => (other, None),
+        };
+        let ast::Expr::Identifier(name) = operand else {
+            let hint = "Store the value in a column and index that.";
+            return Err(self.unsupported("an index on an expression", expr.span()).with_hint(hint));
+        };
+        let (name, span) = located(name);
+        let foreign = [(with_fill.is_some(), "WITH FILL"), (matches!(sort, Some(ast::OrderBySort::Using(_))), "USING")];
+        self.reject_clauses("an index column", &foreign, span)?;
+        let stored = &table.columns[self.column_of_index(table, &name, span)?];
+        if let Some(collation) = collation {
+            self.check_column_collation(collation, stored.data_type)?;
+        }
+        match operator_class {
+            Some(class) => self.check_operator_class(class, stored.data_type)?,
+            None => self.check_indexable(stored.data_type, span)?,
+        }
+        let descending = matches!(sort, Some(ast::OrderBySort::Desc));
+        Ok(IndexColumn { column: stored.id, descending, nulls_first: nulls_first.unwrap_or(descending) })
+    }
+
+    fn column_of_index(&self, table: &Table, name: &str, span: Span) -> Result<usize> {
+        self.column_of_table(table, name, span).map_err(|error| {
+            let plain = Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
+            let plain = match error.hint() {
+                Some(hint) => plain.with_hint(hint),
+                None => plain,
+            };
+            self.at(plain, span)
+        })
+    }
+
+    /// json has neither equality nor an order.
+    pub(super) fn check_indexable(&self, data_type: DataType, span: Span) -> Result<()> {
+        if data_type != DataType::of(TypeKind::Json) {
+            return Ok(());
+        }
+        let message = "data type json has no default operator class for access method \"btree\"";
+        Err(self.error(SqlState::UNDEFINED_OBJECT, message, span).with_hint("Use jsonb or text for the column."))
+    }
+
+    /// The classes that exist are those of each type's own order. Text is ordered by bytes, as its pattern classes ask.
+    fn check_operator_class(&self, tree: &ast::ObjectName, data_type: DataType) -> Result<()> {
+        let class = self.name(tree)?;
+        let stem =
+            class.name.strip_suffix("_ops").filter(|_| class.schema.as_ref().is_none_or(|it| it == "pg_catalog"));
+        let family = |kind: TypeKind| match kind {
+            TypeKind::Varchar => TypeKind::Text,
+            kind if kind.is_oid() => TypeKind::Oid,
+            kind => kind,
+        };
+        let accepts = |kind: TypeKind| !data_type.array && family(kind) == family(data_type.kind);
+        let fits = match stem {
+            Some("array") => Some(data_type.array),
+            Some("text_pattern" | "varchar_pattern") => Some(accepts(TypeKind::Text)),
+            Some("bpchar_pattern") => Some(accepts(TypeKind::Bpchar)),
+            Some("json") | None => None,
+            Some(stem) => DataType::from_name(stem).filter(|it| it.kind.name() == stem).map(|it| accepts(it.kind)),
+        };
+        let (state, problem) = match fits {
+            Some(true) => return Ok(()),
+            Some(false) => (SqlState::DATATYPE_MISMATCH, format!("does not accept data type {}", data_type.name())),
+            None => (SqlState::UNDEFINED_OBJECT, "does not exist for access method \"btree\"".to_owned()),
+        };
+        let error = self.error(state, format!("operator class \"{}\" {problem}", class.shown()), class.span);
+        Err(error.with_hint("Leave out the operator class."))
+    }
+}

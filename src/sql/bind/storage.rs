@@ -1,0 +1,171 @@
+//! Storage parameters and tablespaces of tables and indexes.
+//!
+//! PostgreSQL's parameters tune its heap pages, vacuum and parallel workers, and change no result. Dumps and pgbench send them,
+//! so they are checked as PostgreSQL checks them and have no effect.
+
+use super::Binder;
+use crate::{
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    error::Result,
+    sql::names,
+};
+use sqlparser::{ast, tokenizer::Span};
+
+/// The values that a parameter takes.
+#[derive(Clone, Copy)]
+enum Domain {
+    Boolean,
+    BooleanOrAuto,
+    Number(f64, f64),
+}
+
+const INT_MAX: f64 = i32::MAX as f64;
+
+const TABLE_PARAMETERS: &[(&str, Domain)] = &[
+    ("fillfactor", Domain::Number(10.0, 100.0)),
+    ("oids", Domain::Boolean),
+    ("parallel_workers", Domain::Number(0.0, 1024.0)),
+    ("toast_tuple_target", Domain::Number(128.0, 8160.0)),
+    ("user_catalog_table", Domain::Boolean),
+    ("vacuum_index_cleanup", Domain::BooleanOrAuto),
+    ("vacuum_truncate", Domain::Boolean),
+    ("log_autovacuum_min_duration", Domain::Number(-1.0, INT_MAX)),
+    ("autovacuum_enabled", Domain::Boolean),
+    ("autovacuum_analyze_scale_factor", Domain::Number(0.0, 100.0)),
+    ("autovacuum_analyze_threshold", Domain::Number(0.0, INT_MAX)),
+    ("autovacuum_freeze_max_age", Domain::Number(1e5, 2e9)),
+    ("autovacuum_freeze_min_age", Domain::Number(0.0, 1e9)),
+    ("autovacuum_freeze_table_age", Domain::Number(0.0, 2e9)),
+    ("autovacuum_multixact_freeze_max_age", Domain::Number(1e4, 2e9)),
+    ("autovacuum_multixact_freeze_min_age", Domain::Number(0.0, 1e9)),
+    ("autovacuum_multixact_freeze_table_age", Domain::Number(0.0, 2e9)),
+    ("autovacuum_vacuum_cost_delay", Domain::Number(0.0, 100.0)),
+    ("autovacuum_vacuum_cost_limit", Domain::Number(1.0, 1e4)),
+    ("autovacuum_vacuum_insert_scale_factor", Domain::Number(0.0, 100.0)),
+    ("autovacuum_vacuum_insert_threshold", Domain::Number(-1.0, INT_MAX)),
+    ("autovacuum_vacuum_scale_factor", Domain::Number(0.0, 100.0)),
+    ("autovacuum_vacuum_threshold", Domain::Number(0.0, INT_MAX)),
+];
+
+const INDEX_PARAMETERS: &[(&str, Domain)] = &[
+    ("fillfactor", Domain::Number(10.0, 100.0)),
+    ("deduplicate_items", Domain::Boolean),
+    ("vacuum_cleanup_index_scale_factor", Domain::Number(0.0, 1e10)),
+];
+
+/// A parameter as written; without a value it is true.
+type Parameter<'a> = (&'a ast::Ident, Option<&'a ast::Expr>);
+
+impl Binder<'_> {
+    /// What follows the column list of CREATE TABLE.
+    pub(super) fn table_options(&self, options: &ast::CreateTableOptions, span: Span) -> Result<()> {
+        use ast::CreateTableOptions as O;
+        match options {
+            O::None => Ok(()),
+            O::With(options) => self.table_parameters(options, span),
+            O::Plain(options) => options.iter().try_for_each(|option| match option {
+                ast::SqlOption::TableSpace(ast::TablespaceOption { name, storage: None }) => {
+                    self.tablespace(name, span)
+                }
+                other => Err(self.no_such_clause("CREATE TABLE", &other.to_string(), span)),
+            }),
+            O::Options(_) | O::TableProperties(_) => Err(self.no_such_clause("CREATE TABLE", "table properties", span)),
+        }
+    }
+
+    fn tablespace(&self, name: &str, span: Span) -> Result<()> {
+        if name.eq_ignore_ascii_case("pg_default") {
+            return Ok(());
+        }
+        let error = self.error(SqlState::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist"), span);
+        Err(error.with_hint("The only tablespace is pg_default."))
+    }
+
+    pub(super) fn table_parameters(&self, options: &[ast::SqlOption], span: Span) -> Result<()> {
+        let parameters = options.iter().map(|option| match option {
+            ast::SqlOption::KeyValue { key, value } => Some((key, Some(value))),
+            ast::SqlOption::Ident(key) => Some((key, None)),
+            _ => None,
+        });
+        self.check_parameters(parameters, TABLE_PARAMETERS, span)
+    }
+
+    pub(super) fn index_parameters(&self, options: &[ast::Expr], span: Span) -> Result<()> {
+        let parameters = options.iter().map(|option| match option {
+            ast::Expr::Identifier(key) => Some((key, None)),
+            ast::Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } => match &**left {
+                ast::Expr::Identifier(key) => Some((key, Some(&**right))),
+                _ => None,
+            },
+            _ => None,
+        });
+        self.check_parameters(parameters, INDEX_PARAMETERS, span)
+    }
+
+    /// `None` among the parameters is one of another form than `name [= value]`.
+    fn check_parameters<'t>(
+        &self,
+        parameters: impl Iterator<Item = Option<Parameter<'t>>>,
+        known: &[(&str, Domain)],
+        span: Span,
+    ) -> Result<()> {
+        let invalid = |message: String| self.error(SqlState::INVALID_PARAMETER_VALUE, message, span);
+        let mut seen = Vec::new();
+        for parameter in parameters {
+            fiber::charge(500);
+            let written = parameter.and_then(|(key, value)| Some((key, value.map_or(Some("true".into()), constant)?)));
+            let Some((key, value)) = written else {
+                return Err(self.no_such_clause("WITH", "anything but parameters with constant values", span));
+            };
+            let name = names::fold(key);
+            let Some((_, domain)) = known.iter().find(|(known, _)| *known == name) else {
+                return Err(invalid(format!("unrecognized parameter \"{name}\"")));
+            };
+            if seen.contains(&name) {
+                return Err(invalid(format!("parameter \"{name}\" specified more than once")));
+            }
+            let truth = text::parse(&value, DataType::of(TypeKind::Bool)).ok();
+            let (is_valid, hint) = match *domain {
+                Domain::Boolean => (truth.is_some(), "Valid values are on and off.".to_owned()),
+                Domain::BooleanOrAuto => {
+                    (truth.is_some() || value.eq_ignore_ascii_case("auto"), "Valid values are on, off and auto.".into())
+                }
+                Domain::Number(min, max) => (
+                    value.trim().parse().is_ok_and(|number: f64| (min..=max).contains(&number)),
+                    format!("Valid values are between {min} and {max}."),
+                ),
+            };
+            if !is_valid {
+                return Err(invalid(format!("invalid value for parameter \"{name}\": {value}")).with_hint(hint));
+            }
+            let has_oids = name == "oids" && matches!(truth, Some(Value::Bool(true)));
+            self.reject_feature(has_oids, "a table WITH OIDS", "Use a column of its own as the key.", span)?;
+            seen.push(name);
+        }
+        Ok(())
+    }
+}
+
+/// The text of a parameter's value: a word, a string or a signed number.
+fn constant(tree: &ast::Expr) -> Option<String> {
+    match tree {
+        ast::Expr::Identifier(word) => Some(names::fold(word)),
+        ast::Expr::Value(ast::ValueWithSpan { value, span: _ }) => match value {
+            ast::Value::Number(digits, _) => Some(digits.clone()),
+            ast::Value::Boolean(truth) => Some(truth.to_string()),
+            other => other.clone().into_string(),
+        },
+        ast::Expr::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr }
+            if matches!(**expr, ast::Expr::Value(_)) =>
+        {
+            Some(format!("{op}{}", constant(expr)?))
+        }
+        _ => None,
+    }
+}
