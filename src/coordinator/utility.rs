@@ -20,6 +20,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         self,
+        expr::cast::{CastContext, cast_context},
         parse::{Tree, UtilityTree},
         utility::{Isolation, TransactionModes, Utility},
     },
@@ -61,7 +62,9 @@ impl Session {
                 let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
                 self.add_statement(name, statement, &oids).await?;
             }
-            Utility::Execute { name, arguments } => return self.execute_prepared(name, arguments, prepared).await,
+            Utility::Execute { name, arguments } => {
+                return self.execute_prepared(name, arguments, values, prepared).await;
+            }
             Utility::Declare { name, scroll, statement } => self.declare_cursor(name, *scroll, statement).await?,
             Utility::Fetch { name, travel, moves: false } => return self.start_fetch(name, *travel, prepared).await,
             Utility::Fetch { name, travel, moves: true } => {
@@ -303,6 +306,7 @@ impl Session {
         &mut self,
         name: &str,
         arguments: &[sql::expr::Expr],
+        parameters: Vec<Value>,
         execute: &Prepared,
     ) -> Result<Started> {
         let prepared: Rc<Prepared> = self.find_statement(name)?;
@@ -317,12 +321,18 @@ impl Session {
             let detail = format!("Expected {expected} parameters but got {}.", arguments.len());
             return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
         }
-        let context = self.context(Vec::new());
-        let mut values = Vec::with_capacity(expected);
-        for (argument, data_type) in arguments.iter().zip(prepared.parameters()) {
-            let value = sql::expr::constant(argument, &context)?;
-            values.push(sql::expr::convert::convert(&value, argument.data_type(), *data_type, false, &context)?);
-        }
+        let context = self.context(parameters);
+        let value = |(argument, &to): (&sql::expr::Expr, &DataType)| {
+            let from = argument.data_type();
+            let is_assignable = matches!(cast_context(from, to), Some(CastContext::Implicit | CastContext::Assignment));
+            if !is_assignable {
+                let message = format!("parameter of type {from} cannot be coerced to the expected type {to}");
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the argument."));
+            }
+            sql::expr::convert::convert(&sql::expr::constant(argument, &context)?, from, to, false, &context)
+        };
+        let values = self.preemptible(|| arguments.iter().zip(prepared.parameters()).map(value).collect()).await?;
+        self.apply_effects().await?;
         Box::pin(self.start(prepared, values)).await
     }
 }

@@ -239,11 +239,11 @@ fn meaning(written: &str, data_type: DataType, style: Option<&Style>) -> Result<
 
 /// Sessions that have nothing in common with each other and a new one: neither time zone, nor date order, nor clock.
 fn unlike_sessions() -> [Style; 2] {
-    // Years and seasons apart, because zones change their offsets.
+    // Years and seasons apart, because zones change their offsets, and at other times of the day.
     let session = |date_order, hours_east: i32, days: i64| Style {
         date_order,
         zone: Zone::fixed(hours_east * 3600),
-        now_micros: days * MICROS_PER_DAY,
+        now_micros: days * MICROS_PER_DAY + i64::from(hours_east) * MICROS_PER_DAY / 7,
         ..Style::default()
     };
     [session(DateOrder::DayMonthYear, 1, 4_200), session(DateOrder::YearMonthDay, 2, 9_000)]
