@@ -17,6 +17,8 @@ mod length;
 mod marks;
 #[path = "tidy/paths.rs"]
 mod paths;
+#[path = "tidy/patterns.rs"]
+mod patterns;
 #[path = "tidy/place.rs"]
 mod place;
 #[path = "tidy/ratchet.rs"]
@@ -89,6 +91,7 @@ fn the_tree_is_tidy() {
         findings.extend(imports::check(source));
         findings.extend(calls::check(source));
         findings.extend(marks::check(source));
+        findings.extend(patterns::check(source));
     }
     findings.extend(words::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));
