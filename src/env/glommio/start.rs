@@ -10,6 +10,9 @@ use std::{future::Future, io, pin::pin, thread, time::Duration};
 /// How often glommio does a round of its executor, which costs as much as a few requests. Nothing waits for one: timers and wakes
 /// from other threads are seen by the pump.
 const PREEMPT_TIMER: Duration = Duration::from_millis(250);
+/// Address space of a core's stack; only the pages it touches take memory. The deepest plans that the limits allow are cloned and
+/// dropped on it, by derived code that cannot grow the stack.
+const STACK_BYTES: usize = 64 << 20;
 /// Memory registered with each of glommio's three rings, which do no file operations here. It counts against the
 /// locked-memory limit.
 const RING_MEMORY_BYTES: usize = 64 << 10;
@@ -45,7 +48,7 @@ where
             .map_err(io::Error::from)?;
         Ok(runtime.run(run(&watched, cpu, body)))
     };
-    Ok(ShardThread(thread::Builder::new().name(name.into()).spawn(start)?))
+    Ok(ShardThread(thread::Builder::new().name(name.into()).stack_size(STACK_BYTES).spawn(start)?))
 }
 
 /// What a core does, from its first task on.

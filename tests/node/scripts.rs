@@ -1,0 +1,120 @@
+//! Runs the sqllogictest files in `tests/sql` on one node and on a cluster, each file in a database of its own.
+//!
+//! The expected values are PostgreSQL 15's, except in records marked `skipif postgres`.
+
+use crate::{
+    cluster::{NODES, Plan},
+    harness::{Folder, Node},
+};
+use postgres::{Client, NoTls, SimpleQueryMessage};
+use sqllogictest::{DB, DBOutput, DefaultColumnType, Runner};
+use std::{
+    fmt, fs,
+    path::{Path, PathBuf},
+};
+
+struct Connection(Client);
+
+/// The driver's error prints "db error" and keeps the server's message in its source.
+#[derive(Debug)]
+struct Failure(postgres::Error);
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0.as_db_error() {
+            Some(error) => write!(f, "{} ({})", error.message(), error.code().code()),
+            None => write!(f, "{:?}", self.0),
+        }
+    }
+}
+
+impl std::error::Error for Failure {}
+
+impl DB for Connection {
+    type Error = Failure;
+    type ColumnType = DefaultColumnType;
+
+    fn run(&mut self, sql: &str) -> Result<DBOutput<DefaultColumnType>, Failure> {
+        let (mut columns, mut rows, mut count) = (None, Vec::new(), 0);
+        for message in self.0.simple_query(sql).map_err(Failure)? {
+            match message {
+                SimpleQueryMessage::RowDescription(fields) => (columns, rows) = (Some(fields.len()), Vec::new()),
+                SimpleQueryMessage::Row(row) => rows.push((0..row.len()).map(|at| shown(row.get(at))).collect()),
+                SimpleQueryMessage::CommandComplete(rows) => count = rows,
+                _ => {}
+            }
+        }
+        Ok(match columns {
+            Some(columns) => DBOutput::Rows { types: vec![DefaultColumnType::Any; columns], rows },
+            None => DBOutput::StatementComplete(count),
+        })
+    }
+
+    fn error_sql_state(error: &Failure) -> Option<String> {
+        error.0.code().map(|state| state.code().to_owned())
+    }
+}
+
+fn shown(value: Option<&str>) -> String {
+    match value {
+        None => "NULL".into(),
+        Some("") => "(empty)".into(),
+        Some(text) => text.into(),
+    }
+}
+
+/// All files, or those whose name contains `DISTDB_SQL_FILES`.
+fn files() -> Vec<PathBuf> {
+    let wanted = std::env::var("DISTDB_SQL_FILES").unwrap_or_default();
+    let folder = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/sql")).unwrap();
+    let mut files: Vec<PathBuf> = folder.map(|entry| entry.unwrap().path()).collect();
+    files.retain(|file| file.file_name().unwrap().to_string_lossy().contains(&wanted));
+    files.sort();
+    assert!(!files.is_empty(), "no file in tests/sql matches {wanted:?}");
+    files
+}
+
+/// The first failure of each file. A file's connections go to the nodes in turn.
+fn failures(nodes: &[Node], files: &[PathBuf]) -> Vec<String> {
+    let run = |(number, file): (usize, &PathBuf)| {
+        nodes[0].connect().batch_execute(&format!("CREATE DATABASE script_{number}")).unwrap();
+        let mut ports = nodes.iter().map(|node| node.pg_port).cycle().skip(number);
+        let connect = || {
+            let settings =
+                format!("host=127.0.0.1 port={} user=postgres dbname=script_{number}", ports.next().unwrap());
+            std::future::ready(Client::connect(&settings, NoTls).map(Connection).map_err(Failure))
+        };
+        Runner::new(connect).run_file(file).err().map(|error| error.display(false).to_string())
+    };
+    files.iter().enumerate().filter_map(run).collect()
+}
+
+#[test]
+fn on_one_node() {
+    let folder = Folder::new();
+    let failures = failures(&[folder.start_with(&["--memory", "512MiB"]).unwrap()], &files());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn on_a_cluster() {
+    let plan = Plan { flags: &["--memory", "512MiB"], ..Plan::new() };
+    let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
+    let nodes: Vec<Node> = starting.into_iter().map(|node| node.join().unwrap()).collect();
+    let failures = failures(&nodes, &files());
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn a_wrong_value_count_or_sqlstate_fails_its_file() {
+    let folder = Folder::new();
+    let wrong =
+        ["query T\nSELECT 1\n----\n2\n", "statement count 2\nSELECT 1\n", "statement error (42601)\nSELECT 1 / 0\n"];
+    let write = |(number, text): (usize, &&str)| {
+        let file = folder.path().join(format!("{number}.slt"));
+        fs::write(&file, text).unwrap();
+        file
+    };
+    let files: Vec<PathBuf> = wrong.iter().enumerate().map(write).collect();
+    assert_eq!(failures(&[folder.start()], &files).len(), wrong.len());
+}
