@@ -51,6 +51,7 @@ struct Inner {
     row: Option<u64>,
     effect: Effect,
     stale_snapshot: bool,
+    stale_catalog: bool,
     not_owner: Option<NotOwner>,
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
@@ -74,6 +75,7 @@ impl Error {
             row: None,
             effect: Effect::NotDone,
             stale_snapshot: false,
+            stale_catalog: false,
             not_owner: None,
             cause: None,
         }))
@@ -197,6 +199,17 @@ impl Error {
     pub fn with_stale_snapshot(mut self) -> Error {
         self.0.stale_snapshot = true;
         self
+    }
+
+    /// Marks that the statement was planned with a catalog that has been replaced.
+    pub(crate) fn with_stale_catalog(mut self) -> Error {
+        self.0.stale_catalog = true;
+        self
+    }
+
+    /// Whether the same statement may succeed when it is planned with the current catalog.
+    pub(crate) fn is_stale_catalog(&self) -> bool {
+        self.0.stale_catalog
     }
 
     /// Says where to ask instead.

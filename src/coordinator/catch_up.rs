@@ -6,17 +6,23 @@
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
 //! if it has changed the snapshot moves (`refresh.rs`), or the statement fails (40001).
 
-use super::{insert::all, modify::only_row, point::locate, session::Session};
+use super::{
+    insert::all,
+    modify::only_row,
+    point::locate,
+    prepared::{PLAN_TRIES_MAX, Prepared},
+    session::Session,
+};
 use crate::{
     base::{ids::TabletId, value::Value},
     catalog::system_tablet,
     error::Result,
-    shard::{OVERDUE, Request, Reread, Response},
+    shard::{OVERDUE, Request, Reread, Response, try_refresh_catalog},
     sql::plan::{Body, Insert, Node, Statement, table_of},
     txn::stale_snapshot,
 };
 use futures_lite::future;
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 /// After so long without an epoch transactions do without one, too. An election is over sooner, and waiting makes none fail.
 const LONG_OVERDUE: Duration = Duration::from_secs(3);
@@ -29,8 +35,42 @@ enum Reach {
 }
 
 impl Session {
-    /// Before a statement that reads; see the module.
-    pub(super) async fn catch_up(&mut self, statement: &Statement, values: &[Value]) -> Result<()> {
+    /// The plan of a statement that is about to run, with the clock and the catalog brought up to date as far as it needs them.
+    pub(super) async fn current_plan(&mut self, prepared: &Prepared, values: &[Value]) -> Result<Arc<Statement>> {
+        let mut statement = self.planned(prepared).await?;
+        for _ in 0..PLAN_TRIES_MAX {
+            self.catch_up(&statement, values).await?;
+            if self.core.shard.has_missed_catalog() {
+                self.refresh_catalog().await?;
+            }
+            if self.planned_with == self.committed_catalog_version() || self.has_same_tables(&statement) {
+                break;
+            }
+            // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.
+            statement = Box::pin(self.planned(prepared)).await?;
+        }
+        Ok(statement)
+    }
+
+    /// Whether the tables of a plan still have the versions that it was made for.
+    pub(super) fn has_same_tables(&self, statement: &Statement) -> bool {
+        let catalog = self.catalog();
+        let is_same = |&(table, version): &(_, u32)| catalog.table(table).is_some_and(|table| table.version == version);
+        statement.dependencies.iter().all(is_same)
+    }
+
+    /// Fetches the catalog if it has changed, as far as the system tablet answers. Fails only if the statement is cancelled.
+    pub(super) async fn refresh_catalog(&self) -> Result<()> {
+        let refreshing = async {
+            try_refresh_catalog(&self.core.shard).await;
+            Ok(())
+        };
+        // Boxed: every statement would have to have room for it.
+        Box::pin(self.cancel.race(refreshing)).await
+    }
+
+    /// Makes the statement's snapshot include all that was acknowledged before it.
+    async fn catch_up(&mut self, statement: &Statement, values: &[Value]) -> Result<()> {
         let has_snapshot = self.transaction.as_ref().is_some_and(|transaction| transaction.snapshot.is_some());
         let needs_none = match &statement.body {
             _ if !statement.subplans.is_empty() => false,

@@ -81,8 +81,7 @@ impl Session {
     async fn begin_query(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Run> {
         // With a transaction, a read of one row takes its snapshot too.
         self.open_transaction();
-        let statement = self.planned(prepared).await?;
-        self.catch_up(&statement, &values).await?;
+        let statement = self.current_plan(prepared, &values).await?;
         let context = self.statement_context(&statement, values).await?;
         match &statement.body {
             Body::Query(node) => {

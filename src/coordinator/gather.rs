@@ -346,10 +346,10 @@ impl Session {
             let transaction = self.open_transaction();
             (transaction.snapshot, transaction.made) = (Some(snapshot), made);
         }
-        let newest = self.core.shard.sequencer().now();
+        let (newest, schema) = (self.core.shard.sequencer().now(), self.schema_version());
         let transaction = self.open_transaction();
         let snapshot = transaction.snapshot.as_ref().map_or(newest, |snapshot| snapshot.timestamp());
         let own = (!transaction.writers.is_empty()).then_some(transaction.id);
-        ReadView { snapshot, transaction: own, statement: transaction.statement + 1 }
+        ReadView { snapshot, transaction: own, statement: transaction.statement + 1, schema }
     }
 }

@@ -15,6 +15,7 @@ use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
     catalog::{Catalog, Index, Table},
     error::{Error, Result},
+    shard::SchemaVersion,
     sql::plan::{Body, Statement},
 };
 use std::{ops::Range, sync::Arc};
@@ -59,6 +60,22 @@ impl Session {
         }
     }
 
+    /// The version of the committed catalog that the session sees, below any changes of its own.
+    pub(super) fn committed_catalog_version(&self) -> u64 {
+        match self.transaction.as_ref().and_then(|open| open.definition.as_ref()) {
+            Some(definition) => definition.base.version(),
+            None => self.core.shard.transactions().with_catalog(Catalog::version),
+        }
+    }
+
+    /// What the running statement's reads tell the tablets of its plan.
+    pub(super) fn schema_version(&self) -> Option<SchemaVersion> {
+        // A transaction that changes the catalog holds its lock, and binds again once it has it.
+        let is_defining = self.transaction.as_ref().is_some_and(|open| open.definition.is_some());
+        let catalog = if is_defining { self.committed_catalog_version() } else { self.planned_with };
+        Some(SchemaVersion { catalog, table: None })
+    }
+
     /// What is too new for the transaction's snapshot.
     pub(super) fn newer(&self) -> Newer {
         let Some(open) = self.transaction.as_ref().filter(|open| open.snapshot.is_some()) else {
@@ -76,6 +93,7 @@ impl Session {
         loop {
             // Before the plan: what comes between this and a snapshot that the statement draws is too new for it.
             self.made = self.made_by_now();
+            self.planned_with = self.committed_catalog_version();
             let statement = prepared.statement(self).await?;
             let Some(table) = self.too_new(&statement) else { return Ok(statement) };
             // Boxed: every statement would have to have room for it.

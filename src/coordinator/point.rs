@@ -27,15 +27,16 @@ impl Session {
             None => {
                 let snapshot = self.core.shard.begin_snapshot();
                 let latest = self.core.shard.nodes().is_some();
-                let view = ReadView::at(if latest { Timestamp::MAX } else { snapshot.timestamp() });
+                let at = if latest { Timestamp::MAX } else { snapshot.timestamp() };
                 guard = Some(snapshot);
-                view
+                ReadView { schema: self.schema_version(), ..ReadView::at(at) }
             }
             Some(_) => {
                 guard = None;
                 self.read_view()
             }
         };
+        let view = view.of_table(&read.table);
         let cancel = self.cancel.clone();
         let core = self.core.clone();
         let remembered = self.transaction.is_some().then(|| user_key.clone());

@@ -25,7 +25,7 @@ use std::{
 };
 
 /// How often a statement is planned when the catalog keeps changing meanwhile.
-const PLAN_TRIES_MAX: usize = 10;
+pub(super) const PLAN_TRIES_MAX: usize = 10;
 
 /// A statement ready to run any number of times.
 pub struct Prepared {
@@ -182,10 +182,11 @@ impl Prepared {
         for _ in 0..PLAN_TRIES_MAX {
             let plan = Plan::new(session, &self.parsed, &types, &self.style).await?;
             if !self.forwards {
-                check_types(&plan.statement.fields, &self.fields)?;
+                check_types(&plan.statement.fields, &self.fields).map_err(Error::with_stale_catalog)?;
             }
-            // Planning yields, so others may have changed the catalog since it began.
-            let fresh = plan.can_run_once(session).then(|| plan.statement.clone());
+            // Planning yields, so others may have changed the catalog since it began. A change of other tables counts as coming
+            // after this statement.
+            let fresh = session.has_same_tables(&plan.statement).then(|| plan.statement.clone());
             *self.plan.borrow_mut() = plan;
             if let Some(statement) = fresh {
                 return Ok(statement);
@@ -197,16 +198,27 @@ impl Prepared {
 }
 
 impl Plan {
-    /// Whether a plan that was just made can serve the statement that it was made for. A change of other tables that was
-    /// committed meanwhile counts as coming after that statement.
-    fn can_run_once(&self, session: &Session) -> bool {
-        let catalog = session.catalog();
-        let is_unchanged = |&(id, version): &(_, u32)| catalog.table(id).is_some_and(|table| table.version == version);
-        self.statement.dependencies.iter().all(is_unchanged)
+    /// Binds and plans. A name or a type that does not fit may be right in a catalog that this node has not received yet.
+    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>], style: &Style) -> Result<Plan> {
+        let version = session.committed_catalog_version();
+        match Plan::with_known_catalog(session, parsed, types, style).await {
+            Err(error) if matches!(error.state().as_str().get(..2), Some("22" | "3F" | "42")) => {
+                session.refresh_catalog().await?;
+                if session.committed_catalog_version() == version {
+                    return Err(error);
+                }
+                Plan::with_known_catalog(session, parsed, types, style).await
+            }
+            planned => planned,
+        }
     }
 
-    /// Binds and plans.
-    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>], style: &Style) -> Result<Plan> {
+    async fn with_known_catalog(
+        session: &Session,
+        parsed: &Parsed,
+        types: &[Option<DataType>],
+        style: &Style,
+    ) -> Result<Plan> {
         let (catalog, newer) = (session.catalog(), session.newer());
         let work =
             || session.with_bind_context(&catalog, style, |bind| sql::prepare(parsed, bind, types)).map(Arc::new);
@@ -228,6 +240,11 @@ fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prep
         }
         _ => None,
     }
+}
+
+/// Whether a statement failed, without any effect, because its new plan returns other columns than its first one.
+pub(super) fn has_new_columns(error: &Error) -> bool {
+    error.is_stale_catalog() && error.state() == SqlState::FEATURE_NOT_SUPPORTED
 }
 
 fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {

@@ -47,11 +47,10 @@ impl Session {
     /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, values: Vec<Value>) -> Result<Started> {
         self.run = Run::None;
-        let statement = self.planned(&prepared).await?;
-        self.catch_up(&statement, &values).await?;
+        let statement = self.current_plan(&prepared, &values).await?;
         match &statement.body {
             Body::PointRead(_) | Body::Query(_) => {
-                self.run_read(&statement, values).await?;
+                self.run_read(&prepared, statement, values).await?;
                 Ok(Started::Rows(prepared.shared_fields()))
             }
             // Boxed: every statement would have to have room for what these need, also on the stack.
@@ -68,28 +67,34 @@ impl Session {
         self.transaction.is_none() && self.last_in_batch
     }
 
-    /// SELECT. In a cluster, one that is a transaction of its own is run again when it meets a partition that has just got
-    /// another leader: up to its first rows the client has seen nothing of it.
-    async fn run_read(&mut self, statement: &Statement, values: Vec<Value>) -> Result<()> {
-        let alone = self.is_alone() && self.core.shard.nodes().is_some();
-        if !alone {
-            return self.try_read(statement, values).await;
+    /// SELECT. In a cluster it is run again if a tablet rejects its plan as outdated, and one that is a transaction of its own also
+    /// when it meets a partition that has just got another leader: up to its first rows the client has seen nothing of it.
+    async fn run_read(&mut self, prepared: &Prepared, mut statement: Arc<Statement>, values: Vec<Value>) -> Result<()> {
+        if self.core.shard.nodes().is_none() {
+            return self.try_read(&statement, values).await;
         }
-        let portal = self.running_portal.clone();
+        let (alone, portal) = (self.is_alone(), self.running_portal.clone());
         let mut tries = 1;
         loop {
-            let tried = match self.try_read(statement, values.clone()).await {
-                Ok(()) => self.fetch_ahead().await,
-                failed => failed,
+            let error = match self.try_read(&statement, values.clone()).await {
+                Ok(()) if alone => self.fetch_ahead().await.err(),
+                tried => tried.err(),
             };
-            match tried {
-                Err(error) if (error.is_retryable() || self.awaits_leader(&error)) && tries < READ_TRIES_MAX => {
-                    self.fail(&error).await;
-                }
-                outcome => return outcome,
+            let Some(error) = error else { return Ok(()) };
+            let may_retry = error.is_stale_catalog() || alone && (error.is_retryable() || self.awaits_leader(&error));
+            if !may_retry || tries == READ_TRIES_MAX {
+                return Err(error);
+            }
+            if alone {
+                self.fail(&error).await;
+                (self.last_in_batch, self.running_portal) = (true, portal.clone());
             }
             self.cancel.check()?;
-            (self.last_in_batch, self.running_portal) = (true, portal.clone());
+            if error.is_stale_catalog() {
+                self.refresh_catalog().await?;
+                // Boxed: every read would have to have room for it.
+                statement = Box::pin(self.current_plan(prepared, &values)).await?;
+            }
             tries += 1;
         }
     }
@@ -149,6 +154,9 @@ impl Session {
                 return Err(error);
             }
             self.cancel.check()?;
+            if error.is_stale_catalog() {
+                self.refresh_catalog().await?;
+            }
             if error.is_stale_snapshot() && self.refresh(mark).await? {
                 continue;
             }

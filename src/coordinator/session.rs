@@ -11,7 +11,7 @@ use super::{
     kept::Kept,
     newer::Made,
     portals::{Portal, Portals, cannot_be_run},
-    prepared::Prepared,
+    prepared::{PLAN_TRIES_MAX, Prepared, has_new_columns},
     run::Run,
     settings::Settings,
     transaction::Transaction,
@@ -152,6 +152,8 @@ pub struct Session {
     pub(super) facts: Option<(u64, Arc<SessionFacts>)>,
     /// What there was when the running statement was planned.
     pub(super) made: Made,
+    /// The version of the committed catalog at that time.
+    pub(super) planned_with: u64,
     /// The transaction's snapshot may lack what was acknowledged before it; see `catch_up.rs`.
     pub(super) lags: bool,
     /// Of the statement that runs: what it leaves behind is taken from here.
@@ -207,6 +209,7 @@ impl Session {
             rows_in_run: 0,
             facts: None,
             made: Made::default(),
+            planned_with: 0,
             lags: false,
             context: None,
             notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
@@ -319,16 +322,21 @@ impl Session {
         self.begin_deferred_portal("").await?;
         self.last_in_batch = statements_in_script == 1;
         self.in_script = !self.last_in_batch;
-        let prepared = Rc::new(Prepared::new(self, parsed.clone(), &[]).await?);
-        if !prepared.parameters().is_empty() {
-            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
-                .with_hint("Use the extended query protocol to pass parameters."));
+        let mut tries = 1;
+        loop {
+            let prepared = Rc::new(Prepared::new(self, parsed.clone(), &[]).await?);
+            if !prepared.parameters().is_empty() {
+                return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
+                    .with_hint("Use the extended query protocol to pass parameters."));
+            }
+            self.running_portal = None;
+            self.rows_in_run = 0;
+            match self.start(prepared, Vec::new()).await {
+                // The table changed after planning. The client has not been told the columns yet.
+                Err(error) if has_new_columns(&error) && tries < PLAN_TRIES_MAX => tries += 1,
+                started => return started.inspect(|started| self.count_if_ended(started)),
+            }
         }
-        self.running_portal = None;
-        self.rows_in_run = 0;
-        let started = self.start(prepared, Vec::new()).await?;
-        self.count_if_ended(&started);
-        Ok(started)
     }
 
     /// A statement without rows and data has ended when it was started.

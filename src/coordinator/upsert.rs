@@ -98,7 +98,7 @@ impl Session {
     ) -> Result<(u64, Kept)> {
         // Before the statement is numbered: it does not read what it writes.
         let mut input = self.evaluate(|session| session.insert_input(&insert.input, context)).await?;
-        let view = self.read_view();
+        let view = self.read_view().of_table(&insert.table);
         self.begin_statement();
         let (catalog, budget) = (self.catalog(), self.core.shard.scratch().budget().clone());
         let layout = layout(&catalog, &insert.table)?;

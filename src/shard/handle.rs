@@ -244,7 +244,9 @@ impl Tablet {
         }
         let done = match request {
             Request::Confirm | Request::Rollback { .. } => Ok(Response::Done),
-            Request::Draw => return Box::pin(self.draw()).await.map(Response::Drawn),
+            Request::Draw | Request::CatalogVersion | Request::LoadCatalog => {
+                return Box::pin(self.finish_for_system(request)).await;
+            }
             Request::TimeOf { key } => Box::pin(self.time_of(key)).await.map(Response::Drawn),
             Request::Get { view, key } => self.read(&view, vec![key]).await.map(one_value),
             Request::GetMany { view, keys } => self.read(&view, keys).await.map(Response::Values),
@@ -276,10 +278,6 @@ impl Tablet {
             Request::Holdings | Request::Page(_) | Request::Fill { .. } | Request::Sweep { .. } => {
                 return Box::pin(self.finish_for_partition(request)).await;
             }
-            Request::LoadCatalog if self.is_replicated() => {
-                return Box::pin(self.read_catalog()).await.map(Response::Catalog);
-            }
-            Request::LoadCatalog => return Box::pin(self.shard.current_catalog()).await.map(Response::Catalog),
             Request::Flush => self.flush().await.map(|()| Response::Done).map_err(Into::into),
             Request::Run(closure) => {
                 closure(&self.shard).await;
@@ -323,6 +321,7 @@ impl Tablet {
         let values = self.transactions.get_many(view, &keys).await?;
         // Afterwards: a partition that has left since would be found empty.
         self.transactions.check_read(view, &keys).await?;
+        self.transactions.check_schema(view, &[]).await?;
         self.confirm_again().await?;
         Ok(values)
     }
@@ -331,6 +330,17 @@ impl Tablet {
         // Waits for a commit that was acknowledged, and whose time is not known here yet.
         self.read(&ReadView::at(Timestamp::MAX), key.into_iter().collect()).await?;
         Ok(self.transactions.sequencer().last())
+    }
+
+    /// Requests for the time and the catalog, which the system tablet holds.
+    async fn finish_for_system(&self, request: Request) -> Result<Response> {
+        match request {
+            Request::Draw => Ok(Response::Epoch { at: self.draw().await?, catalog: self.shard.catalog().version() }),
+            Request::CatalogVersion => self.stored_catalog_version().await.map(Response::CatalogVersion),
+            Request::LoadCatalog if self.is_replicated() => self.read_catalog().await.map(Response::Catalog),
+            Request::LoadCatalog => self.shard.current_catalog().await.map(Response::Catalog),
+            _ => Err(Error::internal("a request was taken for one to the system tablet")),
+        }
     }
 
     /// What is about partitions that go from one tablet to another.

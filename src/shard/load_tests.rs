@@ -84,7 +84,7 @@ impl Loading {
     }
 
     fn view(&self, statement: u32) -> ReadView {
-        ReadView { snapshot: self.snapshot.timestamp(), transaction: Some(self.transaction), statement }
+        ReadView { snapshot: self.snapshot.timestamp(), transaction: Some(self.transaction), statement, schema: None }
     }
 }
 

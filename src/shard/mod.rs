@@ -17,6 +17,7 @@
 //! (all that cores ask of each other, in bytes).
 
 mod call;
+mod catalog_sync;
 mod doubt;
 pub mod fragment;
 mod gone;
@@ -39,6 +40,7 @@ mod upkeep;
 mod values;
 pub mod wire;
 
+pub(crate) use catalog_sync::{refresh_catalog, try_refresh_catalog};
 pub use fragment::{FragmentRequest, FragmentStream, Modify, ModifyKind, Summary};
 pub use mailbox::{Mailbox, connect};
 pub use open::Options;
@@ -46,7 +48,7 @@ pub use oracle::OVERDUE;
 pub use recovery::tree_missing;
 pub use request::{Closure, Decision, LoadStep, Outcome, ReadView, Request, Reread, Response, Status, Stop, TableUse};
 pub use sessions::Begun;
-pub use txn::{Scan, Sequencer, Snapshot, Step};
+pub use txn::{Scan, SchemaVersion, Sequencer, Snapshot, Step};
 
 use crate::{
     base::{

@@ -73,6 +73,8 @@ pub(super) struct CatchingUp {
     under_way: Cell<bool>,
     /// Since when epochs were asked for, and none has come.
     missed_since: Cell<Option<Duration>>,
+    /// The newest catalog version that came with an epoch.
+    catalog: Cell<u64>,
 }
 
 #[derive(Default)]
@@ -185,6 +187,13 @@ impl Shard {
         }
     }
 
+    /// Whether the last epoch has told of a newer catalog than this core has, and the system tablet is not overdue since.
+    pub fn has_missed_catalog(&self) -> bool {
+        let CatchingUp { catalog: newest, missed_since, .. } = &self.0.catching_up;
+        self.0.transactions.with_catalog(|catalog| catalog.version() < newest.get())
+            && missed_since.get().is_none_or(|since| self.env().now().saturating_sub(since) < OVERDUE)
+    }
+
     /// Beside [`Shard::catch_up`]: resolves when epochs have been asked for in vain for so long, unless that does before.
     pub async fn without_epoch_for(&self, time: Duration) {
         let missed = self.0.catching_up.missed_since.get().map(|since| self.env().now().saturating_sub(since));
@@ -208,7 +217,8 @@ impl Shard {
             let missed_since = &self.0.catching_up.missed_since;
             missed_since.update(|since| since.or(Some(self.env().now())));
             let outcome = match self.call(catalog::system_tablet(&self.catalog()), Request::Draw).await {
-                Ok(Response::Drawn(at)) => {
+                Ok(Response::Epoch { at, catalog }) => {
+                    self.0.catching_up.catalog.update(|known| known.max(catalog));
                     missed_since.set(None);
                     self.sequencer().shared().hand(at, self.env().now());
                     Ok(())

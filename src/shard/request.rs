@@ -98,6 +98,8 @@ pub enum Request {
     /// The catalog as its rows are now → [`Response::Catalog`]. To the system tablet; that of a cluster makes the first one
     /// if there is none.
     LoadCatalog,
+    /// The version of the stored catalog; to the system tablet → [`Response::CatalogVersion`].
+    CatalogVersion,
     /// Notes that a node lives, and where; to the system tablet → [`Response::Topology`], as it is now.
     Announce(SignOfLife),
     /// The heartbeat of a node that has this version of the topology; to a home tablet → [`Response::Done`], or
@@ -118,7 +120,7 @@ pub enum Request {
     Sweep { partition: PartitionId, from: Vec<u8> },
     /// Makes sure that who answers leads the tablet → [`Response::Done`].
     Confirm,
-    /// A time after all that were drawn before, of the system tablet → [`Response::Drawn`].
+    /// A time after all that were drawn before, of the system tablet → [`Response::Epoch`].
     Draw,
     /// A time after all that the tablet has committed or proposed, at which all is seen that was acknowledged of one user key →
     /// [`Response::Drawn`].
@@ -152,6 +154,7 @@ impl Request {
                 | Request::Page(_)
                 | Request::Sweep { .. }
                 | Request::TimeOf { .. }
+                | Request::CatalogVersion
                 | Request::Confirm
         )
     }
@@ -200,6 +203,7 @@ impl Request {
                 Some(Request::Rollback { transaction, statements: statements.clone(), keep_locks })
             }
             Request::LoadCatalog => Some(Request::LoadCatalog),
+            Request::CatalogVersion => Some(Request::CatalogVersion),
             _ => None,
         }
     }
@@ -219,6 +223,7 @@ impl Request {
                 | Request::Drain { .. }
                 | Request::Unfence { .. }
                 | Request::LoadCatalog
+                | Request::CatalogVersion
                 | Request::InstallCatalog(_)
                 | Request::Announce(_)
                 | Request::Ping { .. }
@@ -274,6 +279,12 @@ pub enum Response {
     /// Whether there is such a session.
     Found(bool),
     Drawn(Timestamp),
+    /// The first timestamp of a new epoch, and the version of the catalog that the system tablet's leader has.
+    Epoch {
+        at: Timestamp,
+        catalog: u64,
+    },
+    CatalogVersion(u64),
     TookPart(Vec<u8>),
     /// `None`: it holds what it began with. Whoever changes them later does so after `at`.
     Holdings {

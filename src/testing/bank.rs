@@ -172,7 +172,7 @@ impl<'a> Teller<'a> {
 
     fn view(&self) -> ReadView {
         let (snapshot, transaction) = (self.snapshot.timestamp(), Some(self.transaction));
-        ReadView { snapshot, transaction, statement: u32::MAX }
+        ReadView { snapshot, transaction, statement: u32::MAX, schema: None }
     }
 
     /// Notes how a transaction ended for its client.

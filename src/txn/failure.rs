@@ -99,7 +99,8 @@ pub(super) fn table_changed(table: TableId) -> Failure {
         Error::new(SqlState::SERIALIZATION_FAILURE, "table was changed by another session")
             .with_detail(format!("The table's oid is {table}."))
             .with_hint("Run the transaction again.")
-            .with_stale_snapshot(),
+            .with_stale_snapshot()
+            .with_stale_catalog(),
     )
 }
 
@@ -118,7 +119,8 @@ pub(super) fn moved() -> Failure {
         Error::new(SqlState::SERIALIZATION_FAILURE, "rows have moved to another place in the cluster")
             .with_detail("A partition was split or merged after the transaction began.")
             .with_hint("Run the transaction again.")
-            .with_stale_snapshot(),
+            .with_stale_snapshot()
+            .with_stale_catalog(),
     )
 }
 

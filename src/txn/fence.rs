@@ -138,6 +138,11 @@ impl Fences {
         (!may).then(|| Obstacle::Fence { table, owner: fence.owner, gone: fence.gone.clone() })
     }
 
+    /// The gate that opens when a new leader has the current catalog; `None` if it has.
+    pub fn closed(&self) -> Option<Gate> {
+        self.closed.clone()
+    }
+
     /// Takes all of them away, and ends all waits.
     pub fn clear(&mut self) {
         std::mem::take(&mut self.standing).into_values().for_each(|fence| fence.gone.open());
@@ -350,12 +355,14 @@ impl Transactions {
                         (holders, gate)
                     }
                     (None, Some(pending)) => (pending.transaction.into_iter().collect(), pending.done.clone()),
-                    (None, None) => return Ok(()),
+                    (None, None) => break,
                 }
             };
             Counters::count(&self.0.statistics.lock_waits);
             waiting.wait(holders, &gate).await?;
         }
+        self.note_drained(table);
+        Ok(())
     }
 
     /// Keeps everybody from beginning to write to any table: a change may be under way whose fence the former leader had, and

@@ -57,6 +57,7 @@ mod read;
 mod record;
 mod recover;
 mod scan;
+mod schema;
 mod sequencer;
 mod spill;
 mod state;
@@ -82,6 +83,7 @@ pub use record::Encoder;
 pub use record::{Decision, Record, Writes};
 pub use recover::{needed_from, release_when_flushed};
 pub use scan::{Scan, Step};
+pub use schema::SchemaVersion;
 pub use sequencer::{Sequencer, Snapshot, Snapshots};
 pub use state::Statistics;
 pub use two_phase::{InDoubt, Outcome};
@@ -120,12 +122,14 @@ pub struct ReadView {
     pub transaction: Option<TransactionId>,
     /// Of its own writes it sees those of statements before this one. `u32::MAX`: all.
     pub statement: u32,
+    /// What the read was planned with. `None` for reads that do not depend on a table's definition.
+    pub schema: Option<SchemaVersion>,
 }
 
 impl ReadView {
     /// The view of a reader that has written nothing.
     pub fn at(snapshot: Timestamp) -> ReadView {
-        ReadView { snapshot, transaction: None, statement: 0 }
+        ReadView { snapshot, transaction: None, statement: 0, schema: None }
     }
 }
 
@@ -157,6 +161,9 @@ pub struct Options {
     /// Deliberately broken: partitions are written to while they go to another tablet, and after. A control.
     #[doc(hidden)]
     pub write_anywhere: bool,
+    /// Deliberately broken: reads are served whatever schema they were planned with. A control.
+    #[doc(hidden)]
+    pub trust_read_schemas: bool,
 }
 
 impl Default for Options {
@@ -170,6 +177,7 @@ impl Default for Options {
             in_doubt_after: Duration::from_secs(10),
             acknowledge_before_sync: false,
             write_anywhere: false,
+            trust_read_schemas: false,
         }
     }
 }

@@ -144,6 +144,7 @@ pub struct State {
     pub locks: Locks,
     pub applying: Queue,
     pub fences: Fences,
+    pub superseded: super::schema::Superseded,
     /// Bytes in all buffers.
     pub buffered_bytes: usize,
 }
@@ -161,6 +162,7 @@ impl State {
             locks: Locks::new(sequencer),
             applying: Queue::new(applied),
             fences: Fences::default(),
+            superseded: Default::default(),
             buffered_bytes: 0,
         }
     }

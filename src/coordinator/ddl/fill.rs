@@ -136,7 +136,7 @@ impl Session {
         let snapshot = Rc::new(self.core.shard.begin_snapshot());
         let transaction = self.open_transaction();
         let own = (!transaction.writers.is_empty()).then_some(transaction.id);
-        let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX };
+        let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
         let context = self.context(Vec::new());
         let catalog = self.catalog();
         let place = Place { catalog: &catalog, database: self.database, scratch: self.core.shard.scratch() };

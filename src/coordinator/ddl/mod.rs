@@ -98,11 +98,9 @@ impl Session {
         self.cancel.clone().race(core.shard.catch_up()).await?;
         if self.open_transaction().definition.is_none() {
             let read_at = core.shard.sequencer().now();
-            if core.shard.nodes().is_some() {
-                // Another leader may have taken the fence along of a change that is not decided yet, so what this core has
-                // heard of may be old. This waits for the decision.
-                self.cancel.clone().race(core.shard.fetch_catalog()).await?;
-            }
+            // Another leader may have taken the fence along of a change that is not decided yet, so what this core has
+            // heard of may be old. This waits for the decision.
+            self.cancel.clone().race(crate::shard::refresh_catalog(&core.shard)).await?;
             let base = core.shard.catalog();
             let current = base.clone();
             self.open_transaction().definition = Some(Definition { current, base, read_at });

@@ -4,7 +4,7 @@ use super::{FragmentRequest, Modify, Summary, brought::Brought, modify::Modifier
 use crate::{
     base::{batch::Batch, ids::PartitionId},
     error::{Error, Result},
-    shard::{ReadView, scratch::ScratchFile, tablet::Tablet},
+    shard::{ReadView, TableUse, scratch::ScratchFile, tablet::Tablet},
     sql::{
         execute::{self, Executor, Step},
         expr::Context,
@@ -29,6 +29,9 @@ pub struct Driver {
     modifier: Option<Modifier>,
     /// What the tablet must hold, and when; looked at before anything is read.
     unchecked: Option<(ReadView, Vec<PartitionId>)>,
+    view: ReadView,
+    /// The versions of the tables that it only reads. A writer's table is checked when the writer is admitted.
+    scanned: Vec<TableUse>,
     /// Rows that there is no memory for.
     scratch: ScratchFile,
     /// What the reader got, if the fragment is watched.
@@ -48,10 +51,11 @@ impl Driver {
         });
         let executor = Executor::within(&plan, context.clone(), tablet.shard.scratch().budget().clone(), clock)?;
         let scratch = tablet.shard.scratch().file(context.temporary_bytes_max);
-        let mut sources = Vec::new();
+        let (mut sources, mut scanned) = (Vec::new(), Vec::new());
         for source in executor.sources() {
             sources.push(Some(match source {
                 execute::Source::Scan(scan) => {
+                    scanned.extend(modify.is_none().then(|| TableUse::of(&scan.table)));
                     Feed::Own(Box::new(Source::new(tablet.clone(), scan.clone(), &partitions, &context, view)?))
                 }
                 execute::Source::Gather(gather) => {
@@ -83,7 +87,7 @@ impl Driver {
         });
         let brought = Vec::new();
         let unchecked = Some((view, partitions));
-        Ok(Driver { tablet, executor, sources, modifier, unchecked, scratch, sent, brought, context })
+        Ok(Driver { tablet, executor, sources, modifier, unchecked, view, scanned, scratch, sent, brought, context })
     }
 
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
@@ -109,7 +113,13 @@ impl Driver {
 
     /// The next batch; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Batch>> {
-        let batch = self.run().await?;
+        let batch = self.run().await;
+        if !self.scanned.is_empty() {
+            // Also after an error, which an outdated plan may have caused.
+            let checked = self.tablet.transactions.check_schema(&self.view, &self.scanned).await;
+            checked.map_err(|failure| self.tablet.error(failure))?;
+        }
+        let batch = batch?;
         self.tablet.confirm_again().await?;
         if let (Some(sent), Some(batch)) = (&mut self.sent, &batch) {
             sent.rows += batch.rows as u64;

@@ -73,6 +73,7 @@ impl Form for Error {
         to.bytes(self.message().as_bytes());
         self.effect().write(to);
         self.is_stale_snapshot().write(to);
+        self.is_stale_catalog().write(to);
         self.position().write(to);
         let texts = [self.detail(), self.hint(), self.context(), self.column(), self.constraint(), self.data_type()];
         texts.into_iter().for_each(|text| write_text(text, to));
@@ -89,6 +90,9 @@ impl Form for Error {
         let mut error = Error::new(state, message).with_effect(Form::read(from)?);
         if bool::read(from)? {
             error = error.with_stale_snapshot();
+        }
+        if bool::read(from)? {
+            error = error.with_stale_catalog();
         }
         if let Some(position) = Form::read(from)? {
             error = error.with_position(position);

@@ -59,7 +59,7 @@ use crate::{
 use std::sync::Arc;
 
 /// The version this code writes, and the only one it reads.
-pub const VERSION: u8 = 2;
+pub const VERSION: u8 = 3;
 
 /// What travels by itself.
 pub trait Message: Form {

@@ -58,7 +58,8 @@ choice!(Request, "request":
     35 Over { transactions },
     36 ChangeRow { key, change },
     37 TimeOf { key },
-    38 Ping { topology };
+    38 Ping { topology },
+    39 CatalogVersion;
     never Run "a closure cannot leave its node"
 );
 
@@ -92,6 +93,8 @@ choice!(Response, "answer":
     19 Over(transactions),
     20 Changed { summary, returned },
     21 Found(found),
+    22 Epoch { at, catalog },
+    23 CatalogVersion(version),
 );
 
 /// What is rare, as serde writes it.

@@ -64,4 +64,5 @@ pub(super) fn other_version(what: &str, sent: u64, here: u64) -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, format!("{what} has another version on another node"))
         .with_detail(format!("The plan was made for version {sent}; here it is version {here} (0: it does not exist)."))
         .with_hint("The definition is being changed. Run the transaction again.")
+        .with_stale_catalog()
 }

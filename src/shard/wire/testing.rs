@@ -44,7 +44,7 @@ pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
 }
 
 pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
-    let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3 };
+    let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3, schema: None };
     let partitions = vec![PartitionId(1), PartitionId(500)];
     FragmentRequest {
         plan,
@@ -191,7 +191,9 @@ pub(super) fn calling(function: Function) -> Arc<Node> {
 /// A request of every kind but closures.
 pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
     let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
-    let view = ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX };
+    let schema =
+        Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse { table: TableId(3), version: 2 }) });
+    let view = ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema };
     let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
     let tables = vec![TableUse { table: TableId(7), version: 8 }];
     let writes = list(random, write);
@@ -240,6 +242,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::InstallTopology(topology()),
         Request::Holdings,
         Request::Ping { topology: 7 },
+        Request::CatalogVersion,
         Request::TimeOf { key: Some(vec![1, 2]) },
         Request::Page(Wanted {
             partition: PartitionId(3),
@@ -288,6 +291,8 @@ pub(super) fn responses(random: &mut Generator) -> Vec<Result<Response>> {
         Ok(Response::Outcome(Outcome::Unknown)),
         Ok(Response::Unchanged(true)),
         Ok(Response::Found(true)),
+        Ok(Response::Epoch { at: Timestamp(9), catalog: 4 }),
+        Ok(Response::CatalogVersion(4)),
         Ok(Response::Holders(vec![TransactionId(random.next()), TransactionId(1)])),
         Ok(Response::Over(vec![TransactionId(random.next())])),
         Ok(Response::Catalog(Arc::new(Catalog::bootstrap(3)))),

@@ -14,7 +14,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::Result,
-    txn::{Decision, LoadStep, Outcome, ReadView, TableUse, WaitsFor},
+    txn::{Decision, LoadStep, Outcome, ReadView, SchemaVersion, TableUse, WaitsFor},
 };
 
 /// The form of a newtype is that of what it holds.
@@ -36,7 +36,8 @@ macro_rules! newtype {
 
 newtype!(DatabaseId IndexId NodeId PartitionId ShardId TabletId StorageId TableId TransactionId Timestamp);
 
-record!(ReadView { snapshot, transaction, statement });
+record!(ReadView { snapshot, transaction, statement, schema });
+record!(SchemaVersion { catalog, table });
 record!(TableUse { table, version });
 record!(WaitsFor { serial, waiter, holder });
 record!(Write { key, kind });

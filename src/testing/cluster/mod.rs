@@ -21,6 +21,8 @@ mod outage;
 #[cfg(test)]
 mod outage_tests;
 #[cfg(test)]
+mod stale_catalog_tests;
+#[cfg(test)]
 mod statement_tests;
 #[cfg(test)]
 mod tests;

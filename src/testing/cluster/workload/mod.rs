@@ -5,11 +5,13 @@
 //! - `accounts`: transfers between rows; the sum is the same in every snapshot, and balances are what receipts say.
 //! - `events`: statements that insert several rows, while indexes and columns come and go; all or none of a statement's rows
 //!   are there, and an index knows the same rows as the table.
+//! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
 
 mod accounts;
 mod events;
+mod generations;
 mod lists;
 mod registers;
 mod schema;
@@ -55,6 +57,7 @@ pub struct Workload {
     lists: lists::Lists,
     accounts: accounts::Accounts,
     events: events::Events,
+    generations: generations::Generations,
 }
 
 impl Workload {
@@ -68,12 +71,13 @@ impl Workload {
             lists: Default::default(),
             accounts: Default::default(),
             events: Default::default(),
+            generations: Default::default(),
         }
     }
 
     /// Statements that make the tables; they may be repeated.
     pub fn setup() -> Vec<String> {
-        [registers::setup(), lists::setup(), accounts::setup(), events::setup()].concat()
+        [registers::setup(), lists::setup(), accounts::setup(), events::setup(), generations::setup()].concat()
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.
@@ -96,11 +100,13 @@ impl Workload {
             if !client.connect() {
                 continue;
             }
-            match client.random.below(10) {
+            match client.random.below(11) {
+                0..3 if number == 0 => self.generations.replace(self.next(), &mut client).await,
                 _ if number == 0 => self.events.change_schema(&mut client).await,
                 0..5 => self.registers.step(self.next(), &mut client).await,
                 5 | 6 => self.lists.step(self.next(), &mut client).await,
                 7 | 8 => self.accounts.step(self.next(), &mut client, &self.trace).await,
+                9 => self.generations.read(&mut client, &self.trace).await,
                 _ => self.events.step(self.next(), &mut client, &self.trace).await,
             }
         }
@@ -118,6 +124,7 @@ impl Workload {
         self.lists.read_all(client).await;
         self.accounts.check(client, &self.trace).await;
         self.events.check(client, &self.trace).await;
+        self.generations.read(client, &self.trace).await;
     }
 
     /// Compares what was read with what clients were told.

@@ -1,0 +1,79 @@
+//! A node that was cut off during a schema change gets a statement before it has heard of the change.
+
+use super::{
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::{plan, with_table, with_table_of},
+    *,
+};
+
+const TABLE: &str = "DROP TABLE IF EXISTS d, fresh; CREATE TABLE d (id INT PRIMARY KEY, a INT); CREATE INDEX d_a ON d (a); \
+                     INSERT INTO d SELECT g, g FROM generate_series(1, 20) g";
+const TRUNCATE: &str = "TRUNCATE d; INSERT INTO d VALUES (1000, 7)";
+const BY_KEY: &str = "SELECT a FROM d WHERE id = 7";
+const BY_INDEX: &str = "SELECT id FROM d WHERE a = 7";
+const NO_ROW: &str = "SELECT 0";
+const NEW_ROW: &str = "Int4(1000)\nSELECT 1";
+
+/// What the third node answers to `query` right after it has missed `change`.
+async fn after_missing(Scenario { env, machines, .. }: &Scenario, change: &str, query: &str) -> String {
+    env.sleep(BALANCED).await;
+    let (others, stale) = (&machines.all[..2], &machines.all[2]);
+    let (writer, reader) = (&mut session(&others[0]), &mut session(stale));
+    ask(writer, TABLE).await.unwrap();
+    for other in others {
+        machines.simulation.cut(stale.address, other.address);
+        machines.simulation.cut(other.address, stale.address);
+    }
+    env.sleep(Duration::from_secs(6)).await;
+    ask(writer, change).await.unwrap();
+    assert!(shard(stale).catalog().version() < shard(&others[0]).catalog().version());
+    machines.simulation.mend_all();
+    ask(reader, query).await.unwrap_or_else(|error| format!("{error:?}"))
+}
+
+#[test]
+fn a_node_that_missed_a_schema_change_answers_from_the_new_schema() {
+    with_table(|scenario| async move {
+        let recreate = "DROP TABLE d; CREATE TABLE d (id INT PRIMARY KEY, a INT); INSERT INTO d VALUES (1000, 7)";
+        for (change, query, expected) in [
+            (TRUNCATE, BY_KEY, NO_ROW),
+            (TRUNCATE, BY_INDEX, NEW_ROW),
+            (TRUNCATE, "BEGIN; SELECT a FROM d WHERE id = 7", NO_ROW),
+            (TRUNCATE, "SELECT (SELECT max(id) FROM d)", NEW_ROW),
+            (TRUNCATE, "INSERT INTO d VALUES (7, 7) ON CONFLICT DO NOTHING", "INSERT 0 1"),
+            (TRUNCATE, "DELETE FROM d", "DELETE 1"),
+            (recreate, BY_KEY, NO_ROW),
+            (recreate, BY_INDEX, NEW_ROW),
+            ("DROP INDEX d_a; DELETE FROM d WHERE id = 7", BY_INDEX, NO_ROW),
+            ("ALTER TABLE d ADD COLUMN b INT DEFAULT 1000", "SELECT b FROM d WHERE id = 7", NEW_ROW),
+            (
+                "ALTER TABLE d DROP COLUMN a",
+                "SELECT count(*) FROM pg_indexes WHERE indexname = 'd_a'",
+                "Int8(0)\nSELECT 1",
+            ),
+            ("CREATE TABLE fresh (id INT); INSERT INTO fresh VALUES (1000)", "SELECT * FROM fresh", NEW_ROW),
+        ] {
+            assert_eq!(after_missing(&scenario, change, query).await, expected, "{query} after {change}");
+        }
+    });
+}
+
+#[test]
+fn a_tablet_that_trusts_the_schema_of_a_read_is_caught() {
+    let adjust: Adjust = |options| options.transactions.trust_read_schemas = true;
+    with_table_of(Plan { adjust, ..plan(1) }, |scenario| async move {
+        assert_eq!(after_missing(&scenario, TRUNCATE, BY_KEY).await, "Int4(7)\nSELECT 1");
+    });
+}
+
+#[test]
+fn a_cursor_from_before_a_schema_change_reads_on() {
+    with_table(|Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let (writer, reader) = (&mut session(&machines.all[0]), &mut session(&machines.all[2]));
+        ask(writer, TABLE).await.unwrap();
+        ask(reader, "BEGIN; DECLARE c CURSOR FOR SELECT count(*) FROM d").await.unwrap();
+        ask(writer, TRUNCATE).await.unwrap();
+        assert_eq!(ask(reader, "FETCH c").await.unwrap(), "Int8(20)\nFETCH 1");
+    });
+}

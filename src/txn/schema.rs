@@ -1,0 +1,97 @@
+//! Rejects reads that were planned with an outdated schema.
+//!
+//! A schema change is acknowledged once the leader of every tablet has the new catalog. Another node may still plan with the old
+//! one, and would then read truncated rows or a dropped index. So each read names the versions it was planned with, and the leader
+//! compares them with its own catalog.
+//!
+//! A statement that began before the change may go on with the old version. The leader knows that this is safe for a snapshot from
+//! before the change drained the table's writers: whatever is written with the new version gets a later timestamp. It remembers
+//! these times in memory only; without one, the read is rejected.
+//!
+//! Tablets that are not replicated check nothing: all cores of a node install a catalog before any of them admits a writer again.
+
+use super::{Failure, ReadView, TableUse, Transactions, failure::table_changed};
+use crate::{
+    base::{ids::TableId, limits::SUPERSEDED_SCHEMAS_MAX, sqlstate::SqlState, time::Timestamp},
+    catalog::Table,
+    error::Error,
+};
+use std::{collections::VecDeque, time::Duration};
+
+/// How long a read waits for a new leader to learn the outcome of a schema change.
+const CATALOG_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The schema that a read was planned with.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SchemaVersion {
+    /// Version of the committed catalog that the plan was checked against.
+    pub catalog: u64,
+    /// The table of a read by key. `None` for a fragment, whose plan names its tables.
+    pub table: Option<TableUse>,
+}
+
+/// Table versions that a schema change has locked, newest last, each with the time up to which it was certainly current.
+#[derive(Default)]
+pub struct Superseded(VecDeque<(TableUse, Timestamp)>);
+
+impl TableUse {
+    /// The version that a descriptor has.
+    pub fn of(table: &Table) -> TableUse {
+        TableUse { table: table.id, version: table.version }
+    }
+}
+
+impl ReadView {
+    /// The same view for reading keys of `table`.
+    pub fn of_table(self, table: &Table) -> ReadView {
+        let schema = self.schema.map(|schema| SchemaVersion { table: Some(TableUse::of(table)), ..schema });
+        ReadView { schema, ..self }
+    }
+}
+
+impl Transactions {
+    /// Records that a schema change holds the lock of a table and no other writer is left.
+    pub(super) fn note_drained(&self, table: TableId) {
+        let Some(used) = self.0.catalog.borrow().table(table).map(|table| TableUse::of(table)) else { return };
+        let mut state = self.0.state.borrow_mut();
+        // The version in this core's catalog may have been replaced long ago.
+        if state.fences.closed().is_some() {
+            return;
+        }
+        let superseded = &mut state.superseded.0;
+        if superseded.len() == SUPERSEDED_SCHEMAS_MAX {
+            superseded.pop_front();
+        }
+        superseded.push_back((used, self.0.sequencer.last()));
+    }
+
+    /// Fails with 40001 if the view's table, or one of `scanned`, had been changed by the view's snapshot. Call it after reading:
+    /// the read may have waited for the commit of that very change.
+    pub async fn check_schema(&self, view: &ReadView, scanned: &[TableUse]) -> Result<(), Failure> {
+        let checks = self.journal().is_replicated() && !self.0.options.trust_read_schemas;
+        let Some(schema) = view.schema.filter(|_| checks) else { return Ok(()) };
+        let closed = self.0.state.borrow().fences.closed();
+        if let Some(closed) = closed {
+            Box::pin(self.0.env.timeout(CATALOG_WAIT_MAX, closed.wait())).await.ok_or_else(catalog_unknown)?;
+            self.check_leads()?;
+        }
+        let catalog = self.0.catalog.borrow();
+        if schema.catalog >= catalog.version() {
+            return Ok(());
+        }
+        let state = self.0.state.borrow();
+        let is_valid = |used: &TableUse| {
+            catalog.table(used.table).is_some_and(|table| table.version == used.version)
+                || state.superseded.0.iter().any(|(old, until)| old == used && view.snapshot < *until)
+        };
+        match schema.table.iter().chain(scanned).find(|used| !is_valid(used)) {
+            Some(used) => Err(table_changed(used.table)),
+            None => Ok(()),
+        }
+    }
+}
+
+fn catalog_unknown() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "the partition's new leader cannot tell whether its catalog is current")
+        .with_hint("Run the transaction again. If this lasts, check that the system partition has a quorum.")
+}
