@@ -1,8 +1,11 @@
 //! Memory for long statements, taken before they are parsed.
 //!
-//! A syntax tree and the plan that is made of it need many times the memory of their text, an INSERT of many rows a few thousand
-//! bytes for each. So a long text waits here until the core's statements hold little enough; one that could never fit is refused
-//! at once, by the door before it has come if its length alone says so ([`Coordinator::text_bytes_max`]). Short ones pass.
+//! A syntax tree and the plan that is made of it need up to a thousand times the memory of their text. So a long text waits here
+//! until the core's statements hold little enough; one that could never fit is refused at once, by the server before it has come
+//! if its length alone says so ([`Coordinator::text_bytes_max`]). Short ones pass.
+//!
+//! A text is charged at most half of the core's budget, which leaves room for its rows. One that needs more, such as an INSERT of
+//! 100,000 rows on a small node, exceeds the budget by a bounded amount, and only one at a time on a core.
 
 use super::{Coordinator, session::Session};
 use crate::{
@@ -15,7 +18,11 @@ use crate::{
 };
 use std::{cell::Cell, rc::Rc, time::Duration};
 
-/// Shorter texts are not counted.
+/// Shorter texts are not weighed.
+const WEIGHED_TEXT_BYTES: usize = 2 << 10;
+/// Texts that need less are not counted.
+const COUNTED_BYTES_MIN: usize = 1 << 20;
+/// Shorter texts are never too long.
 const LONG_TEXT_BYTES: usize = 64 << 10;
 /// What is kept and takes less is not counted either, up to a sum for each session.
 const SMALL_BYTES: usize = 64 << 10;
@@ -23,11 +30,11 @@ const SMALL_BYTES: usize = 64 << 10;
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// Between two looks.
 const PAUSE: Duration = Duration::from_millis(10);
-const HINT: &str = "Use COPY, send fewer rows at a time, or give the node more memory (--memory).";
+const HINT: &str = "Split the statement, pass long lists and values as parameters, load rows with COPY, or give the node more memory (--memory).";
 
-/// What one text may need. The rest is for the rows that are made of it.
+/// What one text may need.
 fn memory_bytes_max(budget: &Budget) -> usize {
-    budget.limit() / 4 * 3
+    (budget.limit() / 2).saturating_mul(3)
 }
 
 impl Coordinator {
@@ -40,19 +47,25 @@ impl Coordinator {
 impl Session {
     /// The memory that a text needs until it has run, once it is there.
     pub async fn admit(&self, text: &str) -> Result<Held> {
-        let (budget, needed) = (self.core.shard.scratch().budget(), needed(text));
+        let budget = self.core.shard.scratch().budget();
+        if text.len() < WEIGHED_TEXT_BYTES {
+            return Ok(budget.hold(0));
+        }
         let limit = memory_bytes_max(budget);
-        if needed > limit {
+        let needed = self.core.shard.env().run_preemptible(|| Ok(parse::memory_bytes(text, limit))).await?;
+        if needed > limit && text.len() >= LONG_TEXT_BYTES {
             let message = format!("a statement of {} bytes is too long for this node", text.len());
             return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
-                .with_detail(format!("To run it takes about {needed} bytes of memory, of {limit} for those of a core."))
+                .with_detail(format!("To run it takes {needed} bytes of memory or more; a statement may take {limit}."))
                 .with_hint(HINT));
         }
-        if needed > 0 {
-            self.cancel.begin();
-            self.cancel.race(self.await_memory(budget, limit - needed)).await?;
+        if needed < COUNTED_BYTES_MIN {
+            return Ok(budget.hold(0));
         }
-        Ok(budget.hold(needed))
+        let charged = needed.min(budget.limit() / 2);
+        self.cancel.begin();
+        self.cancel.race(self.await_memory(budget, budget.limit() / 4 * 3 - charged)).await?;
+        Ok(budget.hold(charged))
     }
 
     /// Waits until statements hold no more than this.
@@ -111,8 +124,4 @@ impl Drop for Retained {
     fn drop(&mut self) {
         self.allowance.set(self.allowance.get() - self.uncounted);
     }
-}
-
-fn needed(text: &str) -> usize {
-    if text.len() < LONG_TEXT_BYTES { 0 } else { parse::memory_bytes(text) }
 }

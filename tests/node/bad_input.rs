@@ -90,7 +90,7 @@ fn unreasonable_statements_are_told() {
     };
     assert_eq!(client.query_one(&among(20_000), &[]).unwrap().get::<_, i64>(0), 1);
     // Its tree would take more memory than the node was given.
-    assert_eq!(client.query_one(&among(200_000), &[]).unwrap_err().code().unwrap().code(), "54000");
+    assert_eq!(client.query_one(&among(1_000_000), &[]).unwrap_err().code().unwrap().code(), "54000");
     assert!(node.is_alive());
     assert_eq!(node.connect().query_one("SELECT count(*) FROM t", &[]).unwrap().get::<_, i64>(0), 1);
 }

@@ -20,6 +20,7 @@ mod large_queries;
 mod library;
 mod loads;
 mod locks;
+mod long_texts;
 mod lost;
 mod machine;
 mod membership;

@@ -12,7 +12,10 @@ use crate::{
     },
     catalog::Table,
     error::{Error, Result},
-    sql::plan::{ConflictUpdate, OnConflict},
+    sql::{
+        parse,
+        plan::{ConflictUpdate, OnConflict},
+    },
 };
 use sqlparser::{
     ast::{self, ConflictTarget, OnConflictAction, OnInsert},
@@ -35,7 +38,10 @@ impl Binder<'_> {
             Some(_) => return Err(self.no_such_clause("INSERT", "ON DUPLICATE KEY UPDATE", span)),
         };
         let arbiters = match (conflict_target, action) {
-            (Some(ConflictTarget::Columns(columns)), _) => self.arbiters_over(table, columns)?,
+            (Some(ConflictTarget::Columns(columns)), _) => {
+                let columns = self.without_predicate(columns, own)?;
+                self.arbiters_over(table, columns)?
+            }
             (Some(ConflictTarget::OnConstraint(name)), _) => vec![self.arbiter_named(table, name)?],
             (None, OnConflictAction::DoNothing) => unique_indexes(table).map(|(id, _)| id).collect(),
             (None, OnConflictAction::DoUpdate(_)) => {
@@ -50,6 +56,21 @@ impl Binder<'_> {
             OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, table, own)?),
         };
         Ok(Some(OnConflict { arbiters, update }))
+    }
+
+    /// Checks the predicate of `(columns) WHERE predicate`. It admits partial indexes beside the others, and there are none.
+    fn without_predicate<'t>(&mut self, target: &'t [ast::Ident], own: &Namespace) -> Result<&'t [ast::Ident]> {
+        let Some((last, columns)) = target.split_last() else { return Ok(target) };
+        let (name, span) = located(last);
+        if name != parse::CONFLICT_PREDICATE {
+            return Ok(target);
+        }
+        let (subplans, scope) = (self.subplans.len(), Scope { namespace: own, clause: Clause::Where });
+        parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope).map(drop))?;
+        if self.subplans.len() > subplans {
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in index predicate", span));
+        }
+        Ok(columns)
     }
 
     /// The unique indexes over exactly these columns, in any order.

@@ -4,12 +4,9 @@ use super::{Binder, constraint::Key};
 use crate::{
     base::{fiber, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
     error::Result,
-    sql::define::{ColumnDefinition, CreateTable, Define},
+    sql::define::{CreateTable, Define},
 };
-use sqlparser::{
-    ast::{self, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::ast::{self, Spanned};
 
 /// The parts of the statement that have a meaning here.
 struct Parts<'a> {
@@ -26,9 +23,7 @@ impl Binder<'_> {
         let Parts { name, if_not_exists, columns, constraints, options, like } = self.create_table_parts(create)?;
         let name = self.name(name)?;
         let span = name.span;
-        if columns.is_empty() && constraints.is_empty() && like.is_none() {
-            self.check_empty_column_list(span)?;
-        }
+        self.reject_clauses("CREATE TABLE", &[(like.is_some(), "LIKE outside the parentheses")], span)?;
         self.table_options(options, span)?;
         let schema = self.schema_for(&name)?;
         let (primary_key, unique) = (None, Vec::new());
@@ -37,11 +32,11 @@ impl Binder<'_> {
             let message = format!("tables can have at most {TABLE_COLUMNS_MAX} columns");
             return Err(self.error(SqlState::TOO_MANY_COLUMNS, message, span));
         }
-        if let Some(like) = like {
-            self.like_table(like, &mut table)?;
-        }
         let mut keys = Vec::new();
         for tree in columns {
+            if self.like_clause(tree, &mut table)? {
+                continue;
+            }
             let (column, span) = self.column_definition(tree, &mut keys)?;
             if table.columns.iter().any(|other| other.name == column.name) {
                 let message = format!("column \"{}\" specified more than once", column.name);
@@ -116,36 +111,6 @@ impl Binder<'_> {
         }
         let (if_not_exists, like) = (*if_not_exists, like.as_ref());
         Ok(Parts { name, if_not_exists, columns, constraints, options: table_options, like })
-    }
-
-    /// The tree of a table without columns does not say whether the required `()` was written.
-    fn check_empty_column_list(&self, name: Span) -> Result<()> {
-        let rest = self.source.text().get(self.source.offset(name.end)..).unwrap_or_default().trim_start();
-        if ["(", "--", "/*"].iter().any(|start| rest.starts_with(start)) {
-            return Ok(());
-        }
-        let error = self.error(SqlState::SYNTAX_ERROR, "syntax error: CREATE TABLE needs a column list", name);
-        Err(error.with_hint("List the columns in parentheses after the name."))
-    }
-
-    /// The columns of another table with their types and NOT NULL, and with INCLUDING DEFAULTS their defaults.
-    fn like_table(&mut self, like: &ast::CreateTableLikeKind, table: &mut CreateTable) -> Result<()> {
-        let (name, defaults) = match like {
-            ast::CreateTableLikeKind::Parenthesized(ast::CreateTableLike { name, defaults }) => (name, defaults),
-            ast::CreateTableLikeKind::Plain(ast::CreateTableLike { name, defaults: _ }) => {
-                return Err(self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"LIKE\"", name.span()));
-            }
-        };
-        let name = self.name(name)?;
-        let source = self.table(&name)?;
-        let with_defaults = matches!(defaults, Some(ast::CreateTableLikeDefaults::Including));
-        table.columns.extend(source.live_columns().map(|(_, column)| ColumnDefinition {
-            name: column.name.clone(),
-            data_type: column.data_type,
-            not_null: column.not_null,
-            default: column.default.clone().filter(|_| with_defaults),
-        }));
-        Ok(())
     }
 
     /// As in PostgreSQL, keys over the same columns become one, which has the first name given to any of them.

@@ -179,7 +179,9 @@ impl Binder<'_> {
         let scope = Scope { namespace: &namespace, clause: Clause::Values };
         let mut rows = Vec::with_capacity(written.len());
         let mut width = None;
-        for ast::Parens { opening_token, content: row, closing_token: _ } in written {
+        for written in crate::sql::parse::rows(self.source, written) {
+            let written = written?;
+            let ast::Parens { opening_token, content: row, closing_token: _ } = &*written;
             fiber::charge(100 * columns.len());
             self.reject_clauses("VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
             self.check_width(row, *width.get_or_insert(row.len()), targets.len(), named)?;

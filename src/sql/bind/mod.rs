@@ -31,6 +31,7 @@ mod generate;
 mod index;
 mod insert;
 mod join;
+mod like;
 mod literal;
 mod modify;
 mod order;

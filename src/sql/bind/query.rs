@@ -137,7 +137,9 @@ impl Binder<'_> {
             return Err(self.other_dialect("this form of VALUES", values.span()));
         };
         let mut columns: Vec<Vec<(Expr, Span)>> = Vec::new();
-        for ast::Parens { opening_token, content, closing_token: _ } in trees {
+        for row in crate::sql::parse::rows(self.source, trees) {
+            let row = row?;
+            let ast::Parens { opening_token, content, closing_token: _ } = &*row;
             let Some(first) = content.first() else {
                 return Err(self.other_dialect("a row of VALUES without values", opening_token.0.span));
             };
@@ -154,7 +156,7 @@ impl Binder<'_> {
                 column.push((self.expression(tree, scope)?, tree.span()));
             }
         }
-        let width = columns.len();
+        let (width, height) = (columns.len(), columns.first().map_or(0, Vec::len));
         let mut types = Vec::with_capacity(width);
         let mut unified = Vec::with_capacity(width);
         for column in columns {
@@ -170,7 +172,7 @@ impl Binder<'_> {
             types.push(data_type);
             unified.push(exprs.into_iter());
         }
-        let rows = (0..trees.len()).map(|_| unified.iter_mut().filter_map(Iterator::next).collect()).collect();
+        let rows = (0..height).map(|_| unified.iter_mut().filter_map(Iterator::next).collect()).collect();
         let fields = types.iter().enumerate().map(|(position, &data_type)| Field {
             name: format!("column{}", position + 1),
             data_type,

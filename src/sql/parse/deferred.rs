@@ -2,7 +2,7 @@
 //!
 //! A literal takes about 500 bytes as tokens and a node, and a row of VALUES some thousands. So long lists are parsed in chunks
 //! to find their syntax errors, and each chunk is replaced by a marker that spans it. The binder goes through lists with
-//! [`each_item`] and [`each_row`], which parse one chunk at a time again. A marker is a parameter that no client can write, so code
+//! [`items`] and [`rows`], which parse one chunk at a time again. A marker is a parameter that no client can write, so code
 //! that overlooks it fails.
 
 use super::{
@@ -18,6 +18,9 @@ use sqlparser::{
     parser::Parser,
     tokenizer::{Span, Token},
 };
+use std::borrow::Cow;
+
+type Row = ast::Parens<Vec<ast::Expr>>;
 
 pub(super) const MARKER: &str = "$deferred";
 
@@ -41,30 +44,14 @@ pub(super) fn defer(source: &Source, tokens: &mut Tokens, chunk: Chunk) -> Resul
     Ok(())
 }
 
-/// Visits the items of an IN list or an array.
-pub fn each_item(source: &Source, items: &[ast::Expr], mut visit: impl FnMut(&ast::Expr) -> Result<()>) -> Result<()> {
-    for item in items {
-        match marked(item) {
-            Some(span) => each_member(source, span, Postgres::expression, |item| visit(&item))?,
-            None => visit(item)?,
-        }
-    }
-    Ok(())
+/// The items of an IN list or an array.
+pub fn items<'t>(source: &'t Source, written: &'t [ast::Expr]) -> impl Iterator<Item = Result<Cow<'t, ast::Expr>>> {
+    members(source, written, marked, Postgres::expression)
 }
 
-/// Visits the rows of VALUES.
-pub fn each_row(
-    source: &Source,
-    rows: &[ast::Parens<Vec<ast::Expr>>],
-    mut visit: impl FnMut(&[ast::Expr]) -> Result<()>,
-) -> Result<()> {
-    for written in rows {
-        match written.content.first().and_then(marked) {
-            Some(span) => each_member(source, span, row, |items| visit(&items))?,
-            None => visit(&written.content)?,
-        }
-    }
-    Ok(())
+/// The rows of VALUES.
+pub fn rows<'t>(source: &'t Source, written: &'t [Row]) -> impl Iterator<Item = Result<Cow<'t, Row>>> {
+    members(source, written, |row: &Row| row.content.first().and_then(marked), row)
 }
 
 /// Parses the expression that a span of the text holds, and shows it to `walk` with the stack that it needs.
@@ -78,21 +65,32 @@ pub fn with_expression_at<T>(source: &Source, span: Span, walk: impl FnOnce(&ast
     })
 }
 
-fn each_member<T>(
-    source: &Source,
-    span: Span,
+fn members<'t, T: Clone>(
+    source: &'t Source,
+    written: &'t [T],
+    marked: fn(&T) -> Option<Span>,
     read: fn(&Postgres, &mut Parser<'_>) -> Step<T>,
-    mut visit: impl FnMut(T) -> Result<()>,
-) -> Result<()> {
-    let visited = dialect::parse(source, tokens_at(source, span)?, |dialect, parser| {
+) -> impl Iterator<Item = Result<Cow<'t, T>>> {
+    let (mut written, mut chunk) = (written.iter(), Vec::<T>::new().into_iter());
+    std::iter::from_fn(move || {
         loop {
-            visit(read(dialect, parser).map_err(|error| super::errors::syntax(source, parser, error))?)?;
-            if !parser.consume_token(&Token::Comma) {
-                return Ok(());
+            if let Some(member) = chunk.next() {
+                return Some(Ok(Cow::Owned(member)));
+            }
+            let member = written.next()?;
+            let Some(span) = marked(member) else { return Some(Ok(Cow::Borrowed(member))) };
+            let parsed = tokens_at(source, span).and_then(|tokens| {
+                dialect::parse(source, tokens, |dialect, parser| {
+                    let parsed = parser.parse_comma_separated(|parser| read(dialect, parser));
+                    parsed.map_err(|error| super::errors::syntax(source, parser, error))
+                })
+            });
+            match parsed {
+                Ok((parsed, _)) => chunk = parsed.into_iter(),
+                Err(error) => return Some(Err(error)),
             }
         }
-    });
-    visited.map(drop)
+    })
 }
 
 fn tokens_at(source: &Source, span: Span) -> Result<Tokens> {
@@ -108,9 +106,10 @@ fn marked(item: &ast::Expr) -> Option<Span> {
     }
 }
 
-fn row(dialect: &Postgres, parser: &mut Parser<'_>) -> Step<Vec<ast::Expr>> {
+fn row(dialect: &Postgres, parser: &mut Parser<'_>) -> Step<Row> {
     dialect.expect(parser, "(")?;
-    let items = dialect.expressions(parser)?;
+    let opening_token = parser.get_current_token().clone().into();
+    let content = dialect.expressions(parser)?;
     dialect.expect(parser, ")")?;
-    Ok(items)
+    Ok(ast::Parens { opening_token, content, closing_token: parser.get_current_token().clone().into() })
 }

@@ -20,7 +20,7 @@ use sqlparser::{
 /// Trees up to this height are walked on the usual stack.
 const SHALLOW: usize = 64;
 /// The height of a stored DEFAULT: statements get the stack that their own text needs, not what they find in the catalog.
-const STORED_MAX: usize = 80;
+const STORED_MAX: usize = 2 * SHALLOW + 8;
 /// Operators above each other, where a call, row, CASE or subquery counts twice.
 const NESTED_MAX: usize = 3 * STATEMENT_DEPTH_MAX;
 /// `sqlparser` counts two levels for each nested query, and some for the statement.

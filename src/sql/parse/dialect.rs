@@ -275,6 +275,5 @@ impl Dialect for Postgres {
         supports_named_fn_args_with_assignment_operator
         supports_named_fn_args_with_expr_name
         supports_order_by_using_operator
-        supports_create_table_like_parenthesized
     }
 }

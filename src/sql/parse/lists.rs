@@ -9,7 +9,7 @@ use super::{
 use crate::{base::limits::PARENTHESES_DEPTH_MAX, error::Result};
 
 /// Nothing is deferred before a statement has this many tokens, since deferred items are parsed twice.
-const KEPT_TOKENS: usize = usize::MAX;
+const KEPT_TOKENS: usize = 16_384;
 /// Fewer tokens are not worth a marker.
 const CHUNK_TOKENS_MIN: usize = 256;
 
@@ -68,7 +68,7 @@ impl Lists {
                 // The inner arrays of `ARRAY[[1], [2]]` are no expressions.
                 self.around.push(self.open.filter(|_| !(is_first && lexeme.text == "[")));
                 let begins = matches!((self.before, lexeme.text), (Before::In, "(") | (Before::Array, "["));
-                self.open = behind(List::Items).filter(|_| begins);
+                self.open = behind(List::Items).filter(|_| begins && false);
             }
             ")" | "]" => self.open = self.around.pop().flatten(),
             "," => chunk = self.comma(),

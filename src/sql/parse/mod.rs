@@ -44,8 +44,8 @@ use sqlparser::{ast, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Toke
 use std::{collections::BTreeSet, sync::Arc};
 use tokens::{OddNames, Tokens};
 
-pub(super) use deferred::{each_item, each_row, with_expression_at};
-pub(super) use rewrite::CONFLICT_PREDICATE;
+pub(super) use deferred::{items, rows, with_expression_at};
+pub(super) use rewrite::{CONFLICT_PREDICATE, LIKE_CLAUSE};
 pub use script::Script;
 pub use source::Source as SourceText;
 pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};

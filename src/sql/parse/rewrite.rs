@@ -6,7 +6,7 @@
 use super::{depth, errors, keywords, source::Source, tokens};
 use crate::{
     base::{fiber, limits::STATEMENT_DEPTH_MAX},
-    error::Result,
+    error::{Error, Result},
 };
 use sqlparser::{
     keywords::Keyword,
@@ -16,6 +16,10 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// The quoted name of a last column of ON CONFLICT that stands for the index predicate, and spans it.
 pub const CONFLICT_PREDICATE: &str = "\0where";
+
+/// The quoted name of a column of CREATE TABLE that stands for a LIKE clause. Its type is the name of the other table, with the
+/// modifiers `defaults` and `indexes` if those are included. There is nothing that the other options could copy.
+pub const LIKE_CLAUSE: &str = "\0like";
 
 /// The work of passing a token on, in the units of [`fiber::charge`].
 const TOKEN_UNITS: usize = 30;
@@ -130,7 +134,8 @@ impl Rewriter<'_> {
             (_, "national", "character" | "char") => self.skip(1),
             (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
-            ("on", "conflict", "(") => self.conflict(),
+            ("on", "conflict", "(") => return self.conflict(),
+            ("(" | ",", "like", _) if self.first() == "create" && self.joins_around.len() == 1 => return self.like(),
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),
@@ -179,6 +184,41 @@ impl Rewriter<'_> {
         self.skip(1);
         let select = [tokens::unquoted("select".to_owned()), Token::Mul, tokens::unquoted("from".to_owned())];
         self.output.extend(select.map(|token| tokens::at(token, span)));
+    }
+
+    /// `LIKE table {INCLUDING | EXCLUDING} option …` among the columns of CREATE TABLE.
+    fn like(&mut self) -> Result<()> {
+        let span = self.span(0);
+        self.skip(1);
+        self.output.push(tokens::at(tokens::quoted(LIKE_CLAUSE.to_owned()), span));
+        if !self.input.front().is_some_and(tokens::is_name) {
+            return self.refuse(0);
+        }
+        self.pass_name();
+        while self.ahead(0) == "." {
+            self.pass();
+            self.pass_name();
+        }
+        let (mut defaults, mut indexes) = (false, false);
+        while matches!(self.ahead(0), "including" | "excluding") {
+            let included = self.ahead(0) == "including";
+            match self.ahead(1) {
+                "all" => (defaults, indexes) = (included, included),
+                "defaults" => defaults = included,
+                "indexes" => indexes = included,
+                "comments" | "compression" | "constraints" | "generated" | "identity" | "statistics" | "storage" => {}
+                _ => return self.refuse(1),
+            }
+            self.skip(2);
+        }
+        if !matches!(self.ahead(0), "," | ")") {
+            return self.refuse(0);
+        }
+        let options = [("defaults", defaults), ("indexes", indexes)].into_iter().filter(|&(_, included)| included);
+        let modifiers = options.flat_map(|(option, _)| [tokens::unquoted(option.to_owned()), Token::Comma]);
+        let modifiers = [Token::LParen].into_iter().chain(modifiers).chain([Token::RParen]);
+        self.output.extend(modifiers.map(|token| tokens::at(token, span)));
+        Ok(())
     }
 
     /// `ONLY (t)` is `t`.
@@ -233,8 +273,12 @@ impl Rewriter<'_> {
     }
 
     /// `ON CONFLICT (columns) WHERE predicate DO`
-    fn conflict(&mut self) {
+    fn conflict(&mut self) -> Result<()> {
         let close = self.closing(1);
+        if (2..close).any(|ahead| matches!(self.ahead(ahead), "(" | "collate")) {
+            let error = Error::unsupported("an expression or a collation in ON CONFLICT");
+            return Err(error.with_hint("Name the columns of a unique index."));
+        }
         if self.ahead(close + 1) == "where" {
             let ends = |&ahead: &usize| self.ahead(ahead) == "do" && self.ahead(ahead - 1) != ".";
             let action = (close + 2..self.input.len()).inspect(|_| fiber::charge(TOKEN_UNITS)).find(ends);
@@ -246,6 +290,7 @@ impl Rewriter<'_> {
             }
         }
         self.pass();
+        Ok(())
     }
 
     fn join(&mut self) -> Result<()> {

@@ -51,6 +51,7 @@ impl Source {
 
 /// The position of a byte offset in a text, in characters from 1.
 pub(super) fn position(text: &str, offset: usize) -> u32 {
+    crate::base::fiber::charge(offset.min(text.len()) / 4);
     let before = text.get(..text.floor_char_boundary(offset)).unwrap_or(text);
     u32::try_from(before.chars().count() + 1).unwrap_or(u32::MAX)
 }

@@ -27,7 +27,7 @@ impl Postgres {
             ("current_time" | "current_timestamp" | "localtime" | "localtimestamp", "(") => self.with_digits(parser)?,
             ("current_time" | "current_timestamp" | "localtime" | "localtimestamp" | "current_date", _)
             | ("current_catalog" | "current_user" | "session_user" | "user", _) => {
-                operand::call(self.label(parser)?, None)
+                operand::call(upper_case(self.label(parser)?), None)
             }
             ("current_schema", "(") => return Ok(None),
             ("current_schema" | "current_role", _) => Expr::Identifier(self.label(parser)?),
@@ -47,7 +47,10 @@ impl Postgres {
         let read: Read = match peek(parser, 0) {
             "array" => Postgres::array_of_query,
             "cast" => Postgres::cast,
-            "coalesce" | "nullif" | "greatest" | "least" | "grouping" | "normalize" => Postgres::plain_call,
+            "coalesce" | "nullif" | "greatest" | "least" => {
+                |dialect, parser, name| dialect.plain_call(parser, upper_case(name))
+            }
+            "grouping" | "normalize" => Postgres::plain_call,
             "exists" => |dialect, parser, _| Ok(Expr::Exists { subquery: dialect.subquery(parser)?, negated: false }),
             "extract" => |_, parser, _| parser.parse_extract_expr(),
             "overlay" => Postgres::overlay,
@@ -189,6 +192,12 @@ impl Postgres {
         let trim_characters = accept(parser, ",").then(|| self.expressions(parser)).transpose()?;
         self.close(parser, Expr::Trim { expr, trim_where, trim_what, trim_characters })
     }
+}
+
+/// As PostgreSQL prints these keywords. The text of a DEFAULT is printed from its tree.
+fn upper_case(mut keyword: ast::Ident) -> ast::Ident {
+    keyword.value.make_ascii_uppercase();
+    keyword
 }
 
 /// Whether the next word is a whole value of a row, an assignment or an option, as DEFAULT and ON may be.

@@ -1,7 +1,7 @@
 //! Statements and clauses of PostgreSQL that distdb lacks and the grammar does not know: they are refused by name, not as a mistake
 //! in the text.
 
-use super::{scan::Scanner, source::Source};
+use super::{keywords, scan::Scanner, source::Source};
 use crate::{base::sqlstate::SqlState, error::Error};
 use std::{collections::VecDeque, ops::Range};
 
@@ -50,7 +50,7 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("", "overriding system value|overriding user value", "Leave it out: there are no identity columns."),
     ("", "where current of", "Name the row by its primary key."),
     ("", "rows from", "Join the functions in FROM."),
-    ("", "search depth first|search breadth first", LEAVE_OUT),
+    ("", "search depth first|search breadth first|) cycle", LEAVE_OUT),
     ("", "for update of|for share of", LEAVE_OUT),
     ("", "using index tablespace|no inherit", LEAVE_OUT),
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
@@ -89,11 +89,24 @@ pub fn instead_of(error: Error, source: &Source, bytes: Range<usize>) -> Error {
             after += usize::from(lexeme.start >= place);
         }
     }
+    let is_write = phrase("insert|update", &first).is_some();
+    let follows_name = |at: usize| around.get(at).is_some_and(|word| is_name(word));
+    if is_write
+        && around.get(around.len() - after) == Some(&"[")
+        && (around.len() - after).checked_sub(1).is_some_and(follows_name)
+    {
+        return Error::unsupported("assignment to an element of an array").with_hint("Assign the whole array.");
+    }
     let starts = around.len() - after + 1;
     match statement(&first).or_else(|| clause(first.first()?, around.make_contiguous(), starts)) {
         Some((name, hint)) => Error::unsupported(name.to_uppercase()).with_hint(hint),
         None => error,
     }
+}
+
+fn is_name(lexeme: &str) -> bool {
+    lexeme.starts_with(|first: char| first.is_alphabetic() || first == '"' || first == '_')
+        && keywords::is_name(&lexeme.to_ascii_lowercase())
 }
 
 /// The one of the phrases that the words begin with.
@@ -125,6 +138,6 @@ fn clause(first: &str, words: &[&str], starts: usize) -> Option<(String, &'stati
         CLAUSES.iter().filter(|(statement, ..)| statement.is_empty() || first.eq_ignore_ascii_case(statement));
     clauses.find_map(|&(_, phrases, hint)| {
         let name = (0..starts).find_map(|start| phrase(phrases, words.get(start..)?))?;
-        Some((name.replace('(', "(…)"), hint))
+        Some((name.trim_start_matches(") ").replace('(', "(…)"), hint))
     })
 }

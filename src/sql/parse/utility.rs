@@ -232,6 +232,10 @@ impl Reader<'_, '_> {
                     return if self.next_is("of") { Err(Error::unsupported("CREATE TABLE OF")) } else { self.here() };
                 }
             }
+            ast::Statement::CreateSchema { .. } if self.next_is("create") || self.next_is("grant") => {
+                let error = Error::unsupported("CREATE SCHEMA with elements");
+                return Err(error.with_hint("Create the schema first, then what is in it."));
+            }
             ast::Statement::CreateDatabase { .. } => self.create_database_options()?,
             ast::Statement::Drop { object_type: ast::ObjectType::Database, .. } => self.drop_database_options()?,
             _ => {}

@@ -5,17 +5,18 @@ use super::{
     scan::{Kind, Lexeme, Scanner},
 };
 
-/// For each byte of the message: the connection's buffer and the script's copy.
-const OF_A_BYTE: usize = 2;
-/// For each byte of the statement that runs: its own copy and the row. A literal in the tree is in its token or the plan too.
+/// For each byte of the statement that runs, beside the script's copy: its own, and the row.
 const OF_A_STATEMENT_BYTE: usize = 2;
+/// For each byte of a token that stays: a literal is in the tree, and in its token or the plan.
 const OF_A_KEPT_BYTE: usize = 2;
 /// For each token that stays: itself, and its share of the tree and the plan.
 const OF_A_TOKEN: usize = 400;
 /// For each query, besides its tokens: `sqlparser`'s nodes for one are large.
 const OF_A_QUERY: usize = 14_000;
-/// For each token of a list item that is deferred: its share of the plan.
-const OF_A_DEFERRED_TOKEN: usize = 60;
+/// For each token of a list member that is deferred: its share of the plan. While the statement runs there are two of that.
+const OF_A_DEFERRED_TOKEN: usize = 24;
+/// Shorter texts have nothing that is deferred, or next to nothing.
+const DEFERRING_TEXT_BYTES: usize = 64 << 10;
 
 /// What one statement needs.
 #[derive(Default)]
@@ -47,30 +48,34 @@ impl Weight {
         true
     }
 
-    fn total(&self) -> usize {
-        self.peak
-            + self.bytes * OF_A_STATEMENT_BYTE
-            + self.tokens.saturating_sub(self.lists.kept()) * OF_A_DEFERRED_TOKEN
+    /// With so many copies of the plan.
+    fn total(&self, plans: usize) -> usize {
+        let deferred = self.tokens.saturating_sub(self.lists.kept());
+        self.peak + self.bytes * OF_A_STATEMENT_BYTE + deferred * plans * OF_A_DEFERRED_TOKEN
     }
 }
 
-/// About how many bytes of memory a text needs until it has run. Its statements run one at a time.
-pub fn memory_bytes(text: &str) -> usize {
+/// About how many bytes of memory a text needs until it has run, its statements one at a time. Counting ends above `bytes_max`.
+pub fn memory_bytes(text: &str, bytes_max: usize) -> usize {
+    weigh(text, 2, bytes_max)
+}
+
+fn weigh(text: &str, plans: usize, bytes_max: usize) -> usize {
     let mut scanner = Scanner::new(text, 0..text.len());
     let (mut weight, mut heaviest) = (Weight::default(), 0);
     while let Ok(Some(lexeme)) = scanner.next() {
         if lexeme.text == ";" {
-            heaviest = heaviest.max(std::mem::take(&mut weight).total());
-        } else if !weight.add(&lexeme) {
+            heaviest = heaviest.max(std::mem::take(&mut weight).total(plans));
+        } else if !weight.add(&lexeme) || weight.peak > bytes_max {
             break;
         }
     }
-    text.len() * OF_A_BYTE + heaviest.max(weight.total())
+    text.len() + heaviest.max(weight.total(plans))
 }
 
 /// No longer text can be run with so much memory, whatever it says.
 pub fn text_bytes_max(memory_bytes: usize) -> usize {
-    memory_bytes / (OF_A_BYTE + OF_A_STATEMENT_BYTE)
+    memory_bytes / (1 + OF_A_STATEMENT_BYTE)
 }
 
 /// About how many bytes a text takes for as long as it is prepared: its tree and its plan, which have something for every word.
@@ -88,7 +93,8 @@ pub fn kept_bytes(text: &str) -> usize {
         in_word = is_word;
         quote = matches!(byte, b'\'' | b'"').then_some(byte);
     }
-    words * OF_A_WORD + text.len()
+    let by_words = words * OF_A_WORD + text.len();
+    if text.len() < DEFERRING_TEXT_BYTES { by_words } else { by_words.min(weigh(text, 1, by_words)) }
 }
 
 #[cfg(test)]
@@ -104,6 +110,7 @@ mod tests {
 
     #[test]
     fn long_lists_and_scripts_weigh_less_than_their_trees() {
+        let memory_bytes = |text: &str| memory_bytes(text, usize::MAX);
         let members = ", 1".repeat(100_000);
         assert!(memory_bytes(&format!("SELECT 1 IN (1{members})")) < 24 << 20);
         assert!(memory_bytes(&format!("SELECT coalesce(1{members})")) > 64 << 20);
