@@ -87,6 +87,8 @@ pub const PARENTHESES_DEPTH_MAX: usize = 2_000;
 pub const EXPRESSION_CHAIN_MAX: usize = 20_000;
 /// UNION, INTERSECT and EXCEPT in one statement.
 pub const SET_OPERATIONS_MAX: usize = 10_000;
+/// Fields of a row constructor, as in PostgreSQL.
+pub const ROW_FIELDS_MAX: usize = 1664;
 /// File operations that one core may have under way; further ones wait.
 pub const FILE_OPERATIONS_MAX: u32 = 1024;
 /// Slow system calls (open, rename, remove) that wait for a core's helper thread; with more, the core itself waits.

@@ -39,6 +39,7 @@ pub struct Prepared {
     forwards: bool,
     /// How its literals were read when it was prepared; a new plan reads them in the same way.
     style: Style,
+    fixes_clock: bool,
     plan: RefCell<Plan>,
     /// What its tree and plan take, if it is kept.
     memory: Option<Retained>,
@@ -57,9 +58,19 @@ struct Plan {
 impl Prepared {
     /// Binds and plans a statement in a session. Parameter types of oid 0 are left to inference.
     pub(super) async fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
+        Prepared::with_clock(session, parsed, parameter_oids, false).await
+    }
+
+    /// The same with a choice of [`fixes_clock`](sql::BindContext::fixes_clock).
+    pub(super) async fn with_clock(
+        session: &Session,
+        parsed: Parsed,
+        parameter_oids: &[u32],
+        fixes_clock: bool,
+    ) -> Result<Prepared> {
         let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(oid)).collect();
-        let style = session.settings.style().clone();
-        let plan = Plan::new(session, &parsed, &types, &style).await?;
+        let style = if fixes_clock { session.style() } else { session.settings.style().clone() };
+        let plan = Plan::new(session, &parsed, &types, &style, fixes_clock).await?;
         let statement = &plan.statement;
         let (fields, returns_rows) = match target_of(session, statement) {
             Some(target) => (target.shared_fields(), target.returns_rows),
@@ -81,6 +92,7 @@ impl Prepared {
                 Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. })
             ),
             style,
+            fixes_clock,
             plan: RefCell::new(plan),
             parsed,
             memory: None,
@@ -180,7 +192,7 @@ impl Prepared {
     async fn replan(&self, session: &Session) -> Result<Arc<Statement>> {
         let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
         for _ in 0..PLAN_TRIES_MAX {
-            let plan = Plan::new(session, &self.parsed, &types, &self.style).await?;
+            let plan = Plan::new(session, &self.parsed, &types, &self.style, self.fixes_clock).await?;
             if !self.forwards {
                 check_types(&plan.statement.fields, &self.fields).map_err(Error::with_stale_catalog)?;
             }
@@ -199,15 +211,21 @@ impl Prepared {
 
 impl Plan {
     /// Binds and plans. A name or a type that does not fit may be right in a catalog that this node has not received yet.
-    async fn new(session: &Session, parsed: &Parsed, types: &[Option<DataType>], style: &Style) -> Result<Plan> {
+    async fn new(
+        session: &Session,
+        parsed: &Parsed,
+        types: &[Option<DataType>],
+        style: &Style,
+        fixes_clock: bool,
+    ) -> Result<Plan> {
         let version = session.committed_catalog_version();
-        match Plan::with_known_catalog(session, parsed, types, style).await {
+        match Plan::with_known_catalog(session, parsed, types, style, fixes_clock).await {
             Err(error) if matches!(error.state().as_str().get(..2), Some("22" | "3F" | "42")) => {
                 session.refresh_catalog().await?;
                 if session.committed_catalog_version() == version {
                     return Err(error);
                 }
-                Plan::with_known_catalog(session, parsed, types, style).await
+                Plan::with_known_catalog(session, parsed, types, style, fixes_clock).await
             }
             planned => planned,
         }
@@ -218,10 +236,11 @@ impl Plan {
         parsed: &Parsed,
         types: &[Option<DataType>],
         style: &Style,
+        fixes_clock: bool,
     ) -> Result<Plan> {
         let (catalog, newer) = (session.catalog(), session.newer());
-        let work =
-            || session.with_bind_context(&catalog, style, |bind| sql::prepare(parsed, bind, types)).map(Arc::new);
+        let prepare = |bind: &sql::BindContext| sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types);
+        let work = || session.with_bind_context(&catalog, style, prepare).map(Arc::new);
         Ok(Plan {
             statement: session.preemptible(work).await?,
             search_path: session.settings.search_path().clone(),
@@ -316,6 +335,7 @@ impl Session {
             user: &self.user,
             settings: &settings,
             style,
+            fixes_clock: false,
             statistics: &statistics,
         })
     }

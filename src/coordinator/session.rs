@@ -371,7 +371,8 @@ impl Session {
         let parsed = self.parse_one(text).await?;
         self.check_not_failed(&parsed)?;
         parsed.notices().for_each(|notice| self.notice(notice));
-        let prepared = Prepared::new(self, parsed, parameter_oids).await?.keeping(self.memory_of(name, text)?);
+        let prepared = Prepared::with_clock(self, parsed, parameter_oids, !name.is_empty()).await?;
+        let prepared = prepared.keeping(self.memory_of(name, text)?);
         if name.is_empty() {
             self.aside = None;
         }

@@ -54,6 +54,7 @@ impl World {
             user: "tester",
             settings: &settings,
             style: &Default::default(),
+            fixes_clock: false,
             statistics: &self.known,
         };
         let statements: Result<Vec<Statement>> =

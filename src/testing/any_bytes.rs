@@ -259,6 +259,7 @@ pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::pl
         user: "tester",
         settings: &|_| None,
         style: &Default::default(),
+        fixes_clock: false,
         statistics: &sql::plan::statistics::Unknown,
     };
     sql::prepare(parsed, &context, &[])

@@ -16,6 +16,7 @@ mod generator;
 mod harness;
 mod inspect;
 mod kill;
+mod large_expressions;
 mod large_queries;
 mod library;
 mod loads;

@@ -3,10 +3,12 @@
 use super::{
     Binder,
     call::AGGREGATE_BASE,
+    compare::unnested,
+    position::Start,
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
-    base::{ids::TableId, sqlstate::SqlState, value::Value},
+    base::{fiber, ids::TableId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::{
         expr::Expr,
@@ -14,21 +16,21 @@ use crate::{
         plan::expressions::{self, column, data_type},
     },
 };
-use sqlparser::{
-    ast::{self, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
+use std::collections::BTreeMap;
 
 /// Where group expressions and aggregates stand in an aggregate node's output.
 pub(super) struct Grouping {
     pub groups: Vec<Expr>,
-    /// The groups that are more than a column, as they are written.
-    written: Vec<(usize, String)>,
+    /// The group that each column is.
+    of_column: BTreeMap<usize, usize>,
+    /// The groups that are more than a column.
+    computed: Vec<usize>,
 }
 
 impl Grouping {
     pub fn new(groups: Vec<Expr>) -> Grouping {
-        let mut grouping = Grouping { groups: Vec::new(), written: Vec::new() };
+        let mut grouping = Grouping { groups: Vec::new(), of_column: BTreeMap::new(), computed: Vec::new() };
         groups.into_iter().for_each(|group| grouping.add(group));
         grouping
     }
@@ -37,23 +39,20 @@ impl Grouping {
         if self.find(&group).is_some() {
             return;
         }
-        if !matches!(group, Expr::Column { .. }) {
-            self.written.push((self.groups.len(), format!("{group:?}")));
+        if let Expr::Column { position, .. } = group {
+            self.of_column.insert(position, self.groups.len());
+        } else {
+            self.computed.push(self.groups.len());
         }
         self.groups.push(group);
     }
 
     /// The group that an expression is.
     fn find(&self, expr: &Expr) -> Option<usize> {
-        if let Expr::Column { position, .. } = expr {
-            let same = |group: &Expr| matches!(group, Expr::Column { position: other, .. } if other == position);
-            return self.groups.iter().position(same);
+        match expr {
+            Expr::Column { position, .. } => self.of_column.get(position).copied(),
+            _ => self.computed.iter().copied().find(|&group| self.groups[group].is_same(expr)),
         }
-        if self.written.is_empty() {
-            return None;
-        }
-        let written = format!("{expr:?}");
-        self.written.iter().find(|(_, other)| *other == written).map(|(group, _)| *group)
     }
 
     /// Columns that are read outside groups and aggregates.
@@ -67,7 +66,7 @@ impl Grouping {
             found.push(*position);
         }
         for child in expr.children() {
-            self.loose_columns(child, found);
+            fiber::recurse(|| self.loose_columns(child, found));
         }
     }
 
@@ -84,7 +83,7 @@ impl Grouping {
             return;
         }
         for child in expr.children_mut() {
-            self.place(child);
+            fiber::recurse(|| self.place(child));
         }
     }
 }
@@ -106,26 +105,30 @@ impl Binder<'_> {
         namespace: &Namespace,
     ) -> Result<Vec<Expr>> {
         let ast::GroupByExpr::Expressions(trees, modifiers) = tree else {
-            return Err(Error::unsupported("GROUP BY ALL"));
+            return Err(self.other_dialect("GROUP BY ALL", Span::empty()));
         };
-        if !modifiers.is_empty() {
-            return Err(Error::unsupported("ROLLUP, CUBE and GROUPING SETS"));
+        match modifiers.first() {
+            None => {}
+            Some(ast::GroupByWithModifier::GroupingSets(_)) => return Err(Error::unsupported("GROUPING SETS")),
+            Some(_) => return Err(self.other_dialect("GROUP BY … WITH", Span::empty())),
         }
         let mut groups = Vec::with_capacity(trees.len());
         for tree in trees {
             // In brackets there may be several, or none.
             let parts = if let ast::Expr::Tuple(parts) = tree { parts } else { std::slice::from_ref(tree) };
             for part in parts {
-                groups.push(self.group(part, outputs, namespace)?);
+                let group = self.group(part, outputs, namespace)?;
+                self.require_equality(data_type(&group), part.start())?;
+                groups.push(group);
             }
         }
         Ok(groups)
     }
 
     fn group(&mut self, tree: &ast::Expr, outputs: &[Output], namespace: &Namespace) -> Result<Expr> {
-        let span = tree.span();
+        let span = tree.start();
         let scope = Scope { namespace, clause: Clause::GroupBy };
-        let chosen = match tree {
+        let chosen = match unnested(tree) {
             ast::Expr::Identifier(name) => {
                 let name = names::fold(name);
                 let in_from = namespace.columns.iter().any(|column| column.name == name);
@@ -160,7 +163,7 @@ impl Binder<'_> {
         let mut found: Option<usize> = None;
         for (place, output) in outputs.iter().enumerate().filter(|(_, output)| output.name == name) {
             match found {
-                Some(first) if !expressions::same(&outputs[first].expression, &output.expression) => {
+                Some(first) if !outputs[first].expression.is_same(&output.expression) => {
                     return Err(self.error(
                         SqlState::AMBIGUOUS_COLUMN,
                         format!("{clause} \"{name}\" is ambiguous"),

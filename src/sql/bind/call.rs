@@ -2,81 +2,144 @@
 
 use super::{
     Binder,
+    composite::Argument,
+    position::Start,
     scope::{Clause, Scope, nearest},
+    share::Shared,
 };
 use crate::{
     base::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
+        value::Value,
     },
     error::{Error, Result},
     sql::{
         expr::{
-            Aggregate, Expr, aggregate,
-            function::{self, Volatility},
+            Aggregate, Comparison, Expr, aggregate,
+            function::{self, Function, Volatility},
             operator,
             resolve::is_unknown,
         },
         names,
         plan::{
-            SubplanKind,
+            SortKey, SubplanKind,
             expressions::{self, data_type},
         },
     },
 };
 use sqlparser::{
-    ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned},
+    ast::{self, FunctionArg, FunctionArgExpr, FunctionArguments, Spanned, helpers::attached_token::AttachedToken},
     tokenizer::Span,
 };
+use std::borrow::Cow;
 
 /// Columns from this position on stand for aggregate calls until the grouping of their SELECT is laid out.
 pub(super) const AGGREGATE_BASE: usize = 1 << 32;
 
+/// What stands between and behind the brackets of a call.
+#[derive(Default)]
+struct CallParts<'t> {
+    arguments: Vec<Argument<'t>>,
+    /// `(*)`
+    star: bool,
+    distinct: bool,
+    order_by: Vec<&'t ast::OrderByExpr>,
+    filter: Option<&'t ast::Expr>,
+}
+
 impl Binder<'_> {
     pub(super) fn function(&mut self, call: &ast::Function, scope: Scope<'_>) -> Result<Expr> {
-        let span = call.name.span();
-        let name = self.function_name(&call.name, span)?;
-        if call.over.is_some() {
+        let ast::Function { name, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over } =
+            call;
+        let span = name.span();
+        let name = self.function_name(name, span)?;
+        if *uses_odbc_syntax || !matches!(parameters, FunctionArguments::None) {
+            return Err(self.other_dialect("this form of a call", span));
+        }
+        if null_treatment.is_some() {
+            return Err(self.other_dialect("IGNORE NULLS or RESPECT NULLS", span));
+        }
+        if over.is_some() {
             return Err(self.unsupported("a window function", span));
         }
-        if !matches!(call.parameters, FunctionArguments::None) || !call.within_group.is_empty() {
+        if !within_group.is_empty() {
             return Err(self.unsupported("ordered-set aggregates", span));
-        }
-        if call.null_treatment.is_some() {
-            return Err(self.unsupported("IGNORE NULLS", span));
         }
         if name == "grouping" {
             return Err(self
                 .unsupported("GROUPING", span)
                 .with_hint("There are no grouping sets: without them every column of GROUP BY is grouped by."));
         }
-        if aggregate::exists(&name) {
-            return self.aggregate_call(&name, call, scope, span);
-        }
-        let list = match &call.args {
-            FunctionArguments::None => &[][..],
-            FunctionArguments::List(list) if list.duplicate_treatment.is_none() && list.clauses.is_empty() => {
-                &list.args
+        let parts = match args {
+            FunctionArguments::None => CallParts::default(),
+            FunctionArguments::List(list) => self.call_parts(list, span)?,
+            FunctionArguments::Subquery(query) if name == "array" && filter.is_none() => {
+                return self.array_subplan(query, scope);
             }
-            FunctionArguments::List(_) => {
-                let message = format!("DISTINCT or ORDER BY specified, but {name} is not an aggregate function");
-                return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
+            FunctionArguments::Subquery(_) => {
+                return Err(self.other_dialect("a subquery as an argument without brackets of its own", span));
             }
-            FunctionArguments::Subquery(query) if name == "array" => return self.array_subplan(query, scope),
-            FunctionArguments::Subquery(_) => return Err(self.unsupported("a subquery as only argument", span)),
         };
-        if call.filter.is_some() {
-            let message = format!("FILTER specified, but {name} is not an aggregate function");
+        let parts = CallParts { filter: filter.as_deref(), ..parts };
+        if aggregate::exists(&name) {
+            return self.aggregate_call(&name, &parts, scope, span);
+        }
+        self.scalar_call(&name, parts, scope, span)
+    }
+
+    fn call_parts<'t>(&self, list: &'t ast::FunctionArgumentList, span: Span) -> Result<CallParts<'t>> {
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+        let distinct = matches!(duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
+        let mut parts = CallParts { distinct, ..CallParts::default() };
+        for clause in clauses {
+            match clause {
+                ast::FunctionArgumentClause::OrderBy(keys) => parts.order_by.extend(keys),
+                _ => return Err(self.other_dialect("this clause of a call", span)),
+            }
+        }
+        let is_alone = args.len() == 1 && duplicate_treatment.is_none() && clauses.is_empty();
+        for argument in args {
+            let FunctionArg::Unnamed(argument) = argument else {
+                return Err(self.unsupported("a named argument", span));
+            };
+            match argument {
+                FunctionArgExpr::Expr(tree) => parts.arguments.push(Argument::of(tree)),
+                FunctionArgExpr::QualifiedWildcard(table) => parts.arguments.push(Argument::Columns(table)),
+                FunctionArgExpr::Wildcard if is_alone => parts.star = true,
+                FunctionArgExpr::Wildcard | FunctionArgExpr::WildcardWithOptions(_) => {
+                    return Err(self.stray_star(span));
+                }
+            }
+        }
+        Ok(parts)
+    }
+
+    pub(super) fn stray_star(&self, span: Span) -> Error {
+        self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"*\"", span)
+    }
+
+    fn scalar_call(&mut self, name: &str, parts: CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Expr> {
+        let CallParts { arguments, star, distinct, order_by, filter } = parts;
+        let clauses = [("DISTINCT", distinct), ("ORDER BY", !order_by.is_empty()), ("FILTER", filter.is_some())];
+        if let Some((clause, _)) = clauses.into_iter().find(|(_, is_written)| *is_written) {
+            let message = format!("{clause} specified, but {name} is not an aggregate function");
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let trees = self.plain_arguments(list, span)?;
-        match name.as_str() {
-            "coalesce" => self.coalesce(&trees, scope, span),
-            "row" => self.row_of(&trees, scope),
-            "nullif" => self.null_if(&trees, scope, span),
-            "pg_cancel_backend" if trees.len() == 1 => self.stopped_session(trees[0], SubplanKind::Cancel, scope),
-            "pg_terminate_backend" if trees.len() == 1 => self.stopped_session(trees[0], SubplanKind::Terminate, scope),
-            _ => self.call(&name, &trees, scope, span),
+        if star {
+            return Err(self.stray_star(span));
+        }
+        if name == "row" {
+            return self.row(&arguments, scope);
+        }
+        let trees = trees_of(&arguments);
+        let trees: Vec<&ast::Expr> = trees.iter().map(AsRef::as_ref).collect();
+        match (name, trees.as_slice()) {
+            ("coalesce", _) => self.coalesce(&trees, scope, span),
+            ("nullif", _) => self.null_if(&trees, scope, span),
+            ("pg_cancel_backend", [id]) => self.stopped_session(id, SubplanKind::Cancel, scope),
+            ("pg_terminate_backend", [id]) => self.stopped_session(id, SubplanKind::Terminate, scope),
+            _ => self.call(name, &trees, scope, span),
         }
     }
 
@@ -92,20 +155,6 @@ impl Binder<'_> {
         }
     }
 
-    fn plain_arguments<'t>(&self, list: &'t [FunctionArg], span: Span) -> Result<Vec<&'t ast::Expr>> {
-        let mut trees = Vec::with_capacity(list.len());
-        for argument in list {
-            match argument {
-                FunctionArg::Unnamed(FunctionArgExpr::Expr(tree)) => trees.push(tree),
-                FunctionArg::Unnamed(_) => {
-                    return Err(self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"*\"", span));
-                }
-                _ => return Err(self.unsupported("a named argument", span)),
-            }
-        }
-        Ok(trees)
-    }
-
     /// A call of a function of the table, with arguments as trees.
     pub(super) fn call(&mut self, name: &str, trees: &[&ast::Expr], scope: Scope<'_>, span: Span) -> Result<Expr> {
         let mut arguments = Vec::with_capacity(trees.len());
@@ -116,19 +165,28 @@ impl Binder<'_> {
     }
 
     /// A call of a function of the table, with bound arguments.
-    pub(super) fn call_bound(&mut self, name: &str, arguments: Vec<(Expr, &ast::Expr)>, span: Span) -> Result<Expr> {
+    pub(super) fn call_bound(
+        &mut self,
+        name: &str,
+        mut arguments: Vec<(Expr, &ast::Expr)>,
+        span: Span,
+    ) -> Result<Expr> {
         let types: Vec<DataType> = arguments.iter().map(|(argument, _)| data_type(argument)).collect();
         if !function::exists(name)
-            && let [(argument, tree)] = arguments.as_slice()
+            && arguments.len() == 1
             && let Some(to) = DataType::from_name(name)
+            && let Some((argument, tree)) = arguments.pop()
         {
             // `int4(x)` is a cast written as a call.
-            return self.explicit(argument.clone(), DataType { modifier: -1, ..to }, tree.span());
+            return self.explicit(argument, DataType { modifier: -1, ..to }, tree.start());
+        }
+        if matches!(name, "all" | "any" | "some") {
+            return Err(self.unsupported("ANY or ALL with this operator", span));
         }
         if super::generate::is_generator(name) {
             return Err(self.unsupported(&format!("{name} here"), span).with_hint("Call it in FROM."));
         }
-        let resolved = match function::resolve(name, &types) {
+        let mut resolved = match function::resolve(name, &types) {
             Ok(resolved) => resolved,
             Err(error) => {
                 let error = match nearest(name, function::names().map(|name| (None, name))) {
@@ -144,6 +202,24 @@ impl Binder<'_> {
             }
         };
         self.reads_sizes |= resolved.function.reads_sizes();
+        match (resolved.function, arguments.as_slice()) {
+            (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
+                return Ok(Expr::Literal { value: Value::Oid(data_type.oid()), data_type: resolved.result });
+            }
+            // They quote what a cast to text gives, which for a boolean is not its output form.
+            (Function::QuoteLiteral | Function::QuoteNullable, _) => {
+                resolved.arguments.fill(DataType::of(TypeKind::Text))
+            }
+            (function, [(first, _), ..])
+                if needs_array_type(function) && is_unknown(data_type(first)) && !self.is_stored_default() =>
+            {
+                let message = "could not determine polymorphic type because input has type unknown";
+                return Err(
+                    Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the first argument to its type.")
+                );
+            }
+            _ => {}
+        }
         self.volatile_calls += usize::from(resolved.volatility == Volatility::Volatile);
         let mut converted = Vec::with_capacity(arguments.len());
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
@@ -158,15 +234,10 @@ impl Binder<'_> {
         }
         let mut operands = Vec::with_capacity(trees.len());
         for tree in trees {
-            operands.push((self.expression(tree, scope)?, tree.span()));
+            operands.push((self.expression(tree, scope)?, tree.start()));
         }
         let (operands, data_type) = self.unify(operands, "COALESCE")?;
         Ok(Expr::Coalesce { operands, data_type })
-    }
-
-    fn row_of(&mut self, trees: &[&ast::Expr], scope: Scope<'_>) -> Result<Expr> {
-        let parts: Result<Vec<Expr>> = trees.iter().map(|tree| self.expression(tree, scope)).collect();
-        Ok(Expr::Row(parts?))
     }
 
     /// NULLIF(a, b) has the type of a: a unless they are equal.
@@ -179,20 +250,17 @@ impl Binder<'_> {
         // A literal is what it is compared as.
         let bound = match (is_unknown(data_type(&bound)), data_type(&other)) {
             (true, known) if !is_unknown(known) => {
-                self.implicit(bound, DataType { modifier: -1, ..known }, left.span())?
+                self.implicit(bound, DataType { modifier: -1, ..known }, left.start())?
             }
-            _ => self.settle(bound, left.span())?,
+            _ => self.settle(bound, left.start())?,
         };
         let data_type = self.compared_as(data_type(&bound), data_type(&other), span)?;
-        let bound = self.implicit(bound, data_type, left.span())?;
-        let equal = self.compare(
-            crate::sql::expr::Comparison::Equal,
-            (bound.clone(), left.span()),
-            (other, right.span()),
-            span,
-        )?;
-        let null = Expr::Literal { value: crate::base::value::Value::Null, data_type };
-        Ok(Expr::Case { branches: vec![(equal, null)], otherwise: Some(Box::new(bound)), data_type })
+        let mut shared = Shared::default();
+        let bound = shared.operand(self.implicit(bound, data_type, left.start())?);
+        let equal =
+            self.compare_values(Comparison::Equal, (bound.clone(), left.start()), (other, right.start()), span)?;
+        let null = Expr::Literal { value: Value::Null, data_type };
+        Ok(shared.around(Expr::Case { branches: vec![(equal, null)], otherwise: Some(Box::new(bound)), data_type }))
     }
 
     /// The type of the left side of `left = right`, as PostgreSQL has it: it has operators over two types of some families only.
@@ -214,10 +282,10 @@ impl Binder<'_> {
         operator::comparison("=", left, right).map_err(|error| self.at(error, span))
     }
 
-    fn aggregate_call(&mut self, name: &str, call: &ast::Function, scope: Scope<'_>, span: Span) -> Result<Expr> {
+    fn aggregate_call(&mut self, name: &str, call: &CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Expr> {
         // While the arguments are bound there is no list to put aggregates in, and columns read are not "outside".
         let calls = self.aggregates.take();
-        let read = self.read.clone();
+        let read = std::mem::take(&mut self.read);
         let named = self.named_around();
         let bound = self.aggregate_of(name, call, scope, span);
         self.read = read;
@@ -238,70 +306,90 @@ impl Binder<'_> {
         self.error(SqlState::GROUPING_ERROR, message, span)
     }
 
-    fn aggregate_of(&mut self, name: &str, call: &ast::Function, scope: Scope<'_>, span: Span) -> Result<Aggregate> {
-        let FunctionArguments::List(list) = &call.args else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, format!("{name} takes arguments in brackets"), span));
-        };
-        let star = matches!(list.args.as_slice(), [FunctionArg::Unnamed(FunctionArgExpr::Wildcard)]);
-        let trees = if star { Vec::new() } else { self.plain_arguments(&list.args, span)? };
-        if name == "count" && trees.is_empty() && !star {
+    fn aggregate_of(&mut self, name: &str, call: &CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Aggregate> {
+        let CallParts { ref arguments, star, distinct, ref order_by, filter } = *call;
+        if name == "count" && arguments.is_empty() && !star {
             let message = "count(*) must be used to call a parameterless aggregate function";
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let mut order_by = Vec::new();
-        for clause in &list.clauses {
-            match clause {
-                ast::FunctionArgumentClause::OrderBy(keys) => {
-                    for key in keys {
-                        order_by.push(self.sort_key_of(key, scope)?);
-                    }
-                }
-                _ => return Err(self.unsupported("this clause of an aggregate call", span)),
-            }
-        }
-        let mut arguments = Vec::with_capacity(trees.len());
-        for tree in &trees {
-            arguments.push((self.expression(tree, scope)?, *tree));
-        }
-        let types: Vec<DataType> = arguments.iter().map(|(argument, _)| data_type(argument)).collect();
+        let keys = order_by.iter().map(|key| self.sort_key_of(key, scope)).collect::<Result<Vec<_>>>()?;
+        let trees = trees_of(arguments);
+        let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
+        let types: Vec<DataType> = bound.iter().map(data_type).collect();
         let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
-        let mut converted = Vec::with_capacity(arguments.len());
-        for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
-            converted.push(self.argument(argument, to, tree)?);
+        let mut is_argument: Vec<bool> =
+            keys.iter().map(|key| bound.iter().any(|one| one.is_same(&key.expression))).collect();
+        let mut arguments = Vec::with_capacity(bound.len());
+        for ((argument, tree), &to) in bound.into_iter().zip(&trees).zip(&resolved.arguments) {
+            let argument = self.argument(argument, to, tree)?;
+            if distinct {
+                self.require_equality(to, tree.start())?;
+            }
+            is_argument.iter_mut().zip(&keys).for_each(|(found, key)| *found |= argument.is_same(&key.expression));
+            arguments.push(argument);
         }
-        let filter = match &call.filter {
+        if distinct && is_argument.contains(&false) {
+            let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
+            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, span));
+        }
+        let filter = match filter {
             Some(filter) => Some(self.condition(filter, "FILTER", Scope { clause: Clause::Filter, ..scope })?),
             None => None,
         };
-        let distinct = matches!(list.duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
-        if distinct && star {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"*\"", span));
-        }
-        let data_type = aggregate_type(resolved.result, &converted);
-        Ok(Aggregate { function: resolved.function, arguments: converted, distinct, filter, order_by, data_type })
+        let data_type = aggregate_type(resolved.result, &arguments);
+        Ok(Aggregate { function: resolved.function, arguments, distinct, filter, order_by: keys, data_type })
     }
 
-    /// An ORDER BY key over the scope itself.
-    pub(super) fn sort_key_of(
-        &mut self,
-        key: &ast::OrderByExpr,
-        scope: Scope<'_>,
-    ) -> Result<crate::sql::plan::SortKey> {
-        let bound = self.expression(&key.expr, scope)?;
-        let expression = self.settle(bound, key.expr.span())?;
+    /// An ORDER BY key of an aggregate call.
+    pub(super) fn sort_key_of(&mut self, key: &ast::OrderByExpr, scope: Scope<'_>) -> Result<SortKey> {
+        // `sort_options` takes care of the others.
+        let ast::OrderByExpr { expr, options: _, with_fill: _ } = key;
+        let bound = self.expression(expr, scope)?;
+        let expression = self.settle(bound, expr.start())?;
+        self.require_ordering(data_type(&expression), expr.start())?;
         let (descending, nulls_first) = self.sort_options(key)?;
-        Ok(crate::sql::plan::SortKey { expression, descending, nulls_first })
+        Ok(SortKey { expression, descending, nulls_first })
     }
 
     /// Direction and place of NULLs: they are greater than everything unless said otherwise.
     pub(super) fn sort_options(&self, key: &ast::OrderByExpr) -> Result<(bool, bool)> {
-        let descending = match &key.options.sort {
+        let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = key;
+        if with_fill.is_some() {
+            return Err(self.other_dialect("WITH FILL", expr.start()));
+        }
+        let descending = match sort {
             None | Some(ast::OrderBySort::Asc) => false,
             Some(ast::OrderBySort::Desc) => true,
-            Some(_) => return Err(self.unsupported("ORDER BY … USING", key.expr.span())),
+            Some(ast::OrderBySort::Using(_)) => return Err(self.unsupported("ORDER BY … USING", expr.start())),
         };
-        Ok((descending, key.options.nulls_first.unwrap_or(descending)))
+        Ok((descending, nulls_first.unwrap_or(descending)))
     }
+}
+
+/// The arguments as expressions, in which `table.*` is the table's whole row.
+fn trees_of<'t>(arguments: &[Argument<'t>]) -> Vec<Cow<'t, ast::Expr>> {
+    let tree = |argument: &Argument<'t>| match *argument {
+        Argument::Value(tree) => Cow::Borrowed(tree),
+        Argument::Columns(table) => Cow::Owned(ast::Expr::QualifiedWildcard(table.clone(), AttachedToken::empty())),
+    };
+    arguments.iter().map(tree).collect()
+}
+
+/// Whether the first argument alone says of which type the array is. Other array functions take text if nothing says so.
+fn needs_array_type(function: Function) -> bool {
+    use Function as F;
+    matches!(
+        function,
+        F::ArrayLength
+            | F::ArrayLower
+            | F::ArrayUpper
+            | F::ArrayNdims
+            | F::ArrayDims
+            | F::Cardinality
+            | F::ArrayToString
+            | F::ArrayFill
+            | F::TrimArray
+    )
 }
 
 fn allows_aggregates(clause: Clause) -> bool {
@@ -312,8 +400,7 @@ fn allows_aggregates(clause: Clause) -> bool {
 pub(super) fn placed(calls: &mut Option<Vec<Aggregate>>, clause: Clause, aggregate: Aggregate) -> Option<Expr> {
     let calls = calls.as_mut().filter(|_| allows_aggregates(clause))?;
     let data_type = aggregate.data_type;
-    let written = format!("{aggregate:?}");
-    let place = calls.iter().position(|other| format!("{other:?}") == written).unwrap_or_else(|| {
+    let place = calls.iter().position(|other| other.is_same(&aggregate)).unwrap_or_else(|| {
         calls.push(aggregate);
         calls.len() - 1
     });

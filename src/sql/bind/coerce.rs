@@ -4,6 +4,7 @@ use super::Binder;
 use crate::{
     base::{
         datetime::{DateOrder, MICROS_PER_DAY, Zone},
+        fiber,
         sqlstate::SqlState,
         text::{self, Style},
         types::{DataType, TypeKind},
@@ -23,11 +24,15 @@ use crate::{
 use sqlparser::tokenizer::Span;
 
 const TEXT: DataType = DataType::of(TypeKind::Text);
+/// Work of reading a byte of a literal, and of converting an expression, in the units of [`fiber::charge`].
+const READ_UNITS: usize = 10;
+const CONVERT_UNITS: usize = 100;
 
 impl Binder<'_> {
     /// Converts to a type that a cast is known to lead to.
     pub(super) fn convert(&mut self, expr: Expr, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         let from = data_type(&expr);
+        fiber::charge(CONVERT_UNITS);
         if from == to {
             return Ok(expr);
         }
@@ -40,7 +45,7 @@ impl Binder<'_> {
                 let decided = self.decide_parameter(number, to, span)?;
                 self.convert(decided, to, explicit, span)
             }
-            Expr::Row(_) => Err(self.no_cast(from, to, span)),
+            Expr::Row(_) if !to.kind.is_textual() || to.array => Err(self.no_cast(from, to, span)),
             Expr::Array { elements, data_type } if data_type.array && is_unknown(data_type.element()) && to.array => {
                 self.array_of(elements, to, explicit, span)
             }
@@ -54,7 +59,7 @@ impl Binder<'_> {
     fn array_of(&mut self, elements: Vec<Expr>, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         let element = to.element();
         let elements: Result<Vec<Expr>> =
-            elements.into_iter().map(|expr| self.convert(expr, element, explicit, span)).collect();
+            elements.into_iter().map(|expr| fiber::recurse(|| self.convert(expr, element, explicit, span))).collect();
         Ok(Expr::Array { elements: elements?, data_type: to })
     }
 
@@ -80,6 +85,7 @@ impl Binder<'_> {
 
     /// A literal of a type from what was written between the quotes.
     fn literal_of(&mut self, written: &str, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
+        fiber::charge(READ_UNITS * written.len());
         let bare = DataType { modifier: -1, ..to };
         let literal = |value: Value, data_type: DataType| Expr::Literal { value, data_type };
         let expr = match (to.kind, to.array) {
@@ -92,6 +98,9 @@ impl Binder<'_> {
                 let value = self.read_literal(written, to).map_err(|error| self.at(error, span))?;
                 return Ok(literal(value, to));
             }
+            _ if self.context.fixes_clock && !self.is_stored_default() => {
+                literal(self.read_literal(written, bare).map_err(|error| self.at(error, span))?, bare)
+            }
             _ => match meaning(written, bare, self.style).map_err(|error| self.at(error, span))? {
                 Some(value) => literal(value, bare),
                 None => {
@@ -103,8 +112,13 @@ impl Binder<'_> {
         Ok(if to.modifier == -1 { expr } else { Expr::Cast { operand: Box::new(expr), to, explicit } })
     }
 
-    /// Reads a literal whose value does not depend on the clock.
-    pub(super) fn read_literal(&self, written: &str, to: DataType) -> Result<Value> {
+    /// Whether the text comes from the catalog, where an earlier version may have put what is refused now.
+    pub(super) fn is_stored_default(&self) -> bool {
+        self.style.is_none()
+    }
+
+    /// Reads a literal whose value does not depend on when the plan runs.
+    fn read_literal(&self, written: &str, to: DataType) -> Result<Value> {
         self.style.map_or_else(|| text::parse(written, to), |style| text::parse_with(written, to, style))
     }
 

@@ -1,8 +1,9 @@
 //! Comparisons, of rows too, and IN.
 
-use super::{Binder, scope::Scope};
+use super::{Binder, expression::operator_symbol, position::Start, scope::Scope, share::Shared};
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
@@ -18,10 +19,12 @@ use crate::{
         plan::expressions::{BOOL, data_type, is_free_of_columns},
     },
 };
-use sqlparser::{
-    ast::{self, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
+
+/// The function whose call the parser puts around the lower bound of BETWEEN SYMMETRIC. No statement can spell it.
+const SYMMETRIC_MARK: &str = "\0symmetric";
+/// Work of finding the type of a comparison, in the units of [`fiber::charge`].
+const RESOLVE_UNITS: usize = 500;
 
 impl Binder<'_> {
     /// A comparison of two bound sides; `span` is the operator's place.
@@ -32,16 +35,35 @@ impl Binder<'_> {
         right: (Expr, Span),
         span: Span,
     ) -> Result<Expr> {
-        if let (Expr::Row(lefts), Expr::Row(rights)) = (&left.0, &right.0) {
-            let (lefts, rights) = (lefts.clone(), rights.clone());
-            return self.compare_rows(comparison, lefts, rights, span);
+        match (left, right) {
+            ((Expr::Row(lefts), _), (Expr::Row(rights), _)) => self.compare_rows(comparison, lefts, rights, span),
+            (left, right) => self.compare_values(comparison, left, right, span),
         }
-        let symbol = symbol(comparison);
-        let common = operator::comparison(symbol, data_type(&left.0), data_type(&right.0));
-        let common = common.map_err(|error| self.at(error, span))?;
-        let left = self.side(left, common)?;
-        let right = self.side(right, common)?;
+    }
+
+    /// The same where rows count as single values, in which NULLs are equal.
+    pub(super) fn compare_values(
+        &mut self,
+        comparison: Comparison,
+        left: (Expr, Span),
+        right: (Expr, Span),
+        span: Span,
+    ) -> Result<Expr> {
+        let (left, right) = self.sides(comparison, left, right, span)?;
         Ok(Expr::Compare { operator: comparison, left: Box::new(left), right: Box::new(right) })
+    }
+
+    fn sides(
+        &mut self,
+        comparison: Comparison,
+        left: (Expr, Span),
+        right: (Expr, Span),
+        span: Span,
+    ) -> Result<(Expr, Expr)> {
+        fiber::charge(RESOLVE_UNITS);
+        let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
+        let common = common.map_err(|error| self.at(error, span))?;
+        Ok((self.side(left, common)?, self.side(right, common)?))
     }
 
     /// One side of a comparison in the type that is compared. varchar and text compare as they are.
@@ -66,31 +88,19 @@ impl Binder<'_> {
         if lefts.is_empty() {
             return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, "cannot compare rows of zero length", span));
         }
-        let pairs: Vec<(Expr, Expr)> = lefts.into_iter().zip(rights).collect();
-        let each = |binder: &mut Self, comparison: Comparison| -> Result<Vec<Expr>> {
-            let compared = pairs.iter().cloned();
-            compared.map(|(left, right)| binder.compare(comparison, (left, span), (right, span), span)).collect()
-        };
-        match comparison {
-            Comparison::Equal | Comparison::NotDistinctFrom => Ok(all(each(self, comparison)?)),
-            Comparison::NotEqual | Comparison::DistinctFrom => Ok(some(each(self, comparison)?)),
+        let pairs = lefts.into_iter().zip(rights).map(|(left, right)| ((left, span), (right, span)));
+        let join = match comparison {
+            Comparison::Equal | Comparison::NotDistinctFrom => all,
+            Comparison::NotEqual | Comparison::DistinctFrom => some,
             _ => {
-                let strict = match comparison {
-                    Comparison::Less | Comparison::LessOrEqual => Comparison::Less,
-                    _ => Comparison::Greater,
-                };
-                let (equal, strictly) = (each(self, Comparison::Equal)?, each(self, strict)?);
-                let last = each(self, comparison)?;
-                let mut choices = Vec::with_capacity(pairs.len());
-                for place in 0..pairs.len() {
-                    let decides = if place + 1 == pairs.len() { &last[place] } else { &strictly[place] };
-                    let mut conditions = equal[..place].to_vec();
-                    conditions.push(decides.clone());
-                    choices.push(all(conditions));
-                }
-                Ok(some(choices))
+                let pairs: Result<Vec<_>> =
+                    pairs.map(|(left, right)| self.sides(comparison, left, right, span)).collect();
+                return Ok(Expr::CompareRows { operator: comparison, pairs: pairs? });
             }
-        }
+        };
+        let compared: Result<Vec<Expr>> =
+            pairs.map(|(left, right)| self.compare_values(comparison, left, right, span)).collect();
+        Ok(join(compared?))
     }
 
     /// `operand [NOT] IN (list)`.
@@ -101,34 +111,56 @@ impl Binder<'_> {
         negated: bool,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let span = operand.span();
+        let span = operand.start();
         let bound = self.expression(operand, scope)?;
-        if matches!(bound, Expr::Row(_)) {
-            let mut choices = Vec::with_capacity(list.len());
-            for item in list {
-                let right = (self.expression(item, scope)?, item.span());
-                choices.push(self.compare(Comparison::Equal, (bound.clone(), span), right, span)?);
-            }
-            let found = some(choices);
-            return Ok(if negated { Expr::Not(Box::new(found)) } else { found });
-        }
         let mut items = Vec::with_capacity(list.len());
         for item in list {
             items.push((self.expression(item, scope)?, item));
         }
-        let operand_type = self.member_type(data_type(&bound), &items)?;
+        let Some(operand_type) = self.list_type(&bound, &items) else {
+            let found = self.equals_one((bound, span), items)?;
+            return Ok(if negated { Expr::Not(Box::new(found)) } else { found });
+        };
         let operand = self.side((bound, span), operand_type)?;
         let mut bound_list = Vec::with_capacity(items.len());
         for (item, tree) in items {
-            // Spans of long lists cost more than the list: they are found only for an error.
+            fiber::charge(RESOLVE_UNITS);
             let from = data_type(&item);
             let item = match item {
                 item if from == operand_type || (!is_unknown(from) && is_relabel(from, operand_type)) => item,
-                item => self.implicit(item, DataType { modifier: -1, ..operand_type }, tree.span())?,
+                item => self.implicit(item, DataType { modifier: -1, ..operand_type }, tree.start())?,
             };
             bound_list.push(item);
         }
         Ok(Expr::InList { operand: Box::new(operand), list: bound_list, negated })
+    }
+
+    /// `operand = item OR …`, where each comparison has a type of its own.
+    fn equals_one(&mut self, (operand, span): (Expr, Span), items: Vec<(Expr, &ast::Expr)>) -> Result<Expr> {
+        let mut shared = Shared::default();
+        let operand = if items.len() > 1 { shared.operand(operand) } else { operand };
+        let mut choices = Vec::with_capacity(items.len());
+        for (item, tree) in items {
+            let left = (self.repeat(&operand)?, span);
+            choices.push(self.compare(Comparison::Equal, left, (item, tree.start()), tree.start())?);
+        }
+        Ok(shared.around(some(choices)))
+    }
+
+    /// The one type in which the operand is compared with all items, if that means the same as comparing with each. PostgreSQL
+    /// looks for a common type only among constants.
+    fn list_type(&self, operand: &Expr, items: &[(Expr, &ast::Expr)]) -> Option<DataType> {
+        if matches!(operand, Expr::Row(_)) {
+            return None;
+        }
+        let common = self.member_type(data_type(operand), items).ok()?;
+        let fits = |item: &Expr| {
+            fiber::charge(RESOLVE_UNITS);
+            is_free_of_columns(item)
+                || operator::comparison("=", data_type(operand), data_type(item))
+                    .is_ok_and(|own| is_relabel(common, own) || (own.kind.is_integer() && common.kind.is_integer()))
+        };
+        items.iter().all(|(item, _)| fits(item)).then_some(common)
     }
 
     /// The type in which a value is compared with every item of a list.
@@ -147,11 +179,12 @@ impl Binder<'_> {
         }
         let mut operand_type = if is_unknown(operand) { common().unwrap_or(operand) } else { operand };
         for (item, tree) in items {
+            fiber::charge(RESOLVE_UNITS);
             let item_type = data_type(item);
             // The type that compares with every item; unknown ones follow it.
             if !is_unknown(item_type) || is_unknown(operand_type) {
                 let common = operator::comparison("=", operand_type, item_type);
-                let common = common.map_err(|error| self.at(error, tree.span()))?;
+                let common = common.map_err(|error| self.at(error, tree.start()))?;
                 if !is_relabel(operand_type, common) || is_unknown(operand_type) {
                     operand_type = common;
                 }
@@ -169,35 +202,27 @@ impl Binder<'_> {
         all: bool,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let symbol = operator.to_string();
-        let span = left.span();
+        let symbol = operator_symbol(operator);
+        let span = left.start();
         let Some(comparison) = operator::comparison_of(&symbol) else {
             return Err(self.unsupported(&format!("{symbol} ANY/ALL"), span));
         };
         if let ast::Expr::Subquery(query) = unnested(right) {
-            let member = matches!((comparison, all), (Comparison::Equal, false) | (Comparison::NotEqual, true));
-            if member {
-                return self.in_subquery(left, query, all, scope);
-            }
-            let array = self.array_subplan(query, scope)?;
-            return self.quantified_over(left, array, comparison, all, scope, right.span());
+            return self.quantified_subquery(left, query, comparison, all, scope);
         }
         let right_bound = self.expression(right, scope)?;
-        self.quantified_over(left, right_bound, comparison, all, scope, right.span())
+        let left_bound = self.expression(left, scope)?;
+        self.quantified_over((left_bound, span), (right_bound, right.start()), comparison, all)
     }
 
     /// The comparison of a value with every element of a bound array.
     pub(super) fn quantified_over(
         &mut self,
-        left: &ast::Expr,
-        right: Expr,
+        (bound, span): (Expr, Span),
+        (right, right_span): (Expr, Span),
         comparison: Comparison,
         all: bool,
-        scope: Scope<'_>,
-        right_span: Span,
     ) -> Result<Expr> {
-        let span = left.span();
-        let bound = self.expression(left, scope)?;
         let (left_type, right_type) = (data_type(&bound), data_type(&right));
         if !right_type.array && !is_unknown(right_type) {
             let message = "op ANY/ALL (array) requires array on right side";
@@ -217,7 +242,7 @@ impl Binder<'_> {
         Ok(Expr::Call { function, arguments: vec![left, right], data_type: BOOL })
     }
 
-    /// `operand [NOT] BETWEEN low AND high`.
+    /// `operand [NOT] BETWEEN [SYMMETRIC] low AND high`.
     pub(super) fn between(
         &mut self,
         operand: &ast::Expr,
@@ -226,18 +251,71 @@ impl Binder<'_> {
         negated: bool,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let span = operand.span();
-        let bound = self.expression(operand, scope)?;
-        let low = (self.expression(low, scope)?, low.span());
-        let high = (self.expression(high, scope)?, high.span());
+        let symmetric = symmetric_bound(low);
+        let low = symmetric.unwrap_or(low);
+        let mut shared = Shared::default();
+        let operand = (shared.bound(self.expression(operand, scope)?), operand.start());
+        let low = (self.expression(low, scope)?, low.start());
+        let high = (self.expression(high, scope)?, high.start());
+        if symmetric.is_none() {
+            return Ok(shared.around(self.within(&operand, low, high, negated)?));
+        }
+        let (low, high) = ((shared.bound(low.0), low.1), (shared.bound(high.0), high.1));
+        let ascending = self.within(&operand, low.clone(), high.clone(), negated)?;
+        let both = vec![ascending, self.within(&operand, high, low, negated)?];
+        Ok(shared.around(if negated { Expr::And(both) } else { Expr::Or(both) }))
+    }
+
+    fn within(&mut self, operand: &(Expr, Span), low: (Expr, Span), high: (Expr, Span), negated: bool) -> Result<Expr> {
         let (first, second) = if negated {
             (Comparison::Less, Comparison::Greater)
         } else {
             (Comparison::GreaterOrEqual, Comparison::LessOrEqual)
         };
-        let first = self.compare(first, (bound.clone(), span), low, span)?;
-        let second = self.compare(second, (bound, span), high, span)?;
+        let first = self.compare(first, operand.clone(), low, operand.1)?;
+        let second = self.compare(second, operand.clone(), high, operand.1)?;
         Ok(if negated { Expr::Or(vec![first, second]) } else { Expr::And(vec![first, second]) })
+    }
+
+    /// `(start, end) OVERLAPS (start, end)`, where an end may be given as an interval.
+    pub(super) fn overlaps(&mut self, periods: [(Expr, &ast::Expr); 2]) -> Result<Expr> {
+        let span = periods[0].1.start();
+        let mut shared = Shared::default();
+        let mut arguments = Vec::with_capacity(4);
+        for (period, tree) in periods {
+            let ends = if let Expr::Row(ends) = period { <[Expr; 2]>::try_from(ends).ok() } else { None };
+            let Some([mut start, mut end]) = ends else {
+                let message = "wrong number of parameters on a side of OVERLAPS expression";
+                return Err(self.error(SqlState::SYNTAX_ERROR, message, tree.start()));
+            };
+            if data_type(&end).kind == TypeKind::Interval {
+                start = shared.operand(start);
+                end = self.operator("+", vec![(start.clone(), tree), (end, tree)], tree)?;
+            }
+            arguments.extend([(start, tree), (end, tree)]);
+        }
+        Ok(shared.around(self.call_bound("overlaps", arguments, span)?))
+    }
+}
+
+/// The lower bound of BETWEEN SYMMETRIC; `None` for that of a plain BETWEEN.
+fn symmetric_bound(low: &ast::Expr) -> Option<&ast::Expr> {
+    let ast::Expr::Function(ast::Function {
+        name,
+        args: ast::FunctionArguments::List(ast::FunctionArgumentList { args, duplicate_treatment: _, clauses: _ }),
+        uses_odbc_syntax: _,
+        parameters: _,
+        within_group: _,
+        filter: _,
+        null_treatment: _,
+        over: _,
+    }) = low
+    else {
+        return None;
+    };
+    match (name.0.first()?.as_ident()?.value.as_str(), args.as_slice()) {
+        (SYMMETRIC_MARK, [ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(bound))]) => Some(bound),
+        _ => None,
     }
 }
 

@@ -58,7 +58,7 @@ impl Binder<'_> {
                 ColumnOption::Default(tree) => {
                     column.default = Some(self.default_text(tree, &column.name, data_type)?)
                 }
-                ColumnOption::Collation(collation) => self.check_column_collation(collation, data_type)?,
+                ColumnOption::Collation(collation) => self.check_collation(collation, data_type)?,
                 ColumnOption::Check(_) => self.reject_feature(true, "CHECK", CHECK_IN_APPLICATION, span)?,
                 ColumnOption::ForeignKey(_) => self.reject_feature(true, "REFERENCES", CHECK_IN_APPLICATION, span)?,
                 ColumnOption::Generated {
@@ -102,20 +102,6 @@ impl Binder<'_> {
             return Ok(());
         };
         Err(self.error(SqlState::SYNTAX_ERROR, message, span))
-    }
-
-    /// COLLATE of a column, which is accepted where it means the order of bytes.
-    pub(super) fn check_column_collation(&self, collation: &ast::ObjectName, data_type: DataType) -> Result<()> {
-        let name = self.name(collation)?;
-        if !matches!(name.name.as_str(), "C" | "POSIX" | "default" | "ucs_basic") {
-            let message = format!("collation \"{}\" for encoding \"UTF8\" does not exist", name.name);
-            return Err(self.error(SqlState::UNDEFINED_OBJECT, message, name.span));
-        }
-        if data_type.element().category() != b'S' {
-            let message = format!("collations are not supported by type {}", data_type.name());
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, message, name.span));
-        }
-        Ok(())
     }
 
     pub(super) fn table_constraint(&self, constraint: &TableConstraint) -> Result<Key> {

@@ -4,7 +4,7 @@ use super::Binder;
 use crate::{
     base::{sqlstate::SqlState, types::DataType},
     error::Error,
-    sql::expr::function::type_name,
+    sql::expr::{cast::category, function::type_name},
 };
 use sqlparser::tokenizer::Span;
 
@@ -28,6 +28,10 @@ impl Binder<'_> {
 
     /// Types that have no common one, as in CASE or UNION.
     pub(super) fn no_common_type(&self, place: &str, first: DataType, second: DataType, span: Span) -> Error {
+        if category(first) == category(second) {
+            let message = format!("{place} could not convert type {} to {}", type_name(second), type_name(first));
+            return self.error(SqlState::CANNOT_COERCE, message, span);
+        }
         let message = format!("{place} types {} and {} cannot be matched", type_name(first), type_name(second));
         self.error(SqlState::DATATYPE_MISMATCH, message, span)
     }

@@ -1,15 +1,16 @@
 //! Expressions: the tree's forms, each to what it means.
 
-use super::{Binder, scope::Scope};
+use super::{Binder, compare::unnested, composite::Argument, position::Start, scope::Scope, share::Shared};
 use crate::{
     base::{
+        fiber,
+        limits::EXPRESSION_DEPTH_MAX,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
-        value::Value,
     },
     error::Result,
     sql::{
-        expr::{Comparison, Expr, function::Function, operator, resolve::is_unknown},
+        expr::{self, Comparison, Expr, operator, resolve::is_unknown},
         names,
         plan::expressions::{BOOL, data_type},
     },
@@ -19,26 +20,50 @@ use sqlparser::{
     tokenizer::Span,
 };
 
+/// Work of binding one node, resolving its overloads included, in the units of [`fiber::charge`].
+const NODE_UNITS: usize = 1000;
 /// Operators in a row up to which they are calls within calls, which the rest of the planner knows more about.
 const NESTED_LINKS_MAX: usize = 16;
 
 impl Binder<'_> {
     /// Binds an expression; its type may still be unknown (a literal or parameter that nothing decided).
     pub(super) fn expression(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
+        self.descend(|binder| binder.expression_node(tree, scope))
+    }
+
+    /// Binds one level further down, if that is not too deep.
+    pub(super) fn descend(&mut self, level: impl FnOnce(&mut Self) -> Result<Expr>) -> Result<Expr> {
+        if self.expression_depth >= EXPRESSION_DEPTH_MAX {
+            return Err(expr::too_deep());
+        }
+        fiber::charge(NODE_UNITS);
+        self.expression_depth += 1;
+        let bound = fiber::recurse(|| level(self));
+        self.expression_depth -= 1;
+        bound
+    }
+
+    fn expression_node(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
         use ast::Expr as E;
         match tree {
             E::Nested(inner) => self.expression(inner, scope),
             E::Identifier(name) if is_bare_call(name) => self.call(&names::fold(name), &[], scope, name.span),
-            E::Identifier(name) => self.column(std::slice::from_ref(name), scope),
+            E::Identifier(name) => self.column_or_row(name, scope),
+            E::QualifiedWildcard(table, _) => self.qualified_row(table, scope),
             E::CompoundIdentifier(parts) => self.column(parts, scope),
             E::Value(value) => self.literal(value),
             E::TypedString(typed) => self.typed_string(typed),
-            E::Interval(interval) => self.interval(interval, tree.span()),
+            E::Interval(interval) => self.interval(interval, tree.start()),
             E::BinaryOp { left, op, right } => self.binary(tree, left, op, right, scope),
             E::UnaryOp { op, expr } => self.unary(*op, expr, tree, scope),
-            E::Cast { expr, data_type, kind: kind @ (ast::CastKind::Cast | ast::CastKind::DoubleColon), .. } => {
-                self.cast(expr, data_type, *kind == ast::CastKind::DoubleColon, scope)
-            }
+            E::Cast { kind, expr, data_type, format } => match (kind, format) {
+                (_, Some(_)) => Err(self.other_dialect("CAST with FORMAT", tree.start())),
+                (ast::CastKind::Cast, None) => self.cast(expr, data_type, false, scope),
+                (ast::CastKind::DoubleColon, None) => self.cast(expr, data_type, true, scope),
+                (ast::CastKind::TryCast | ast::CastKind::SafeCast, None) => {
+                    Err(self.other_dialect("a cast that gives NULL on errors", tree.start()))
+                }
+            },
             E::IsNull(operand) => self.is_null(operand, false, scope),
             E::IsNotNull(operand) => self.is_null(operand, true, scope),
             E::IsTrue(operand) => self.is_bool(operand, true, false, "IS TRUE", scope),
@@ -50,15 +75,18 @@ impl Binder<'_> {
             E::IsDistinctFrom(left, right) => self.distinct_from(left, right, Comparison::DistinctFrom, scope),
             E::IsNotDistinctFrom(left, right) => self.distinct_from(left, right, Comparison::NotDistinctFrom, scope),
             E::InList { expr, list, negated } => self.in_list(expr, list, *negated, scope),
-            E::InSubquery { expr, subquery, negated } => self.in_subquery(expr, subquery, *negated, scope),
+            E::InSubquery { expr, subquery, negated } => {
+                let comparison = if *negated { Comparison::NotEqual } else { Comparison::Equal };
+                self.quantified_subquery(expr, subquery, comparison, *negated, scope)
+            }
             E::Between { expr, negated, low, high } => self.between(expr, low, high, *negated, scope),
-            E::AnyOp { left, compare_op, right, .. } => self.quantified(left, compare_op, right, false, scope),
+            E::AnyOp { left, compare_op, right, is_some: _ } => self.quantified(left, compare_op, right, false, scope),
             E::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true, scope),
-            E::Case { operand, conditions, else_result, .. } => {
+            E::Case { case_token: _, end_token: _, operand, conditions, else_result } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), scope)
             }
-            E::Tuple(parts) => self.row(parts, scope),
-            E::Array(array) => self.array(&array.elem, scope),
+            E::Tuple(parts) => self.row(&parts.iter().map(Argument::of).collect::<Vec<_>>(), scope),
+            E::Array(array) => self.array(array, false, scope),
             E::Exists { subquery, negated } => self.exists(subquery, *negated, scope),
             E::Subquery(query) => self.scalar_subquery(query, scope),
             E::Function(function) => self.function(function, scope),
@@ -70,24 +98,40 @@ impl Binder<'_> {
     /// Binds an expression that must be a condition.
     pub(super) fn condition(&mut self, tree: &ast::Expr, place: &str, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(tree, scope)?;
-        if is_bool(&bound) { Ok(bound) } else { self.boolean(bound, place, tree.span()) }
+        if is_bool(&bound) { Ok(bound) } else { self.boolean(bound, place, tree.start()) }
     }
 
     fn typed_string(&mut self, typed: &ast::TypedString) -> Result<Expr> {
-        let span = typed.value.span;
-        let to = super::types::data_type(&typed.data_type).map_err(|error| self.at(error, span))?;
-        let literal = self.literal(&typed.value)?;
+        let ast::TypedString { data_type, value, uses_odbc_syntax } = typed;
+        let span = value.span;
+        if *uses_odbc_syntax {
+            return Err(self.other_dialect("an ODBC escape", span));
+        }
+        let to = match data_type {
+            // Without a length it is `character(1)` everywhere but here.
+            ast::DataType::Char(None) | ast::DataType::Character(None) => DataType::of(TypeKind::Bpchar),
+            other => self.cast_type(other).map_err(|error| self.at(error, span))?,
+        };
+        let literal = self.literal(value)?;
+        if !is_unknown(literal.data_type()) {
+            return Err(self.other_dialect("a type name before a constant other than a string", span));
+        }
         self.explicit(literal, to, span)
     }
 
+    fn cast_type(&self, name: &ast::DataType) -> Result<DataType> {
+        let stored = self.is_stored_default().then(|| super::types::foreign_equivalent(name)).flatten();
+        stored.map_or_else(|| super::types::data_type(name), Ok)
+    }
+
     fn cast(&mut self, operand: &ast::Expr, to: &ast::DataType, colons: bool, scope: Scope<'_>) -> Result<Expr> {
-        let data_type = super::types::data_type(to).map_err(|error| {
+        let data_type = self.cast_type(to).map_err(|error| {
             let operator = self.operator_span(operand);
             let behind = sqlparser::tokenizer::Location::new(operator.start.line, operator.start.column + 2);
-            self.at(error, if colons { Span::new(behind, behind) } else { operand.span() })
+            self.at(error, if colons { Span::new(behind, behind) } else { operand.start() })
         })?;
         let bound = self.expression(operand, scope)?;
-        self.explicit(bound, data_type, operand.span()).map_err(|error| {
+        self.explicit(bound, data_type, operand.start()).map_err(|error| {
             // A missing cast is shown at the `::`, a bad value where it stands.
             if colons && error.state() == SqlState::CANNOT_COERCE {
                 let position = self.source.position(self.operator_span(operand).start);
@@ -99,7 +143,7 @@ impl Binder<'_> {
 
     fn is_null(&mut self, operand: &ast::Expr, negated: bool, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(operand, scope)?;
-        let bound = self.settle(bound, operand.span())?;
+        let bound = self.settle(bound, operand.start())?;
         Ok(Expr::IsNull { operand: Box::new(bound), negated })
     }
 
@@ -121,10 +165,10 @@ impl Binder<'_> {
         comparison: Comparison,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let left_bound = (self.expression(left, scope)?, left.span());
-        let right_bound = (self.expression(right, scope)?, right.span());
-        let span = self.operator_span(left);
-        self.compare(comparison, left_bound, right_bound, span)
+        let left_bound = (self.expression(left, scope)?, left.start());
+        let right_bound = (self.expression(right, scope)?, right.start());
+        self.compare(comparison, left_bound, right_bound, Span::empty())
+            .map_err(|error| self.at(error, self.operator_span(left)))
     }
 
     fn binary(
@@ -146,14 +190,22 @@ impl Binder<'_> {
         }
         let symbol = operator_symbol(op);
         let left_bound = self.expression(left, scope)?;
-        let right_bound = self.expression(right, scope)?;
-        if let Some(comparison) = operator::comparison_of(&symbol) {
-            let (left_span, right_span) = (left.span(), right.span());
-            let span = self.operator_span(left);
-            return self.compare(comparison, (left_bound, left_span), (right_bound, right_span), span);
-        }
-        let sides = [(left_bound, left), (right_bound, right)];
-        self.operator(&symbol, sides.into(), left)
+        let Some(comparison) = operator::comparison_of(&symbol) else {
+            let right_bound = self.expression(right, scope)?;
+            if *op == BinaryOperator::Overlaps {
+                return self.overlaps([(left_bound, left), (right_bound, right)]);
+            }
+            return self.operator(&symbol, vec![(left_bound, left), (right_bound, right)], left);
+        };
+        let compared = match (left_bound, unnested(right)) {
+            (Expr::Row(fields), ast::Expr::Subquery(query)) => self.row_with_subquery(fields, query, comparison, scope),
+            (left_bound, _) => {
+                let right_bound = self.expression(right, scope)?;
+                self.compare(comparison, (left_bound, left.start()), (right_bound, right.start()), Span::empty())
+            }
+        };
+        // Finding the operator in the text takes time in proportion to all that stands before it.
+        compared.map_err(|error| self.at(error, self.operator_span(left)))
     }
 
     /// An operator that is a function, over bound operands.
@@ -166,16 +218,17 @@ impl Binder<'_> {
         let types: Vec<DataType> = operands.iter().map(|(operand, _)| data_type(operand)).collect();
         // As text it would be something else.
         let is_jsonb = |data_type: &DataType| *data_type == DataType::of(TypeKind::Jsonb);
+        fiber::charge(NODE_UNITS);
         if symbol == "||"
             && types.iter().any(is_jsonb)
             && types.iter().all(|data_type| is_jsonb(data_type) || is_unknown(*data_type))
         {
-            return Err(self.unsupported("|| of jsonb", before.span()));
+            return Err(self.unsupported("|| of jsonb", before.start()));
         }
         let resolved = match operator::resolve(symbol, &types) {
             Ok(resolved) => resolved,
             Err(error) => {
-                let span = if operands.len() == 1 { before.span() } else { self.operator_span(before) };
+                let span = if operands.len() == 1 { before.start() } else { self.operator_span(before) };
                 return Err(self.at(error, span));
             }
         };
@@ -186,13 +239,13 @@ impl Binder<'_> {
         Ok(Expr::Call { function: resolved.function, arguments, data_type: resolved.result })
     }
 
-    /// An argument in the type that resolution chose; its place is looked up only if it must be converted.
+    /// An argument in the type that resolution chose; its place is looked up only for an error.
     pub(super) fn argument(&mut self, bound: Expr, to: DataType, tree: &ast::Expr) -> Result<Expr> {
         let from = data_type(&bound);
         if from.kind == to.kind && from.array == to.array && from.kind != TypeKind::Unknown {
             return Ok(bound);
         }
-        self.implicit_or_text(bound, to, tree.span())
+        self.implicit_or_text(bound, to, Span::empty()).map_err(|error| self.at(error, tree.start()))
     }
 
     /// As an implicit cast, or to text what `||` writes as text.
@@ -259,7 +312,7 @@ impl Binder<'_> {
             UnaryOperator::PGSquareRoot => "|/",
             UnaryOperator::PGCubeRoot => "||/",
             UnaryOperator::PGAbs => "@",
-            other => return Err(self.unsupported(&format!("the operator {other}"), tree.span())),
+            other => return Err(self.unsupported(&format!("the operator {other}"), tree.start())),
         };
         let bound = self.expression(operand, scope)?;
         self.operator(symbol, vec![(bound, operand)], tree)
@@ -272,65 +325,42 @@ impl Binder<'_> {
         otherwise: Option<&ast::Expr>,
         scope: Scope<'_>,
     ) -> Result<Expr> {
+        let mut shared = Shared::default();
         let subject = match operand {
             Some(operand) => {
                 let bound = self.expression(operand, scope)?;
-                Some((self.settle(bound, operand.span())?, operand.span()))
+                Some((shared.operand(self.settle(bound, operand.start())?), operand.start()))
             }
             None => None,
         };
         let mut tests = Vec::with_capacity(conditions.len());
         let mut results = Vec::with_capacity(conditions.len() + 1);
-        for when in conditions {
-            let span = when.condition.span();
+        for ast::CaseWhen { condition, result } in conditions {
+            let span = condition.start();
             tests.push(match &subject {
-                Some(subject) => {
-                    let value = (self.expression(&when.condition, scope)?, span);
-                    self.compare(Comparison::Equal, subject.clone(), value, span)?
+                Some((subject, subject_span)) => {
+                    let value = (self.expression(condition, scope)?, span);
+                    let subject = (self.repeat(subject)?, *subject_span);
+                    self.compare(Comparison::Equal, subject, value, span)?
                 }
-                None => self.condition(&when.condition, "CASE/WHEN", scope)?,
+                None => self.condition(condition, "CASE/WHEN", scope)?,
             });
-            results.push((self.expression(&when.result, scope)?, when.result.span()));
+            results.push((self.expression(result, scope)?, result.start()));
         }
         let has_else = otherwise.is_some();
         if let Some(otherwise) = otherwise {
             // PostgreSQL lets ELSE speak first when it looks for the common type.
-            results.insert(0, (self.expression(otherwise, scope)?, otherwise.span()));
+            results.insert(0, (self.expression(otherwise, scope)?, otherwise.start()));
         }
         let (mut results, data_type) = self.unify(results, "CASE")?;
         let otherwise = has_else.then(|| Box::new(results.remove(0)));
-        Ok(Expr::Case { branches: tests.into_iter().zip(results).collect(), otherwise, data_type })
-    }
-
-    pub(super) fn row(&mut self, parts: &[ast::Expr], scope: Scope<'_>) -> Result<Expr> {
-        let bound: Result<Vec<Expr>> = parts.iter().map(|part| self.expression(part, scope)).collect();
-        Ok(Expr::Row(bound?))
-    }
-
-    /// ARRAY[…]
-    fn array(&mut self, elements: &[ast::Expr], scope: Scope<'_>) -> Result<Expr> {
-        let mut bound = Vec::with_capacity(elements.len());
-        for element in elements {
-            bound.push((self.expression(element, scope)?, element.span()));
-        }
-        if bound.is_empty() {
-            return Ok(Expr::Array { elements: Vec::new(), data_type: DataType::array_of(TypeKind::Unknown) });
-        }
-        let (elements, element) = self.unify(bound, "ARRAY")?;
-        Ok(Expr::Array { elements, data_type: DataType { array: true, ..element } })
+        Ok(shared.around(Expr::Case { branches: tests.into_iter().zip(results).collect(), otherwise, data_type }))
     }
 
     fn collate(&mut self, operand: &ast::Expr, collation: &ast::ObjectName, scope: Scope<'_>) -> Result<Expr> {
-        let name =
-            collation.0.last().and_then(|part| part.as_ident()).map(|name| name.value.clone()).unwrap_or_default();
-        if !matches!(name.as_str(), "C" | "POSIX" | "default" | "ucs_basic") {
-            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-            return Err(self
-                .error(SqlState::UNDEFINED_OBJECT, message, operand.span())
-                .with_hint("The only collation is \"C\"."));
-        }
         let bound = self.expression(operand, scope)?;
-        self.settle(bound, operand.span())
+        self.check_collation(collation, data_type(&bound))?;
+        self.settle(bound, operand.start())
     }
 
     /// `[NOT] [I]LIKE` with its ESCAPE.
@@ -347,7 +377,7 @@ impl Binder<'_> {
         let mut call = self.operator(symbol, vec![(bound, operand), (bound_pattern, pattern)], operand)?;
         if let Some(escape) = escape {
             let bound = self.expression(escape, scope)?;
-            let bound = self.implicit(bound, DataType::of(TypeKind::Text), escape.span())?;
+            let bound = self.implicit(bound, DataType::of(TypeKind::Text), escape.start())?;
             if let Expr::Call { arguments, .. } = &mut call {
                 arguments.push(bound);
             }
@@ -371,67 +401,6 @@ impl Binder<'_> {
         let next = from + rest.bytes().take_while(|&byte| byte.is_ascii_whitespace() || byte == b')').count();
         super::SourceText::span(next..next)
     }
-
-    /// `a[i]` and `a[low:high]`, of any number of dimensions. Among slices, `i` means `1:i`.
-    pub(super) fn access(&mut self, root: &ast::Expr, chain: &[ast::AccessExpr], scope: Scope<'_>) -> Result<Expr> {
-        let (column, subscripts) = qualified(root, chain);
-        let bound = self.expression(column.as_ref().unwrap_or(root), scope)?;
-        let array_type = data_type(&bound);
-        if !array_type.array {
-            let message = "cannot subscript a value that is not an array";
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, message, root.span()));
-        }
-        let integer = DataType::of(TypeKind::Int4);
-        let literal = |number| Expr::Literal { value: Value::Int4(number), data_type: integer };
-        let is_slice =
-            |access: &ast::AccessExpr| matches!(access, ast::AccessExpr::Subscript(ast::Subscript::Slice { .. }));
-        let has_slice = subscripts.iter().any(is_slice);
-        let mut arguments = vec![bound];
-        for access in subscripts {
-            let limits = match access {
-                ast::AccessExpr::Subscript(ast::Subscript::Index { index }) => {
-                    if has_slice {
-                        arguments.push(literal(1));
-                    }
-                    vec![(Some(index), 0)]
-                }
-                ast::AccessExpr::Subscript(ast::Subscript::Slice { lower_bound, upper_bound, stride: None }) => {
-                    // What is left out is the array's own.
-                    vec![(lower_bound.as_ref(), i32::MIN), (upper_bound.as_ref(), i32::MAX)]
-                }
-                _ => return Err(self.unsupported("field selection", root.span())),
-            };
-            for (limit, own) in limits {
-                arguments.push(match limit {
-                    Some(limit) => {
-                        let bound = self.expression(limit, scope)?;
-                        self.implicit(bound, integer, limit.span())?
-                    }
-                    None => literal(own),
-                });
-            }
-        }
-        let (function, data_type) =
-            if has_slice { (Function::Slice, array_type) } else { (Function::Subscript, array_type.element()) };
-        Ok(Expr::Call { function, arguments, data_type })
-    }
-}
-
-/// The column that `table.column[i]` begins with, which the grammar takes for fields of `table`, and what follows it.
-fn qualified<'t>(root: &ast::Expr, chain: &'t [ast::AccessExpr]) -> (Option<ast::Expr>, &'t [ast::AccessExpr]) {
-    let mut names = match root {
-        ast::Expr::Identifier(name) => vec![name.clone()],
-        ast::Expr::CompoundIdentifier(names) => names.clone(),
-        _ => return (None, chain),
-    };
-    let fields = chain.iter().map_while(|access| match access {
-        ast::AccessExpr::Dot(ast::Expr::Identifier(name)) => Some(name.clone()),
-        _ => None,
-    });
-    let before = names.len();
-    names.extend(fields);
-    let fields = names.len() - before;
-    ((fields > 0).then_some(ast::Expr::CompoundIdentifier(names)), &chain[fields..])
 }
 
 /// Calls without brackets that the grammar takes for columns. A column of such a name is quoted.
@@ -465,11 +434,15 @@ fn is_bool(expr: &Expr) -> bool {
 }
 
 /// The operator's symbol as the operator tables have it.
-fn operator_symbol(op: &BinaryOperator) -> String {
+pub(super) fn operator_symbol(op: &BinaryOperator) -> String {
     match op {
         BinaryOperator::NotEq => "<>".to_owned(),
         BinaryOperator::PGBitwiseXor => "#".to_owned(),
-        BinaryOperator::PGCustomBinaryOperator(parts) => parts.last().cloned().unwrap_or_default(),
+        // One of another schema keeps that in its name, and so is not found.
+        BinaryOperator::PGCustomBinaryOperator(parts) => match parts.as_slice() {
+            [schema, symbol] if schema.eq_ignore_ascii_case("pg_catalog") => symbol.clone(),
+            parts => parts.join("."),
+        },
         other => other.to_string(),
     }
 }

@@ -75,7 +75,7 @@ impl Binder<'_> {
         self.reject_clauses("an index column", &foreign, span)?;
         let stored = &table.columns[self.column_of_index(table, &name, span)?];
         if let Some(collation) = collation {
-            self.check_column_collation(collation, stored.data_type)?;
+            self.check_collation(collation, stored.data_type)?;
         }
         match operator_class {
             Some(class) => self.check_operator_class(class, stored.data_type)?,

@@ -3,6 +3,7 @@
 use super::{Binder, types};
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
@@ -18,9 +19,10 @@ const UNKNOWN: DataType = DataType::of(TypeKind::Unknown);
 impl Binder<'_> {
     pub(super) fn literal(&mut self, tree: &ast::ValueWithSpan) -> Result<Expr> {
         use ast::Value as V;
-        let span = tree.span;
-        let text = match &tree.value {
-            V::Number(digits, _) => return self.number(digits, false, span),
+        let ast::ValueWithSpan { ref value, span } = *tree;
+        let text = match value {
+            V::Number(_, true) => return Err(self.other_dialect("a number with a suffix", span)),
+            V::Number(digits, false) => return self.number(digits, false, span),
             V::Boolean(value) => return Ok(Expr::Literal { value: Value::Bool(*value), data_type: BOOL }),
             V::Null => return Ok(Expr::Literal { value: Value::Null, data_type: UNKNOWN }),
             V::Placeholder(name) => return self.parameter(name, span),
@@ -28,14 +30,20 @@ impl Binder<'_> {
             | V::EscapedStringLiteral(text)
             | V::UnicodeStringLiteral(text)
             | V::NationalStringLiteral(text) => text,
-            V::DollarQuotedString(quoted) => &quoted.value,
-            other => return Err(self.unsupported(&format!("the literal {other}"), span)),
+            V::DollarQuotedString(ast::DollarQuotedString { value, tag: _ }) => value,
+            V::HexStringLiteral(_) | V::SingleQuotedByteStringLiteral(_) => {
+                return Err(self.unsupported(&format!("the literal {value}"), span));
+            }
+            _ => return Err(self.other_dialect("this kind of literal", span)),
         };
         if text.contains('\0') {
             let message = "invalid byte sequence for encoding \"UTF8\": 0x00";
             return Err(self.error(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message, span));
         }
-        Ok(Expr::Literal { value: Value::Text(text.as_str().into()), data_type: UNKNOWN })
+        fiber::charge(text.len());
+        let data_type =
+            if matches!(value, V::NationalStringLiteral(_)) { DataType::of(TypeKind::Bpchar) } else { UNKNOWN };
+        Ok(Expr::Literal { value: Value::Text(text.as_str().into()), data_type })
     }
 
     /// An integer if it fits, else numeric. The sign belongs to the literal, so that -2147483648 is an integer.
@@ -54,26 +62,22 @@ impl Binder<'_> {
 
     /// INTERVAL '1 day', INTERVAL '1' DAY, INTERVAL '1:30' MINUTE TO SECOND.
     pub(super) fn interval(&mut self, interval: &ast::Interval, span: Span) -> Result<Expr> {
-        let data_type = self.interval_type(interval, span)?;
-        let ast::Expr::Value(ast::ValueWithSpan { value, span: value_span }) = &*interval.value else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "INTERVAL takes a string literal", span));
+        let ast::Interval { value, leading_field, leading_precision, last_field, fractional_seconds_precision } =
+            interval;
+        // The words behind the string decide how it is read.
+        let (fields, digits) = match (leading_field, last_field, *leading_precision, *fractional_seconds_precision) {
+            (None, None, digits, None) => (None, digits),
+            (Some(only), None, digits, None) => (Some(only.to_string()), digits),
+            (Some(first), Some(last), None, digits) => (Some(format!("{first} TO {last}")), digits),
+            _ => return Err(self.other_dialect("a length of an interval's first field", span)),
         };
-        let (ast::Value::SingleQuotedString(written) | ast::Value::EscapedStringLiteral(written)) = value else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "INTERVAL takes a string literal", span));
-        };
-        let value = self.read_literal(written, data_type).map_err(|error| self.at(error, *value_span))?;
-        Ok(Expr::Literal { value, data_type })
-    }
-
-    /// The type that the words behind the string mean. It decides how the string is read.
-    fn interval_type(&self, interval: &ast::Interval, span: Span) -> Result<DataType> {
-        let digits = (interval.leading_precision, interval.fractional_seconds_precision);
-        let (fields, digits) = match (&interval.leading_field, &interval.last_field, digits) {
-            (None, _, _) => (None, None),
-            (Some(only), None, (digits, None)) => (Some(only.to_string()), digits),
-            (Some(first), Some(last), (None, digits)) => (Some(format!("{first} TO {last}")), digits),
-            _ => return Err(self.unsupported("a length of an interval's first field", span)),
-        };
-        types::interval(fields, digits).map_err(|error| self.at(error, span))
+        let data_type = types::interval(fields, digits).map_err(|error| self.at(error, span))?;
+        let literal = if let ast::Expr::Value(value) = &**value { Some(self.literal(value)?) } else { None };
+        match literal {
+            Some(literal @ Expr::Literal { value: Value::Text(_), data_type: UNKNOWN }) => {
+                self.explicit(literal, data_type, span)
+            }
+            _ => Err(self.error(SqlState::SYNTAX_ERROR, "INTERVAL takes a string literal", span)),
+        }
     }
 }

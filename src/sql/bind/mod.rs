@@ -15,7 +15,9 @@ mod alter;
 mod call;
 mod clauses;
 mod coerce;
+mod collation;
 mod compare;
+mod composite;
 mod conflict;
 mod constraint;
 mod copy;
@@ -36,12 +38,14 @@ mod literal;
 mod modify;
 mod order;
 mod output_name;
+mod position;
 mod power;
 mod query;
 mod relation;
 mod scope;
 mod select;
 mod set_operation;
+mod share;
 mod size;
 mod special;
 mod storage;
@@ -89,6 +93,8 @@ pub struct BindContext<'a> {
     pub settings: &'a dyn Fn(&str) -> Option<String>,
     /// How the literals of the statement are read.
     pub style: &'a Style,
+    /// Whether `'now'` and `'today'` mean the time in `style`, as in a prepared statement, or are read when the plan runs.
+    pub fixes_clock: bool,
     pub statistics: &'a dyn Statistics,
 }
 
@@ -209,6 +215,8 @@ pub(in crate::sql) struct Binder<'a> {
     read: BTreeMap<usize, (Span, String)>,
     /// Relations in the FROM clause that is being bound, so far.
     relations: usize,
+    /// Levels of expressions around the one that is being bound.
+    expression_depth: usize,
     /// See [`Binder::count_implied`].
     implied_nodes: usize,
     /// Calls of volatile functions so far: what was bound while their number grew is volatile.
@@ -231,6 +239,7 @@ impl<'a> Binder<'a> {
             aggregates: None,
             read: BTreeMap::new(),
             relations: 0,
+            expression_depth: 0,
             implied_nodes: 0,
             volatile_calls: 0,
             reads_sizes: false,

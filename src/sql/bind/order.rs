@@ -114,6 +114,9 @@ impl Binder<'_> {
             if distinct || !order.is_empty() {
                 expression = self.settle(expression, span)?;
             }
+            if distinct {
+                self.require_equality(expression.data_type(), span)?;
+            }
             fields.push(Field { name, data_type: expression.data_type(), origin });
             projected.push(expression);
         }
@@ -135,6 +138,7 @@ impl Binder<'_> {
                     }
                 },
             };
+            self.require_ordering(projected[position].data_type(), span)?;
             // A column that is sorted by already decides nothing a second time.
             let is_repeated =
                 |key: &SortKey| matches!(key.expression, Expr::Column { position: other, .. } if other == position);

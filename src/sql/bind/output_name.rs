@@ -1,6 +1,6 @@
 //! The name that PostgreSQL gives a column of output that has no alias.
 
-use crate::sql::names;
+use crate::{base::fiber, sql::names};
 use sqlparser::ast::{self, SetExpr};
 
 /// What a column without a better name is called.
@@ -13,6 +13,10 @@ pub(super) fn of(tree: &ast::Expr) -> String {
 
 /// A name and whether it is a strong one: a column's or function's, rather than a type's or CASE's.
 fn find(tree: &ast::Expr) -> Option<(String, bool)> {
+    fiber::recurse(|| of_node(tree))
+}
+
+fn of_node(tree: &ast::Expr) -> Option<(String, bool)> {
     use ast::Expr as E;
     let strong = |name: &str| Some((name.to_owned(), true));
     let weak = |name: &str| Some((name.to_owned(), false));
@@ -27,34 +31,42 @@ fn find(tree: &ast::Expr) -> Option<(String, bool)> {
             });
             field.or_else(|| find(root))
         }
-        E::Collate { expr, .. } => find(expr),
+        E::Collate { expr, collation: _ } => find(expr),
         E::Function(call) => {
             let name = call.name.0.last()?.as_ident()?;
             Some((names::fold(name), true))
         }
-        E::Cast { expr, data_type, .. } => match find(expr) {
+        E::Cast { kind: _, expr, data_type, format: _ } => match find(expr) {
             Some((name, true)) => Some((name, true)),
             _ => Some((type_name(data_type), false)),
         },
-        E::TypedString(typed) => Some((type_name(&typed.data_type), false)),
+        E::TypedString(ast::TypedString { data_type, value: _, uses_odbc_syntax: _ }) => {
+            Some((type_name(data_type), false))
+        }
         E::Interval(_) => weak("interval"),
-        E::Value(ast::ValueWithSpan { value: ast::Value::Boolean(_), .. }) => weak("bool"),
-        E::Case { else_result, .. } => match else_result.as_deref().and_then(find) {
-            Some((name, true)) => Some((name, true)),
-            _ => weak("case"),
-        },
+        E::Value(ast::ValueWithSpan { value: ast::Value::Boolean(_), span: _ }) => weak("bool"),
+        E::Value(ast::ValueWithSpan { value: ast::Value::NationalStringLiteral(_), span: _ }) => weak("bpchar"),
+        E::BinaryOp { left: _, op: ast::BinaryOperator::Overlaps, right: _ } => strong("overlaps"),
+        E::Case { case_token: _, end_token: _, operand: _, conditions: _, else_result } => {
+            match else_result.as_deref().and_then(find) {
+                Some((name, true)) => Some((name, true)),
+                _ => weak("case"),
+            }
+        }
         E::Array(_) => strong("array"),
         E::Tuple(_) => strong("row"),
-        E::Exists { negated: false, .. } => strong("exists"),
+        E::Exists { subquery: _, negated: false } => strong("exists"),
         E::Subquery(query) => of_query(query),
-        E::Extract { .. } => strong("extract"),
-        E::Position { .. } => strong("position"),
-        E::Substring { shorthand, .. } => strong(if *shorthand { "substr" } else { "substring" }),
-        E::Overlay { .. } => strong("overlay"),
-        E::Ceil { .. } => strong("ceil"),
-        E::Floor { .. } => strong("floor"),
-        E::AtTimeZone { .. } => strong("timezone"),
-        E::Trim { trim_where, .. } => strong(match trim_where {
+        E::Extract { field: _, syntax: _, expr: _ } => strong("extract"),
+        E::Position { expr: _, r#in: _ } => strong("position"),
+        E::Substring { expr: _, substring_from: _, substring_for: _, special: _, shorthand } => {
+            strong(if *shorthand { "substr" } else { "substring" })
+        }
+        E::Overlay { expr: _, overlay_what: _, overlay_from: _, overlay_for: _ } => strong("overlay"),
+        E::Ceil { expr: _, field: _ } => strong("ceil"),
+        E::Floor { expr: _, field: _ } => strong("floor"),
+        E::AtTimeZone { timestamp: _, time_zone: _ } => strong("timezone"),
+        E::Trim { trim_where, trim_what: _, expr: _, trim_characters: _ } => strong(match trim_where {
             None | Some(ast::TrimWhereField::Both) => "btrim",
             Some(ast::TrimWhereField::Leading) => "ltrim",
             Some(ast::TrimWhereField::Trailing) => "rtrim",
@@ -67,7 +79,7 @@ fn of_query(query: &ast::Query) -> Option<(String, bool)> {
     let SetExpr::Select(select) = &*query.body else { return None };
     match select.projection.first()? {
         ast::SelectItem::UnnamedExpr(tree) => find(tree),
-        ast::SelectItem::ExprWithAlias { alias, .. } => Some((names::fold(alias), true)),
+        ast::SelectItem::ExprWithAlias { expr: _, alias } => Some((names::fold(alias), true)),
         _ => None,
     }
 }

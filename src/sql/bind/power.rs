@@ -3,6 +3,7 @@
 
 use super::{Binder, scope::Scope};
 use crate::{
+    base::fiber,
     error::{Error, Result},
     sql::expr::Expr,
 };
@@ -34,21 +35,21 @@ impl Binder<'_> {
 
     fn signed(&mut self, signs: &[&ast::Expr], operand: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
         let Some((&sign, inner)) = signs.split_first() else { return self.expression(operand, scope) };
-        let is_minus = matches!(sign, ast::Expr::UnaryOp { op: UnaryOperator::Minus, .. });
+        let is_minus = matches!(sign, ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr: _ });
         if is_minus
             && inner.is_empty()
-            && let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, _), span }) = operand
+            && let ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(digits, false), span }) = operand
         {
             return self.number(digits, true, *span);
         }
-        let bound = self.signed(inner, operand, scope)?;
+        let bound = self.descend(|binder| binder.signed(inner, operand, scope))?;
         self.operator(if is_minus { "-" } else { "+" }, vec![(bound, operand)], sign)
     }
 }
 
 /// Takes a tree apart down to operands that are neither powers nor signed.
 fn collect<'t>(tree: &'t ast::Expr, mut signs: Vec<&'t ast::Expr>, operands: &mut Vec<Operand<'t>>) {
-    match tree {
+    fiber::recurse(|| match tree {
         ast::Expr::BinaryOp { left, op: BinaryOperator::PGExp, right } => {
             collect(left, signs, operands);
             collect(right, Vec::new(), operands);
@@ -58,5 +59,5 @@ fn collect<'t>(tree: &'t ast::Expr, mut signs: Vec<&'t ast::Expr>, operands: &mu
             collect(expr, signs, operands);
         }
         _ => operands.push(Operand { signs, tree }),
-    }
+    });
 }

@@ -32,6 +32,10 @@ pub struct ScopeTable {
     pub columns: Vec<ScopeColumn>,
     /// What `tableoid` is in all of its rows; `None` where rows may be missing, or come from elsewhere.
     pub oid: Option<u32>,
+    /// Its rows are those of a table, not of a query.
+    pub is_relation: bool,
+    /// An outer join may fill its columns with NULLs.
+    pub is_nullable: bool,
 }
 
 impl ScopeTable {
@@ -55,7 +59,8 @@ impl Namespace {
     /// The namespace of one table whose columns come in order from position 0.
     pub fn of_table(name: &str, schema: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let (name, schema) = (name.to_owned(), schema.map(str::to_owned));
-        let table = ScopeTable { name, schema, columns: columns.clone(), oid: None };
+        let table =
+            ScopeTable { name, schema, columns: columns.clone(), oid: None, is_relation: false, is_nullable: false };
         Namespace { tables: vec![table], columns }
     }
 
@@ -67,13 +72,13 @@ impl Namespace {
 
     /// The same for rows that all come from one relation.
     pub fn with_oid(mut self, oid: u32) -> Namespace {
-        self.tables.iter_mut().for_each(|table| table.oid = Some(oid));
+        self.tables.iter_mut().for_each(|table| (table.oid, table.is_relation) = (Some(oid), true));
         self
     }
 
     /// Its tables may have no row where others have one.
     pub fn may_miss_rows(&mut self) {
-        self.tables.iter_mut().for_each(|table| table.oid = None);
+        self.tables.iter_mut().for_each(|table| (table.oid, table.is_nullable) = (None, true));
     }
 
     /// Moves all columns by a number of positions, to stand right of others.

@@ -14,8 +14,8 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{
-            Aggregate, Comparison, Expr, cast,
-            function::{AggregateFunction, Function, type_name},
+            Aggregate, Comparison, Expr,
+            function::{AggregateFunction, Function},
             resolve::{common_type, is_unknown},
         },
         plan::{
@@ -136,10 +136,6 @@ impl Binder<'_> {
             // Within a UNION, a later arm may still give a type to a column of untyped literals.
             _ if is_unknown(left) && is_unknown(right) && name == "UNION" => Ok(left),
             Some(common) => Ok(common),
-            None if cast::category(left) == cast::category(right) => {
-                let message = format!("{name} could not convert type {} to {}", type_name(right), type_name(left));
-                Err(self.error(SqlState::CANNOT_COERCE, message, arm.tree.span()))
-            }
             None => Err(self.no_common_type(name, left, right, arm.tree.span())),
         };
         so_far.iter().zip(arm.query.fields.iter().map(|field| field.data_type)).map(common).collect()
@@ -170,6 +166,7 @@ impl Binder<'_> {
 
     /// The distinct rows that a chain of INTERSECT, or of UNION and EXCEPT, gives.
     fn without_duplicates(&mut self, arms: Vec<Arm<'_>>, types: &[DataType]) -> Result<Query> {
+        types.iter().try_for_each(|&data_type| self.require_equality(data_type, Span::empty()))?;
         let has = |operator| arms.iter().any(|arm| arm.operator == operator);
         let (intersects, excepts, count) = (has(Operator::Intersect), has(Operator::Except), arms.len());
         if !intersects && !excepts {

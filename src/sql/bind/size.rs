@@ -15,7 +15,9 @@ impl Binder<'_> {
         self.implied_nodes += nodes;
         if self.implied_nodes > limits::IMPLIED_COLUMNS_MAX {
             let most = limits::IMPLIED_COLUMNS_MAX;
-            return Err(too_complex(format!("All items of FROM and all uses of * may have {most} columns together.")));
+            return Err(too_complex(format!(
+                "All items of FROM, uses of * and repeated rows may have {most} columns together."
+            )));
         }
         Ok(())
     }

@@ -1,25 +1,21 @@
 //! Expressions with a syntax of their own that mean calls: EXTRACT, SUBSTRING, TRIM and the like.
 
-use super::{Binder, scope::Scope};
+use super::{Binder, position::Start, scope::Scope};
 use crate::{
     base::{
-        sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
     },
     error::Result,
     sql::expr::Expr,
 };
-use sqlparser::{
-    ast::{self, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
 
 impl Binder<'_> {
     /// The forms that [`Binder::expression`] leaves.
     pub(super) fn special(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
         use ast::Expr as E;
-        let span = tree.span();
+        let span = tree.start();
         match tree {
             E::Like { negated, any: false, expr, pattern, escape_char } => {
                 let symbol = if *negated { "!~~" } else { "~~" };
@@ -29,10 +25,16 @@ impl Binder<'_> {
                 let symbol = if *negated { "!~~*" } else { "~~*" };
                 self.like(symbol, expr, pattern, escape_char.as_deref(), scope)
             }
+            E::Like { negated: _, any: true, expr: _, pattern: _, escape_char: _ }
+            | E::ILike { negated: _, any: true, expr: _, pattern: _, escape_char: _ } => {
+                Err(self.unsupported("LIKE ANY", span).with_hint("Write one LIKE for each pattern, joined by OR."))
+            }
             E::SimilarTo { negated, expr, pattern, escape_char } => {
                 self.similar(*negated, expr, pattern, escape_char.as_deref(), scope)
             }
-            E::Extract { field, expr, .. } => self.extract(&field.to_string(), expr, scope, span),
+            E::Extract { field, syntax: ast::ExtractSyntax::From, expr } => {
+                self.extract(&field.to_string(), expr, scope, span)
+            }
             E::Ceil { expr, field: ast::CeilFloorKind::DateTimeField(ast::DateTimeField::NoDateTime) } => {
                 self.call("ceil", &[expr], scope, span)
             }
@@ -40,8 +42,9 @@ impl Binder<'_> {
                 self.call("floor", &[expr], scope, span)
             }
             E::Position { expr, r#in } => self.call("position", &[r#in, expr], scope, span),
-            E::Substring { expr, substring_from, substring_for, .. } => {
-                self.substring(expr, substring_from.as_deref(), substring_for.as_deref(), scope, span)
+            E::Substring { expr, substring_from, substring_for, special: _, shorthand } => {
+                let name = if *shorthand { "substr" } else { "substring" };
+                self.substring(name, expr, (substring_from.as_deref(), substring_for.as_deref()), scope, span)
             }
             E::Trim { trim_where, trim_what, expr, trim_characters } => {
                 let name = match trim_where {
@@ -60,14 +63,11 @@ impl Binder<'_> {
             }
             E::AtTimeZone { timestamp, time_zone } => self.call("timezone", &[time_zone, timestamp], scope, span),
             E::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope),
-            E::Wildcard(_) | E::QualifiedWildcard(..) => {
-                Err(self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"*\"", span))
-            }
-            E::Prefixed { .. } | E::Convert { .. } | E::RLike { .. } | E::MatchAgainst { .. } => {
-                Err(self.error(SqlState::SYNTAX_ERROR, "this expression is not in PostgreSQL's language", span))
-            }
+            E::Wildcard(_) => Err(self.stray_star(span)),
             E::GroupingSets(_) | E::Cube(_) | E::Rollup(_) => Err(self.unsupported("GROUPING SETS", span)),
-            _ => Err(self.unsupported("this kind of expression", span)),
+            E::IsNormalized { expr: _, form: _, negated: _ } => Err(self.unsupported("IS NORMALIZED", span)),
+            E::IsJson { expr: _, kind: _, unique_keys: _, negated: _ } => Err(self.unsupported("IS JSON", span)),
+            _ => Err(self.other_dialect("this expression", span)),
         }
     }
 
@@ -80,9 +80,9 @@ impl Binder<'_> {
 
     fn substring(
         &mut self,
+        name: &str,
         operand: &ast::Expr,
-        from: Option<&ast::Expr>,
-        count: Option<&ast::Expr>,
+        (from, count): (Option<&ast::Expr>, Option<&ast::Expr>),
         scope: Scope<'_>,
         span: Span,
     ) -> Result<Expr> {
@@ -90,6 +90,7 @@ impl Binder<'_> {
         let mut arguments = vec![(bound, operand)];
         match from {
             Some(from) => arguments.push((self.expression(from, scope)?, from)),
+            None if count.is_none() => {}
             None => {
                 let one = Expr::Literal { value: Value::Int4(1), data_type: DataType::of(TypeKind::Int4) };
                 arguments.push((one, operand));
@@ -98,7 +99,7 @@ impl Binder<'_> {
         if let Some(count) = count {
             arguments.push((self.expression(count, scope)?, count));
         }
-        self.call_bound("substring", arguments, span)
+        self.call_bound(name, arguments, span)
     }
 
     /// SIMILAR TO is a regular expression match with a converted pattern.
@@ -112,7 +113,7 @@ impl Binder<'_> {
     ) -> Result<Expr> {
         let mut arguments = vec![pattern];
         arguments.extend(escape);
-        let converted = self.call("similar_to_escape", &arguments, scope, pattern.span())?;
+        let converted = self.call("similar_to_escape", &arguments, scope, pattern.start())?;
         let bound = self.expression(operand, scope)?;
         let symbol = if negated { "!~" } else { "~" };
         self.operator(symbol, vec![(bound, operand), (converted, pattern)], operand)

@@ -7,12 +7,14 @@
 
 use super::{
     Binder, Query, call,
-    compare::unnested,
+    compare::symbol,
+    position::Start,
     query::subquery_columns,
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
@@ -26,10 +28,10 @@ use crate::{
         },
     },
 };
-use sqlparser::{
-    ast::{self, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
+
+/// Work of copying a column of a namespace, in the units of [`fiber::charge`].
+const COLUMN_UNITS: usize = 200;
 
 /// A query around the subquery that is being bound.
 pub(super) struct Around {
@@ -71,69 +73,94 @@ impl Binder<'_> {
     /// The first column of a subquery as an array.
     pub(super) fn array_subplan(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
         let inner = self.inner_query(query, scope)?;
+        self.array_of_column(inner, query)
+    }
+
+    fn array_of_column(&mut self, inner: Inner, query: &ast::Query) -> Result<Expr> {
         let element = self.single_column(&inner.query, query)?;
         if element.array {
-            return Err(self.unsupported("a subquery of arrays here", query.span()));
+            return Err(self.unsupported("a subquery of arrays here", query.start()));
         }
         Ok(self.subplan(inner, SubplanKind::Array, DataType { array: true, ..element }))
     }
 
-    /// `operand [NOT] IN (SELECT …)`.
-    pub(super) fn in_subquery(
+    /// `operand comparison ANY | ALL (SELECT …)`, which is also what `[NOT] IN` means.
+    pub(super) fn quantified_subquery(
         &mut self,
         operand: &ast::Expr,
         query: &ast::Query,
-        negated: bool,
+        comparison: Comparison,
+        all: bool,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        if let ast::Expr::Tuple(parts) = unnested(operand) {
-            return self.row_in_subquery(parts, query, negated, scope);
-        }
-        let array = self.array_subplan(query, scope)?;
-        let (comparison, all) = if negated { (Comparison::NotEqual, true) } else { (Comparison::Equal, false) };
-        self.quantified_over(operand, array, comparison, all, scope, query.span())
+        let inner = self.inner_query(query, scope)?;
+        let fields = match self.expression(operand, scope)? {
+            Expr::Row(fields) => fields,
+            value => {
+                let array = self.array_of_column(inner, query)?;
+                return self.quantified_over((value, operand.start()), (array, query.start()), comparison, all);
+            }
+        };
+        let (row, inner) = self.as_rows(fields, inner, comparison, query.start())?;
+        let rows = self.subplan(inner, SubplanKind::Array, DataType::array_of(TypeKind::Record));
+        let function = match (comparison, all) {
+            (Comparison::Equal, false) | (Comparison::NotEqual, true) => Function::AmongRows { negated: all },
+            _ => Function::QuantifiedRows { comparison, all },
+        };
+        Ok(Expr::Call { function, arguments: vec![row, rows], data_type: BOOL })
     }
 
-    /// `(a, b) [NOT] IN (SELECT x, y …)`: the subquery's rows are values of one column.
-    fn row_in_subquery(
+    /// `(a, b) comparison (SELECT x, y …)`, of a subquery that has at most one row.
+    pub(super) fn row_with_subquery(
         &mut self,
-        parts: &[ast::Expr],
+        fields: Vec<Expr>,
         query: &ast::Query,
-        negated: bool,
+        comparison: Comparison,
         scope: Scope<'_>,
     ) -> Result<Expr> {
-        let span = query.span();
-        let mut inner = self.inner_query(query, scope)?;
+        let inner = self.inner_query(query, scope)?;
+        let (row, inner) = self.as_rows(fields, inner, comparison, query.start())?;
+        let elements = vec![self.subplan(inner, SubplanKind::Scalar, DataType::of(TypeKind::Record))];
+        let rows = Expr::Array { elements, data_type: DataType::array_of(TypeKind::Record) };
+        let function = Function::QuantifiedRows { comparison, all: false };
+        Ok(Expr::Call { function, arguments: vec![row, rows], data_type: BOOL })
+    }
+
+    /// A row, and a subquery whose only column has rows that it can be compared with.
+    fn as_rows(
+        &mut self,
+        fields: Vec<Expr>,
+        mut inner: Inner,
+        comparison: Comparison,
+        span: Span,
+    ) -> Result<(Expr, Inner)> {
         let types = inner.query.plan.types();
-        if types.len() != parts.len() {
-            let few = if types.len() < parts.len() { "few" } else { "many" };
+        if types.len() != fields.len() {
+            let few = if types.len() < fields.len() { "few" } else { "many" };
             return Err(self.error(SqlState::SYNTAX_ERROR, format!("subquery has too {few} columns"), span));
         }
         let (mut lefts, mut rights) = (Vec::new(), Vec::new());
-        for (place, (part, data_type)) in parts.iter().zip(types).enumerate() {
-            let left = self.expression(part, scope)?;
-            let common = operator::comparison("=", left.data_type(), data_type);
-            let common = common.map_err(|error| self.at(error, part.span()))?;
-            let mut left = self.implicit(left, common, part.span())?;
+        for (place, (left, data_type)) in fields.into_iter().zip(types).enumerate() {
+            let common = operator::comparison(symbol(comparison), left.data_type(), data_type);
+            let common = common.map_err(|error| self.at(error, span))?;
+            let mut left = self.implicit(left, common, span)?;
             let mut right = self.implicit(expressions::column(place, data_type), common, span)?;
             if common == DataType::of(TypeKind::Bpchar) {
                 // As text they are without the blanks at the end, which do not count.
                 let text = DataType::of(TypeKind::Text);
-                (left, right) = (self.implicit(left, text, part.span())?, self.implicit(right, text, span)?);
+                (left, right) = (self.implicit(left, text, span)?, self.implicit(right, text, span)?);
             }
             lefts.push(left);
             rights.push(right);
         }
         inner.query.plan = inner.query.plan.projected(vec![Expr::Row(rights)]);
-        let rows = self.subplan(inner, SubplanKind::Array, DataType::array_of(TypeKind::Record));
-        let function = Function::AmongRows { negated };
-        Ok(Expr::Call { function, arguments: vec![Expr::Row(lefts), rows], data_type: BOOL })
+        Ok((Expr::Row(lefts), inner))
     }
 
     /// `pg_cancel_backend(id)` and `pg_terminate_backend(id)` as `(SELECT id)` for each row: functions are pure, whoever runs
     /// subqueries can stop sessions.
     pub(super) fn stopped_session(&mut self, id: &ast::Expr, kind: SubplanKind, scope: Scope<'_>) -> Result<Expr> {
-        let span = id.span();
+        let span = id.start();
         let inner = self.inner(span, scope, |binder| {
             let namespace = Namespace::default();
             let id = binder.expression(id, Scope { namespace: &namespace, clause: Clause::Select })?;
@@ -145,11 +172,12 @@ impl Binder<'_> {
     }
 
     fn inner_query(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Inner> {
-        self.inner(query.span(), scope, |binder| binder.query(query))
+        self.inner(query.start(), scope, |binder| binder.query(query))
     }
 
     /// Binds a query that stands in an expression, with state of its own.
     fn inner(&mut self, span: Span, scope: Scope<'_>, bind: impl FnOnce(&mut Self) -> Result<Query>) -> Result<Inner> {
+        fiber::charge(COLUMN_UNITS * scope.namespace.columns.len());
         let read = std::mem::take(&mut self.read);
         let calls = self.volatile_calls;
         self.around.push(Around {
@@ -199,11 +227,11 @@ impl Binder<'_> {
     }
 
     /// The value that an expression of a query around has for the row for which the subquery is run.
-    fn capture(&mut self, depth: usize, expression: Expr, name: String) -> Expr {
+    pub(super) fn capture(&mut self, depth: usize, expression: Expr, name: String) -> Expr {
         self.around[depth..].iter_mut().for_each(|around| around.is_named = true);
         let data_type = expression.data_type();
         let captured = &self.around[depth].captured;
-        let known = captured.iter().find(|(other, ..)| expressions::same(other, &expression)).map(|(.., slot)| *slot);
+        let known = captured.iter().find(|(other, ..)| other.is_same(&expression)).map(|(.., slot)| *slot);
         let number = known.unwrap_or_else(|| {
             let plan = Logical::one_row();
             let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Slot);
@@ -213,6 +241,11 @@ impl Binder<'_> {
             slot
         });
         Expr::Subplan { number, data_type }
+    }
+
+    /// What each query around offers, the innermost last.
+    pub(super) fn namespaces_around(&self) -> impl DoubleEndedIterator<Item = &Namespace> + ExactSizeIterator {
+        self.around.iter().map(|around| &around.namespace)
     }
 
     /// How much the subqueries name of each query around them so far.
@@ -310,7 +343,7 @@ impl Binder<'_> {
     fn single_column(&self, query: &Query, tree: &ast::Query) -> Result<DataType> {
         match subquery_columns(query) {
             [field] => Ok(field.data_type),
-            _ => Err(self.error(SqlState::SYNTAX_ERROR, "subquery must return only one column", tree.span())),
+            _ => Err(self.error(SqlState::SYNTAX_ERROR, "subquery must return only one column", tree.start())),
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
@@ -18,34 +19,50 @@ const NUMERIC_SCALE_MAX: i64 = 1_000;
 const FRACTION_DIGITS_MAX: u64 = 6;
 /// What a type modifier of a length or precision is more than the number.
 const MODIFIER_OFFSET: i32 = 4;
+/// Types that PostgreSQL has and distdb lacks.
+const MISSING_TYPES: &str = "bit,bit varying,varbit,money,xml,inet,cidr,macaddr,macaddr8,tsvector,tsquery,jsonpath,pg_lsn,\
+    point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,tsrange,tstzrange,daterange";
 
 /// The type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
     use ast::DataType as T;
+    if let Some(equivalent) = foreign_equivalent(tree) {
+        let written = tree.to_string().to_lowercase();
+        let error = match tree {
+            T::Float(_)
+            | T::SmallInt(_)
+            | T::Int(_)
+            | T::Integer(_)
+            | T::BigInt(_)
+            | T::Int2(_)
+            | T::Int4(_)
+            | T::Int8(_) => {
+                Error::new(SqlState::SYNTAX_ERROR, format!("type modifier is not allowed for type {written}"))
+            }
+            _ => unknown_type(&written),
+        };
+        return Err(error.with_hint(format!("Use {}.", equivalent.name())));
+    }
     let kind = match tree {
         T::Array(element) => return array(element),
         T::Char(length) | T::Character(length) => return characters(TypeKind::Bpchar, length.as_ref(), Some(1)),
-        T::Varchar(length) | T::CharacterVarying(length) | T::CharVarying(length) | T::Nvarchar(length) => {
+        T::Varchar(length) | T::CharacterVarying(length) | T::CharVarying(length) => {
             return characters(TypeKind::Varchar, length.as_ref(), None);
         }
-        T::Numeric(info) | T::Decimal(info) | T::Dec(info) | T::BigNumeric(info) | T::BigDecimal(info) => {
-            return numeric(*info);
-        }
+        T::Numeric(info) | T::Decimal(info) | T::Dec(info) => return numeric(*info),
         T::Float(info) => return float(*info),
         T::Time(digits, zone) => return time(*digits, zone, TypeKind::Time, TypeKind::Timetz),
         T::Timestamp(digits, zone) => return time(*digits, zone, TypeKind::Timestamp, TypeKind::Timestamptz),
-        T::TimestampNtz(digits) | T::Datetime(digits) => {
-            return time(*digits, &TimezoneInfo::None, TypeKind::Timestamp, TypeKind::Timestamptz);
-        }
         T::Interval { fields, precision } => return interval(fields.as_ref().map(ToString::to_string), *precision),
-        T::SmallInt(_) | T::Int2(_) | T::TinyInt(_) => TypeKind::Int2,
-        T::Int(_) | T::Integer(_) | T::Int4(_) | T::MediumInt(_) => TypeKind::Int4,
-        T::BigInt(_) | T::Int8(_) => TypeKind::Int8,
+        T::SmallInt(None) | T::Int2(None) => TypeKind::Int2,
+        T::Int(None) | T::Integer(None) | T::Int4(None) => TypeKind::Int4,
+        T::BigInt(None) | T::Int8(None) => TypeKind::Int8,
         T::Real | T::Float4 => TypeKind::Float4,
-        T::Float8 | T::Double(_) | T::DoublePrecision => TypeKind::Float8,
+        // DOUBLE, STRING, BLOB and BYTES are distdb's own aliases.
+        T::Float8 | T::DoublePrecision | T::Double(ExactNumberInfo::None) => TypeKind::Float8,
+        T::Text | T::String(None) => TypeKind::Text,
+        T::Bytea | T::Blob(None) | T::Bytes(None) => TypeKind::Bytea,
         T::Bool | T::Boolean => TypeKind::Bool,
-        T::Text | T::String(_) | T::Clob(_) | T::TinyText | T::MediumText | T::LongText => TypeKind::Text,
-        T::Bytea | T::Blob(_) | T::Bytes(_) | T::Binary(_) | T::Varbinary(_) => TypeKind::Bytea,
         T::Date => TypeKind::Date,
         T::Uuid => TypeKind::Uuid,
         T::JSON => TypeKind::Json,
@@ -57,16 +74,46 @@ pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
     Ok(DataType::of(kind))
 }
 
+/// The type closest to one of another database. Earlier versions took such names, so stored defaults may have them.
+pub(super) fn foreign_equivalent(tree: &ast::DataType) -> Option<DataType> {
+    use ast::DataType as T;
+    let kind = match tree {
+        T::Nvarchar(length) => return characters(TypeKind::Varchar, length.as_ref(), None).ok(),
+        T::BigNumeric(info) | T::BigDecimal(info) => return numeric(*info).ok(),
+        T::TimestampNtz(digits) | T::Datetime(digits) => {
+            return time(*digits, &TimezoneInfo::None, TypeKind::Timestamp, TypeKind::Timestamptz).ok();
+        }
+        T::Varchar(Some(CharacterLength::Max)) => TypeKind::Varchar,
+        T::SmallInt(Some(_)) | T::Int2(Some(_)) | T::TinyInt(_) => TypeKind::Int2,
+        T::Int(Some(_)) | T::Integer(Some(_)) | T::Int4(Some(_)) | T::MediumInt(_) => TypeKind::Int4,
+        T::BigInt(Some(_)) | T::Int8(Some(_)) => TypeKind::Int8,
+        T::Double(ExactNumberInfo::Precision(_) | ExactNumberInfo::PrecisionAndScale(_, _))
+        | T::Float(ExactNumberInfo::PrecisionAndScale(_, _)) => TypeKind::Float8,
+        T::String(Some(_)) | T::Clob(_) | T::TinyText | T::MediumText | T::LongText => TypeKind::Text,
+        T::Blob(Some(_)) | T::Bytes(Some(_)) | T::Binary(_) | T::Varbinary(_) => TypeKind::Bytea,
+        _ => return None,
+    };
+    Some(DataType::of(kind))
+}
+
 fn unknown_type(name: &str) -> Error {
+    let bare = name.split('(').next().unwrap_or(name);
+    if MISSING_TYPES.split(',').any(|missing| missing == bare) {
+        return Error::unsupported(format_args!("type {bare}")).with_hint("Store the values as text.");
+    }
     Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist"))
 }
 
 fn array(element: &ArrayElemTypeDef) -> Result<DataType> {
     let element = match element {
-        ArrayElemTypeDef::AngleBracket(element)
-        | ArrayElemTypeDef::SquareBracket(element, _)
-        | ArrayElemTypeDef::Parenthesis(element)
-        | ArrayElemTypeDef::Qualified(element, _) => data_type(element)?,
+        // PostgreSQL ignores the length too.
+        ArrayElemTypeDef::SquareBracket(element, _) | ArrayElemTypeDef::Qualified(element, _) => {
+            fiber::recurse(|| data_type(element))?
+        }
+        ArrayElemTypeDef::AngleBracket(_) | ArrayElemTypeDef::Parenthesis(_) => {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "this array type is not PostgreSQL syntax")
+                .with_hint("Write the type of the elements with [] behind it."));
+        }
         ArrayElemTypeDef::None => return Err(unknown_type("array")),
     };
     Ok(DataType { array: true, ..element })
@@ -74,8 +121,10 @@ fn array(element: &ArrayElemTypeDef) -> Result<DataType> {
 
 fn characters(kind: TypeKind, length: Option<&CharacterLength>, default: Option<u64>) -> Result<DataType> {
     let length = match length {
-        Some(CharacterLength::IntegerLength { length, .. }) => Some(*length),
-        Some(CharacterLength::Max) => None,
+        Some(CharacterLength::IntegerLength { length, unit: None }) => Some(*length),
+        Some(CharacterLength::IntegerLength { length: _, unit: Some(_) } | CharacterLength::Max) => {
+            return Err(Error::new(SqlState::SYNTAX_ERROR, "the length of a character type must be a plain number"));
+        }
         None => default,
     };
     let Some(length) = length else { return Ok(DataType::of(kind)) };
@@ -138,7 +187,7 @@ pub(super) fn interval(fields: Option<String>, digits: Option<u64>) -> Result<Da
     DataType::interval(fields.as_deref(), fitting).ok_or_else(|| {
         let digits = digits.map(|digits| format!("({digits})")).unwrap_or_default();
         let written = fields.unwrap_or_default().to_lowercase();
-        Error::unsupported(format_args!("type interval {written}{digits}"))
+        Error::new(SqlState::SYNTAX_ERROR, format!("invalid type interval {written}{digits}"))
             .with_hint("Fields are year, month, day, hour, minute and second; only seconds have digits.")
     })
 }

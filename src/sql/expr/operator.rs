@@ -250,6 +250,9 @@ pub fn comparison_of(symbol: &str) -> Option<Comparison> {
 pub fn comparison(symbol: &str, left: DataType, right: DataType) -> Result<DataType> {
     let failed = |failure| unresolved(symbol, &[left, right], failure);
     let (left, right) = (DataType { modifier: -1, ..left }, DataType { modifier: -1, ..right });
+    if left.kind == TypeKind::Json || right.kind == TypeKind::Json {
+        return Err(failed(Failure::None));
+    }
     let same = |data_type: DataType| {
         COMPARABLE.contains(&Slot::Exact(data_type))
             || data_type.array
