@@ -114,8 +114,9 @@ impl Binder<'_> {
         let span = operand.start();
         let bound = self.expression(operand, scope)?;
         let mut items = Vec::with_capacity(list.len());
-        for item in list {
-            items.push((self.expression(item, scope)?, item));
+        for item in crate::sql::parse::items(self.source, list) {
+            let item = item?;
+            items.push((self.expression(&item, scope)?, item.start()));
         }
         let Some(operand_type) = self.list_type(&bound, &items) else {
             let found = self.equals_one((bound, span), items)?;
@@ -123,12 +124,12 @@ impl Binder<'_> {
         };
         let operand = self.side((bound, span), operand_type)?;
         let mut bound_list = Vec::with_capacity(items.len());
-        for (item, tree) in items {
+        for (item, place) in items {
             fiber::charge(RESOLVE_UNITS);
             let from = data_type(&item);
             let item = match item {
                 item if from == operand_type || (!is_unknown(from) && is_relabel(from, operand_type)) => item,
-                item => self.implicit(item, DataType { modifier: -1, ..operand_type }, tree.start())?,
+                item => self.implicit(item, DataType { modifier: -1, ..operand_type }, place)?,
             };
             bound_list.push(item);
         }
@@ -136,20 +137,20 @@ impl Binder<'_> {
     }
 
     /// `operand = item OR …`, where each comparison has a type of its own.
-    fn equals_one(&mut self, (operand, span): (Expr, Span), items: Vec<(Expr, &ast::Expr)>) -> Result<Expr> {
+    fn equals_one(&mut self, (operand, span): (Expr, Span), items: Vec<(Expr, Span)>) -> Result<Expr> {
         let mut shared = Shared::default();
         let operand = if items.len() > 1 { shared.operand(operand) } else { operand };
         let mut choices = Vec::with_capacity(items.len());
-        for (item, tree) in items {
+        for (item, place) in items {
             let left = (self.repeat(&operand)?, span);
-            choices.push(self.compare(Comparison::Equal, left, (item, tree.start()), tree.start())?);
+            choices.push(self.compare(Comparison::Equal, left, (item, place), place)?);
         }
         Ok(shared.around(some(choices)))
     }
 
     /// The one type in which the operand is compared with all items, if that means the same as comparing with each. PostgreSQL
     /// looks for a common type only among constants.
-    fn list_type(&self, operand: &Expr, items: &[(Expr, &ast::Expr)]) -> Option<DataType> {
+    fn list_type(&self, operand: &Expr, items: &[(Expr, Span)]) -> Option<DataType> {
         if matches!(operand, Expr::Row(_)) {
             return None;
         }
@@ -164,7 +165,7 @@ impl Binder<'_> {
     }
 
     /// The type in which a value is compared with every item of a list.
-    fn member_type(&self, operand: DataType, items: &[(Expr, &ast::Expr)]) -> Result<DataType> {
+    fn member_type(&self, operand: DataType, items: &[(Expr, Span)]) -> Result<DataType> {
         let common = || {
             let types: Vec<DataType> = items.iter().map(|(item, _)| data_type(item)).chain([operand]).collect();
             common_type(&types).map(|common| DataType { modifier: -1, ..common })
@@ -178,13 +179,13 @@ impl Binder<'_> {
             return Ok(common);
         }
         let mut operand_type = if is_unknown(operand) { common().unwrap_or(operand) } else { operand };
-        for (item, tree) in items {
+        for (item, place) in items {
             fiber::charge(RESOLVE_UNITS);
             let item_type = data_type(item);
             // The type that compares with every item; unknown ones follow it.
             if !is_unknown(item_type) || is_unknown(operand_type) {
                 let common = operator::comparison("=", operand_type, item_type);
-                let common = common.map_err(|error| self.at(error, tree.start()))?;
+                let common = common.map_err(|error| self.at(error, *place))?;
                 if !is_relabel(operand_type, common) || is_unknown(operand_type) {
                     operand_type = common;
                 }

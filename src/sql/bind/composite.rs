@@ -152,8 +152,9 @@ impl Binder<'_> {
             return Err(error.with_hint("Write ARRAY[…]."));
         }
         let mut bound = Vec::with_capacity(elem.len());
-        for element in elem {
-            let expr = match element {
+        for element in crate::sql::parse::items(self.source, elem) {
+            let element = element?;
+            let expr = match &*element {
                 ast::Expr::Array(inner) => self.descend(|binder| binder.array(inner, true, scope))?,
                 other => self.expression(other, scope)?,
             };

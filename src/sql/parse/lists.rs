@@ -68,7 +68,7 @@ impl Lists {
                 // The inner arrays of `ARRAY[[1], [2]]` are no expressions.
                 self.around.push(self.open.filter(|_| !(is_first && lexeme.text == "[")));
                 let begins = matches!((self.before, lexeme.text), (Before::In, "(") | (Before::Array, "["));
-                self.open = behind(List::Items).filter(|_| begins && false);
+                self.open = behind(List::Items).filter(|_| begins);
             }
             ")" | "]" => self.open = self.around.pop().flatten(),
             "," => chunk = self.comma(),
