@@ -2,10 +2,12 @@
 
 /// Rows in a column batch.
 pub const BATCH_ROWS: usize = 1024;
-/// Bytes of a batch that a scan makes, about; also less than so many rows if they are long.
-pub const BATCH_BYTES: usize = 1 << 20;
+/// Bytes at which a scan or an operator ends a batch; its last row may go beyond.
+pub const BATCH_BYTES: usize = 256 << 10;
+/// The same for the first batch of a scan, and for all while many results wait for their clients.
+pub const SHORT_BATCH_BYTES: usize = 32 << 10;
 /// Bytes that expressions may make over several rows at once; if it is more, they are evaluated over fewer rows.
-pub const COMPUTED_BYTES_MAX: usize = 16 << 20;
+pub const COMPUTED_BYTES_MAX: usize = 4 << 20;
 /// Bytes that the expressions of a single row may make, all that is needed on the way included.
 pub const COMPUTED_ROW_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 /// Longest encoded key, in bytes. A longer primary or index key is refused with 54000.
@@ -29,6 +31,10 @@ pub const REGEX_NFA_BYTES_MAX: usize = 4 << 20;
 pub const REGEX_DFA_BYTES_MAX: usize = 256 << 10;
 /// Bytes of all automata kept for one regular expression; beyond it they are dropped and compiled again as needed.
 pub const REGEX_BYTES_MAX: usize = 24 << 20;
+/// A row may also take no more than this part of its node's memory: it is copied several times on its way to the disk.
+pub const ROW_MEMORY_SHARE: usize = 8;
+/// Longest default that ADD COLUMN keeps in the catalog for existing rows. A longer one is written into each row.
+pub const MISSING_VALUE_BYTES_MAX: usize = 8 << 10;
 /// Columns in a table.
 pub const TABLE_COLUMNS_MAX: usize = 1600;
 /// Columns that a query puts out, with the further expressions that it sorts by; as in PostgreSQL.
@@ -105,8 +111,16 @@ pub const STATEMENT_FRAGMENTS_PER_PEER_MAX: usize = 768;
 /// Exchanges of a query that start with it. Further ones start when their rows are needed: a query of many arms would otherwise
 /// take all fragments that a core may have, and wait for itself.
 pub const EXCHANGES_STARTED_AT_ONCE_MAX: usize = 32;
+/// Those of them that may belong to results that wait for their clients; the rest are for statements that get on.
+pub const WAITING_FRAGMENTS_PER_PEER_MAX: usize = 704;
 /// Batches a fragment may have under way to its reader.
 pub const FRAGMENT_BATCHES_MAX: usize = 8;
+/// Bytes of these at which it waits for the reader.
+pub const FRAGMENT_WINDOW_BYTES: usize = 2 * BATCH_BYTES;
+/// Bytes of a batch that travels between nodes: the longest row that expressions can make, with its neighbours.
+pub const WIRE_BATCH_BYTES_MAX: usize = COMPUTED_ROW_BYTES_MAX + (16 << 20);
+/// Bytes of decompressed blocks at which a scan stops reading ahead in one table.
+pub const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 /// Bytes of buffered writes of one transaction on one shard; beyond it they go to the LSM as provisional versions.
 /// They are applied in one go, so this also bounds how long a core is busy with one commit.
 pub const TRANSACTION_BUFFER_BYTES_MAX: usize = 1 << 20;
@@ -204,7 +218,7 @@ pub const FRAME_BYTES_MAX: usize = FRAME_BODY_BYTES_MAX + (16 << 10);
 /// Bytes in one chunk of a long answer; longer ones are cut.
 pub const CHUNK_BYTES_MAX: usize = 64 << 10;
 /// Bytes of chunks that a reader holds before the other side must wait for it.
-pub const CHUNK_WINDOW_BYTES: u64 = 512 << 10;
+pub const CHUNK_WINDOW_BYTES: u64 = 128 << 10;
 /// Unanswered requests of one class on one connection; further callers wait.
 pub const CALLS_PER_LINK_MAX: usize = 4096;
 /// Bytes in the bodies of these, or one that is longer; further callers wait.
@@ -233,6 +247,9 @@ pub const REPLACE_AFTER_SECONDS: std::ops::RangeInclusive<u64> = 5..=31_536_000;
 pub const OWN_EPOCHS_MAX: u64 = 60_000;
 
 const _: () = assert!(ROW_BYTES_MAX <= MESSAGE_BYTES_MAX);
+// The longest row fits a proposal, and so a log record and a frame, behind a full buffer or page.
+const _: () =
+    assert!(ROW_BYTES_MAX + 4 * TRANSACTION_BUFFER_BYTES_MAX + PARTITION_PAGE_BYTES <= RAFT_COMMAND_BYTES_MAX);
 const _: () = assert!(CALLS_PER_PEER_MAX + FRAGMENTS_PER_PEER_MAX <= MAILBOX_REQUESTS_MAX);
 const _: () = assert!(BATCH_ROWS <= WIRE_BATCH_ROWS_MAX);
 const _: () = assert!(STATEMENT_FRAGMENTS_PER_PEER_MAX < FRAGMENTS_PER_PEER_MAX);
@@ -240,7 +257,7 @@ const _: () = assert!(MESSAGE_BYTES_MAX < LOG_RECORD_BYTES_MAX);
 const _: () = assert!(KEY_BYTES_MAX <= TRANSACTION_BUFFER_BYTES_MAX);
 const _: () = assert!(SPILL_PARTS * SPILL_BLOCK_BYTES_MIN <= OPERATOR_BYTES_MIN / 2);
 const _: () = assert!(SPILL_BLOCK_BYTES_MIN < SPILL_BLOCK_BYTES_MAX);
-const _: () = assert!(CHUNK_BYTES_MAX <= FRAME_BODY_BYTES_MAX && CHUNK_BYTES_MAX as u64 <= CHUNK_WINDOW_BYTES);
+const _: () = assert!(CHUNK_BYTES_MAX <= FRAME_BODY_BYTES_MAX && CHUNK_BYTES_MAX as u64 <= CHUNK_WINDOW_BYTES / 2);
 // A message of Raft says little besides the entry.
 const _: () = assert!(RAFT_COMMAND_BYTES_MAX + (32 << 10) <= FRAME_BODY_BYTES_MAX);
 // A wait is three numbers.

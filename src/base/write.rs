@@ -1,5 +1,32 @@
 //! What a transaction does to one key.
 
+use super::{limits, sqlstate::SqlState};
+use crate::error::{Error, Result};
+
+/// Refuses a row or value that is too long to be stored (54000). `bytes_max` is [`limits::ROW_BYTES_MAX`], or less on a node
+/// with little memory.
+pub(crate) fn check_row_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    let hint = match bytes <= limits::ROW_BYTES_MAX {
+        true => "Split the value over several rows, or give the node more memory (--memory).",
+        false => "Split the value over several rows.",
+    };
+    let message = format!("row is too big: size {bytes}, maximum size {bytes_max}");
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint(hint))
+}
+
+/// Refuses a key that is too long to be stored (54000).
+pub(crate) fn check_key_bytes(bytes: usize, bytes_max: usize) -> Result<()> {
+    if bytes <= bytes_max {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("key has {bytes} bytes"))
+        .with_detail(format!("The maximum is {bytes_max} bytes."))
+        .with_hint("Use a shorter key, or a hash of the value."))
+}
+
 /// One change of one user key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {

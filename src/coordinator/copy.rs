@@ -19,15 +19,17 @@ use crate::{
         ids::TabletId,
         sqlstate::SqlState,
         text::{self, Style},
-        types::DataType,
+        types::{DataType, TypeKind},
         value::Value,
+        write::check_row_bytes,
     },
     catalog::{Catalog, Table},
     env::TaskClass,
     error::{Error, Result},
     sql::{
         self,
-        copy::{Direct, Fields, Reader, Writer},
+        copy::{Direct, Fields, Reader, Writer, checked_text},
+        execute::memory::Held,
         expr::{Context, Expr},
         modify::Layout,
         plan::{Gather, Node, Scan, Targets},
@@ -50,6 +52,9 @@ pub struct CopyIn {
     format: CopyFormat,
     reader: Reader,
     fields: Fields,
+    row_bytes_max: usize,
+    /// Memory of the unfinished row.
+    held: Held,
     /// What columns that are not in the stream get: stored position and default.
     defaults: Vec<(usize, Expr)>,
     context: Arc<Context>,
@@ -169,7 +174,9 @@ impl Session {
             catalog: catalog.clone(),
             columns: columns.to_vec(),
             format: options.format,
-            reader: Reader::new(options.clone()),
+            reader: Reader::new(options.clone()).with_row_bytes_max(self.core.shard.row_bytes_max()),
+            row_bytes_max: self.core.shard.row_bytes_max(),
+            held: self.core.shard.scratch().budget().hold_result(0),
             fields: Fields::default(),
             defaults,
             context,
@@ -185,7 +192,9 @@ impl Session {
     pub async fn copy_data(&mut self, bytes: &[u8]) -> Result<()> {
         let mut copy = self.take_copy_in()?;
         let (flight, table) = (copy.loader.flight(), copy.table.clone());
-        let taken = match copy.reader.feed(bytes) {
+        copy.held.change(copy.reader.pending_bytes() + bytes.len());
+        let room = self.core.shard.scratch().budget().check_results(copy.held.bytes());
+        let taken = match room.and_then(|()| copy.reader.feed(bytes)) {
             Ok(()) => self.copy_rows(copy, false).await,
             Err(error) => Err(error),
         };
@@ -279,6 +288,7 @@ impl Session {
         let cancel = self.cancel.clone();
         match cancel.race(copy.query.next(&self.core)).await? {
             Some(batch) => {
+                copy.query.check_room(self.core.shard.scratch().budget())?;
                 copy.rows += batch.rows as u64;
                 let batch = match &copy.order {
                     None => batch,
@@ -333,7 +343,8 @@ impl CopyIn {
             }
             let Some(line) = self.reader.plain_line() else { return false };
             let length = line.len();
-            if direct.read(line, row_id()).is_none() {
+            let is_read = length <= self.row_bytes_max && direct.read(line, row_id()).is_some();
+            if !is_read || direct.writes().any(|made| made.value.len() > self.row_bytes_max) {
                 self.reader.put_line_back(length);
                 return false;
             }
@@ -357,10 +368,12 @@ impl CopyIn {
             return Ok(false);
         }
         self.parse()?;
+        self.fields.release();
         for (position, default) in &self.defaults {
             self.values[*position] = sql::expr::constant(default, &self.context)?;
         }
         let writes = layout.insert(&self.values, row_id).map_err(|error| self.located(error, None))?;
+        self.values.fill(Value::Null);
         for write in writes {
             self.loader.push_write(&write, self.reader.line())?;
         }
@@ -379,22 +392,24 @@ impl CopyIn {
             let message = format!("missing data for column \"{name}\"");
             return Err(self.located(Error::new(SqlState::BAD_COPY_FILE_FORMAT, message), None));
         }
+        check_row_bytes(self.string_bytes(), self.row_bytes_max).map_err(|error| self.located(error, None))?;
         for (number, &position) in self.columns.iter().enumerate() {
             let data_type = self.table.columns[position].data_type;
             let value = match self.fields.get(number) {
                 None => Ok(Value::Null),
                 Some(bytes) if self.format == CopyFormat::Binary => binary::decode(bytes, data_type),
-                Some(bytes) => match std::str::from_utf8(bytes) {
-                    Ok(field) => text::parse_with(field, data_type, &self.style),
-                    Err(_) => Err(Error::new(
-                        SqlState::CHARACTER_NOT_IN_REPERTOIRE,
-                        "invalid byte sequence for encoding \"UTF8\"",
-                    )),
-                },
+                Some(bytes) => checked_text(bytes).and_then(|field| text::parse_with(field, data_type, &self.style)),
             };
             self.values[position] = value.map_err(|error| self.located(error, Some(number)))?;
         }
         Ok(())
+    }
+
+    /// Bytes of the fields that are stored as they come: a row that is too long for them alone is refused before it is copied.
+    fn string_bytes(&self) -> usize {
+        let is_string = |position: usize| self.table.columns[position].data_type == DataType::of(TypeKind::Text);
+        let strings = self.columns.iter().enumerate().filter(|(_, position)| is_string(**position));
+        strings.filter_map(|(number, _)| self.fields.get(number)).map(<[u8]>::len).sum()
     }
 
     /// Adds the line to an error, and the field or the row.
@@ -433,7 +448,7 @@ fn at_row(table: &Table, error: Error) -> Error {
 
 /// Bytes of the stream as an error shows them.
 fn shortened(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(2 * CONTEXT_BYTES_MAX)]);
     if text.len() <= CONTEXT_BYTES_MAX {
         return text.into_owned();
     }

@@ -117,7 +117,7 @@ impl Session {
         self.run = match self.scrolled(name, travel).await? {
             Some(batch) => {
                 let tag = format!("FETCH {}", batch.rows);
-                Run::Rows { batches: Kept::of(batch), tag }
+                Run::Rows { batches: Kept::for_client(batch, self.core.shard.scratch().budget())?, tag }
             }
             None => Run::Fetch(Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 }),
         };
@@ -174,6 +174,7 @@ impl Session {
         let (batch, run) = match portal.suspended.take() {
             Some(Run::Query(mut query)) => {
                 let next = self.next_of_query(&mut query).await;
+                let next = next.and_then(|batch| query.check_room(self.core.shard.scratch().budget()).map(|()| batch));
                 if let Some(portal) = self.portals.get_mut(&fetching.cursor) {
                     portal.failed = next.is_err();
                 }

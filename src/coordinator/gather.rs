@@ -2,25 +2,30 @@
 //!
 //! The plan is cut at its exchanges: every `Gather` becomes one fragment per core that holds rows, all of them started at
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
-//! the smallest rows first.
+//! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
+//! rows are run one after the other instead.
 
 use super::{Core, refresh::Reads, session::Session, subplans::Correlated};
 use crate::{
     base::{
         batch::Batch,
         ids::{DatabaseId, PartitionId, TabletId},
-        limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX},
+        limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::Catalog,
     error::{Error, Result},
     shard::{
-        FragmentRequest, FragmentStream, ReadView, Snapshot,
+        FragmentRequest, FragmentStream, ReadView, Shard, Snapshot,
         fragment::try_join_all,
         scratch::{Scratch, ScratchFile},
     },
     sql::{
         self,
-        execute::{Clock, Executor, Measurements, Source, Step, memory::Held, merge::Merge},
+        execute::{
+            Clock, Executor, Measurements, Source, Step,
+            memory::{Budget, Held, too_many_results},
+            merge::Merge,
+        },
         expr::Context,
         plan::{Gather, Node, Targets},
     },
@@ -33,6 +38,9 @@ use std::{
     time::Duration,
 };
 
+/// What a query's operators and fragments take without any rows, about.
+const QUERY_BYTES: usize = 8 << 10;
+
 /// A query that is being run.
 pub struct Query {
     executor: Executor,
@@ -43,6 +51,8 @@ pub struct Query {
     view: ReadView,
     /// Rows that were made but not fetched.
     leftover: Option<Batch>,
+    /// The last batch, which may wait for its client until the next one is asked for.
+    held: Held,
     /// Keeps what the query reads from being collected.
     _snapshot: Option<Rc<Snapshot>>,
     started: bool,
@@ -63,6 +73,11 @@ enum Feed {
     },
     /// In whatever order rows come.
     Streams(Vec<FragmentStream>),
+    /// One fragment at a time; those not started yet, the next one last.
+    Serial {
+        stream: Option<FragmentStream>,
+        later: Vec<(TabletId, FragmentRequest)>,
+    },
     Merge(Merging),
     /// Rows made from the catalog.
     Ready(VecDeque<Batch>),
@@ -90,6 +105,7 @@ impl Query {
         let Place { catalog, database, scratch } = place;
         let watched = clock.is_some();
         let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock)?;
+        let held = scratch.budget().hold_result(0);
         let scratch = scratch.file(context.temporary_bytes_max);
         let mut feeds = Vec::new();
         for source in executor.sources() {
@@ -120,6 +136,7 @@ impl Query {
             context,
             view,
             leftover: None,
+            held,
             _snapshot: snapshot,
             started: false,
             in_background: false,
@@ -136,7 +153,7 @@ impl Query {
                     reads.scans(targets.iter().map(|target| target.tablet), plan, &self.context);
                 }
                 Feed::Subquery(_) => reads.give_up(),
-                Feed::Streams(_) | Feed::Merge(_) | Feed::Ready(_) => {}
+                Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) => {}
             }
         }
     }
@@ -146,6 +163,7 @@ impl Query {
         if let Some(batch) = self.leftover.take() {
             return Ok(Some(batch));
         }
+        self.held.change(0);
         if !std::mem::replace(&mut self.started, true) {
             self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?;
         }
@@ -155,6 +173,8 @@ impl Query {
                     // A plan may need nothing that is waited for: others get their turn, and a cancel request is seen.
                     core.shard.env().yield_if_needed().await;
                     if batch.rows > 0 {
+                        // It is there a second time in the form that it is sent in.
+                        self.held.change(QUERY_BYTES + 2 * batch.bytes());
                         return Ok(Some(batch));
                     }
                 }
@@ -172,7 +192,7 @@ impl Query {
                             let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
                             Some(subquery.values(asked, core, self.deadline).await?)
                         }
-                        feed => feed.next(self.fragments.get_mut(source)).await?,
+                        feed => feed.next(&core.shard, self.fragments.get_mut(source)).await?,
                     };
                     if let Some(began) = began {
                         self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
@@ -182,6 +202,15 @@ impl Query {
                 }
             }
         }
+    }
+
+    /// To be called before a batch goes to a client, which may take any time over it: 53200 if too many results wait.
+    pub(super) fn check_room(&self, budget: &Budget) -> Result<()> {
+        let streams = || self.feeds.iter().flat_map(Feed::streams);
+        if self.held.bytes() > SHORT_BATCH_BYTES && streams().any(FragmentStream::is_crowding) {
+            return Err(too_many_results("Too many queries of this core wait for their clients.".into()));
+        }
+        budget.check_results(self.held.bytes() + streams().map(FragmentStream::held_bytes).sum::<usize>())
     }
 
     /// What every operator did, after the end of a query that is watched.
@@ -211,7 +240,7 @@ impl Query {
     async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
         for feed in self.feeds.iter_mut().skip(sources.start).take(sources.len()) {
             let Feed::Waiting { plan, targets, merge } = feed else { continue };
-            let starting = targets.iter().map(|target| {
+            let requests = targets.iter().map(|target| {
                 let request = FragmentRequest {
                     plan: plan.clone(),
                     context: self.context.clone(),
@@ -222,8 +251,17 @@ impl Query {
                     in_background: self.in_background,
                     time_left: self.deadline.map(|deadline| deadline.saturating_sub(core.shard.env().now())),
                 };
-                Box::pin(core.shard.fragment(target.tablet, request))
+                (target.tablet, request)
             });
+            let is_unbounded = merge.is_none() && self.fragments.is_empty() && !sends_few_rows(plan);
+            if is_unbounded && targets.len() > 1 && core.shard.scratch().budget().has_many_results() {
+                let mut later: Vec<_> = requests.collect();
+                // This core's own rows come first: they need no window.
+                later.sort_by_key(|(tablet, _)| *tablet == core.shard.home());
+                *feed = Feed::Serial { stream: None, later };
+                continue;
+            }
+            let starting = requests.map(|(tablet, request)| Box::pin(core.shard.fragment(tablet, request)));
             let streams = try_join_all(starting.collect()).await?;
             *feed = match merge.take() {
                 Some(keys) if streams.len() > 1 => {
@@ -238,13 +276,36 @@ impl Query {
     }
 }
 
+/// Whether a fragment usually sends much less than it reads.
+fn sends_few_rows(plan: &Node) -> bool {
+    matches!(plan, Node::Aggregate { .. } | Node::TopN { .. } | Node::Limit { .. } | Node::Sample { .. })
+}
+
 impl Feed {
+    /// The fragments that were started.
+    fn streams(&self) -> &[FragmentStream] {
+        match self {
+            Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
+            Feed::Serial { stream, .. } => stream.as_slice(),
+            Feed::Waiting { .. } | Feed::Ready(_) | Feed::Subquery(_) => &[],
+        }
+    }
+
     /// The next rows; notes in `measured` what the fragments did that have ended.
-    async fn next(&mut self, measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
+    async fn next(&mut self, shard: &Shard, measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
         match self {
             Feed::Waiting { .. } | Feed::Subquery(_) => Err(Error::internal("a source was read before it was started")),
             Feed::Ready(batches) => Ok(batches.pop_front()),
-            Feed::Merge(merge) => merge.next(measured).await,
+            Feed::Merge(merge) => merge.next(shard.scratch().budget().batch_bytes(), measured).await,
+            Feed::Serial { stream, later } => loop {
+                if let Some(running) = stream
+                    && let Some(batch) = running.next().await?
+                {
+                    return Ok(Some(batch));
+                }
+                let Some((tablet, request)) = later.pop() else { return Ok(None) };
+                *stream = Some(Box::pin(shard.fragment(tablet, request)).await?);
+            },
             Feed::Streams(streams) => {
                 let batch = FragmentStream::next_of(streams).await?;
                 if batch.is_none() {
@@ -303,9 +364,9 @@ struct Merging {
 }
 
 impl Merging {
-    async fn next(&mut self, mut measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
+    async fn next(&mut self, batch_bytes: usize, mut measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
         loop {
-            match self.merge.next()? {
+            match self.merge.next_within(batch_bytes)? {
                 Step::Batch(batch) => return Ok(Some(batch)),
                 Step::Done => return Ok(None),
                 Step::Spill => return Err(Error::internal("a merge puts nothing aside")),

@@ -18,6 +18,8 @@ pub struct Kept {
     others: VecDeque<Batch>,
     /// Of rows that may be many.
     held: Option<Held>,
+    /// Of rows that count until the client has taken them.
+    _sending: Option<Held>,
 }
 
 impl Kept {
@@ -29,6 +31,14 @@ impl Kept {
     /// A few rows.
     pub fn of(batch: Batch) -> Kept {
         Kept { first: Some(batch).filter(|batch| batch.rows > 0), ..Kept::default() }
+    }
+
+    /// Rows that go to a client next; 53200 if they are long and too many results wait.
+    pub fn for_client(batch: Batch, budget: &Budget) -> Result<Kept> {
+        // They are there a second time in the form that they are sent in.
+        let sending = budget.hold_result(2 * batch.bytes());
+        budget.check_results(sending.bytes())?;
+        Ok(Kept { _sending: Some(sending), ..Kept::of(batch) })
     }
 
     /// Adds rows; 53200 when the core has no memory for them.

@@ -43,6 +43,7 @@ pub(super) struct Loader {
 #[derive(Default)]
 pub(super) struct Flight {
     packs: Cell<usize>,
+    bytes: Cell<usize>,
     failure: RefCell<Option<Error>>,
     answered: Signal,
 }
@@ -88,9 +89,9 @@ fn new_pack() -> Pack {
 }
 
 impl Flight {
-    /// Waits until at most `packs` are unanswered; fails if one has failed.
+    /// Waits until at most `packs` are unanswered, or fewer if long rows have made them large; fails if one has failed.
     async fn at_most(&self, packs: usize) -> Result<()> {
-        while self.packs.get() > packs {
+        while self.packs.get() > packs || self.bytes.get() > 2 * packs * LOAD_PACK_BYTES {
             self.answered.wait().await;
         }
         match self.failure.borrow_mut().take() {
@@ -148,13 +149,15 @@ impl Session {
         let transaction = self.open_transaction();
         transaction.writers.insert(shard);
         let (id, statement) = (transaction.id, transaction.statement);
-        let tables = loader.tables.clone();
+        let (tables, bytes) = (loader.tables.clone(), writes.bytes());
         let request = Request::Load { transaction: id, snapshot, statement, writes, tables, step, patience };
         let (core, flight) = (self.core.clone(), loader.flight.clone());
         flight.packs.set(flight.packs.get() + 1);
+        flight.bytes.set(flight.bytes.get() + bytes);
         let sending = async move {
             let answer = core.shard.call(shard, request).await;
             flight.packs.set(flight.packs.get() - 1);
+            flight.bytes.set(flight.bytes.get() - bytes);
             if let Err(error) = answer {
                 flight.failure.borrow_mut().get_or_insert(error);
             }

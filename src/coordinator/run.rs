@@ -110,7 +110,7 @@ impl Session {
             Body::PointRead(read) => {
                 let batch = self.point_read(read, &context).await?;
                 let tag = if batch.rows == 0 { "SELECT 0" } else { "SELECT 1" };
-                Run::Rows { batches: Kept::of(batch), tag: tag.into() }
+                Run::Rows { batches: Kept::for_client(batch, self.core.shard.scratch().budget())?, tag: tag.into() }
             }
             Body::Query(node) => Run::Query(self.evaluate(|session| session.query(node, context).map(Box::new)).await?),
             _ => return Err(Error::internal("not a read")),
@@ -244,6 +244,7 @@ impl Session {
                     self.complete(tag).await
                 }
                 Some(batch) => {
+                    query.check_room(self.core.shard.scratch().budget())?;
                     let (first, rest) = split(batch, left);
                     query.put_back(rest);
                     self.run = Run::Query(query);

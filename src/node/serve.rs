@@ -9,7 +9,7 @@ use super::{
     ports,
 };
 use crate::{
-    base::{ids::ShardId, sqlstate::SqlState},
+    base::{ids::ShardId, limits, sqlstate::SqlState},
     catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
     config::NodeConfig,
     coordinator::{Coordinator, Metrics},
@@ -158,6 +158,7 @@ pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
     let transactions = txn::Options {
         buffer_bytes_max: txn::Options::default().buffer_bytes_max.min(buffers_bytes_max / 4),
         buffers_bytes_max,
+        row_bytes_max: limits::ROW_BYTES_MAX.min(config.memory_bytes as usize / limits::ROW_MEMORY_SHARE),
         // While one is filled another is written out, in a memtable's place.
         load_bytes_max: lsm.memtable_bytes.min(buffers_bytes_max),
         ..txn::Options::default()

@@ -11,7 +11,7 @@ use crate::{
         limits,
         sqlstate::SqlState,
         time::Timestamp,
-        write::{Write, WriteKind},
+        write::{Write, WriteKind, check_key_bytes, check_row_bytes},
     },
     catalog::{KEY_VALUE_KEYSPACE, KEY_VALUE_STORAGE},
     error::{Error, Result},
@@ -54,19 +54,12 @@ impl UserKey {
 
 /// A new value, if it is not too long.
 fn checked(value: Option<&[u8]>) -> Result<Option<&[u8]>> {
-    if value.is_some_and(|value| value.len() > limits::ROW_BYTES_MAX) {
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "value is too long")
-            .with_detail(format!("The maximum is {} bytes.", limits::ROW_BYTES_MAX)));
-    }
+    check_row_bytes(value.map_or(0, <[u8]>::len), limits::ROW_BYTES_MAX)?;
     Ok(value)
 }
 
 fn check_length(key: &[u8]) -> Result<()> {
-    if key.len() > limits::KEY_BYTES_MAX - PREFIX_BYTES {
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, format!("key has {} bytes", key.len()))
-            .with_detail(format!("The maximum is {} bytes.", limits::KEY_BYTES_MAX - PREFIX_BYTES)));
-    }
-    Ok(())
+    check_key_bytes(key.len(), limits::KEY_BYTES_MAX - PREFIX_BYTES)
 }
 
 /// The user keys of a partition from `from` to `to`, which is not among them, or to its end.
@@ -89,6 +82,11 @@ impl Shard {
         let catalog = self.catalog();
         let partitions = catalog.keyspace(KEY_VALUE_KEYSPACE).map_or(1, |keyspace| keyspace.partitions.len());
         key::partition_of(key, partitions as u16)
+    }
+
+    /// The longest row or value that this node stores.
+    pub(crate) fn row_bytes_max(&self) -> usize {
+        self.0.transactions.row_bytes_max()
     }
 
     /// Whether this core owns a key of the namespace.

@@ -27,6 +27,7 @@ impl Shard {
         for (class, backlog) in [(TaskClass::Flush, backlog.flush), (TaskClass::Compaction, backlog.compaction)] {
             self.0.env.set_shares(class, shares(class, backlog));
         }
+        self.scratch().scans().tick();
         // Replicas let go of the log by themselves.
         if self.0.replicas.is_none() && self.0.log.wants_release() {
             self.0.transactions.lsm().write_out();

@@ -10,11 +10,13 @@
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
-        key, row,
+        key,
+        limits::ROW_BYTES_MAX,
+        row,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
-        write::{Write, WriteKind},
+        write::{Write, WriteKind, check_row_bytes},
     },
     catalog::{Catalog, Index, Keyspace, Table},
     error::{Error, Result},
@@ -43,7 +45,7 @@ impl<'a> Layout<'a> {
         let key = self.row_key(values, row_id)?;
         let mut writes = Vec::with_capacity(1 + self.table.indexes.len());
         self.index_entries(&key, values, |entry, value| writes.push(Write { key: entry, kind: value }))?;
-        writes.insert(0, Write { key, kind: WriteKind::Insert(self.encode(values)) });
+        writes.insert(0, Write { key, kind: WriteKind::Insert(self.encode_checked(values)?) });
         Ok(writes)
     }
 
@@ -65,7 +67,7 @@ impl<'a> Layout<'a> {
             writes.extend(self.insert(new, 0)?);
             return Ok(merge_same_key(writes));
         }
-        let mut writes = vec![Write { key: key.to_vec(), kind: WriteKind::Put(self.encode(new)) }];
+        let mut writes = vec![Write { key: key.to_vec(), kind: WriteKind::Put(self.encode_checked(new)?) }];
         for index in &self.table.indexes {
             let unchanged = index.columns.iter().all(|part| {
                 let position = usize::from(part.column.0);
@@ -104,6 +106,15 @@ impl<'a> Layout<'a> {
     /// The stored form of a row.
     pub fn encode(&self, values: &[Value]) -> Vec<u8> {
         row::encode(self.table.version, values, &self.types)
+    }
+
+    /// The same for a row that is to be written. The tablet checks its size again, but a longer one may not even get there.
+    fn encode_checked(&self, values: &[Value]) -> Result<Vec<u8>> {
+        // Long strings are refused before they are copied.
+        check_row_bytes(row::string_bytes(values), ROW_BYTES_MAX)?;
+        let row = self.encode(values);
+        check_row_bytes(row.len(), ROW_BYTES_MAX)?;
+        Ok(row)
     }
 
     /// One entry per index for a row that lies at `row_key`.

@@ -18,6 +18,7 @@ use super::{
 use crate::{
     base::{
         ids::{StorageId, TransactionId},
+        limits::ROW_BYTES_MAX,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -55,11 +56,13 @@ impl Transactions {
         mut writes: Vec<Write>,
         tables: &[TableUse],
     ) -> Result<Whole, Failure> {
+        writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
         self.admit_snapshot(snapshot)?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
-        if writes.len() > SHORT_COMMIT_WRITES_MAX || has_duplicates(&writes) {
+        let fits_one_record = writes.iter().filter_map(Write::value).map(<[u8]>::len).sum::<usize>() <= ROW_BYTES_MAX;
+        if writes.len() > SHORT_COMMIT_WRITES_MAX || !fits_one_record || has_duplicates(&writes) {
             let is_kept_off = self.is_locked(snapshot, &writes) || self.is_closed(snapshot, &writes)?;
             if is_kept_off || self.check_tables(None, tables)?.is_some() {
                 return Ok(Whole::Locked(writes));

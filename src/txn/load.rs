@@ -147,6 +147,9 @@ impl Transactions {
     /// Takes writes of different keys that a statement makes in bulk. All packs are answered before another step than `More`
     /// comes. The statement is one that [`Transactions::begin`] made known.
     pub async fn load(&self, writer: &Writer, pack: Pack, tables: &[TableUse], step: LoadStep) -> Result<(), Failure> {
+        for entry in pack.iter() {
+            self.check_size(entry.key, entry.value).map_err(|failure| failure.of_row(entry.row))?;
+        }
         if self.0.journal.is_replicated() {
             // What goes past the journal goes past the replicas.
             self.admit(writer, tables).await?;

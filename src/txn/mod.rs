@@ -147,6 +147,8 @@ pub struct Options {
     pub buffer_bytes_max: usize,
     /// Buffered writes of all transactions of the core; beyond it whoever writes next is spilled early.
     pub buffers_bytes_max: usize,
+    /// The longest row or value that is written.
+    pub row_bytes_max: usize,
     /// What a statement loads in bulk becomes ordinary writes if it is no more than this, in bytes.
     pub load_bytes_min: usize,
     /// What is loaded in bulk goes into the tree when it is more than this, in bytes.
@@ -171,6 +173,7 @@ impl Default for Options {
         Options {
             buffer_bytes_max: limits::TRANSACTION_BUFFER_BYTES_MAX,
             buffers_bytes_max: 64 * limits::TRANSACTION_BUFFER_BYTES_MAX,
+            row_bytes_max: limits::ROW_BYTES_MAX,
             load_bytes_min: limits::TRANSACTION_BUFFER_BYTES_MAX / 2,
             load_bytes_max: 16 * limits::TRANSACTION_BUFFER_BYTES_MAX,
             idle_max: Duration::from_secs(24 * 3600),
@@ -327,6 +330,9 @@ impl Transactions {
         self.0.journal.write_out();
         self.0.retained.move_horizon();
         self.forget_provisional();
+        // The record buffer would otherwise stay as large as the longest row ever written.
+        self.0.record.borrow_mut().clear();
+        self.0.record.borrow_mut().shrink_to(2 * limits::TRANSACTION_BUFFER_BYTES_MAX);
         let now = self.0.env.now();
         let idle = self.0.state.borrow().idle_since(now.saturating_sub(self.0.options.idle_max));
         for transaction in idle {

@@ -7,7 +7,7 @@ use crate::{
 };
 
 /// Values of so many bytes end an answer that could have more.
-const ANSWER_BYTES: usize = 8 << 20;
+const ANSWER_BYTES: usize = 1 << 20;
 
 /// What a key holds, as far as a look without waiting can tell.
 pub enum Look<R> {

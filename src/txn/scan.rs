@@ -204,6 +204,26 @@ impl Scan {
         }
     }
 
+    /// Bytes of blocks and own writes that it keeps in memory.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let own = |overlay: &Overlay| {
+            let next = overlay.next.as_ref().and_then(|(_, value)| value.as_ref());
+            overlay.current.1.len() + next.map_or(0, Vec::len)
+        };
+        self.cursor.held_bytes() + self.overlay.as_ref().map_or(0, own)
+    }
+
+    /// Ends a scan that stands on an entry (so not right after `drain`); gives the range that is left, with that entry or
+    /// without.
+    pub(crate) fn into_rest(self, with_current: bool) -> Range {
+        let key = self.key().to_vec();
+        let from = if with_current { Bound::Included(key) } else { Bound::Excluded(key) };
+        match self.direction {
+            Direction::Forward => (from, self.range.1),
+            Direction::Backward => (self.range.0, from),
+        }
+    }
+
     /// Moves on over the own write; true if it is a live entry, which is now the current one.
     fn take_own(&mut self) -> bool {
         let Some(overlay) = &mut self.overlay else { return false };

@@ -20,9 +20,10 @@ use crate::{
     base::{
         hash::HashSet,
         ids::TransactionId,
+        limits::KEY_BYTES_MAX,
         pack::Pack,
         time::Timestamp,
-        write::{Write, WriteKind},
+        write::{Write, WriteKind, check_key_bytes, check_row_bytes},
     },
     storage::lsm::{Newest, Resolution},
 };
@@ -122,6 +123,7 @@ impl Transactions {
 
     /// Buffers writes of an open transaction that [`Transactions::begin`] made known.
     pub async fn write(&self, writer: &Writer, writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
+        writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
@@ -377,6 +379,17 @@ impl Transactions {
         // Under pressure from all together, small ones are left alone: spilling them frees little.
         bytes > options.buffer_bytes_max
             || (state.buffered_bytes > options.buffers_bytes_max && bytes > options.buffer_bytes_max / 16)
+    }
+
+    pub(crate) fn row_bytes_max(&self) -> usize {
+        self.0.options.row_bytes_max
+    }
+
+    /// Every new write passes here before it is buffered or logged, whoever made it. Rows that were acknowledged before (in
+    /// recovery, on followers, in a partition that moves) do not.
+    pub(super) fn check_size(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
+        check_key_bytes(key.len(), KEY_BYTES_MAX)?;
+        Ok(check_row_bytes(value.map_or(0, <[u8]>::len), self.row_bytes_max())?)
     }
 
     /// While memtables cannot be written out (the disk is full) nothing more is taken in, so that memory stays bounded.

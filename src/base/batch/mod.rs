@@ -6,11 +6,13 @@
 mod codec;
 mod column;
 mod interleave;
+mod size;
 mod strings;
 
 pub use column::selected;
 pub(crate) use column::value_bytes;
 pub use interleave::Pick;
+pub(crate) use size::rows_within;
 
 use super::types::DataType;
 use super::value::Value;

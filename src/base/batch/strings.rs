@@ -45,12 +45,6 @@ impl Strings {
         std::str::from_utf8(self.get_bytes(row)).unwrap_or("")
     }
 
-    /// Bytes of the longest string.
-    pub fn longest(&self) -> usize {
-        let starts = std::iter::once(0).chain(self.ends.iter().copied());
-        self.ends.iter().zip(starts).map(|(end, start)| (end - start) as usize).max().unwrap_or(0)
-    }
-
     /// All strings, in order.
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         (0..self.len()).map(|row| self.get(row))

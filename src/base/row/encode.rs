@@ -11,12 +11,23 @@ use crate::base::value::{Array, Value};
 
 /// A row of a table: its schema version and one value for each column place.
 pub fn encode(version: u32, values: &[Value], types: &[DataType]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(8 + values.len() * 8);
+    // Enough for most rows: growing behind a long string would copy it.
+    let mut out = Vec::with_capacity(8 + values.len() * 10 + string_bytes(values));
     let mut encoder = RowEncoder::new(version, values.len(), &mut out);
     for (position, value) in values.iter().enumerate() {
         encoder.push(value, types.get(position).copied());
     }
     out
+}
+
+/// Bytes of the text and bytea values of a row, which its stored form has at least.
+pub(crate) fn string_bytes(values: &[Value]) -> usize {
+    let bytes = |value: &Value| match value {
+        Value::Text(text) => text.len(),
+        Value::Bytea(bytes) => bytes.len(),
+        _ => 0,
+    };
+    values.iter().map(bytes).sum()
 }
 
 /// A row of a batch, added to `out`, without a [`Value`] for the common types.

@@ -25,6 +25,7 @@ mod marker;
 
 pub use columns::{decode_columns, decode_rows};
 pub use decode::RowReader;
+pub(crate) use encode::string_bytes;
 pub use encode::{RowEncoder, encode, encode_batch_row};
 
 #[cfg(test)]

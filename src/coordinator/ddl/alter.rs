@@ -7,7 +7,9 @@
 use super::{relation_exists, table::plain_part};
 use crate::{
     base::{
+        batch::value_bytes,
         ids::{ColumnId, IndexId, TableId},
+        limits::MISSING_VALUE_BYTES_MAX,
         sqlstate::SqlState,
         value::Value,
     },
@@ -71,6 +73,13 @@ impl Session {
                 self.evaluate(|session| sql::expr::constant(default, &session.context(Vec::new()))).await?
             }
         };
+        if value_bytes(&missing) > MISSING_VALUE_BYTES_MAX {
+            // Rows may become too long with it, which only writing them shows.
+            changed.storage = self.new_storage()?;
+            let changed = self.replace_table(changed)?;
+            let value = sql::expr::Expr::Literal { value: missing, data_type: column.data_type };
+            return self.rewrite(table, &changed, Some(&value)).await;
+        }
         if column.not_null && matches!(missing, Value::Null) && !self.is_empty(table).await? {
             return Err(contains_nulls(table, &column.name));
         }

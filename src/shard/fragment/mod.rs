@@ -7,19 +7,23 @@ mod brought;
 mod covered;
 mod driver;
 mod join;
-mod lanes;
 mod modify;
+mod position;
+mod producer;
 mod ranges;
 mod reread;
 mod row;
+mod scans;
 mod source;
 mod stream;
 #[cfg(test)]
 pub(super) mod tests;
 
 pub use join::{join_all, try_join_all};
+pub(super) use producer::Producers;
+pub(super) use scans::Scans;
 pub use stream::FragmentStream;
-pub(super) use stream::{Next, Producers, Stream};
+pub(super) use stream::{Next, Stream};
 
 use super::{ReadView, TableUse};
 use crate::{

@@ -5,15 +5,16 @@
 
 use super::{
     covered::Covered,
-    lanes::Lanes,
-    ranges::{Range, is_point, primary_key_of_entry, ranges},
+    position::Position,
+    ranges::{is_point, primary_key_of_entry, ranges},
+    scans::Parked,
 };
 use crate::{
     base::{
-        batch::{Batch, Column},
+        batch::{Batch, Column, value_bytes},
         ids::{IndexId, PartitionId, TabletId},
         key,
-        limits::{BATCH_BYTES, BATCH_ROWS},
+        limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
         row,
         time::Timestamp,
         types::{DataType, TypeKind},
@@ -23,29 +24,45 @@ use crate::{
     error::{Error, Result},
     shard::{ReadView, tablet::Tablet},
     sql::{expr::Context, plan},
-    storage::lsm::Direction,
-    txn::{Scan, Step},
 };
 use std::{ops::Bound, sync::Arc};
 
 /// Rows between two looks at the clock.
 const ROWS_BETWEEN_YIELDS: usize = 32;
 
-/// Each batch may have so many times the rows of the one before: who wants few rows gets few, and who wants all is soon
-/// given full batches.
+/// Each batch may have so many times the rows and bytes of the one before: a reader that wants few rows gets few, and one that
+/// wants all is soon given full batches.
 const BATCH_GROWTH: usize = 4;
 
 /// Rows of a first batch at most: how long they are is not known yet.
 const FIRST_ROWS_MAX: usize = 256;
 
-/// How many rows the next batch may have after one that could have so many: more, unless they are long.
-fn rows_next(rows: usize, batch: &Batch) -> usize {
-    let row_bytes = batch.bytes() / batch.rows.max(1);
-    let most = BATCH_BYTES.checked_div(row_bytes).unwrap_or(BATCH_ROWS);
-    (rows * BATCH_GROWTH).min(most).clamp(1, BATCH_ROWS)
+/// Rows that may gain more than this from the defaults of added columns are decoded one by one.
+const DRAINED_MISSING_BYTES_MAX: usize = 512;
+
+/// Tells when a batch is full without measuring it after each row.
+struct Gauge {
+    rows_max: usize,
+    bytes_max: usize,
+    /// What the batch was last measured to hold, and the stored bytes of the rows since.
+    estimate: usize,
 }
 
-/// A scan under way.
+impl Gauge {
+    fn is_full(&mut self, batch: &Batch) -> bool {
+        if batch.rows >= self.rows_max {
+            return true;
+        }
+        if self.estimate < self.bytes_max {
+            return false;
+        }
+        // Less than is stored if only some columns are read.
+        self.estimate = batch.bytes();
+        self.estimate >= self.bytes_max / 4 * 3
+    }
+}
+
+/// A running scan.
 pub struct Source {
     tablet: Tablet,
     plan: plan::Scan,
@@ -53,19 +70,23 @@ pub struct Source {
     view: ReadView,
     /// What the ranges are made from, until they are.
     unevaluated: Option<(Vec<PartitionId>, Arc<Context>)>,
-    /// Ranges not begun, last one first.
-    ranges: Vec<Range>,
-    scan: Option<Scan>,
-    /// The only range begins with the only key there is to read.
+    position: Position,
+    /// Instead of `position` between two batches, if that has open cursors.
+    parked: Option<Parked>,
+    /// Whether the bounds give a whole key, which is in `point` until it is read.
     is_point: bool,
-    /// Instead of the two above, where the order of the keys is kept over all partitions.
-    lanes: Option<Lanes>,
+    point: Option<Vec<u8>>,
     /// Where in an entry of the index the columns put out are, if rows are not read at all.
     covered: Option<Covered>,
-    /// Rows that the next batch may have.
+    /// Keys of rows that index entries point to and that are not read yet.
+    row_keys: Vec<(TabletId, Vec<u8>)>,
+    /// Rows and bytes that the next batch may have.
     batch_rows: usize,
+    batch_bytes: usize,
     /// Type of each column put out, and its value in rows that are older than the column.
     wanted: Vec<(DataType, Value)>,
+    /// Bytes of these values, which a row may have in a batch beyond what is stored.
+    missing_bytes: usize,
     /// How many rows the next batch is likely to have.
     expected_rows: usize,
 }
@@ -82,25 +103,24 @@ impl Source {
         let catalog = tablet.shard.catalog();
         let keyspace = catalog.keyspace(plan.table.keyspace).cloned();
         let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
-        let covered = if plan.covered { Some(Covered::new(&plan)?) } else { None };
-        let batch_rows = plan.first_rows.clamp(1, FIRST_ROWS_MAX);
         let wanted = wanted(&plan)?;
-        let is_point = !plan.ordered && is_point(&plan)?;
-        let scan = None;
         Ok(Source {
             tablet,
-            plan,
             keyspace,
             view,
             unevaluated: Some((partitions.to_vec(), context.clone())),
-            ranges: Vec::new(),
-            scan,
-            is_point,
-            lanes: None,
-            covered,
-            batch_rows,
+            position: Position::default(),
+            parked: None,
+            is_point: !plan.ordered && is_point(&plan)?,
+            point: None,
+            covered: if plan.covered { Some(Covered::new(&plan)?) } else { None },
+            row_keys: Vec::new(),
+            batch_rows: plan.first_rows.clamp(1, FIRST_ROWS_MAX),
+            batch_bytes: SHORT_BATCH_BYTES,
+            missing_bytes: wanted.iter().map(|(_, value)| value_bytes(value) - size_of::<Value>()).sum(),
             wanted,
             expected_rows: 0,
+            plan,
         })
     }
 
@@ -108,19 +128,19 @@ impl Source {
     pub async fn evaluate_bounds(&mut self) -> Result<()> {
         let Some((partitions, context)) = &self.unevaluated else { return Ok(()) };
         let evaluate = || ranges(&self.plan, &self.keyspace, partitions, context);
-        let mut ranges = self.tablet.shard.env().run_preemptible(evaluate).await?;
-        self.lanes = self.plan.ordered.then(|| Lanes::new(std::mem::take(&mut ranges), self.plan.reverse));
-        ranges.reverse();
-        (self.ranges, self.unevaluated) = (ranges, None);
+        let ranges = self.tablet.shard.env().run_preemptible(evaluate).await?;
+        self.unevaluated = None;
+        if !self.is_point {
+            self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
+        } else if let Some((Bound::Included(key), _)) = ranges.into_iter().next() {
+            self.point = Some(key);
+        }
         Ok(())
     }
 
     /// The only key that will be read, if the evaluated bounds give one.
     pub fn only_key(&self) -> Option<&[u8]> {
-        match (self.is_point, &self.ranges[..]) {
-            (true, [(Bound::Included(key), _)]) => Some(key),
-            _ => None,
-        }
+        self.point.as_deref()
     }
 
     /// Reads at another snapshot. Before the first read.
@@ -131,59 +151,64 @@ impl Source {
     /// The next rows within the bounds; `None` at the end. (The executor applies the filter.)
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
-        let mut batch = self.empty();
-        match self.plan.index {
-            _ if self.is_point => self.read_row(&mut batch).await?,
-            IndexId::PRIMARY => self.read_rows(&mut batch).await?,
-            _ if self.covered.is_some() => self.read_entries(&mut batch).await?,
-            _ => self.read_through_index(&mut batch).await?,
+        if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
+            self.position = position;
         }
-        if batch.rows >= BATCH_ROWS {
-            self.expected_rows = BATCH_ROWS + ROWS_BETWEEN_YIELDS;
-        }
-        self.batch_rows = rows_next(self.batch_rows, &batch);
+        let budget = self.tablet.shard.scratch().budget();
+        let bytes_max = self.batch_bytes.min(budget.batch_bytes());
+        let _reserved = budget.hold_result(bytes_max);
+        let mut gauge = Gauge { rows_max: self.batch_rows, bytes_max, estimate: 0 };
+        let mut batch = empty(&self.plan, &self.wanted, self.expected_rows);
+        let read = match self.plan.index {
+            _ if self.is_point => self.read_row(&mut batch).await,
+            IndexId::PRIMARY => self.read_rows(&mut batch, &mut gauge).await,
+            _ if self.covered.is_some() => self.read_entries(&mut batch, &mut gauge).await,
+            _ => self.read_through_index(&mut batch).await,
+        };
+        self.position.release_permit();
+        read?;
+        self.park();
+        self.size_next_batch(&batch, bytes_max * BATCH_GROWTH);
         Ok((batch.rows > 0).then_some(batch))
     }
 
-    fn empty(&self) -> Batch {
-        empty(&self.plan, &self.wanted, self.expected_rows)
+    fn park(&mut self) {
+        if self.position.held_bytes() > 0 {
+            self.parked = Some(self.tablet.shard.scratch().scans().park(std::mem::take(&mut self.position)));
+        }
     }
 
-    /// Goes to the next entry of any range; false at the end of all.
-    async fn advance(&mut self) -> Result<bool> {
-        if let Some(lanes) = &mut self.lanes {
-            return lanes.advance(&self.tablet, self.view).await;
-        }
-        loop {
-            if self.scan.is_none() {
-                let Some(range) = self.ranges.pop() else { return Ok(false) };
-                let direction = if self.plan.reverse { Direction::Backward } else { Direction::Forward };
-                self.scan = Some(self.tablet.transactions.scan(self.view, range, direction).await);
-            }
-            let Some(scan) = &mut self.scan else { continue };
-            match scan.try_next().map_err(|failure| self.tablet.error(failure))? {
-                Step::Entry => return Ok(true),
-                Step::Load => scan.load().await.map_err(|failure| self.tablet.error(failure))?,
-                Step::End => self.scan = None,
-            }
-        }
+    /// More rows than this batch could have, unless they are long.
+    fn size_next_batch(&mut self, batch: &Batch, bytes: usize) {
+        self.batch_bytes = bytes.min(self.tablet.shard.scratch().budget().batch_bytes());
+        let most = self.batch_bytes.checked_div(batch.bytes() / batch.rows.max(1)).unwrap_or(BATCH_ROWS);
+        self.batch_rows = (batch.rows * BATCH_GROWTH).min(most).clamp(1, BATCH_ROWS);
+        self.expected_rows = if batch.rows >= BATCH_ROWS { self.batch_rows + ROWS_BETWEEN_YIELDS } else { 0 };
     }
 
     /// Reads the only row, if there is one.
     async fn read_row(&mut self, batch: &mut Batch) -> Result<()> {
-        let Some((Bound::Included(key), _)) = self.ranges.pop() else { return Ok(()) };
+        let Some(key) = self.point.take() else { return Ok(()) };
         let (plan, wanted) = (&self.plan, &self.wanted);
         let read = |row: &[u8]| push_row(batch, plan, wanted, &key, row);
         let read = self.tablet.transactions.get_with(&self.view, &key, read).await;
         read.map_err(|failure| self.tablet.error(failure))?.unwrap_or(Ok(()))
     }
 
-    /// Fills a batch with rows in key order; one that is not full is the last. (A full one may have a few rows more.)
-    async fn read_rows(&mut self, batch: &mut Batch) -> Result<()> {
+    /// Fills a batch with rows in key order; it may get a few more than it should. The last one is not drained, so that the
+    /// position stands on it.
+    async fn read_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         let mut looked_at = 0;
-        while batch.rows < self.batch_rows && self.advance().await? {
-            self.take_rows(batch)?;
-            if batch.rows - looked_at >= ROWS_BETWEEN_YIELDS {
+        while self.position.advance(&self.tablet, self.view).await? {
+            let Some(scan) = self.position.current() else { break };
+            push_row(batch, &self.plan, &self.wanted, scan.key(), scan.value())?;
+            gauge.estimate += scan.key().len() + scan.value().len() + self.missing_bytes;
+            let is_long = scan.value().len() > SHORT_BATCH_BYTES;
+            if gauge.is_full(batch) {
+                break;
+            }
+            self.drain_rows(batch, gauge)?;
+            if is_long || batch.rows - looked_at >= ROWS_BETWEEN_YIELDS {
                 looked_at = batch.rows;
                 self.tablet.shard.env().yield_if_needed().await;
             }
@@ -191,56 +216,46 @@ impl Source {
         Ok(())
     }
 
-    /// Takes the row that the scan stands on, and those behind it that can be had without looking at them one by one.
-    fn take_rows(&mut self, batch: &mut Batch) -> Result<()> {
-        let Some(scan) = self.current() else { return Ok(()) };
-        push_row(batch, &self.plan, &self.wanted, scan.key(), scan.value())?;
-        let Some(scan) = self.scan.as_mut().filter(|_| !self.plan.with_key) else { return Ok(()) };
+    /// Takes the rows behind the current one that can be had without looking at them one by one.
+    fn drain_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
+        let room = gauge.rows_max.saturating_sub(batch.rows + 1);
+        let may_drain = room > 0 && !self.plan.with_key && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX;
+        let Some(scan) = self.position.only_scan().filter(|_| may_drain) else { return Ok(()) };
         let mut rows = Vec::new();
-        let drained = scan.drain(self.batch_rows.saturating_sub(batch.rows), &mut rows);
-        drained.map_err(|failure| self.tablet.error(failure))?;
+        scan.drain(room, &mut rows).map_err(|failure| self.tablet.error(failure))?;
         batch.rows += rows.len();
+        gauge.estimate += rows.iter().map(|row| row.len() + self.missing_bytes).sum::<usize>();
         row::decode_rows(&rows, &self.plan.columns, &self.wanted, &mut batch.columns)
     }
 
-    /// The scan that stands on the current entry.
-    fn current(&self) -> Option<&Scan> {
-        match &self.lanes {
-            Some(lanes) => lanes.current(),
-            None => self.scan.as_ref(),
-        }
-    }
-
-    /// Fills a batch from the entries of an index alone; one that is not full is the last.
-    async fn read_entries(&mut self, batch: &mut Batch) -> Result<()> {
-        for number in 0..self.batch_rows {
-            if !self.advance().await? {
-                break;
-            }
-            let (Some(scan), Some(covered)) = (self.current(), &self.covered) else { break };
+    /// Fills a batch from the entries of an index alone.
+    async fn read_entries(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
+        while !gauge.is_full(batch) && self.position.advance(&self.tablet, self.view).await? {
+            let (Some(scan), Some(covered)) = (self.position.current(), &self.covered) else { break };
             covered.push(scan.key(), batch)?;
-            if number % ROWS_BETWEEN_YIELDS == 0 {
+            gauge.estimate += scan.key().len();
+            if batch.rows % ROWS_BETWEEN_YIELDS == 1 {
                 self.tablet.shard.env().yield_if_needed().await;
             }
         }
         Ok(())
     }
 
-    /// Fills a batch with the rows that index entries point to; one that is not full is the last.
+    /// Fills a batch with the rows that index entries point to, as many as one answer of each tablet brings.
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
-        let mut keys: Vec<(TabletId, Vec<u8>)> = Vec::new();
-        while keys.len() < self.batch_rows {
-            if !self.advance().await? {
-                break;
-            }
-            let Some(scan) = self.current() else { break };
-            keys.push(self.row_key(scan.key(), scan.value())?);
-            if keys.len().is_multiple_of(ROWS_BETWEEN_YIELDS) {
+        let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
+        while self.row_keys.len() < rows_max && self.position.advance(&self.tablet, self.view).await? {
+            let Some(scan) = self.position.current() else { break };
+            let row_key = self.row_key(scan.key(), scan.value())?;
+            self.row_keys.push(row_key);
+            if self.row_keys.len().is_multiple_of(ROWS_BETWEEN_YIELDS) {
                 self.tablet.shard.env().yield_if_needed().await;
             }
         }
-        let (rows, _held) = self.tablet.shard.get_many(self.view, &keys).await?;
-        for ((_, key), row) in keys.iter().zip(rows) {
+        self.position.release_permit();
+        let keys = &self.row_keys[..self.row_keys.len().min(rows_max)];
+        let rows = self.tablet.shard.get_first(self.view, keys).await?;
+        for ((_, key), row) in self.row_keys.drain(..rows.len()).zip(rows) {
             // Entry and row are written by the same transaction, so one snapshot sees both or none.
             let Some(row) = row else {
                 return Err(Error::corrupt(format!(
@@ -248,7 +263,7 @@ impl Source {
                     self.plan.index, self.plan.table.name
                 )));
             };
-            push_row(batch, &self.plan, &self.wanted, key, &row)?;
+            push_row(batch, &self.plan, &self.wanted, &key, &row)?;
         }
         Ok(())
     }

@@ -3,16 +3,18 @@
 //! A fragment that only reads, and loses its leader before it has given anything, is run once more with the next one. An aggregate
 //! gives nothing until its end, and leaders move also when all is well.
 
-use super::{FragmentRequest, Summary, driver::Driver};
+use super::{FragmentRequest, Summary, driver::Driver, producer};
 use crate::{
     base::{
         batch::Batch,
-        hash::HashMap,
         ids::{ShardId, TabletId},
-        limits::{FRAGMENT_BATCHES_MAX, FRAGMENTS_PER_PEER_MAX, STATEMENT_FRAGMENTS_PER_PEER_MAX},
+        limits::{
+            FRAGMENT_BATCHES_MAX, FRAGMENT_WINDOW_BYTES, FRAGMENTS_PER_PEER_MAX, STATEMENT_FRAGMENTS_PER_PEER_MAX,
+            WAITING_FRAGMENTS_PER_PEER_MAX,
+        },
     },
-    env::{TaskClass, queue::TrySendError, signal::Signal},
-    error::{Effect, Error, Result},
+    env::{TaskClass, queue::TrySendError},
+    error::{Error, Result},
     shard::{
         Shard,
         call::{Peer, stopping},
@@ -24,11 +26,9 @@ use crate::{
     sql::{self, execute::memory::Held},
 };
 use std::{
-    cell::Cell,
     collections::VecDeque,
     future::poll_fn,
     mem,
-    rc::Rc,
     sync::Arc,
     task::{Context, Poll, Waker},
     time::Duration,
@@ -80,6 +80,7 @@ struct Remote {
     serial: u64,
     /// Batches taken for which no credit was given yet.
     taken: usize,
+    taken_bytes: usize,
     ended: bool,
 }
 
@@ -179,7 +180,7 @@ impl Shard {
         let peer = self.peer(target)?;
         let number = peer
             .streams
-            .take_within(Stream { held: Some(self.scratch().budget().hold(0)), ..Stream::default() }, max)
+            .take_within(Stream { held: Some(self.scratch().budget().hold_result(0)), ..Stream::default() }, max)
             .await;
         count(&self.0.next_serial, 1);
         let serial = self.0.next_serial.get();
@@ -188,7 +189,7 @@ impl Shard {
         let ask = peer.packed(ask, || self.catalog())?;
         peer.requests.send(ask).await.map_err(|_| stopping())?;
         unsent.number = None;
-        let remote = Remote { shard: self.clone(), target, number, serial, taken: 0, ended: false };
+        let remote = Remote { shard: self.clone(), target, number, serial, taken: 0, taken_bytes: 0, ended: false };
         Ok(FragmentStream::new(Source::Remote(remote), context))
     }
 
@@ -202,20 +203,7 @@ impl Shard {
         request: FragmentRequest,
     ) {
         count(&self.0.fragments, 1);
-        let producer = self.0.producers.borrow_mut().start(from, serial);
-        let class = if request.in_background { TaskClass::Background } else { TaskClass::Query };
-        let mut end = End { shard: self.clone(), from, number, serial, result: None };
-        // Made here, so that a transaction it writes for is known before anything that is sent later arrives.
-        let driver = self.tablet(tablet).and_then(|tablet| Driver::new(tablet, request));
-        let work = async move {
-            let shard = end.shard.clone();
-            end.result = Some(match driver {
-                Ok(driver) => drive(&shard, driver, from, number, &producer).await,
-                Err(error) => Err(error),
-            });
-            drop(end);
-        };
-        self.0.env.spawn(class, work).detach();
+        producer::start(self, from, number, serial, tablet, request);
     }
 }
 
@@ -350,6 +338,28 @@ impl FragmentStream {
         peer.streams.with(remote.number, |stream| !stream.batches.is_empty() || stream.end.is_some()).unwrap_or(true)
     }
 
+    /// Bytes that are counted on this core for batches that the reader has not taken yet.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let held = |stream: &mut Stream| stream.held.as_ref().map(Held::bytes);
+        match &self.source {
+            Source::Distant(distant) => distant.held_bytes(),
+            Source::Remote(remote) => {
+                let peer = remote.shard.peer(remote.target).ok();
+                peer.and_then(|peer| peer.streams.with(remote.number, held)?).unwrap_or(0)
+            }
+            Source::Local(_) | Source::Lost(_) | Source::Ended => 0,
+        }
+    }
+
+    /// Whether it has one of the last places for fragments on another core, and may keep it for long.
+    pub(crate) fn is_crowding(&self) -> bool {
+        let Source::Remote(remote) = &self.source else { return false };
+        remote.shard.peer(remote.target).is_ok_and(|peer| {
+            let is_running = peer.streams.with(remote.number, |stream| stream.end.is_none()) == Some(true);
+            is_running && peer.streams.len() > WAITING_FRAGMENTS_PER_PEER_MAX
+        })
+    }
+
     /// What was changed, once `next` has given `None`.
     pub fn summary(&mut self) -> Summary {
         mem::take(&mut self.summary)
@@ -369,6 +379,7 @@ impl Remote {
             (Some((batch, bytes)), end) => {
                 stream.end = end;
                 stream.let_go(bytes);
+                self.taken_bytes += bytes;
                 Some(Next::Batch(batch))
             }
             (None, Some(end)) => Some(Next::End(end)),
@@ -379,15 +390,19 @@ impl Remote {
         });
         let next = match next {
             Some(Some(next)) => next,
-            Some(None) => return Poll::Pending,
+            Some(None) => {
+                self.give_credit();
+                return Poll::Pending;
+            }
             None => Next::End(Err(stopping())),
         };
         match &next {
             Next::Batch(_) => {
                 self.taken += 1;
-                if self.taken >= FRAGMENT_BATCHES_MAX / 2 {
-                    let batches = mem::take(&mut self.taken);
-                    peer.answer(Answer::Credit { from: self.shard.id(), serial: self.serial, batches });
+                let is_half = self.taken >= FRAGMENT_BATCHES_MAX / 2 || self.taken_bytes >= FRAGMENT_WINDOW_BYTES / 2;
+                // While many results wait, the next batch is not made before it is asked for.
+                if is_half && !self.shard.scratch().budget().has_many_results() {
+                    self.give_credit();
                 }
             }
             Next::End(_) => {
@@ -396,6 +411,14 @@ impl Remote {
             }
         }
         Poll::Ready(next)
+    }
+
+    /// Tells the fragment of the batches taken since the last time.
+    fn give_credit(&mut self) {
+        self.taken_bytes = 0;
+        if let (batches @ 1.., Ok(peer)) = (mem::take(&mut self.taken), self.shard.peer(self.target)) {
+            peer.answer(Answer::Credit { from: self.shard.id(), serial: self.serial, batches });
+        }
     }
 }
 
@@ -465,100 +488,6 @@ impl Stream {
             }
             Some((false, Some(waker))) => waker.wake(),
             _ => {}
-        }
-    }
-}
-
-/// Runs a driver to its end, as fast as the reader takes batches.
-async fn drive(
-    shard: &Shard,
-    mut driver: Driver,
-    from: ShardId,
-    number: u32,
-    producer: &Producer,
-) -> Result<Box<Summary>> {
-    let peer = shard.peer(from)?;
-    loop {
-        while producer.credit.get() == 0 && !producer.cancelled.get() {
-            producer.changed.wait().await;
-        }
-        if producer.cancelled.get() {
-            return Ok(Box::default());
-        }
-        let cancelled = async {
-            while !producer.cancelled.get() {
-                producer.changed.wait().await;
-            }
-            Ok(None)
-        };
-        match futures_lite::future::or(driver.next(), cancelled).await? {
-            None if producer.cancelled.get() => return Ok(Box::default()),
-            None => return Ok(Box::new(driver.take_summary())),
-            Some(batch) => {
-                producer.credit.set(producer.credit.get() - 1);
-                peer.answer(Answer::Batch { from: shard.id(), number, batch });
-            }
-        }
-    }
-}
-
-/// Sends the end of a stream when it is dropped, so that the reader gets one also when the driver panicked.
-struct End {
-    shard: Shard,
-    from: ShardId,
-    number: u32,
-    serial: u64,
-    result: Option<Result<Box<Summary>>>,
-}
-
-impl Drop for End {
-    fn drop(&mut self) {
-        self.shard.0.producers.borrow_mut().finish(self.from, self.serial);
-        let result = self.result.take().unwrap_or_else(|| {
-            Err(Error::internal("a part of the query failed inside the server").with_effect(Effect::Unknown))
-        });
-        if let Ok(peer) = self.shard.peer(self.from) {
-            peer.answer(Answer::End { from: self.shard.id(), number: self.number, result });
-        }
-    }
-}
-
-/// Fragments that run here for readers on other cores, by reader and serial.
-#[derive(Default)]
-pub(in crate::shard) struct Producers(HashMap<(ShardId, u64), Rc<Producer>>);
-
-pub(in crate::shard) struct Producer {
-    /// Batches that may be sent now.
-    credit: Cell<usize>,
-    cancelled: Cell<bool>,
-    changed: Signal,
-}
-
-impl Producers {
-    fn start(&mut self, from: ShardId, serial: u64) -> Rc<Producer> {
-        let credit = Cell::new(FRAGMENT_BATCHES_MAX);
-        let producer = Rc::new(Producer { credit, cancelled: Cell::new(false), changed: Signal::new() });
-        self.0.insert((from, serial), producer.clone());
-        producer
-    }
-
-    fn finish(&mut self, from: ShardId, serial: u64) {
-        self.0.remove(&(from, serial));
-    }
-
-    /// The reader has taken batches.
-    pub fn credit(&self, from: ShardId, serial: u64, batches: usize) {
-        if let Some(producer) = self.0.get(&(from, serial)) {
-            producer.credit.set(producer.credit.get() + batches);
-            producer.changed.set();
-        }
-    }
-
-    /// The reader is gone; it may have ended before.
-    pub fn cancel(&self, from: ShardId, serial: u64) {
-        if let Some(producer) = self.0.get(&(from, serial)) {
-            producer.cancelled.set(true);
-            producer.changed.set();
         }
     }
 }

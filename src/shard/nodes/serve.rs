@@ -159,6 +159,8 @@ async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -
     // The reader has work of its own to begin.
     chunks.send(Bytes::from_static(&[0; 4])).await?;
     while let Some(batch) = stream.next().await? {
+        // As a batch and encoded, for as long as the reader takes.
+        let _held = shard.scratch().budget().hold_result(2 * batch.bytes());
         send::<Batch>(chunks, &batch).await?;
     }
     let mut summary = stream.summary();

@@ -6,6 +6,7 @@ use crate::{
     env::{Task, TaskClass, signal::Signal},
     error::{Effect, Error, Result},
     shard::{Shard, Summary, fragment::Next},
+    sql::execute::memory::{Budget, Held},
     transport::Answer,
 };
 use std::{
@@ -21,9 +22,11 @@ pub struct Distant {
     _reading: Task<()>,
 }
 
-#[derive(Default)]
 struct Shared {
-    batches: RefCell<VecDeque<Batch>>,
+    /// With their bytes.
+    batches: RefCell<VecDeque<(Batch, usize)>>,
+    budget: Budget,
+    held: RefCell<Held>,
     end: RefCell<Option<Result<Box<Summary>>>>,
     waker: RefCell<Option<Waker>>,
     taken: Signal,
@@ -34,7 +37,17 @@ struct Shared {
 impl Distant {
     /// Waits until the fragment has begun, or is refused. From then on it reads ahead by itself, up to a window.
     pub async fn open(shard: &Shard, answer: Answer) -> Result<Distant> {
-        let shared = Rc::new(Shared::default());
+        let budget = shard.scratch().budget();
+        let shared = Rc::new(Shared {
+            batches: RefCell::default(),
+            budget: budget.clone(),
+            held: RefCell::new(budget.hold_result(0)),
+            end: RefCell::default(),
+            waker: RefCell::default(),
+            taken: Signal::new(),
+            began: Cell::new(false),
+            on_begin: Signal::new(),
+        });
         let reader = shared.clone();
         let reading = shard.env().spawn(TaskClass::Query, async move { reader.read(answer).await });
         while !shared.began.get() {
@@ -59,9 +72,17 @@ impl Distant {
         end.as_ref()?.as_ref().err().filter(|_| self.shared.batches.borrow().is_empty()).cloned()
     }
 
+    /// Bytes that are counted for what the reader has not taken yet.
+    pub fn held_bytes(&self) -> usize {
+        self.shared.held.borrow().bytes()
+    }
+
     /// The next batch, or the end.
     pub fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Next> {
-        if let Some(batch) = self.shared.batches.borrow_mut().pop_front() {
+        if let Some((batch, bytes)) = self.shared.batches.borrow_mut().pop_front() {
+            let mut held = self.shared.held.borrow_mut();
+            let left = held.bytes().saturating_sub(bytes);
+            held.change(left);
             self.shared.taken.set();
             return Poll::Ready(Next::Batch(batch));
         }
@@ -76,6 +97,7 @@ impl Distant {
 impl Shared {
     async fn read(&self, answer: Answer) {
         let end = self.read_parts(answer).await;
+        self.count(0);
         *self.end.borrow_mut() = Some(end);
         self.wake();
     }
@@ -88,27 +110,45 @@ impl Shared {
                 return Err(Error::new(SqlState::CONNECTION_FAILURE, message).with_effect(Effect::Unknown));
             };
             buffer.extend_from_slice(&chunk);
+            self.count(buffer.len());
             while let Some(length) = whole_part(&buffer)? {
                 let part = &buffer[4..length];
                 // The second byte of a message says what it is: a batch, or the end.
                 if part.is_empty() {
                     self.wake();
                 } else if let Ok(batch) = wire::decode::<Batch>(part, None) {
-                    self.put(batch).await;
+                    let bytes = batch.bytes();
+                    self.batches.borrow_mut().push_back((batch, bytes));
+                    self.wake();
                 } else {
                     return wire::decode::<Result<Box<Summary>>>(part, None).and_then(|end| end);
                 }
                 buffer.drain(..length);
+                buffer.shrink_to(limits::CHUNK_BYTES_MAX);
+                self.room().await;
+                self.count(buffer.len());
             }
         }
     }
 
-    async fn put(&self, batch: Batch) {
-        while self.batches.borrow().len() >= limits::FRAGMENT_BATCHES_MAX {
+    /// Waits until the reader has taken enough for more to be read. The transport's window fills meanwhile.
+    async fn room(&self) {
+        let is_full = || {
+            let batches = self.batches.borrow();
+            let window_bytes = self.budget.window_bytes().min(limits::CHUNK_WINDOW_BYTES as usize);
+            let bytes: usize = batches.iter().map(|(_, bytes)| bytes).sum();
+            batches.len() >= limits::FRAGMENT_BATCHES_MAX || bytes >= window_bytes
+        };
+        while is_full() {
+            self.count(limits::CHUNK_WINDOW_BYTES as usize);
             self.taken.wait().await;
         }
-        self.batches.borrow_mut().push_back(batch);
-        self.wake();
+    }
+
+    /// Counts the batches that wait, and so many bytes that are not decoded yet.
+    fn count(&self, undecoded_bytes: usize) {
+        let bytes: usize = self.batches.borrow().iter().map(|(_, bytes)| bytes).sum();
+        self.held.borrow_mut().change(bytes + undecoded_bytes);
     }
 
     fn wake(&self) {
@@ -124,7 +164,7 @@ impl Shared {
 fn whole_part(buffer: &[u8]) -> Result<Option<usize>> {
     let Some((length, rest)) = buffer.split_first_chunk::<4>() else { return Ok(None) };
     let length = u32::from_le_bytes(*length) as usize;
-    if length > limits::LOG_RECORD_BYTES_MAX {
+    if length > limits::WIRE_BATCH_BYTES_MAX {
         let message = format!("another node sends a part of {length} bytes");
         return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message).with_effect(Effect::Unknown));
     }

@@ -16,6 +16,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 
+use super::fragment::Scans;
 use crate::{
     base::{
         hash::{self, HashMap},
@@ -54,6 +55,7 @@ struct Shared {
     env: Env,
     folder: PathBuf,
     budget: Budget,
+    scans: Scans,
     next: Cell<u64>,
     files: Cell<u64>,
     bytes: Cell<u64>,
@@ -76,6 +78,7 @@ impl Scratch {
         Ok(Scratch(Rc::new(Shared {
             env,
             folder,
+            scans: Scans::new(budget.limit()),
             budget,
             next: counts(),
             files: counts(),
@@ -89,13 +92,17 @@ impl Scratch {
         &self.0.budget
     }
 
+    pub(super) fn scans(&self) -> &Scans {
+        &self.0.scans
+    }
+
     /// Figures as of now.
     pub fn statistics(&self) -> Statistics {
         Statistics {
             files: self.0.files.get(),
             bytes: self.0.bytes.get(),
             written_bytes: self.0.written_bytes.get(),
-            memory_bytes: self.0.budget.used() as u64,
+            memory_bytes: (self.0.budget.used() + self.0.budget.result_bytes()) as u64,
             memory_bytes_max: self.0.budget.limit() as u64,
         }
     }

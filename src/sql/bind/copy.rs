@@ -84,9 +84,15 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
         force_null: Vec::new(),
     };
     let mut escape = None;
-    for (name, value) in &copy.options {
+    for (number, (name, value)) in copy.options.iter().enumerate() {
+        if copy.options[..number].iter().any(|(earlier, _)| earlier == name) {
+            let error = Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options");
+            return Err(error.with_hint(format!("Give the option {name} only once.")));
+        }
         match name.as_str() {
-            "format" | "freeze" => {}
+            "format" => {}
+            // It spares PostgreSQL a later vacuum of the rows. There is none here, so they are as good as frozen.
+            "freeze" => is_on(name, value).map(|_| ())?,
             "delimiter" => options.delimiter = one_byte(name, value)?,
             "null" => options.null = text(name, value)?,
             "header" if is_match(value) && !copy.from => {
@@ -102,15 +108,29 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
             "force_null" => options.force_null = forced(value, names, table)?,
             _ => return Err(Error::new(SqlState::SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
         }
-        let only_csv = matches!(name.as_str(), "quote" | "escape" | "force_quote" | "force_not_null" | "force_null");
-        if only_csv && !csv {
-            let message = format!("COPY {} available only in CSV mode", name.replace('_', " "));
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
+        check_applies(name, format, copy.from)?;
     }
     options.escape = escape.unwrap_or(options.quote);
     check(&options)?;
     Ok(options)
+}
+
+/// Refuses an option that means nothing in this format or direction.
+fn check_applies(name: &str, format: CopyFormat, from: bool) -> Result<()> {
+    let only = match name {
+        "delimiter" | "null" if format == CopyFormat::Binary => {
+            let message = format!("cannot specify {} in BINARY mode", name.to_uppercase());
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        "quote" | "escape" | "force_quote" | "force_not_null" | "force_null" if format != CopyFormat::Csv => {
+            "available only in CSV mode"
+        }
+        "force_quote" if from => "only available using COPY TO",
+        "force_not_null" | "force_null" if !from => "only available using COPY FROM",
+        _ => return Ok(()),
+    };
+    let error = Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("COPY {} {only}", name.replace('_', " ")));
+    Err(error.with_hint("Remove the option."))
 }
 
 /// Positions within the columns that are copied.
@@ -127,11 +147,23 @@ fn forced(value: &CopyOptionValue, names: &[String], table: Option<&Table>) -> R
     };
     let position = |name: &String| {
         names.iter().position(|known| known == name).ok_or_else(|| {
+            if table.is_some_and(|table| table.live_columns().any(|(_, column)| column.name == *name)) {
+                let message = format!("FORCE column \"{name}\" not referenced by COPY");
+                return Error::new(SqlState::INVALID_COLUMN_REFERENCE, message);
+            }
             let relation = table.map_or(String::new(), |table| format!(" of relation \"{}\"", table.name));
             Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\"{relation} does not exist"))
         })
     };
-    listed.iter().map(position).collect()
+    let mut positions = Vec::new();
+    for name in listed {
+        let position = position(name)?;
+        if positions.contains(&position) {
+            return Err(Error::new(SqlState::DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
+        }
+        positions.push(position);
+    }
+    Ok(positions)
 }
 
 fn copy_format(copy: &CopyTree) -> Result<CopyFormat> {
@@ -173,7 +205,10 @@ fn is_on(name: &str, value: &CopyOptionValue) -> Result<bool> {
         value => match text(name, value)?.to_lowercase().as_str() {
             "true" | "on" | "1" => Ok(true),
             "false" | "off" | "0" => Ok(false),
-            _ => Err(Error::new(SqlState::SYNTAX_ERROR, format!("{name} requires a Boolean value or \"match\""))),
+            _ => {
+                let or_match = if name == "header" { " or \"match\"" } else { "" };
+                Err(Error::new(SqlState::SYNTAX_ERROR, format!("{name} requires a Boolean value{or_match}")))
+            }
         },
     }
 }
@@ -182,7 +217,8 @@ fn check_encoding(name: &str) -> Result<()> {
     let plain: String = name.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
     match plain.as_str() {
         "utf8" | "unicode" | "sqlascii" => Ok(()),
-        _ => Err(Error::unsupported(format_args!("the encoding \"{name}\""))),
+        _ => Err(Error::unsupported(format_args!("the encoding \"{name}\""))
+            .with_hint("Convert the data from or to UTF-8 on the client, for example with iconv.")),
     }
 }
 
@@ -206,7 +242,12 @@ fn check(options: &CopyOptions) -> Result<()> {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot specify HEADER in BINARY mode"));
     }
     if options.null.bytes().any(|byte| byte == options.delimiter) {
-        return invalid("COPY delimiter must not appear in the NULL specification");
+        let message = "COPY delimiter must not appear in the NULL specification";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+    }
+    if options.format == CopyFormat::Csv && options.null.bytes().any(|byte| byte == options.quote) {
+        let message = "CSV quote character must not appear in the NULL specification";
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
     }
     Ok(())
 }

@@ -7,10 +7,13 @@
 //! ```
 
 use super::{
-    ROW_BYTES_MAX, bad,
-    read::{Fields, Found},
+    bad,
+    read::{Fields, Found, too_long},
 };
-use crate::error::Result;
+use crate::{
+    base::limits::ROW_BYTES_MAX,
+    error::{Error, Result},
+};
 
 pub(super) const SIGNATURE: &[u8] = b"PGCOPY\n\xFF\r\n\0";
 /// Signature, flags and the length of the extension.
@@ -18,7 +21,13 @@ const HEADER_BYTES: usize = SIGNATURE.len() + 8;
 /// Flags that a reader must understand; there are none but "has oids", which is long gone.
 const CRITICAL_FLAGS: u32 = 0xFFFF_0000;
 
-pub(super) fn read(rest: &[u8], header_pending: bool, last: bool, fields: &mut Fields) -> Result<Found> {
+pub(super) fn read(
+    rest: &[u8],
+    header_pending: bool,
+    last: bool,
+    line_bytes_max: usize,
+    fields: &mut Fields,
+) -> Result<Found> {
     if header_pending {
         return header(rest);
     }
@@ -27,7 +36,7 @@ pub(super) fn read(rest: &[u8], header_pending: bool, last: bool, fields: &mut F
     };
     let count = i16::from_be_bytes(*count);
     if count == -1 {
-        return Ok(Found::End);
+        return if rest.len() > 2 { Err(behind_trailer()) } else { Ok(Found::End) };
     }
     let count = usize::try_from(count).map_err(|_| bad("row field count is negative"))?;
     let mut at = 2;
@@ -40,8 +49,12 @@ pub(super) fn read(rest: &[u8], header_pending: bool, last: bool, fields: &mut F
             continue;
         }
         let length = usize::try_from(length).map_err(|_| bad("invalid field size"))?;
-        if length > ROW_BYTES_MAX {
+        // PostgreSQL's values end at a gibibyte, so more is no length at all.
+        if length >= 1 << 30 {
             return Err(bad("invalid field size"));
+        }
+        if at + length > line_bytes_max {
+            return Err(too_long(line_bytes_max));
         }
         let Some(bytes) = rest.get(at..at + length) else { return Ok(Found::More) };
         let start = fields.bytes.len();
@@ -50,6 +63,10 @@ pub(super) fn read(rest: &[u8], header_pending: bool, last: bool, fields: &mut F
         at += length;
     }
     Ok(Found::Row(at))
+}
+
+pub(super) fn behind_trailer() -> Error {
+    bad("received copy data after EOF marker").with_hint("Load each binary file with a COPY of its own.")
 }
 
 fn header(rest: &[u8]) -> Result<Found> {

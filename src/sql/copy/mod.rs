@@ -8,6 +8,7 @@
 mod binary;
 mod csv;
 mod direct;
+mod encoding;
 mod line_end;
 mod read;
 mod text;
@@ -17,13 +18,11 @@ mod write;
 mod tests;
 
 pub use direct::{Direct, Made};
+pub(crate) use encoding::checked_text;
 pub use read::{Fields, Reader};
 pub use write::Writer;
 
 use crate::{base::sqlstate::SqlState, error::Error};
-
-/// Longest row that is taken, in bytes.
-const ROW_BYTES_MAX: usize = crate::base::limits::MESSAGE_BYTES_MAX;
 
 /// The error for bytes that are not in the format (22P04).
 fn bad(message: impl Into<String>) -> Error {

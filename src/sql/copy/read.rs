@@ -1,11 +1,20 @@
 //! Rows out of a stream of bytes.
 
-use super::{ROW_BYTES_MAX, bad, binary, csv, line_end::LineEnd, text};
+use super::{bad, binary, csv, encoding, line_end::LineEnd, text};
 use crate::{
-    error::Result,
+    base::{
+        limits::{ROW_BYTES_MAX, TABLE_COLUMNS_MAX},
+        sqlstate::SqlState,
+    },
+    error::{Error, Result},
     sql::utility::{CopyFormat, CopyOptions},
 };
 use std::ops::Range;
+
+/// Buffers that have grown beyond this for a long row are cut back after it.
+const LONG_BYTES: usize = 1 << 20;
+/// Fields of a row that are recorded. A row with more is wrong for any table, and this many show it.
+const FIELDS_MAX: usize = 2 * TABLE_COLUMNS_MAX;
 
 /// The fields of one row, decoded but not yet typed; reused from row to row.
 #[derive(Debug, Default)]
@@ -36,13 +45,25 @@ impl Fields {
         self.spans.clear();
     }
 
+    /// Empties it, and gives back the memory of a long row.
+    pub(crate) fn release(&mut self) {
+        self.clear();
+        self.bytes.shrink_to(LONG_BYTES);
+    }
+
     /// Ends the field that began at `start`.
     pub(super) fn push(&mut self, start: usize) {
-        self.spans.push(Some((start, self.bytes.len())));
+        self.push_span(Some((start, self.bytes.len())));
     }
 
     pub(super) fn push_null(&mut self) {
-        self.spans.push(None);
+        self.push_span(None);
+    }
+
+    fn push_span(&mut self, span: Option<(usize, usize)>) {
+        if self.spans.len() < FIELDS_MAX {
+            self.spans.push(span);
+        }
     }
 }
 
@@ -52,7 +73,7 @@ pub(super) enum Found {
     Row(usize),
     /// Something that is no row took so many bytes (a header).
     Skip(usize),
-    /// The end mark took so many bytes; whatever follows is ignored.
+    /// The end mark. In the text formats, whatever follows is ignored.
     End,
     /// The row is not complete.
     More,
@@ -69,6 +90,10 @@ pub struct Reader {
     /// Where the search for the end of the unfinished row goes on, after `used`: so that a long row is not searched anew
     /// with every chunk.
     searched: usize,
+    /// A long unfinished row is not parsed again before it has so many bytes, or that would take quadratic time.
+    retry_bytes: usize,
+    /// A row that is not finished at this length is refused.
+    line_bytes_max: usize,
     /// What ends lines; `None` before the first one.
     line_end: Option<LineEnd>,
     /// From here on there is no carriage return in `pending`, so that a newline is all that ends plain lines.
@@ -89,12 +114,24 @@ impl Reader {
             used: 0,
             row: 0..0,
             searched: 0,
+            retry_bytes: 0,
+            line_bytes_max: line_bytes_max(ROW_BYTES_MAX),
             line_end: None,
             newlines_from: 0,
             line: 0,
             header_pending,
             ended: false,
         }
+    }
+
+    /// The same for a node that stores only shorter rows.
+    pub(crate) fn with_row_bytes_max(self, row_bytes_max: usize) -> Reader {
+        Reader { line_bytes_max: line_bytes_max(row_bytes_max), ..self }
+    }
+
+    /// Bytes that were fed and are not used yet.
+    pub(crate) fn pending_bytes(&self) -> usize {
+        self.pending.len() - self.used
     }
 
     /// Number of the line or row that was read last, from 1.
@@ -112,19 +149,24 @@ impl Reader {
     /// Takes a chunk. Call `next_row` until it gives `false` before the next one.
     pub fn feed(&mut self, chunk: &[u8]) -> Result<()> {
         if self.ended {
-            return Ok(());
+            let is_wrong = self.options.format == CopyFormat::Binary && !chunk.is_empty();
+            return if is_wrong { Err(binary::behind_trailer()) } else { Ok(()) };
         }
         if self.used > 0 {
             self.pending.drain(..self.used);
+            if self.used > LONG_BYTES {
+                self.pending.shrink_to(LONG_BYTES.max(chunk.len()));
+            }
             self.newlines_from = self.newlines_from.saturating_sub(self.used);
             self.used = 0;
             self.row = 0..0;
         }
-        if self.pending.len() + chunk.len() > 2 * ROW_BYTES_MAX {
-            return Err(bad(format!("row of more than {ROW_BYTES_MAX} bytes")));
-        }
         if let Some(found) = memchr::memrchr(b'\r', chunk) {
             self.newlines_from = self.pending.len() + found + 1;
+        }
+        if self.pending.len() > LONG_BYTES && self.pending.capacity() < self.line_bytes_max {
+            // Pages take memory only once they are written, whereas growing in steps leaves a copy behind each time.
+            self.pending.reserve_exact(self.line_bytes_max + LONG_BYTES);
         }
         self.pending.extend_from_slice(chunk);
         Ok(())
@@ -140,20 +182,47 @@ impl Reader {
         self.take(fields, true)
     }
 
+    /// What is at the start of the unused bytes.
+    fn find(&mut self, fields: &mut Fields, last: bool) -> Result<Found> {
+        let rest = &self.pending[self.used..];
+        let (options, line_end, searched) = (&self.options, &mut self.line_end, &mut self.searched);
+        if self.line == 0 && options.format != CopyFormat::Binary {
+            encoding::check_start(rest)?;
+        }
+        let found = match options.format {
+            CopyFormat::Text => text::read(rest, options, line_end, searched, last, fields),
+            CopyFormat::Csv => csv::read(rest, options, line_end, searched, last, fields),
+            CopyFormat::Binary => binary::read(rest, self.header_pending, last, self.line_bytes_max, fields),
+        };
+        // A wrong encoding also looks like a wrong format, and is the better explanation.
+        let line = match &found {
+            _ if options.format == CopyFormat::Binary => 0,
+            Ok(Found::Row(length)) => *length,
+            Err(_) => memchr::memchr2(b'\n', b'\r', rest).unwrap_or(0),
+            Ok(_) => 0,
+        };
+        encoding::checked_text(&rest[..line])?;
+        if matches!(found, Ok(Found::More)) && rest.len() > LONG_BYTES {
+            if rest.len() > self.line_bytes_max {
+                return Err(too_long(self.line_bytes_max));
+            }
+            self.retry_bytes = self.line_bytes_max.min(rest.len() + rest.len() / 4);
+        }
+        found
+    }
+
     fn take(&mut self, fields: &mut Fields, last: bool) -> Result<bool> {
         loop {
-            let rest = &self.pending[self.used..];
-            if self.ended || (rest.is_empty() && !(last && self.header_pending)) {
+            let is_empty = self.pending_bytes() == 0 && !(last && self.header_pending);
+            if self.ended || is_empty || (!last && self.pending_bytes() < self.retry_bytes) {
                 return Ok(false);
             }
             fields.clear();
+            if self.retry_bytes > 0 {
+                fields.bytes.reserve_exact(self.line_bytes_max + LONG_BYTES);
+            }
             self.row = 0..0;
-            let (options, line_end, searched) = (&self.options, &mut self.line_end, &mut self.searched);
-            let found = match options.format {
-                CopyFormat::Text => text::read(rest, options, line_end, searched, last, fields),
-                CopyFormat::Csv => csv::read(rest, options, line_end, searched, last, fields),
-                CopyFormat::Binary => binary::read(rest, self.header_pending, last, fields),
-            };
+            let found = self.find(fields, last);
             // A row that is wrong is counted: errors name its line.
             self.line += u64::from(!matches!(found, Ok(Found::More)));
             match found? {
@@ -214,8 +283,21 @@ impl Reader {
 
     fn advance(&mut self, length: usize) {
         self.used += length;
-        self.searched = 0;
+        (self.searched, self.retry_bytes) = (0, 0);
     }
+}
+
+/// A row may be twice as long in the stream as it is stored: bytea comes in hexadecimal, and special characters are escaped.
+fn line_bytes_max(row_bytes_max: usize) -> usize {
+    2 * row_bytes_max
+}
+
+pub(super) fn too_long(line_bytes_max: usize) -> Error {
+    Error::new(
+        SqlState::PROGRAM_LIMIT_EXCEEDED,
+        format!("row is too big: more than {line_bytes_max} bytes of COPY data"),
+    )
+    .with_hint("Check that the format is right and every quote is closed, or split the value over several rows.")
 }
 
 /// Compares the fields of a header with the names that it must consist of, if there are any.

@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     base::{
-        batch::{Batch, Column},
-        limits::BATCH_ROWS,
+        batch::{Batch, Column, rows_within},
+        limits::{BATCH_BYTES, BATCH_ROWS},
         types::DataType,
     },
     error::Result,
@@ -197,7 +197,9 @@ impl<C: Candidates> Join<C> {
     /// Puts some of the rows aside that were taken in.
     fn move_rows(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         let Phase::Moving { parts, moved } = &mut self.phase else { return Ok(None) };
-        let batch = self.joiner.right.slice(*moved, BATCH_ROWS);
+        let right = &self.joiner.right;
+        let next = *moved..right.rows.min(*moved + BATCH_ROWS);
+        let batch = right.slice(*moved, rows_within(&right.columns, next, BATCH_BYTES));
         *moved += batch.rows;
         if batch.rows > 0 {
             put_aside(parts, &self.candidates, Side::Right, &batch, environment)?;
@@ -273,7 +275,7 @@ impl<C: Candidates> Join<C> {
     fn probe(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         let context = environment.context.clone();
         if self.joiner.is_probing() {
-            let batch = self.joiner.advance(&context)?;
+            let batch = self.joiner.advance(&context, environment.memory.batch_bytes())?;
             // Pairs that fail the condition are work too: the driver may breathe between chunks of them.
             let has_rows = batch.rows > 0;
             return Ok((has_rows || environment.is_spent()).then_some(Step::Batch(batch)));
@@ -285,7 +287,7 @@ impl<C: Candidates> Join<C> {
                 self.joiner.probe(batch, starts);
                 None
             }
-            Step::Done => Some(self.joiner.sweep().map_or(Step::Done, Step::Batch)),
+            Step::Done => Some(self.joiner.sweep(environment.memory.batch_bytes()).map_or(Step::Done, Step::Batch)),
             step => Some(step),
         })
     }

@@ -6,9 +6,9 @@
 
 use crate::{
     base::{
-        batch::{Batch, Column, ColumnData, selected},
+        batch::{Batch, Column, rows_within, selected},
         fiber,
-        limits::{BATCH_ROWS, COMPUTED_BYTES_MAX},
+        limits::BATCH_ROWS,
         types::DataType,
         value::Value,
     },
@@ -21,6 +21,9 @@ use crate::{
 
 /// The end of a chain.
 pub(super) const NONE: u32 = u32::MAX;
+
+/// Pairs up to this length count as if all were as long as the longest.
+const SHORT_PAIR_BYTES: usize = 1024;
 
 /// The join, without the way candidates are found.
 pub(crate) struct Joiner {
@@ -37,8 +40,8 @@ pub(crate) struct Joiner {
     swept: usize,
     /// What single values of `right` hold.
     outside_bytes: usize,
-    /// Text in the longest row of `right`, about.
-    right_text_bytes: usize,
+    /// The longest row of `right`, about.
+    right_row_bytes: usize,
 }
 
 /// A left batch at work.
@@ -50,8 +53,8 @@ struct Probe {
     row: usize,
     candidate: u32,
     matched: Vec<bool>,
-    /// Pairs that are made at once: each has a copy of both rows' text.
-    pairs_max: usize,
+    /// The longest pair, about: each has a copy of both rows.
+    pair_bytes_max: usize,
 }
 
 impl Joiner {
@@ -72,7 +75,7 @@ impl Joiner {
             probe: None,
             swept: 0,
             outside_bytes: 0,
-            right_text_bytes: 0,
+            right_row_bytes: 0,
         }
     }
 
@@ -88,7 +91,7 @@ impl Joiner {
     /// Adds rows of the right side.
     pub fn add_right(&mut self, batch: &Batch) {
         self.outside_bytes += batch.outside_bytes();
-        self.right_text_bytes = self.right_text_bytes.max(text_bytes_max(batch));
+        self.right_row_bytes = self.right_row_bytes.max(batch.row_bytes_max());
         self.right.append(batch);
     }
 
@@ -126,20 +129,19 @@ impl Joiner {
         if self.only_existence() {
             let matched = starts.iter().map(|&start| start != NONE).collect();
             let row = left.rows;
-            self.probe = Some(Probe { left, starts, row, candidate: NONE, matched, pairs_max: BATCH_ROWS });
+            self.probe = Some(Probe { left, starts, row, candidate: NONE, matched, pair_bytes_max: 0 });
             return;
         }
-        let pair_bytes = text_bytes_max(&left) + self.right_text_bytes;
-        let pairs_max = (COMPUTED_BYTES_MAX / pair_bytes.max(1)).clamp(1, BATCH_ROWS);
+        let pair_bytes_max = left.row_bytes_max() + self.right_row_bytes;
         let candidate = starts.first().copied().unwrap_or(NONE);
         let matched = vec![false; left.rows];
-        self.probe = Some(Probe { left, starts, row: 0, candidate, matched, pairs_max });
+        self.probe = Some(Probe { left, starts, row: 0, candidate, matched, pair_bytes_max });
     }
 
     /// The next rows from the left batch at work; after its last rows it is dropped.
-    pub fn advance(&mut self, context: &Context) -> Result<Batch> {
+    pub fn advance(&mut self, context: &Context, batch_bytes: usize) -> Result<Batch> {
         let Some(probe) = &mut self.probe else { return Ok(Batch::default()) };
-        let (lefts, rights) = pairs(probe, self.successors.as_deref(), self.right.rows);
+        let (lefts, rights) = pairs(probe, self.successors.as_deref(), &self.right, batch_bytes);
         if lefts.is_empty() {
             let done = self.probe.take();
             return Ok(done.map(|probe| self.trailing(probe)).unwrap_or_default());
@@ -185,7 +187,7 @@ impl Joiner {
     }
 
     /// After all left rows: right rows without a match. `None` when there are no more.
-    pub fn sweep(&mut self) -> Option<Batch> {
+    pub fn sweep(&mut self, batch_bytes: usize) -> Option<Batch> {
         if !matches!(self.kind, JoinKind::Right | JoinKind::Full) {
             return None;
         }
@@ -196,23 +198,22 @@ impl Joiner {
             }
             self.swept += 1;
         }
+        let count = rows_within(&self.right.columns, rows.iter().map(|&row| row as usize), batch_bytes);
+        if let Some(&next) = rows.get(count) {
+            self.swept = next as usize;
+            rows.truncate(count);
+        }
         (!rows.is_empty()).then(|| beside(nulls(&self.left_types, rows.len()), self.right.take(&rows)))
     }
 }
 
-/// Text in the longest row of a batch, or somewhat more.
-fn text_bytes_max(batch: &Batch) -> usize {
-    let longest = |column: &Column| match &column.data {
-        ColumnData::Text(strings) => strings.longest(),
-        _ => 0,
-    };
-    batch.columns.iter().map(longest).sum()
-}
-
-/// The next pairs of a left row and a candidate, at most a batch of them.
-fn pairs(probe: &mut Probe, successors: Option<&[u32]>, right_rows: usize) -> (Vec<u32>, Vec<u32>) {
+/// The next pairs of a left row and a candidate, at most a batch of them in rows and in bytes.
+fn pairs(probe: &mut Probe, successors: Option<&[u32]>, right: &Batch, batch_bytes: usize) -> (Vec<u32>, Vec<u32>) {
+    // Where even the longest rows are short, they need not be measured one by one.
+    let are_short = probe.pair_bytes_max <= SHORT_PAIR_BYTES;
+    let mut bytes = 0;
     let (mut lefts, mut rights) = (Vec::new(), Vec::new());
-    while probe.row < probe.left.rows && lefts.len() < probe.pairs_max {
+    while probe.row < probe.left.rows && lefts.len() < BATCH_ROWS && bytes < batch_bytes {
         if probe.candidate == NONE {
             probe.row += 1;
             probe.candidate = probe.starts.get(probe.row).copied().unwrap_or(NONE);
@@ -220,9 +221,13 @@ fn pairs(probe: &mut Probe, successors: Option<&[u32]>, right_rows: usize) -> (V
         }
         lefts.push(probe.row as u32);
         rights.push(probe.candidate);
+        bytes += match are_short {
+            true => probe.pair_bytes_max,
+            false => probe.left.row_bytes(probe.row) + right.row_bytes(probe.candidate as usize),
+        };
         probe.candidate = match successors {
             Some(successors) => successors[probe.candidate as usize],
-            None if (probe.candidate as usize) + 1 < right_rows => probe.candidate + 1,
+            None if (probe.candidate as usize) + 1 < right.rows => probe.candidate + 1,
             None => NONE,
         };
     }

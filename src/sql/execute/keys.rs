@@ -86,6 +86,10 @@ impl SortColumns {
         &self.columns
     }
 
+    pub fn into_columns(self) -> Vec<Column> {
+        self.columns
+    }
+
     pub fn rows(&self) -> usize {
         self.columns.first().map_or(0, Column::len)
     }

@@ -5,10 +5,17 @@
 //! with 53200 when the executor holds more than a statement may, or the core's budget is used up ([`Memory::grow`]). The first
 //! begins at half of the budget, so that tables that double have room.
 //!
+//! Results on their way to clients are counted apart, so that clients that do not read cannot starve statements that
+//! compute. When they take a quarter of the budget, batches and windows get short; when they take all of it, queries with
+//! more than a little to send are refused ([`Budget::check_results`]).
+//!
 //! Operators count what they hold themselves; they are trusted to be about right.
 
 use crate::{
-    base::{limits::OPERATOR_BYTES_MIN, sqlstate::SqlState},
+    base::{
+        limits::{BATCH_BYTES, FRAGMENT_WINDOW_BYTES, OPERATOR_BYTES_MIN, SHORT_BATCH_BYTES},
+        sqlstate::SqlState,
+    },
     error::{Error, Result},
     sql::expr::Context,
 };
@@ -16,6 +23,8 @@ use std::{cell::Cell, rc::Rc};
 
 /// The part of a core's budget that a single operator may hold.
 const OPERATOR_SHARE: usize = 4;
+/// Holding up to this is never refused because of what others hold; less under a very small budget.
+const SMALL_BYTES: usize = 64 << 10;
 
 /// Memory of all statements of a core. Clones share it.
 #[derive(Clone, Debug)]
@@ -25,11 +34,12 @@ pub struct Budget(Rc<Shared>);
 struct Shared {
     limit: usize,
     used: Cell<usize>,
+    results: Cell<usize>,
 }
 
 impl Budget {
     pub fn new(limit: usize) -> Budget {
-        Budget(Rc::new(Shared { limit, used: Cell::new(0) }))
+        Budget(Rc::new(Shared { limit, used: Cell::new(0), results: Cell::new(0) }))
     }
 
     /// For executors that are alone.
@@ -49,7 +59,50 @@ impl Budget {
     /// Counts memory that is there already, for as long as the answer lives.
     pub fn hold(&self, bytes: usize) -> Held {
         self.add(bytes);
-        Held { budget: self.clone(), bytes }
+        Held { budget: self.clone(), bytes, is_result: false }
+    }
+
+    /// The same for rows on their way to a client, or from one.
+    pub(crate) fn hold_result(&self, bytes: usize) -> Held {
+        let mut held = Held { budget: self.clone(), bytes: 0, is_result: true };
+        held.change(bytes);
+        held
+    }
+
+    /// Bytes of such rows now.
+    pub(crate) fn result_bytes(&self) -> usize {
+        self.0.results.get()
+    }
+
+    /// Whether so many results wait that queries should read ahead as little as they can.
+    pub(crate) fn has_many_results(&self) -> bool {
+        self.result_bytes() > self.0.limit / 4
+    }
+
+    /// Bytes at which a batch should end now.
+    pub(crate) fn batch_bytes(&self) -> usize {
+        if self.has_many_results() { SHORT_BATCH_BYTES } else { BATCH_BYTES }
+    }
+
+    /// Bytes that a fragment may be ahead of its reader now.
+    pub(crate) fn window_bytes(&self) -> usize {
+        if self.has_many_results() { SHORT_BATCH_BYTES / 2 } else { FRAGMENT_WINDOW_BYTES }
+    }
+
+    /// 53200 if the results of others leave no room for a statement that holds `own_bytes` of them. Its own never count
+    /// against it, so that any stored row can be read.
+    pub(crate) fn check_results(&self, own_bytes: usize) -> Result<()> {
+        let (others, limit) = (self.result_bytes().saturating_sub(own_bytes), self.0.limit);
+        let is_far_over = others.saturating_sub(limit) > limit / 4;
+        let allowed_bytes = if is_far_over { SHORT_BATCH_BYTES } else { 12 * SHORT_BATCH_BYTES };
+        if others <= limit || own_bytes <= allowed_bytes {
+            return Ok(());
+        }
+        Err(too_many_results(format!("Rows on their way to or from other clients of this core hold {others} bytes.")))
+    }
+
+    fn is_small(&self, bytes: usize) -> bool {
+        bytes <= SMALL_BYTES.min(self.0.limit / 256)
     }
 
     /// Little is left: who can do with less does so.
@@ -76,11 +129,19 @@ impl Budget {
     }
 }
 
+/// The error for a query that is refused because too many results wait for their clients.
+pub(crate) fn too_many_results(detail: String) -> Error {
+    Error::new(SqlState::OUT_OF_MEMORY, "out of memory for results")
+        .with_detail(detail)
+        .with_hint("Read or close open results and cursors, or give the node more memory (--memory).")
+}
+
 /// Memory that is counted against a core's budget.
 #[derive(Debug)]
 pub struct Held {
     budget: Budget,
     bytes: usize,
+    is_result: bool,
 }
 
 impl Held {
@@ -91,20 +152,20 @@ impl Held {
     /// It is so much more; 53200 when that is more than there is.
     pub fn grow(&mut self, bytes: usize) -> Result<()> {
         self.change(self.bytes + bytes);
-        self.budget.check()
+        if self.budget.is_small(self.bytes) { Ok(()) } else { self.budget.check() }
     }
 
     /// It is another amount now.
     pub fn change(&mut self, bytes: usize) {
-        self.budget.remove(self.bytes);
+        let counter = if self.is_result { &self.budget.0.results } else { &self.budget.0.used };
+        counter.set(counter.get().saturating_sub(self.bytes).saturating_add(bytes));
         self.bytes = bytes;
-        self.budget.add(bytes);
     }
 }
 
 impl Drop for Held {
     fn drop(&mut self) {
-        self.budget.remove(self.bytes);
+        self.change(0);
     }
 }
 
@@ -134,6 +195,18 @@ impl Memory {
         self.operator_bytes
     }
 
+    /// Bytes at which a batch should end now.
+    pub fn batch_bytes(&self) -> usize {
+        self.budget.batch_bytes()
+    }
+
+    /// 53200 if others alone have used up the budget. Operators that spill are not refused what they hold meanwhile, and
+    /// without this any number of them could do so at once.
+    pub fn check_others(&self) -> Result<()> {
+        let others = self.budget.used().saturating_sub(self.used);
+        if others <= self.budget.limit() || self.budget.is_small(self.used) { Ok(()) } else { self.budget.check() }
+    }
+
     /// Whether an operator that holds so much should put rows aside before it takes more.
     pub fn is_tight(&self, held: usize) -> bool {
         held > self.operator_bytes
@@ -144,7 +217,7 @@ impl Memory {
     pub fn grow(&mut self, bytes: usize) -> Result<()> {
         self.add(bytes);
         if self.used <= self.limit {
-            return self.budget.check();
+            return if self.budget.is_small(self.used) { Ok(()) } else { self.budget.check() };
         }
         Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory")
             .with_detail(format!("The statement needs more than its limit of {} bytes.", self.limit))

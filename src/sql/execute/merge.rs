@@ -9,7 +9,7 @@ use super::{Step, keys::SortColumns, sort::key_columns};
 use crate::{
     base::{
         batch::{Batch, Column, Pick},
-        limits::BATCH_ROWS,
+        limits::{BATCH_BYTES, BATCH_ROWS},
     },
     error::{Error, Result},
     sql::{expr::Context, plan::SortKey},
@@ -31,6 +31,8 @@ struct Stream {
     current: Option<(Batch, SortColumns)>,
     /// What these hold.
     bytes: usize,
+    /// Bytes of one of its rows, on average.
+    row_bytes: usize,
     /// The next row of it.
     row: usize,
     waiting: VecDeque<Batch>,
@@ -64,6 +66,11 @@ impl Merge {
 
     /// More rows, or the stream that must be fed first.
     pub fn next(&mut self) -> Result<Step> {
+        self.next_within(BATCH_BYTES)
+    }
+
+    /// The same with a batch that ends at about so many bytes.
+    pub(crate) fn next_within(&mut self, batch_bytes: usize) -> Result<Step> {
         for number in 0..self.streams.len() {
             if self.streams[number].current.is_some() {
                 continue;
@@ -74,7 +81,7 @@ impl Merge {
                 None => {}
             }
         }
-        let picks = self.choose();
+        let picks = self.choose(batch_bytes);
         Ok(if picks.is_empty() { Step::Done } else { Step::Batch(self.collect(&picks)) })
     }
 
@@ -83,7 +90,9 @@ impl Merge {
         let keys: Vec<&SortKey> = self.keys.iter().collect();
         let columns = key_columns(&self.keys, &batch, &self.context)?;
         let stream = &mut self.streams[number];
-        stream.bytes = batch.bytes() + columns.iter().map(Column::bytes).sum::<usize>();
+        let batch_bytes = batch.bytes();
+        stream.row_bytes = batch_bytes / batch.rows.max(1);
+        stream.bytes = batch_bytes + columns.iter().map(Column::bytes).sum::<usize>();
         stream.current = Some((batch, SortColumns::new(columns, &keys)));
         stream.row = 0;
         self.heap.push(number);
@@ -96,13 +105,14 @@ impl Merge {
     }
 
     /// Picks rows in order until a stream's batch is used up: after that, its next row is unknown.
-    fn choose(&mut self) -> Vec<Pick> {
-        let mut picks = Vec::with_capacity(BATCH_ROWS);
-        while picks.len() < BATCH_ROWS {
+    fn choose(&mut self, batch_bytes: usize) -> Vec<Pick> {
+        let (mut picks, mut bytes) = (Vec::with_capacity(BATCH_ROWS), 0);
+        while picks.len() < BATCH_ROWS && bytes < batch_bytes {
             let Some(&number) = self.heap.first() else { break };
             let stream = &mut self.streams[number];
             picks.push((number as u32, stream.row as u32));
             stream.row += 1;
+            bytes += stream.row_bytes;
             let used_up = stream.current.as_ref().is_some_and(|(batch, _)| stream.row >= batch.rows);
             if used_up {
                 self.heap.swap_remove(0);

@@ -22,6 +22,7 @@ mod apply;
 mod distinct;
 mod filter;
 mod generate;
+mod halves;
 mod hash_join;
 mod join;
 mod joined;
@@ -175,6 +176,7 @@ impl Executor {
         if matches!(step, Step::Done) {
             self.finish();
         }
+        self.environment.memory.check_others()?;
         Ok(step)
     }
 

@@ -8,6 +8,7 @@ use super::{
     distinct::Distinct,
     filter::Filter,
     generate::Generate,
+    halves::Halves,
     hash_join::HashJoin,
     limit::Limit,
     loop_join::LoopJoin,
@@ -89,6 +90,7 @@ pub(crate) enum Operator {
     LoopJoin(Box<LoopJoin>),
     Append(Append),
     Sample(Box<Sample>),
+    Halves(Halves),
     Watched(Watched),
 }
 
@@ -225,6 +227,7 @@ impl Operator {
             Operator::LoopJoin(operator) => operator.next(environment),
             Operator::Append(operator) => operator.next(environment),
             Operator::Sample(operator) => operator.next(environment),
+            Operator::Halves(operator) => operator.next(environment),
             Operator::Watched(operator) => operator.next(environment),
         }
     }

@@ -6,6 +6,7 @@
 
 use super::{
     Step,
+    halves::keys_or_halve,
     keys::SortColumns,
     merge::Merge,
     operator::{Environment, Operator},
@@ -13,7 +14,7 @@ use super::{
 };
 use crate::{
     base::{
-        batch::{Batch, Column},
+        batch::{Batch, Column, rows_within},
         limits::{BATCH_ROWS, MERGE_RUNS_MAX, SPILL_BLOCK_ROWS_MAX},
     },
     error::Result,
@@ -22,6 +23,7 @@ use crate::{
         plan::SortKey,
     },
 };
+use std::borrow::Cow;
 
 /// Blocks of a run that is being merged, and what is made of them, as shares of what an operator may hold.
 const BLOCKS_PER_RUN: usize = 4;
@@ -39,6 +41,8 @@ pub(crate) struct Sort {
     runs: Vec<Run>,
     /// Where the next runs to be merged into one stand.
     place: usize,
+    /// The longest block written: a single row may be longer than a block should be.
+    block_bytes_max: usize,
     usage: Usage,
 }
 
@@ -79,6 +83,7 @@ impl Sort {
             phase: Phase::Taking,
             runs: Vec::new(),
             place: 0,
+            block_bytes_max: 0,
             usage: Usage { parts: 1, ..Usage::default() },
         }
     }
@@ -98,7 +103,7 @@ impl Sort {
             let step = match &mut self.phase {
                 Phase::Taking => self.take_more(environment)?,
                 Phase::Writing { .. } => self.write_block(environment)?,
-                Phase::Emitting { .. } => Some(self.emit()),
+                Phase::Emitting { .. } => Some(self.emit(environment.memory.batch_bytes())),
                 Phase::Merging(_) => self.merge(environment)?,
                 Phase::Ended => {
                     environment.memory.change(&mut self.held, 0)?;
@@ -116,7 +121,9 @@ impl Sort {
     fn take_more(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         match self.input.next(environment)? {
             Step::Batch(batch) => {
-                self.take(&batch, environment)?;
+                if let Some(columns) = keys_of_input(&self.keys, &batch, &mut self.input, &environment.context)? {
+                    self.take(&batch, columns, environment);
+                }
                 if environment.memory.is_tight(self.held) {
                     self.begin_run(false);
                 }
@@ -134,11 +141,8 @@ impl Sort {
         }
     }
 
-    pub fn take(&mut self, batch: &Batch, environment: &mut Environment) -> Result<()> {
-        if batch.rows == 0 {
-            return Ok(());
-        }
-        let columns = key_columns(&self.keys, batch, &environment.context)?;
+    /// Takes rows with the values of their keys.
+    pub fn take(&mut self, batch: &Batch, columns: Vec<Column>, environment: &mut Environment) {
         self.outside_bytes += batch.outside_bytes() + columns.iter().map(Column::outside_bytes).sum::<usize>();
         match &mut self.sort {
             Some(sort) => sort.append(&columns),
@@ -150,7 +154,6 @@ impl Sort {
         let held = self.rows.held_bytes() + sort + self.outside_bytes + self.rows.rows * 24;
         self.usage.note_memory(held);
         environment.memory.note(&mut self.held, held);
-        Ok(())
     }
 
     /// The order of the rows at hand.
@@ -160,10 +163,11 @@ impl Sort {
         sorted.unwrap_or_else(|| (0..self.rows.rows as u32).collect())
     }
 
-    fn emit(&mut self) -> Step {
+    fn emit(&mut self, batch_bytes: usize) -> Step {
         let Phase::Emitting { order, emitted } = &mut self.phase else { return Step::Done };
         self.sort = None;
-        let end = (*emitted + BATCH_ROWS).min(order.len());
+        let next = order[*emitted..].iter().take(BATCH_ROWS).map(|&row| row as usize);
+        let end = *emitted + rows_within(&self.rows.columns, next, batch_bytes);
         if *emitted >= end {
             self.rows = Batch::default();
             return Step::Done;
@@ -182,16 +186,15 @@ impl Sort {
     fn write_block(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         let Phase::Writing { order, written, run, ended } = &mut self.phase else { return Ok(None) };
         if *written < order.len() {
-            let bytes = self.rows.bytes().max(1);
             let block = block_bytes(environment.memory.operator_bytes());
-            let count = (block * self.rows.rows / bytes).clamp(1, SPILL_BLOCK_ROWS_MAX);
-            let end = (*written + count).min(order.len());
+            let keys = self.keys.iter().zip(self.sort.iter().flat_map(SortColumns::columns));
+            let computed: Vec<&Column> = keys.filter(|(key, _)| !is_column(key)).map(|(_, column)| column).collect();
+            let next = order[*written..].iter().take(SPILL_BLOCK_ROWS_MAX).map(|&row| row as usize);
+            let end = *written + rows_within(self.rows.columns.iter().chain(computed.iter().copied()), next, block);
             let rows = &order[*written..end];
             let mut batch = self.rows.take(rows);
-            if let Some(sort) = &self.sort {
-                let computed = self.keys.iter().zip(sort.columns()).filter(|(key, _)| !is_column(key));
-                batch.columns.extend(computed.map(|(_, column)| column.take(rows)));
-            }
+            batch.columns.extend(computed.iter().map(|column| column.take(rows)));
+            self.block_bytes_max = self.block_bytes_max.max(batch.bytes());
             environment.spill.write(run, &batch, &mut environment.memory);
             *written = end;
             return Ok(Some(Step::Spill));
@@ -214,7 +217,9 @@ impl Sort {
     /// Merges all runs if they are few; else some of them into one.
     fn begin_merge(&mut self, environment: &mut Environment) {
         let operator_bytes = environment.memory.operator_bytes();
-        let most = (operator_bytes / block_bytes(operator_bytes) / BLOCKS_PER_RUN).clamp(2, MERGE_RUNS_MAX);
+        // A block of long rows is there twice at most, as rows and as keys.
+        let run_bytes = (block_bytes(operator_bytes) * BLOCKS_PER_RUN).max(2 * self.block_bytes_max);
+        let most = (operator_bytes / run_bytes).clamp(2, MERGE_RUNS_MAX);
         let (inputs, into) = if self.runs.len() <= most {
             (std::mem::take(&mut self.runs), None)
         } else {
@@ -246,7 +251,11 @@ impl Sort {
     fn merge(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
         let Phase::Merging(merging) = &mut self.phase else { return Ok(None) };
         let Merging { merge, inputs, into } = &mut **merging;
-        match merge.next()? {
+        let batch_bytes = match into {
+            Some(_) => block_bytes(environment.memory.operator_bytes()),
+            None => environment.memory.batch_bytes(),
+        };
+        match merge.next_within(batch_bytes)? {
             Step::Need(number) => {
                 match environment.spill.read(&mut inputs[number])? {
                     Fetched::Wait => return Ok(Some(Step::Spill)),
@@ -282,6 +291,20 @@ impl Sort {
 /// Whether a key stands in a column of the rows.
 fn is_column(key: &SortKey) -> bool {
     matches!(key.expression, Expr::Column { .. })
+}
+
+/// The values of the keys for a batch of `input`; `None` if it has no rows, or comes again in halves.
+pub(super) fn keys_of_input(
+    keys: &[SortKey],
+    batch: &Batch,
+    input: &mut Operator,
+    context: &Context,
+) -> Result<Option<Vec<Column>>> {
+    if batch.rows == 0 {
+        return Ok(None);
+    }
+    let columns = keys_or_halve(keys.iter().map(|key| &key.expression), batch, input, context)?;
+    Ok(columns.map(|columns| columns.into_iter().map(Cow::into_owned).collect()))
 }
 
 /// The values of the keys for each row.

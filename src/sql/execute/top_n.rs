@@ -11,12 +11,12 @@ use super::{
     keys::SortColumns,
     limit::count,
     operator::{Environment, Operator},
-    sort::{Sort, key_columns},
+    sort::{Sort, keys_of_input},
     spill::Usage,
 };
 use crate::{
     base::{
-        batch::{Batch, Column},
+        batch::{Batch, Column, rows_within},
         limits::BATCH_ROWS,
     },
     error::Result,
@@ -91,7 +91,9 @@ impl TopN {
             environment.memory.change(&mut self.held, 0)?;
             return Ok(Step::Done);
         }
-        let batch = self.rows.slice(self.emitted, BATCH_ROWS);
+        let next = self.emitted..self.rows.rows.min(self.emitted + BATCH_ROWS);
+        let count = rows_within(&self.rows.columns, next, environment.memory.batch_bytes());
+        let batch = self.rows.slice(self.emitted, count);
         self.emitted += batch.rows;
         Ok(Step::Batch(batch))
     }
@@ -110,21 +112,19 @@ impl TopN {
     }
 
     /// Gives the rows at hand, and the input, to a sort.
-    fn begin_sort(&mut self, environment: &mut Environment) -> Result<()> {
+    fn begin_sort(&mut self, environment: &mut Environment) {
         let input = std::mem::replace(&mut self.input, Box::new(Operator::Append(Append::new(Vec::new()))));
         let mut sorted = Sort::new(input, self.keys.clone());
         environment.memory.note(&mut self.held, 0);
-        sorted.take(&std::mem::take(&mut self.rows), environment)?;
-        self.sort = None;
+        let keys = self.sort.take().map_or_else(Vec::new, SortColumns::into_columns);
+        sorted.take(&std::mem::take(&mut self.rows), keys, environment);
         self.sorted = Some(Box::new(sorted));
-        Ok(())
     }
 
     fn take(&mut self, mut batch: Batch, environment: &mut Environment) -> Result<()> {
-        if batch.rows == 0 {
+        let Some(mut columns) = keys_of_input(&self.keys, &batch, &mut self.input, &environment.context)? else {
             return Ok(());
-        }
-        let mut columns = key_columns(&self.keys, &batch, &environment.context)?;
+        };
         if let (Some(boundary), true) = (&self.boundary, !columns.is_empty()) {
             let incoming = SortColumns::new(columns.clone(), &self.keys.iter().collect::<Vec<_>>());
             let better: Vec<u32> = (0..batch.rows as u32)
@@ -143,14 +143,22 @@ impl TopN {
         }
         self.outside_bytes += batch.outside_bytes() + columns_outside_bytes;
         self.rows.append(&batch);
-        if self.rows.rows > self.limit.saturating_mul(2).max(2 * BATCH_ROWS) {
+        let is_many = self.rows.rows > 2 * BATCH_ROWS || environment.memory.is_tight(self.bytes());
+        if is_many && self.rows.rows > self.limit.saturating_mul(2) {
             self.keep_best();
         }
-        let keys = self.sort.as_ref().map_or(0, SortColumns::held_bytes);
-        let held = self.rows.held_bytes() + keys + self.outside_bytes + self.rows.rows * 24;
+        let held = self.bytes();
         self.usage.note_memory(held);
         environment.memory.note(&mut self.held, held);
-        if environment.memory.is_tight(held) { self.begin_sort(environment) } else { Ok(()) }
+        if environment.memory.is_tight(held) {
+            self.begin_sort(environment);
+        }
+        Ok(())
+    }
+
+    fn bytes(&self) -> usize {
+        let keys = self.sort.as_ref().map_or(0, SortColumns::held_bytes);
+        self.rows.held_bytes() + keys + self.outside_bytes + self.rows.rows * 24
     }
 
     /// Sorts what was collected and drops what is beyond the limit.

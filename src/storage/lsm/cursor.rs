@@ -275,6 +275,11 @@ impl Cursor {
         }
     }
 
+    /// Bytes of the blocks that it keeps in memory.
+    pub(crate) fn held_bytes(&self) -> usize {
+        self.merge.held_bytes()
+    }
+
     /// When the version counts as written.
     #[inline]
     pub fn timestamp(&self) -> Timestamp {

@@ -13,6 +13,7 @@ use super::table::block::{Block, Malformed};
 use super::table::filter::Filter;
 use super::table::format::{self, Handle};
 use super::table::metadata::{Damage, Metadata, Parsed};
+use crate::base::limits::READ_AHEAD_BYTES_MAX;
 use crate::env::{Buffer, Env, File, OpenOptions};
 use crate::error::{Error, Result};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -265,19 +266,25 @@ impl Table {
         Ok((filter, index))
     }
 
-    /// Reads data blocks that lie one behind the other, ascending; keeps them in the cache if `keep`.
+    /// Reads data blocks that lie side by side, ascending or descending; keeps them in the cache if `keep`. Gives only the first
+    /// ones if these are long, since a few stored bytes may stand for many; always at least one.
     pub async fn load_data(&self, handles: &[Handle], keep: bool) -> Result<Vec<Rc<Block>>> {
         let (Some(first), Some(last)) = (handles.first(), handles.last()) else { return Ok(Vec::new()) };
-        let bytes = self.read(first.offset, last.end()).await?;
-        let mut blocks = Vec::with_capacity(handles.len());
+        let start = first.offset.min(last.offset);
+        let bytes = self.read(start, first.end().max(last.end())).await?;
+        let (mut blocks, mut restored_bytes) = (Vec::with_capacity(handles.len()), 0);
         for &handle in handles {
-            let contents = self.restore(&bytes, first.offset, handle)?;
+            let contents = self.restore(&bytes, start, handle)?;
             let block = Rc::new(Block::new(contents).map_err(self.damage(handle.offset))?);
             if keep {
                 self.store.cache.insert(self.name(handle), Content::Block(block.clone()));
             }
+            restored_bytes += block.bytes();
             blocks.push(block);
             self.store.env.yield_if_needed().await;
+            if restored_bytes >= READ_AHEAD_BYTES_MAX {
+                break;
+            }
         }
         Ok(blocks)
     }

@@ -13,6 +13,7 @@ use super::deleted::DeletedRange;
 use super::retention::{Provisional, View};
 use super::table::filter;
 use super::tree::{Builder, Position, Tree};
+use crate::base::limits::SHORT_BATCH_BYTES;
 use crate::base::time::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -271,9 +272,15 @@ impl MemoryCursor {
         let (mut key, mut decided) = (self.memtable.entry(place).key, true);
         // The time last looked at, and whether it is seen: neighbours were often written together.
         let mut known = (Timestamp::MIN, view.sees(Timestamp::MIN, provisional).is_some());
+        let mut bytes = 0;
         for (position, place) in tree.neighbours(here) {
-            (self.position, self.place) = (position, Some(place));
             let entry = self.memtable.entry(place);
+            // The caller decodes all that it is given, so long values are left for it to take one by one.
+            bytes += entry.value.map_or(0, <[u8]>::len);
+            if bytes > SHORT_BATCH_BYTES {
+                break;
+            }
+            (self.position, self.place) = (position, Some(place));
             if decided && entry.key == key {
                 continue;
             }

@@ -260,6 +260,15 @@ impl Merge {
         }
     }
 
+    /// Bytes of the blocks that it keeps in memory.
+    pub fn held_bytes(&self) -> usize {
+        let held = |source: &Source| match source {
+            Source::Run(run) => run.held_bytes(),
+            Source::Memory(_) => 0,
+        };
+        self.sources.iter().map(held).sum()
+    }
+
     /// Moves the first of the order to where it belongs.
     #[inline]
     fn sink(&mut self) {

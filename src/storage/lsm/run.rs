@@ -24,15 +24,12 @@ struct Ahead {
 }
 
 impl Ahead {
-    fn fill(&mut self, store: &Rc<Store>, blocks: impl Iterator<Item = (u64, Rc<Block>)>, reversed: bool) {
+    fn fill(&mut self, store: &Rc<Store>, blocks: impl Iterator<Item = (u64, Rc<Block>)>) {
         self.clear();
         self.account = Some(store.clone());
         for (offset, block) in blocks {
             store.ahead_bytes.set(store.ahead_bytes.get() + block.bytes());
-            match reversed {
-                true => self.blocks.push_front((offset, block)),
-                false => self.blocks.push_back((offset, block)),
-            }
+            self.blocks.push_back((offset, block));
         }
     }
 
@@ -314,16 +311,14 @@ impl RunCursor {
                 self.loaded_index = Some((self.table, self.part, index));
             }
             Stage::Data => {
-                let mut handles = self.handles_ahead()?;
-                let backward = !self.forward;
-                if backward {
-                    handles.reverse();
-                }
+                let handles = self.handles_ahead()?;
                 let blocks = table.load_data(&handles, self.reading.keep).await?;
-                let blocks = handles.iter().map(|handle| handle.offset).zip(blocks);
-                self.ahead.fill(table.store(), blocks, backward);
-                self.window_bytes =
-                    (self.window_bytes * 4).clamp(64 << 10, self.reading.read_ahead_bytes.max(64 << 10));
+                self.window_bytes = match blocks.len() < handles.len() {
+                    // They compress so well that the rest was read in vain.
+                    true => handles.iter().take(blocks.len()).map(|handle| handle.len as usize).sum(),
+                    false => (self.window_bytes * 4).clamp(64 << 10, self.reading.read_ahead_bytes.max(64 << 10)),
+                };
+                self.ahead.fill(table.store(), handles.iter().map(|handle| handle.offset).zip(blocks));
             }
             Stage::Table | Stage::Entry | Stage::End => {}
         }
@@ -421,6 +416,12 @@ impl RunCursor {
     #[inline]
     pub fn value(&self) -> Option<&[u8]> {
         self.data.value()
+    }
+
+    /// Bytes of the blocks that it keeps in memory.
+    pub fn held_bytes(&self) -> usize {
+        let ahead = self.ahead.blocks.iter().map(|(_, block)| block);
+        ahead.chain(self.data.block()).map(|block| block.bytes()).sum()
     }
 
     /// The current block.

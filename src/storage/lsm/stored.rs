@@ -136,11 +136,16 @@ impl Table {
                     more = blocks.advance().map_err(&damage)?;
                 }
                 let places: Vec<Handle> = handles.iter().map(|(handle, _)| *handle).collect();
-                for (block, (handle, last)) in self.load_data(&places, false).await?.into_iter().zip(handles) {
-                    let mut entries = BlockCursor::default();
-                    entries.enter(block);
-                    self.read_block(entries, handle.offset, &last, &filter, &mut progress, &mut visit)?;
-                    self.store().env.yield_if_needed().await;
+                let mut done = 0;
+                while done < places.len() {
+                    for block in self.load_data(&places[done..], false).await? {
+                        let (handle, last) = &handles[done];
+                        let mut entries = BlockCursor::default();
+                        entries.enter(block);
+                        self.read_block(entries, handle.offset, last, &filter, &mut progress, &mut visit)?;
+                        self.store().env.yield_if_needed().await;
+                        done += 1;
+                    }
                 }
             }
         }

@@ -5,13 +5,12 @@
 //! groups in order of first appearance. In `Final` mode column `groups + i` of the input holds the states of aggregate i,
 //! and the first columns are the groups, whatever the expressions say.
 //!
-//! DISTINCT and ORDER BY within an aggregate are here too: the one drops rows that a set has seen, the other keeps all
-//! rows and feeds them sorted at the end.
+//! DISTINCT and ORDER BY within an aggregate are in [`state`].
 //!
 //! When there is no memory for more groups, rows of groups that are there still go to them; rows of others are put aside in
 //! parts by the hash of their key, and each part is aggregated like the input afterwards, with its own parts if need be. A
 //! `Partial` aggregation puts out what it has instead and begins anew: the final one takes a group from several sources
-//! anyway. States that grow with their rows (`array_agg`, DISTINCT) stay in memory.
+//! anyway. States that grow with their rows (`array_agg`, ORDER BY) stay in memory.
 
 mod accumulator;
 mod collect;
@@ -19,29 +18,30 @@ mod extremes;
 mod flags;
 pub(super) mod groups;
 mod moments;
+mod state;
 mod sums;
 
 use super::{
     Step,
-    keys::SortColumns,
+    halves::keys_or_halve,
     operator::{Environment, Operator},
     parts::{Part, Parts},
     spill::Usage,
 };
 use crate::{
     base::{
-        batch::{Batch, Column, ColumnData, selected},
+        batch::{Batch, Column},
         limits::BATCH_ROWS,
-        types::{DataType, TypeKind},
+        types::DataType,
     },
     error::{Error, Result},
     sql::{
-        expr::{Aggregate, Context, Expr, evaluate, evaluate_borrowed, is_too_much, predicate},
-        plan::{AggregateMode, SortKey},
+        expr::{Aggregate, Expr, is_too_much},
+        plan::AggregateMode,
     },
 };
-use accumulator::{Accumulator, Argument};
 use groups::{Groups, MISSING};
+use state::State;
 
 /// The operator.
 pub(crate) struct HashAggregate {
@@ -56,6 +56,10 @@ pub(crate) struct HashAggregate {
     states: Vec<State>,
     /// Group numbers of the batch at hand.
     numbers: Vec<u32>,
+    /// What single aggregates have not taken yet of the last batch; the next one last.
+    portions: Vec<Portion>,
+    /// The input or part has ended, and DISTINCT aggregates read back what they have spilled.
+    draining: bool,
     held: usize,
     /// Rows of groups that there was no room for.
     parts: Option<Parts>,
@@ -73,21 +77,15 @@ pub(crate) struct HashAggregate {
 /// Whether there is an accumulator for an aggregate.
 #[cfg(test)]
 pub(super) fn can_compute(aggregate: &Aggregate) -> bool {
-    Accumulator::new(aggregate).is_ok()
+    accumulator::Accumulator::new(aggregate).is_ok()
 }
 
-/// One aggregate at work.
-struct State {
-    aggregate: Aggregate,
-    accumulator: Accumulator,
-    /// Keys (group, arguments) that DISTINCT has seen.
-    seen: Option<Groups>,
-    /// Rows (group, arguments, sort keys) that wait to be sorted.
-    waiting: Option<Batch>,
-    waiting_bytes: usize,
+/// Rows for one aggregate, with their group numbers.
+struct Portion {
+    state: usize,
+    groups: Vec<u32>,
+    batch: Batch,
 }
-
-const GROUP_NUMBER: DataType = DataType::of(TypeKind::Int8);
 
 impl HashAggregate {
     pub fn new(
@@ -119,6 +117,8 @@ impl HashAggregate {
             states: aggregates.iter().map(State::new).collect::<Result<Vec<_>>>()?,
             aggregates: aggregates.to_vec(),
             numbers: Vec::new(),
+            portions: Vec::new(),
+            draining: false,
             held: 0,
             parts: None,
             waiting: Vec::new(),
@@ -138,8 +138,19 @@ impl HashAggregate {
             if environment.spill.has_work() {
                 return Ok(Step::Spill);
             }
+            if let Some(Portion { state, groups, batch }) = self.portions.pop() {
+                take_or_halve((state, &mut self.states[state]), (&groups, &batch), &mut self.portions, environment)?;
+                self.count_memory(environment)?;
+                continue;
+            }
+            if self.draining {
+                match self.drain(environment)? {
+                    Some(step) => return Ok(step),
+                    None => continue,
+                }
+            }
             if self.emitted.is_some() {
-                if let Some(batch) = self.emit()? {
+                if let Some(batch) = self.emit(environment.memory.batch_bytes())? {
                     return Ok(Step::Batch(batch));
                 }
                 self.begin_anew(environment)?;
@@ -155,9 +166,21 @@ impl HashAggregate {
                     }
                 }
                 step @ (Step::Need(_) | Step::Spill) => return Ok(step),
-                Step::Done => self.finish(environment)?,
+                Step::Done => self.draining = true,
             }
         }
+    }
+
+    /// Has DISTINCT aggregates take some of the rows that they spilled; finishes the groups after the last.
+    fn drain(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
+        let Some(state) = self.states.iter_mut().find(|state| state.has_spilled_rows()) else {
+            self.draining = false;
+            return self.finish(environment).map(|()| None);
+        };
+        self.usage.disk_bytes += state.read_back(environment)?;
+        self.count_memory(environment)?;
+        let yields = environment.is_spent() && !environment.spill.has_work();
+        Ok(yields.then(|| Step::Batch(Batch::default())))
     }
 
     /// Rows of the input, or of the part that is at hand.
@@ -178,8 +201,8 @@ impl HashAggregate {
         }
         let context = environment.context.clone();
         let expressions = if self.reading.is_some() { &self.stored_expressions } else { &self.group_expressions };
-        let keys = expressions.iter().map(|expr| evaluate_borrowed(expr, batch, &context));
-        let keys = keys.collect::<Result<Vec<_>>>()?;
+        // The keys of a part are plain columns, so only batches of the input are ever halved.
+        let Some(keys) = keys_or_halve(expressions, batch, &mut self.input, &context)? else { return Ok(()) };
         let known;
         let batch = if self.parts.is_none() {
             self.groups.assign(&keys, batch.rows, &mut self.numbers);
@@ -195,7 +218,7 @@ impl HashAggregate {
             if self.mode == AggregateMode::Final {
                 state.accumulator.merge(&self.numbers, &batch.columns[count + number])?;
             } else {
-                state.take(&self.numbers, batch, &context)?;
+                take_or_halve((number, state), (&self.numbers, batch), &mut self.portions, environment)?;
             }
         }
         self.count_memory(environment)
@@ -225,7 +248,11 @@ impl HashAggregate {
         let aside = self.parts.as_ref().map_or(0, Parts::bytes);
         let held = self.groups.bytes() + self.states.iter().map(State::bytes).sum::<usize>() + aside;
         self.usage.note_memory(held);
-        if self.parts.is_some() || self.types.is_empty() || !environment.memory.is_tight(held) {
+        if self.mode != AggregateMode::Partial {
+            self.states.iter_mut().for_each(|state| state.spill_if_tight(&environment.memory));
+        }
+        if self.parts.is_some() || self.emitted.is_some() || self.types.is_empty() || !environment.memory.is_tight(held)
+        {
             return environment.memory.change(&mut self.held, held);
         }
         if self.mode == AggregateMode::Partial {
@@ -260,9 +287,10 @@ impl HashAggregate {
     }
 
     /// The next groups; `None` after the last.
-    fn emit(&mut self) -> Result<Option<Batch>> {
+    fn emit(&mut self, batch_bytes: usize) -> Result<Option<Batch>> {
         let start = self.emitted.unwrap_or(0);
-        let end = (start + BATCH_ROWS).min(self.groups.len());
+        let group_bytes = (self.held / self.groups.len().max(1)).max(1);
+        let end = (start + (batch_bytes / group_bytes).clamp(1, BATCH_ROWS)).min(self.groups.len());
         if start >= end {
             return Ok(None);
         }
@@ -300,100 +328,24 @@ fn columns(first: usize, types: &[DataType]) -> impl Iterator<Item = Expr> {
     types.iter().enumerate().map(move |(place, &data_type)| Expr::Column { position: first + place, data_type })
 }
 
-impl State {
-    fn new(aggregate: &Aggregate) -> Result<State> {
-        let types = aggregate.arguments.iter().map(Expr::data_type);
-        let keys = || std::iter::once(GROUP_NUMBER).chain(types.clone());
-        let sort_types = aggregate.order_by.iter().map(|key| key.expression.data_type());
-        Ok(State {
-            accumulator: Accumulator::new(aggregate)?,
-            seen: aggregate.distinct.then(|| Groups::new(keys().collect())),
-            waiting: (!aggregate.order_by.is_empty()).then(|| Batch::new(keys().chain(sort_types))),
-            waiting_bytes: 0,
-            aggregate: aggregate.clone(),
-        })
-    }
-
-    /// Takes rows of the input; fewer at once if what is aggregated takes much memory.
-    fn take(&mut self, groups: &[u32], batch: &Batch, context: &Context) -> Result<()> {
-        match self.take_at_once(groups, batch, context) {
-            Err(error) if batch.rows > 1 && is_too_much(&error) => {
-                let half = batch.rows / 2;
-                self.take(&groups[..half], &batch.slice(0, half), context)?;
-                self.take(&groups[half..], &batch.slice(half, batch.rows), context)
-            }
-            taken => taken,
+/// Gives rows to an aggregate. If what it computes of them is too long at once, they are left in `portions` as two halves.
+fn take_or_halve(
+    (number, state): (usize, &mut State),
+    (groups, batch): (&[u32], &Batch),
+    portions: &mut Vec<Portion>,
+    environment: &mut Environment,
+) -> Result<()> {
+    match state.take(groups, batch, environment) {
+        Err(error) if batch.rows > 1 && is_too_much(&error) => {
+            let half = batch.rows / 2;
+            portions.push(Portion {
+                state: number,
+                groups: groups[half..].to_vec(),
+                batch: batch.slice(half, batch.rows),
+            });
+            portions.push(Portion { state: number, groups: groups[..half].to_vec(), batch: batch.slice(0, half) });
+            Ok(())
         }
+        taken => taken,
     }
-
-    /// Nothing is taken when the arguments cannot be computed.
-    fn take_at_once(&mut self, groups: &[u32], batch: &Batch, context: &Context) -> Result<()> {
-        let filtered;
-        let (batch, mut groups) = match &self.aggregate.filter {
-            None => (batch, std::borrow::Cow::Borrowed(groups)),
-            Some(filter) => {
-                let mask = predicate(filter, batch, context)?;
-                filtered = batch.filter(&mask);
-                let kept = selected(&mask).iter().map(|&row| groups[row as usize]).collect::<Vec<_>>();
-                (&filtered, std::borrow::Cow::Owned(kept))
-            }
-        };
-        if batch.rows == 0 {
-            return Ok(());
-        }
-        let arguments = self.aggregate.arguments.iter().map(|expr| evaluate_borrowed(expr, batch, context));
-        let mut arguments = arguments.collect::<Result<Vec<_>>>()?;
-        let keys = self.aggregate.order_by.iter().map(|key| evaluate(&key.expression, batch, context));
-        let mut keys = keys.collect::<Result<Vec<_>>>()?;
-        if let Some(seen) = &mut self.seen {
-            let mut columns = vec![number_column(&groups)];
-            columns.extend(arguments.iter().map(|column| Column::clone(column)));
-            seen.assign(&columns, groups.len(), &mut Vec::new());
-            let fresh = seen.fresh();
-            if fresh.len() < groups.len() {
-                arguments = arguments.iter().map(|column| Argument::Owned(column.take(fresh))).collect();
-                keys = keys.iter().map(|column| column.take(fresh)).collect();
-                groups = std::borrow::Cow::Owned(fresh.iter().map(|&row| groups[row as usize]).collect());
-            }
-        }
-        match &mut self.waiting {
-            None => self.accumulator.update(&groups, &arguments),
-            Some(waiting) => {
-                let mut columns = vec![number_column(&groups)];
-                columns.extend(arguments.into_iter().map(Argument::into_owned));
-                columns.extend(keys);
-                let rows = Batch { rows: groups.len(), columns };
-                // To be sorted, the keys are there twice.
-                self.waiting_bytes += 2 * rows.bytes();
-                waiting.append(&rows);
-                Ok(())
-            }
-        }
-    }
-
-    /// Gives the accumulator the rows that waited, in order.
-    fn feed_sorted(&mut self) -> Result<()> {
-        let Some(waiting) = self.waiting.take() else { return Ok(()) };
-        let first_key = 1 + self.aggregate.arguments.len();
-        let orders: Vec<&SortKey> = self.aggregate.order_by.iter().collect();
-        let sort = SortColumns::new(waiting.columns[first_key..].to_vec(), &orders);
-        for rows in sort.sorted().chunks(BATCH_ROWS) {
-            let batch = waiting.take(rows);
-            let ColumnData::Int8(groups) = &batch.columns[0].data else {
-                return Err(Error::internal("group numbers are 64-bit integers"));
-            };
-            let groups: Vec<u32> = groups.iter().map(|&group| group as u32).collect();
-            let arguments: Vec<_> = batch.columns[1..first_key].iter().map(Argument::Borrowed).collect();
-            self.accumulator.update(&groups, &arguments)?;
-        }
-        Ok(())
-    }
-
-    fn bytes(&self) -> usize {
-        self.accumulator.bytes() + self.seen.as_ref().map_or(0, Groups::bytes) + self.waiting_bytes
-    }
-}
-
-fn number_column(groups: &[u32]) -> Column {
-    Column { data: ColumnData::Int8(groups.iter().map(|&group| i64::from(group)).collect()), nulls: None }
 }

@@ -60,6 +60,8 @@ impl BlockBuilder {
         varint::write(&mut self.bytes, (key.len() - shared) as u64);
         varint::write(&mut self.bytes, varint::zigzag(timestamp.0.wrapping_sub(self.base) as i64));
         varint::write(&mut self.bytes, value.map_or(0, |value| value.len() as u64 + 1));
+        // With room for the block's end: growing behind a long value would copy it.
+        self.bytes.reserve(key.len() + value.map_or(0, <[u8]>::len) + self.restarts.len() * 4 + TAIL_BYTES);
         self.bytes.extend_from_slice(&key[shared..]);
         self.bytes.extend_from_slice(value.unwrap_or_default());
         self.last_key.truncate(shared);

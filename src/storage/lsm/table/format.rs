@@ -12,12 +12,13 @@
 //!   enough to be cached singly. The top index leads to the parts.
 //! - A block's checksum (xxh3) is seeded with the table's salt and the block's offset: a block of another table, or one
 //!   from another place, does not pass.
+//! - The reader takes a block of any length that the trailer can express, so it cannot refuse what was written. A block holds
+//!   one entry if that is long; entries are bounded where they are written, and were up to twice as long in release 0.1.0.
 //! - The file is padded with zeros so that its length is aligned for direct I/O; the footer ends it.
 //!
 //! Anything that does not pass is an error that names the file and the offset. Nothing is repaired here.
 
 use super::block::Malformed;
-use crate::base::limits;
 use xxhash_rust::xxh3;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -28,8 +29,6 @@ pub const VERSION: u32 = 1;
 pub const MAGIC: [u8; 8] = *b"distdbT\n";
 /// Files are padded to this, for direct I/O.
 pub const ALIGNMENT: usize = 4096;
-/// The largest block that is read: one entry of the largest key and value, with room for its neighbours.
-pub const BLOCK_BYTES_MAX: usize = limits::KEY_BYTES_MAX + limits::ROW_BYTES_MAX + (1 << 20);
 /// Behind every stored block.
 pub const TRAILER_BYTES: usize = size_of::<Trailer>();
 /// At the end of every file.
@@ -164,9 +163,6 @@ pub fn restore(stored: &[u8], salt: u64, offset: u64) -> Result<Box<[u8]>, Malfo
         return Err(Malformed("a block's checksum does not match"));
     }
     let raw_bytes = trailer.raw_bytes.get() as usize;
-    if raw_bytes > BLOCK_BYTES_MAX {
-        return Err(Malformed("a block larger than any may be"));
-    }
     match trailer.kind {
         KIND_PLAIN if raw_bytes == payload.len() => Ok(payload.into()),
         KIND_LZ4 if raw_bytes / LZ4_RATIO_MAX <= payload.len() => {

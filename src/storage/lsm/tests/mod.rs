@@ -5,6 +5,7 @@ mod damage;
 mod deleted;
 mod golden;
 mod hints;
+mod long;
 mod model;
 mod seek;
 mod settle;

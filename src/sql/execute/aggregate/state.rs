@@ -1,0 +1,195 @@
+//! One aggregate at work, with its FILTER, DISTINCT and ORDER BY.
+//!
+//! DISTINCT drops rows that a set has seen. When the set is as large as it may be, rows that it does not know are spilled in
+//! parts by their hash; after the input each part is read back with an empty set. ORDER BY keeps all rows in memory and feeds
+//! them sorted at the end.
+
+use super::{
+    accumulator::{Accumulator, Argument},
+    groups::{Groups, MISSING},
+};
+use crate::{
+    base::{
+        batch::{Batch, Column, ColumnData, rows_within, selected},
+        limits::{BATCH_BYTES, BATCH_ROWS},
+        types::{DataType, TypeKind},
+    },
+    error::{Error, Result},
+    sql::{
+        execute::{
+            Step,
+            halves::evaluate_at_once,
+            keys::SortColumns,
+            memory::Memory,
+            operator::Environment,
+            parts::{Part, Parts},
+        },
+        expr::{Aggregate, Expr, predicate},
+        plan::SortKey,
+    },
+};
+use std::borrow::Cow;
+
+const GROUP_NUMBER: DataType = DataType::of(TypeKind::Int8);
+
+/// Rows that it keeps or spills have these columns: the group's number, the arguments, the sort keys.
+pub(super) struct State {
+    aggregate: Aggregate,
+    pub accumulator: Accumulator,
+    distinct: Option<Distinct>,
+    /// Rows that wait to be sorted.
+    waiting: Option<Batch>,
+    waiting_bytes: usize,
+}
+
+struct Distinct {
+    /// Of the group's number and the arguments.
+    types: Vec<DataType>,
+    seen: Groups,
+    /// Where rows go that `seen` has no room for.
+    spilling: Option<Parts>,
+    spilled: Vec<Part>,
+    reading: Option<Part>,
+}
+
+impl State {
+    pub fn new(aggregate: &Aggregate) -> Result<State> {
+        let types = || std::iter::once(GROUP_NUMBER).chain(aggregate.arguments.iter().map(Expr::data_type));
+        let sort_types = aggregate.order_by.iter().map(|key| key.expression.data_type());
+        let distinct = || Distinct {
+            types: types().collect(),
+            seen: Groups::new(types().collect()),
+            spilling: None,
+            spilled: Vec::new(),
+            reading: None,
+        };
+        Ok(State {
+            accumulator: Accumulator::new(aggregate)?,
+            distinct: aggregate.distinct.then(distinct),
+            waiting: (!aggregate.order_by.is_empty()).then(|| Batch::new(types().chain(sort_types))),
+            waiting_bytes: 0,
+            aggregate: aggregate.clone(),
+        })
+    }
+
+    /// Takes rows of the input. Nothing is taken when the arguments cannot be computed.
+    pub fn take(&mut self, groups: &[u32], batch: &Batch, environment: &mut Environment) -> Result<()> {
+        let context = environment.context.clone();
+        let filtered;
+        let (batch, groups) = match &self.aggregate.filter {
+            Some(filter) if batch.rows > 0 => {
+                let mask = predicate(filter, batch, &context)?;
+                filtered = batch.filter(&mask);
+                let kept = selected(&mask).iter().map(|&row| groups[row as usize]).collect::<Vec<_>>();
+                (&filtered, Cow::Owned(kept))
+            }
+            _ => (batch, Cow::Borrowed(groups)),
+        };
+        if batch.rows == 0 {
+            return Ok(());
+        }
+        let keys = self.aggregate.order_by.iter().map(|key| &key.expression);
+        let values = evaluate_at_once(self.aggregate.arguments.iter().chain(keys), batch, &context)?;
+        if self.distinct.is_none() && self.waiting.is_none() {
+            return self.accumulator.update(&groups, &values);
+        }
+        let numbers = ColumnData::Int8(groups.iter().map(|&group| i64::from(group)).collect());
+        let mut columns = vec![Column { data: numbers, nulls: None }];
+        columns.extend(values.into_iter().map(Cow::into_owned));
+        self.take_rows(Batch { rows: batch.rows, columns }, environment)
+    }
+
+    fn take_rows(&mut self, mut rows: Batch, environment: &mut Environment) -> Result<()> {
+        if let Some(distinct) = &mut self.distinct {
+            rows = distinct.unseen(rows, environment);
+        }
+        let Some(waiting) = &mut self.waiting else { return self.accumulate(&rows) };
+        // To be sorted, the keys are there twice.
+        self.waiting_bytes += 2 * rows.bytes();
+        waiting.append(&rows);
+        Ok(())
+    }
+
+    fn accumulate(&mut self, rows: &Batch) -> Result<()> {
+        let ColumnData::Int8(groups) = &rows.columns[0].data else {
+            return Err(Error::internal("group numbers are 64-bit integers"));
+        };
+        let groups: Vec<u32> = groups.iter().map(|&group| group as u32).collect();
+        let arguments = rows.columns.iter().skip(1).take(self.aggregate.arguments.len());
+        self.accumulator.update(&groups, &arguments.map(Argument::Borrowed).collect::<Vec<_>>())
+    }
+
+    /// From now on spills rows that DISTINCT has not seen, if its set is as large as it may be.
+    pub fn spill_if_tight(&mut self, memory: &Memory) {
+        if let Some(distinct) = &mut self.distinct
+            && distinct.spilling.is_none()
+            && memory.is_tight(distinct.seen.bytes())
+        {
+            distinct.spilling = Parts::of(distinct.reading.as_ref().map_or(0, |part| part.level));
+        }
+    }
+
+    pub fn has_spilled_rows(&self) -> bool {
+        self.distinct.as_ref().is_some_and(|distinct| distinct.spilling.is_some() || distinct.reading.is_some())
+    }
+
+    /// After the input: takes one batch of the spilled rows, or leaves spill work that must come first. Gives the bytes of
+    /// parts that were completed.
+    pub fn read_back(&mut self, environment: &mut Environment) -> Result<u64> {
+        let Some(distinct) = &mut self.distinct else { return Ok(0) };
+        match distinct.reading.as_mut().map(|part| part.next(environment)).transpose()? {
+            Some(Step::Batch(rows)) => self.take_rows(rows, environment).map(|()| 0),
+            Some(Step::Spill | Step::Need(_)) => Ok(0),
+            Some(Step::Done) | None => Ok(distinct.begin_next_part(environment)),
+        }
+    }
+
+    /// Gives the accumulator the rows that waited, in order.
+    pub fn feed_sorted(&mut self) -> Result<()> {
+        let Some(mut waiting) = self.waiting.take() else { return Ok(()) };
+        let keys = waiting.columns.split_off(1 + self.aggregate.arguments.len());
+        let orders: Vec<&SortKey> = self.aggregate.order_by.iter().collect();
+        let order = SortColumns::new(keys, &orders).sorted();
+        let mut rest = &order[..];
+        while !rest.is_empty() {
+            let next = rest.iter().take(BATCH_ROWS).map(|&row| row as usize);
+            let (rows, later) = rest.split_at(rows_within(&waiting.columns, next, BATCH_BYTES));
+            self.accumulate(&waiting.take(rows))?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    pub fn bytes(&self) -> usize {
+        let distinct = |distinct: &Distinct| distinct.seen.bytes() + distinct.spilling.as_ref().map_or(0, Parts::bytes);
+        self.accumulator.bytes() + self.distinct.as_ref().map_or(0, distinct) + self.waiting_bytes
+    }
+}
+
+impl Distinct {
+    /// The rows that come for the first time; none while these are spilled.
+    fn unseen(&mut self, rows: Batch, environment: &mut Environment) -> Batch {
+        let (keys, mut numbers) = (&rows.columns[..self.types.len()], Vec::new());
+        let Some(parts) = &mut self.spilling else {
+            self.seen.assign(keys, rows.rows, &mut numbers);
+            let fresh = self.seen.fresh();
+            return if fresh.len() == rows.rows { rows } else { rows.take(fresh) };
+        };
+        self.seen.find(keys, rows.rows, &mut numbers);
+        let unknown = (0..rows.rows as u32).filter(|&row| numbers[row as usize] == MISSING);
+        let keys: Vec<&Column> = keys.iter().collect();
+        parts.push((&rows, unknown), (&keys, &self.types), &mut environment.spill, &mut environment.memory);
+        rows.slice(0, 0)
+    }
+
+    /// Gives the bytes of the parts that were being written.
+    fn begin_next_part(&mut self, environment: &mut Environment) -> u64 {
+        let written = self.spilling.take().map(|parts| parts.finish(&mut environment.spill, &mut environment.memory));
+        let before = self.spilled.len();
+        self.spilled.extend(written.into_iter().flatten().filter(|part| part.run.rows > 0));
+        let bytes = self.spilled[before..].iter().map(|part| part.run.bytes).sum();
+        self.seen = Groups::new(self.types.clone());
+        self.reading = self.spilled.pop();
+        bytes
+    }
+}
