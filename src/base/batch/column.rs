@@ -354,7 +354,7 @@ pub(crate) fn value_bytes(value: &Value) -> usize {
         Value::Bytea(bytes) => bytes.len(),
         Value::Array(array) => array.values.iter().map(value_bytes).sum(),
         Value::Record(values) => values.iter().map(value_bytes).sum(),
-        Value::Numeric(_) => 32,
+        Value::Numeric(number) => number.heap_bytes().max(32),
         _ => 0,
     };
     size_of::<Value>() + outside

@@ -287,7 +287,7 @@ fn clock(text: &str, range: i32) -> Decode<i64> {
         None => (text, 0),
     };
     let parse = |part: &str| match part {
-        "" => Err(Problem::Syntax),
+        "" => Ok(0),
         _ => part.parse::<i64>().map_err(|_| Problem::FieldOverflow),
     };
     let parts = whole.split(':').map(parse).collect::<Decode<Vec<_>>>()?;

@@ -225,7 +225,7 @@ fn posix(name: &str) -> Option<Zone> {
         if part.is_empty() || part.len() > 2 || !part.bytes().all(|byte| byte.is_ascii_digit()) {
             return None;
         }
-        seconds += part.parse::<i32>().ok()? * unit;
+        seconds += part.parse::<i32>().ok().filter(|&count| count < 60)? * unit;
     }
     (seconds <= 24 * 3600).then(|| Zone::fixed(sign * seconds))
 }

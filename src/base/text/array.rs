@@ -115,7 +115,7 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
         self.depth = self.depth.max(depth + 1);
         let mut count = 0;
         self.skip_space();
-        if self.rest.starts_with('}') && !self.has_values_elsewhere() {
+        if depth == 0 && self.rest.starts_with('}') {
             self.take()?;
             return self.close(depth, 0);
         }
@@ -136,16 +136,11 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
             count += 1;
             self.skip_space();
             match self.take()? {
-                ',' if self.values.is_empty() => return Err(self.error("Unexpected \",\" character.")),
                 ',' => {}
                 '}' => return self.close(depth, count),
                 other => return Err(self.error(&format!("Unexpected \"{other}\" character."))),
             }
         }
-    }
-
-    fn has_values_elsewhere(&self) -> bool {
-        !self.values.is_empty()
     }
 
     fn close(&mut self, depth: usize, count: usize) -> Result<()> {
@@ -205,7 +200,7 @@ impl<F: FnMut(&str) -> Result<Value>> Reader<'_, F> {
     }
 
     fn finish(self, bounds: &[(i32, i32)]) -> Result<Array> {
-        if self.values.is_empty() {
+        if self.values.is_empty() && bounds.is_empty() {
             return Ok(Array { dimensions: Vec::new(), values: Vec::new() });
         }
         let lengths = self.lengths.iter().map(|length| length.unwrap_or(0) as u32);
@@ -337,7 +332,6 @@ mod tests {
             ("[0:1]={a,b}", "[0:1]={a,b}"),
             ("[1:1][2:3]={{a,b}}", "[1:1][2:3]={{a,b}}"),
             ("{\"a b\",\"q\\\"q\",\"c\\\\d\",\"{\",a\\,b}", "{\"a b\",\"q\\\"q\",\"c\\\\d\",\"{\",\"a,b\"}"),
-            ("{{}}", "{}"),
             ("{{{1},{2}},{{3},{4}}}", "{{{1},{2}},{{3},{4}}}"),
         ] {
             assert_eq!(again(input), shown, "{input}");
@@ -364,6 +358,8 @@ mod tests {
             "{\"a",
             "{a}x",
             "{{},{}}",
+            "{{}}",
+            "[1:1]={}",
         ] {
             assert!(again(wrong).starts_with("malformed array literal"), "{wrong}: {}", again(wrong));
         }

@@ -109,7 +109,7 @@ impl Accumulator {
                 Accumulator::NumericMoments(NumericMoments::new(aggregate.function))
             }
             (A::StringAgg, _) => Accumulator::StringAgg(StringAgg::new(result)),
-            (A::ArrayAgg, _) => Accumulator::ArrayAgg(ArrayAgg::default()),
+            (A::ArrayAgg, _) => Accumulator::ArrayAgg(ArrayAgg::new(argument.is_some_and(|data_type| data_type.array))),
             _ => return Err(unknown()),
         })
     }

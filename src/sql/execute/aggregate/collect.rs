@@ -99,15 +99,19 @@ impl StringAgg {
     }
 }
 
-/// array_agg. NULLs are members like any other.
-#[derive(Default)]
+/// array_agg. NULLs are members like any other, unless the members are arrays.
 pub(super) struct ArrayAgg {
+    of_arrays: bool,
     values: Vec<Vec<Value>>,
     /// What the members hold.
     held: usize,
 }
 
 impl ArrayAgg {
+    pub fn new(of_arrays: bool) -> ArrayAgg {
+        ArrayAgg { of_arrays, values: Vec::new(), held: 0 }
+    }
+
     pub fn resize(&mut self, count: usize) {
         self.values.resize(count, Vec::new());
     }
@@ -115,6 +119,9 @@ impl ArrayAgg {
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
         let column = argument(arguments)?;
         for (row, &group) in groups.iter().enumerate() {
+            if self.of_arrays && column.is_null(row) {
+                return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
+            }
             let values = &mut self.values[group as usize];
             let before = values.capacity();
             values.push(column.value(row));

@@ -140,6 +140,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         }
         (F::ToDate, [Value::Text(text), Value::Text(format)]) => Value::Date(pattern::to_date(text, format)?),
         (F::ToChar, [value, Value::Text(format)]) => to_char(value, format, zone)?,
+        (F::ToNumber, [_, Value::Text(format)]) if format.is_empty() => Value::Null,
         (F::ToNumber, [Value::Text(text), Value::Text(format)]) => {
             Value::Numeric(numeric::pattern::to_number(text, format)?)
         }
