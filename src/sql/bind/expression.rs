@@ -120,7 +120,7 @@ impl Binder<'_> {
     }
 
     fn cast_type(&self, name: &ast::DataType) -> Result<DataType> {
-        let stored = self.is_stored_default().then(|| super::types::foreign_equivalent(name)).flatten();
+        let stored = self.is_stored_default().then(|| super::types::without_foreign_modifier(name)).flatten();
         stored.map_or_else(|| super::types::data_type(name), Ok)
     }
 

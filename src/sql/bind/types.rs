@@ -26,22 +26,9 @@ const MISSING_TYPES: &str = "bit,bit varying,varbit,money,xml,inet,cidr,macaddr,
 /// The type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
     use ast::DataType as T;
-    if let Some(equivalent) = foreign_equivalent(tree) {
-        let written = tree.to_string().to_lowercase();
-        let error = match tree {
-            T::Float(_)
-            | T::SmallInt(_)
-            | T::Int(_)
-            | T::Integer(_)
-            | T::BigInt(_)
-            | T::Int2(_)
-            | T::Int4(_)
-            | T::Int8(_) => {
-                Error::new(SqlState::SYNTAX_ERROR, format!("type modifier is not allowed for type {written}"))
-            }
-            _ => unknown_type(&written),
-        };
-        return Err(error.with_hint(format!("Use {}.", equivalent.name())));
+    if let Some(plain) = without_foreign_modifier(tree) {
+        let message = format!("type modifier is not allowed for type {}", tree.to_string().to_lowercase());
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_hint(format!("Use {}.", plain.name())));
     }
     let kind = match tree {
         T::Array(element) => return array(element),
@@ -58,10 +45,9 @@ pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
         T::Int(None) | T::Integer(None) | T::Int4(None) => TypeKind::Int4,
         T::BigInt(None) | T::Int8(None) => TypeKind::Int8,
         T::Real | T::Float4 => TypeKind::Float4,
-        // DOUBLE, STRING, BLOB and BYTES are distdb's own aliases.
-        T::Float8 | T::DoublePrecision | T::Double(ExactNumberInfo::None) => TypeKind::Float8,
-        T::Text | T::String(None) => TypeKind::Text,
-        T::Bytea | T::Blob(None) | T::Bytes(None) => TypeKind::Bytea,
+        T::Float8 | T::DoublePrecision => TypeKind::Float8,
+        T::Text => TypeKind::Text,
+        T::Bytea => TypeKind::Bytea,
         T::Bool | T::Boolean => TypeKind::Bool,
         T::Date => TypeKind::Date,
         T::Uuid => TypeKind::Uuid,
@@ -69,28 +55,43 @@ pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
         T::JSONB => TypeKind::Jsonb,
         T::Regclass => TypeKind::Regclass,
         T::Custom(name, modifiers) => return custom(name, modifiers),
+        other => return alias(other),
+    };
+    Ok(DataType::of(kind))
+}
+
+/// Type names that PostgreSQL lacks. Programs written against the first release may use them.
+fn alias(tree: &ast::DataType) -> Result<DataType> {
+    use ast::DataType as T;
+    let kind = match tree {
+        T::Nvarchar(length) => return characters(TypeKind::Varchar, length.as_ref(), None),
+        T::String(length @ Some(_)) => return characters(TypeKind::Varchar, None, *length),
+        T::BigNumeric(info) | T::BigDecimal(info) => return numeric(*info),
+        T::TimestampNtz(digits) | T::Datetime(digits) => {
+            return time(*digits, &TimezoneInfo::None, TypeKind::Timestamp, TypeKind::Timestamptz);
+        }
+        T::TinyInt(None) => TypeKind::Int2,
+        T::MediumInt(None) => TypeKind::Int4,
+        T::Double(ExactNumberInfo::None) => TypeKind::Float8,
+        T::String(None) | T::Clob(None) | T::TinyText | T::MediumText | T::LongText => TypeKind::Text,
+        T::Blob(None) | T::Bytes(None) | T::Binary(None) | T::Varbinary(None) => TypeKind::Bytea,
         other => return Err(unknown_type(&other.to_string().to_lowercase())),
     };
     Ok(DataType::of(kind))
 }
 
-/// The type closest to one of another database. Earlier versions took such names, so stored defaults may have them.
-pub(super) fn foreign_equivalent(tree: &ast::DataType) -> Option<DataType> {
+/// The plain type of one with a modifier of another database, which would have no effect. Earlier versions took such modifiers, so
+/// stored defaults may have them.
+pub(super) fn without_foreign_modifier(tree: &ast::DataType) -> Option<DataType> {
     use ast::DataType as T;
     let kind = match tree {
-        T::Nvarchar(length) => return characters(TypeKind::Varchar, length.as_ref(), None).ok(),
-        T::BigNumeric(info) | T::BigDecimal(info) => return numeric(*info).ok(),
-        T::TimestampNtz(digits) | T::Datetime(digits) => {
-            return time(*digits, &TimezoneInfo::None, TypeKind::Timestamp, TypeKind::Timestamptz).ok();
-        }
-        T::Varchar(Some(CharacterLength::Max)) => TypeKind::Varchar,
-        T::SmallInt(Some(_)) | T::Int2(Some(_)) | T::TinyInt(_) => TypeKind::Int2,
-        T::Int(Some(_)) | T::Integer(Some(_)) | T::Int4(Some(_)) | T::MediumInt(_) => TypeKind::Int4,
+        T::SmallInt(Some(_)) | T::Int2(Some(_)) | T::TinyInt(Some(_)) => TypeKind::Int2,
+        T::Int(Some(_)) | T::Integer(Some(_)) | T::Int4(Some(_)) | T::MediumInt(Some(_)) => TypeKind::Int4,
         T::BigInt(Some(_)) | T::Int8(Some(_)) => TypeKind::Int8,
         T::Double(ExactNumberInfo::Precision(_) | ExactNumberInfo::PrecisionAndScale(_, _))
         | T::Float(ExactNumberInfo::PrecisionAndScale(_, _)) => TypeKind::Float8,
-        T::String(Some(_)) | T::Clob(_) | T::TinyText | T::MediumText | T::LongText => TypeKind::Text,
-        T::Blob(Some(_)) | T::Bytes(Some(_)) | T::Binary(_) | T::Varbinary(_) => TypeKind::Bytea,
+        T::Clob(Some(_)) => TypeKind::Text,
+        T::Blob(Some(_)) | T::Bytes(Some(_)) | T::Binary(Some(_)) | T::Varbinary(Some(_)) => TypeKind::Bytea,
         _ => return None,
     };
     Some(DataType::of(kind))
@@ -122,6 +123,7 @@ fn array(element: &ArrayElemTypeDef) -> Result<DataType> {
 fn characters(kind: TypeKind, length: Option<&CharacterLength>, default: Option<u64>) -> Result<DataType> {
     let length = match length {
         Some(CharacterLength::IntegerLength { length, unit: None }) => Some(*length),
+        Some(CharacterLength::Max) if kind == TypeKind::Varchar => None,
         Some(CharacterLength::IntegerLength { length: _, unit: Some(_) } | CharacterLength::Max) => {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "the length of a character type must be a plain number"));
         }
