@@ -25,9 +25,14 @@ impl Binder<'_> {
         } = create;
         let table_name = self.name(table_name)?;
         let span = table_name.span;
+        // The first release also takes the method after the columns.
+        let (method, has_other_options) = match (using, &index_options[..]) {
+            (None, [ast::IndexOption::Using(method)]) => (Some(method), false),
+            (method, options) => (method.as_ref(), !options.is_empty()),
+        };
         let foreign = [
             (*r#async, "ASYNC"),
-            (!index_options.is_empty(), "USING or COMMENT after the columns"),
+            (has_other_options, "COMMENT or a second USING"),
             (!alter_options.is_empty(), "ALGORITHM or LOCK"),
         ];
         self.reject_clauses("CREATE INDEX", &foreign, span)?;
@@ -36,7 +41,7 @@ impl Binder<'_> {
         self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
         self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
         self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
-        self.check_index_method(using.as_ref(), span)?;
+        self.check_index_method(method, span)?;
         self.index_parameters(with, span)?;
         let columns = columns.iter().map(|tree| self.index_column(tree, &table)).collect::<Result<_>>()?;
         let (unique, if_not_exists, concurrently) = (*unique, *if_not_exists, *concurrently);
