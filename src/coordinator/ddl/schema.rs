@@ -69,6 +69,10 @@ impl Session {
 
     pub(super) async fn drop_schemas(&mut self, names: &[String], if_exists: bool, cascade: bool) -> Result<()> {
         for name in names {
+            if system::namespace_oid(name).is_some() {
+                let message = format!("cannot drop schema {name} because it is required by the database system");
+                return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+            }
             let Some(schema) = self.catalog().resolve_schema(self.database, name).map(|schema| schema.id) else {
                 let message = format!("schema \"{name}\" does not exist");
                 if if_exists {

@@ -35,7 +35,11 @@ use std::{collections::BTreeMap, ops::ControlFlow};
 pub fn stored_default(text: &str, to: DataType, bind: &BindContext<'_>, context: &Context) -> Result<Option<String>> {
     let stored = parse::with_expression(text, |tree, source| {
         let mut tree = unnested(tree).clone();
-        if matches!(tree, ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ })) {
+        let uncast = match &tree {
+            ast::Expr::Cast { kind: _, expr, data_type: _, format: _ } => &**expr,
+            other => other,
+        };
+        if matches!(uncast, ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ })) {
             return Ok(None);
         }
         let binder = || Binder { style: Some(bind.style), ..Binder::new(bind, source) };
@@ -88,11 +92,17 @@ impl Binder<'_> {
     pub(super) fn default(&mut self, tree: &ast::Expr, name: &str, to: DataType) -> Result<Expr> {
         let namespace = Namespace::default();
         let scope = Scope { namespace: &namespace, clause: Clause::Default };
-        if let ast::Expr::Identifier(_) | ast::Expr::CompoundIdentifier(_) = tree {
-            let message = "cannot use column reference in DEFAULT expression";
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()));
-        }
-        let bound = self.expression(tree, scope)?;
+        let bound = self.expression(tree, scope).map_err(|error| {
+            let is_qualified = matches!(tree, ast::Expr::CompoundIdentifier(_));
+            if error.state() != SqlState::UNDEFINED_COLUMN && !is_qualified {
+                return error;
+            }
+            self.error(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "cannot use column reference in DEFAULT expression",
+                tree.span(),
+            )
+        })?;
         let from = data_type(&bound);
         self.assign(bound, name, to, tree.span()).map_err(|error| {
             if error.state() != SqlState::DATATYPE_MISMATCH {
@@ -243,14 +253,9 @@ impl Constants<'_> {
         let is_literal = match tree {
             ast::Expr::TypedString(_) | ast::Expr::Interval(_) => true,
             ast::Expr::Cast { kind: _, expr, data_type: _, format: _ } => string_position(unnested(expr)).is_some(),
-            ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } => {
-                is_root
-                    && matches!(
-                        **expr,
-                        ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(_, _), span: _ })
-                    )
-            }
-            _ => resolved.is_some(),
+            ast::Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } => is_root && is_number(expr),
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::NationalStringLiteral(_), span: _ }) => true,
+            _ => resolved.is_some() || is_root && is_number(tree),
         };
         if !is_literal {
             return Ok(None);
@@ -300,6 +305,8 @@ fn printed(mut tree: ast::Expr) -> String {
             let ast::ValueWithSpan { value, span: _ } = value;
             if let Some(text) = string(value) {
                 *value = ast::Value::Placeholder(quoted(text));
+            } else if let ast::Value::NationalStringLiteral(text) = value {
+                *value = ast::Value::Placeholder(format!("N{}", quoted(text)));
             }
             ControlFlow::Continue(())
         }
@@ -325,6 +332,10 @@ fn string(value: &ast::Value) -> Option<&str> {
         V::DollarQuotedString(ast::DollarQuotedString { value, tag: _ }) => Some(value),
         _ => None,
     }
+}
+
+fn is_number(tree: &ast::Expr) -> bool {
+    matches!(tree, ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(_, _), span: _ }))
 }
 
 fn string_position(tree: &ast::Expr) -> Option<Location> {

@@ -102,7 +102,14 @@ impl Binder<'_> {
                 let (name, span) = located(name);
                 self.column_of_table(table, &name, span)
             }
-            _ => Err(self.unsupported("a part of a column as the target", tree.span())),
+            parts => {
+                // `SET t.a = …` names the field `a` of a column `t`.
+                if let Some((name, span)) = parts.first().and_then(|part| part.as_ident()).map(located) {
+                    let hint = "Name the column without its table.";
+                    self.column_of_table(table, &name, span).map_err(|error| error.with_hint(hint))?;
+                }
+                Err(self.unsupported("a part of a column as the target", tree.span()))
+            }
         }
     }
 

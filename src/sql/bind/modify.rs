@@ -66,6 +66,27 @@ fn found(
     Bound::ChangeFound { table, input: plan.projected(expressions), updated, returning }
 }
 
+/// The fields of `(a, b)` or `ROW(a, b)`.
+fn row_fields(tree: &ast::Expr) -> Option<Vec<&ast::Expr>> {
+    let call = match tree {
+        ast::Expr::Tuple(fields) => return Some(fields.iter().collect()),
+        ast::Expr::Function(call) => call,
+        _ => return None,
+    };
+    #[rustfmt::skip]
+    let ast::Function {
+        name, uses_odbc_syntax: false, parameters: ast::FunctionArguments::None, args: ast::FunctionArguments::List(list),
+        within_group, filter: None, null_treatment: None, over: None,
+    } = call else { return None };
+    let ast::FunctionArgumentList { duplicate_treatment: None, args, clauses } = list else { return None };
+    let is_row = matches!(name.0.as_slice(), [ast::ObjectNamePart::Identifier(name)] if names::fold(name) == "row");
+    let fields = args.iter().map(|argument| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(field)) => Some(field),
+        _ => None,
+    });
+    fields.collect::<Option<_>>().filter(|_| is_row && within_group.is_empty() && clauses.is_empty())
+}
+
 /// Whether an expression has a subquery that names columns of the row.
 fn runs_for_each_row(expr: &Expr) -> bool {
     any(expr, &|part| matches!(part, Expr::Correlated { .. }))
@@ -202,13 +223,14 @@ impl Binder<'_> {
         match written {
             AssignmentTarget::ColumnName(name) => self.assign_column(name, source, target, assignments),
             AssignmentTarget::Tuple(columns) => {
-                let values: Vec<&ast::Expr> = match super::compare::unnested(source) {
-                    ast::Expr::Tuple(values) => values.iter().collect(),
-                    ast::Expr::Subquery(query) => {
+                let row = super::compare::unnested(source);
+                let values = match (row_fields(row), row) {
+                    (Some(values), _) => values,
+                    (None, ast::Expr::Subquery(query)) => {
                         return Err(self.unsupported("UPDATE … SET (…) = (SELECT …)", query.span()));
                     }
-                    value if columns.len() == 1 => vec![value],
-                    value => {
+                    (None, value) if columns.len() == 1 => vec![value],
+                    (None, value) => {
                         let message =
                             "source for a multiple-column UPDATE item must be a sub-SELECT or ROW() expression";
                         return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, value.span()));

@@ -60,7 +60,10 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
     Ok(Some(match call.function {
         F::ToRegclass => describe::relation_oid(context, text(arguments, 0)?).map_or(Value::Null, Value::Oid),
         F::TableIsVisible => describe::is_visible(context, oid(arguments)?).map_or(Value::Null, Value::Bool),
-        F::RelationSize(part) => counted(describe::relation_bytes(context, oid(arguments)?, part)),
+        F::RelationSize(part) => {
+            let bytes = describe::relation_bytes(context, oid(arguments)?, part);
+            counted(if is_main_fork(arguments.get(1))? { bytes } else { bytes.map(|_| 0) })
+        }
         F::DatabaseSize => database_size(call, arguments)?,
         F::IndexDefinition => {
             let column = if arguments.len() > 1 { integer(arguments, 1)? } else { 0 };
@@ -82,6 +85,16 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
 
 fn oid(arguments: &[Value]) -> Result<u32> {
     Ok(integer(arguments, 0)? as u32)
+}
+
+/// PostgreSQL's other forks are maps of free space and visibility, which take no room here.
+fn is_main_fork(fork: Option<&Value>) -> Result<bool> {
+    match fork.and_then(Value::as_text) {
+        None | Some("main") => Ok(true),
+        Some("fsm" | "vm" | "init") => Ok(false),
+        Some(_) => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "invalid fork name")
+            .with_hint("Valid fork names are main, fsm, vm and init.")),
+    }
 }
 
 fn database_size(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
