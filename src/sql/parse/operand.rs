@@ -80,13 +80,17 @@ impl Postgres {
         }
     }
 
-    /// What may follow a row.
-    pub(super) fn row(&self, parser: &Parser<'_>, row: Expr) -> Step<Expr> {
-        if peek(parser, 0) == "overlaps" {
-            let error = Error::unsupported("OVERLAPS").with_hint("Compare each period's start with the other's end.");
-            return self.refuse(parser, error);
+    /// A row, or `row OVERLAPS row`.
+    pub(super) fn row(&self, parser: &mut Parser<'_>, row: Expr) -> Step<Expr> {
+        if !accept(parser, "overlaps") {
+            return Ok(row);
         }
-        Ok(row)
+        if !matches!(peek(parser, 0), "(" | "row") {
+            return self.syntax_error(parser);
+        }
+        let right = Box::new(self.nested(parser, |parser| self.operand(parser))?);
+        self.tallest.set(self.tallest.get().above(2));
+        Ok(Expr::BinaryOp { left: Box::new(row), op: ast::BinaryOperator::Overlaps, right })
     }
 
     /// A column or a call.

@@ -98,6 +98,12 @@ impl Rewriter<'_> {
     fn punctuation(&mut self) -> Result<()> {
         match self.ahead(0) {
             "(" if self.ahead(1) == "*" && self.ahead(2) == ")" && !self.follows_name() => return self.refuse(1),
+            "(" if self.opens_source_of_insert() => {
+                let close = self.closing(0);
+                self.input.remove(close);
+                self.skip(1);
+                return Ok(());
+            }
             "(" | "[" => self.joins_around.push(std::mem::take(&mut self.joins)),
             ")" | "]" => self.joins = self.joins_around.pop().unwrap_or_default(),
             "," => self.joins.open.clear(),
@@ -105,6 +111,17 @@ impl Rewriter<'_> {
         }
         self.pass();
         Ok(())
+    }
+
+    /// `sqlparser` takes the parentheses of `INSERT INTO t (VALUES …)` for a list of columns.
+    fn opens_source_of_insert(&self) -> bool {
+        if self.behind(2) != "into"
+            || !matches!((self.ahead(1), self.ahead(2)), ("values", "(") | ("with" | "table", _))
+        {
+            return false;
+        }
+        let close = self.closing(0);
+        close + 1 == self.input.len() || matches!(self.ahead(close + 1), "on" | "returning")
     }
 
     fn follows_name(&self) -> bool {
@@ -121,6 +138,13 @@ impl Rewriter<'_> {
             (_, "table", _) if next_is_name && self.begins_query() => self.table(),
             (_, "table", "only") if self.begins_query() => self.table(),
             ("as", _, _) => self.pass(),
+            (")", "as", _) if self.joins_around.is_empty() && self.is_create_table() => {
+                return Err(
+                    Error::unsupported("CREATE TABLE AS").with_hint("Create the table, then use INSERT … SELECT.")
+                );
+            }
+            ("select", "distinct", "from") => return self.refuse(1),
+            ("limit", "all", "limit" | "fetch") => return self.refuse(1),
             // There is no inheritance.
             ("from" | "update" | "join" | "using" | "," | "on", "only", _) if next_is_name => self.skip(1),
             ("from" | "update" | "join" | "using" | ",", "only", "(") => self.only_in_parentheses(),
@@ -168,6 +192,10 @@ impl Rewriter<'_> {
             word.keyword = Keyword::NoKeyword;
         }
         self.pass();
+    }
+
+    fn is_create_table(&self) -> bool {
+        self.first() == "create" && self.output.iter().take(4).any(|token| tokens::text(token) == "table")
     }
 
     fn begins_query(&self) -> bool {

@@ -30,7 +30,7 @@ impl Postgres {
                 operand::call(upper_case(self.label(parser)?), None)
             }
             ("current_schema", "(") => return Ok(None),
-            ("current_schema" | "current_role", _) => Expr::Identifier(self.label(parser)?),
+            ("current_schema" | "current_role", _) => operand::call(upper_case(self.label(parser)?), None),
             ("default" | "on", _) if stands_alone(parser) => Expr::Identifier(self.label(parser)?),
             ("collation", "for") => return self.refuse(parser, Error::unsupported("COLLATION FOR")),
             ("variadic", _) => {
