@@ -16,7 +16,7 @@ use sqlparser::{
 };
 
 /// The quoted name of the call that wraps the lower bound of BETWEEN SYMMETRIC.
-const SYMMETRIC: &str = "\0symmetric";
+pub const SYMMETRIC: &str = "\0symmetric";
 
 /// From the loosest to the tightest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -41,7 +41,7 @@ use crate::{
 use scan::Scanner;
 use source::Source;
 use sqlparser::{ast, dialect::PostgreSqlDialect, parser::Parser, tokenizer::Token};
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use tokens::{OddNames, Tokens};
 
 pub(super) use deferred::{items, rows, with_expression_at};
@@ -189,6 +189,12 @@ pub fn script(text: &str) -> Result<Vec<Parsed>> {
 /// Parses a DEFAULT as the catalog keeps it, and shows it to `walk`, which recurses over it. It must be shallow: statements are
 /// given the stack that their own text needs, not what they find in the catalog.
 pub fn with_expression<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source) -> Result<T>) -> Result<T> {
+    // Its marker has no spelling, so a tree with one cannot be stored as text.
+    if text.contains(expression::SYMMETRIC) {
+        return Err(
+            Error::unsupported("BETWEEN SYMMETRIC in DEFAULT").with_hint("Use BETWEEN with least and greatest.")
+        );
+    }
     let source = Source::new(text);
     let read = |tokens: Tokens| {
         dialect::parse(&source, tokens, |dialect, parser| {
@@ -209,7 +215,14 @@ fn released_expression(text: &str) -> Option<ast::Expr> {
     on_stack(true, || {
         let mut parser =
             Parser::new(&PostgreSqlDialect {}).with_recursion_limit(RECURSION_MAX).try_with_sql(text).ok()?;
-        parser.parse_expr().ok().filter(|_| parser.peek_token_ref().token == Token::EOF)
+        let mut tree = parser.parse_expr().ok().filter(|_| parser.peek_token_ref().token == Token::EOF)?;
+        let _ = ast::visit_expressions_mut(&mut tree, |node| {
+            if let ast::Expr::Array(array) = node {
+                array.named = true;
+            }
+            ControlFlow::<()>::Continue(())
+        });
+        Some(tree)
     })
 }
 

@@ -126,6 +126,15 @@ fn defaults_may_not_be_deep() {
     });
 }
 
+/// Release 0.1.0 accepted these, and stored them so.
+#[test]
+fn stored_defaults_in_the_old_grammar_are_read() {
+    for (stored, read) in [("[1, 2]", "ARRAY[1, 2]"), ("1 = 1 = true", "1 = 1 = true"), ("ARRAY[4][1]", "ARRAY[4][1]")]
+    {
+        assert_eq!(super::with_expression(stored, |tree, _| Ok(tree.to_string())).unwrap(), read);
+    }
+}
+
 #[test]
 fn brackets_do_not_double_the_time() {
     on_small_stack(|| {
@@ -136,6 +145,7 @@ fn brackets_do_not_double_the_time() {
                 format!("{}SELECT 1{}", "(".repeat(depth), ")".repeat(depth)),
                 format!("SELECT {}", "(".repeat(depth)),
                 format!("SELECT * FROM {}", "(".repeat(depth)),
+                format!("SELECT {}1{}", "position(".repeat(depth), ")".repeat(depth)),
                 format!("SELECT 1 IN {}1{}", "(".repeat(depth), ")".repeat(depth)),
                 format!("CREATE TABLE t (a {}int{})", "ARRAY<".repeat(depth), ">".repeat(depth)),
             ] {
