@@ -53,6 +53,8 @@ pub struct Query {
     leftover: Option<Batch>,
     /// The last batch, which may wait for its client until the next one is asked for.
     held: Held,
+    /// Whether there was room for that batch. What is left of it takes no more, so it is never refused.
+    is_admitted: bool,
     /// Keeps what the query reads from being collected.
     _snapshot: Option<Rc<Snapshot>>,
     started: bool,
@@ -137,6 +139,7 @@ impl Query {
             view,
             leftover: None,
             held,
+            is_admitted: false,
             _snapshot: snapshot,
             started: false,
             in_background: false,
@@ -164,6 +167,7 @@ impl Query {
             return Ok(Some(batch));
         }
         self.held.change(0);
+        self.is_admitted = false;
         if !std::mem::replace(&mut self.started, true) {
             self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?;
         }
@@ -205,12 +209,17 @@ impl Query {
     }
 
     /// To be called before a batch goes to a client, which may take any time over it: 53200 if too many results wait.
-    pub(super) fn check_room(&self, budget: &Budget) -> Result<()> {
+    pub(super) fn check_room(&mut self, budget: &Budget) -> Result<()> {
+        if self.is_admitted {
+            return Ok(());
+        }
         let streams = || self.feeds.iter().flat_map(Feed::streams);
         if self.held.bytes() > SHORT_BATCH_BYTES && streams().any(FragmentStream::is_crowding) {
             return Err(too_many_results("Too many queries of this core wait for their clients.".into()));
         }
-        budget.check_results(self.held.bytes() + streams().map(FragmentStream::held_bytes).sum::<usize>())
+        budget.check_results(self.held.bytes() + streams().map(FragmentStream::held_bytes).sum::<usize>())?;
+        self.is_admitted = true;
+        Ok(())
     }
 
     /// What every operator did, after the end of a query that is watched.
