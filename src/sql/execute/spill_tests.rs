@@ -275,14 +275,20 @@ fn what_cannot_be_split_ends_with_an_error() {
     let types = kinds(&[TypeKind::Int8, TypeKind::Text]);
     let rows: Vec<Row> = (0..40_000).map(|number| vec![Value::Int8(number), Value::text("x".repeat(50))]).collect();
     let members = call("array_agg", Some((1, types[1])));
+    let plan = aggregation(source(&types), AggregateMode::Single, &[], &[members]);
+    let context = Context { memory_bytes_max: 1 << 20, ..tiny() };
+    let error = run_within(&plan, &[(&types, &rows)], BATCH_ROWS, context, Budget::unlimited()).err().unwrap();
+    assert_eq!(error.state().as_str(), "53200");
+    assert!(error.hint().is_some());
+}
+
+#[test]
+fn distinct_in_an_aggregate_spills() {
+    let types = kinds(&[TypeKind::Int8]);
+    let rows: Vec<Row> = (0..60_000).map(|number| vec![Value::Int8(number % 40_000)]).collect();
     let different = Aggregate { distinct: true, ..call("count", Some((0, types[0]))) };
-    for aggregate in [members, different] {
-        let plan = aggregation(source(&types), AggregateMode::Single, &[], &[aggregate]);
-        let context = Context { memory_bytes_max: 1 << 20, ..tiny() };
-        let error = run_within(&plan, &[(&types, &rows)], BATCH_ROWS, context, Budget::unlimited()).err().unwrap();
-        assert_eq!(error.state().as_str(), "53200");
-        assert!(error.hint().is_some());
-    }
+    let plan = aggregation(source(&types), AggregateMode::Single, &[], &[different]);
+    assert_eq!(run_tiny(&plan, &[(&types, &rows)], BATCH_ROWS).rows, [[Value::Int8(40_000)]]);
 }
 
 #[test]
