@@ -131,7 +131,7 @@ impl Operator {
             }
             Node::Project { input: below, expressions } => {
                 let portions = Portions::default();
-                Operator::Project(Project { input: input(below)?, expressions: expressions.clone(), portions })
+                Operator::Project(Project { input: input(below)?, expressions: expressions.clone(), portions, held: 0 })
             }
             Node::Aggregate { input: below, mode, groups, aggregates } => {
                 let below = (input(below)?, super::output_types(below));

@@ -28,7 +28,12 @@ impl Portions {
         }
     }
 
-    /// The same for the next rows, if any are left.
+    /// Memory of the batch that is being worked off.
+    pub fn bytes(&self) -> usize {
+        self.batch.bytes()
+    }
+
+    /// What `compute` makes of the next rows, if any are left.
     pub fn next(&mut self, compute: impl Fn(&Batch) -> Result<Option<Batch>>) -> Result<Option<Batch>> {
         while self.done < self.batch.rows {
             let portion = self.batch.slice(self.done, self.rows);

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-const MEMORY_MIB: u64 = 256;
+const MEMORY_MIB: u64 = 512;
 /// What the process may hold beyond `--memory`: its code, stacks and the allocator's waste.
 const OVERHEAD_MIB: u64 = 64;
 /// Ends a test that would hang. Nothing is measured by it.

@@ -176,7 +176,7 @@ const SIZES: &[&str] = &[
     "SELECT length((repeat('[', #) || repeat(']', #))::jsonb::text)",
     "SELECT (repeat('{', #) || '1' || repeat('}', #))::int[]",
     "SELECT length(sqrt(repeat('9', #)::numeric)::text)",
-    "SELECT length((1.000001 ^ #.5)::text), length(ln(repeat('7', # % 100000)::numeric)::text)",
+    "SELECT length((1.000001 ^ #.5)::text), length(ln(repeat('7', 1 + # % 99991)::numeric)::text)",
     "SELECT length(string_agg(repeat('x', #), ',')) FROM generate_series(1, 2000)",
     "SELECT cardinality(array_agg(repeat('x', 100))) FROM generate_series(1, #)",
     "SELECT count(DISTINCT repeat(g::text, # / 10)) FROM generate_series(1, 2000) g",
