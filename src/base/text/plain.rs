@@ -204,6 +204,7 @@ pub(super) fn parse_name_as_oid(text: &str, kind: TypeKind) -> Result<u32> {
 /// The name of a type, `-` for no object, else the number.
 pub(super) fn write_oid(oid: u32, kind: TypeKind, out: &mut Vec<u8>) {
     match DataType::from_oid(oid) {
+        Some(named) if kind == TypeKind::Regtype && named.is_vector() => out.extend_from_slice(named.name().as_bytes()),
         Some(named) if kind == TypeKind::Regtype => {
             out.extend_from_slice(named.kind.shown().as_bytes());
             out.extend_from_slice(if named.array { b"[]" } else { b"" });

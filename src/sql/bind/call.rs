@@ -206,9 +206,6 @@ impl Binder<'_> {
             (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
                 return Ok(Expr::Literal { value: Value::Oid(data_type.oid()), data_type: resolved.result });
             }
-            (Function::TypeOf, [(vector, _)]) if vector.data_type().is_vector() => {
-                return Ok(Expr::Literal { value: Value::Oid(vector.data_type().oid()), data_type: resolved.result });
-            }
             // They quote what a cast to text gives, which for a boolean is not its output form.
             (Function::QuoteLiteral | Function::QuoteNullable, _) => {
                 resolved.arguments.fill(DataType::of(TypeKind::Text))

@@ -161,6 +161,7 @@ fn format_type(arguments: &[Value]) -> Result<Value> {
     let modifier = arguments.get(1).and_then(Value::as_integer).unwrap_or(-1) as i32;
     Ok(Value::text(match DataType::from_oid(oid as u32) {
         _ if oid == 0 => "-".to_owned(),
+        Some(found) if found.is_vector() => found.name(),
         Some(found) => found.with_modifier(modifier).name(),
         None => "???".to_owned(),
     }))
