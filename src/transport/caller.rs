@@ -209,6 +209,8 @@ impl Caller {
             match answer {
                 Answer::None => *answer = Answer::Whole(response.body),
                 Answer::Parts(parts) if parts.total.is_none() => parts.total = Some(response.chunks),
+                // The request has timed out here, and its caller has not run since.
+                Answer::Failed(_) => {}
                 _ => return Err(Violation("two answers to one request".into())),
             }
             Ok(())
@@ -221,7 +223,8 @@ impl Caller {
             match answer {
                 Answer::Parts(parts) => parts.failed = Some(error),
                 Answer::None => *answer = Answer::Failed(error),
-                _ => return Err(Violation("two answers to one request".into())),
+                Answer::Failed(_) => {}
+                Answer::Whole(_) => return Err(Violation("two answers to one request".into())),
             }
             Ok(())
         })

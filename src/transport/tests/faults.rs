@@ -68,6 +68,24 @@ fn who_was_connected_to_asks_on_the_same_connection() {
     assert_eq!(done, Some(()));
 }
 
+/// A busy core may receive the answer between the timeout and the next poll of the caller.
+#[test]
+fn an_answer_after_the_timeout_does_not_end_the_connection() {
+    let done = simulate(&Simulation::new(1), async |env, one, _two| {
+        assert_eq!(one.call(2, "echo").await.unwrap(), "echo");
+        let mut timed_out = 0;
+        for micros in (10..1000).step_by(10) {
+            let mut call = std::pin::pin!(one.call_for(2, "echo", Duration::from_micros(micros)));
+            assert!(futures_lite::future::poll_once(call.as_mut()).await.is_none());
+            env.sleep(Duration::from_millis(20)).await;
+            timed_out += usize::from(call.await.is_err());
+            assert_eq!(one.transport.status(NodeId(2))[0].state, LinkState::Connected, "{micros} µs");
+        }
+        assert!(timed_out > 0);
+    });
+    assert_eq!(done, Some(()));
+}
+
 const ALL_FAULTS: NetworkFaults = NetworkFaults {
     dropped: 20_000,
     duplicated: 20_000,
