@@ -92,7 +92,8 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
     }
     fiber::charge(NODE_UNITS);
     let fold_part = |part: &mut Expr| fiber::recurse(|| fold_below(part, limit, context, depth + 1));
-    let fold_all = |parts: Vec<&mut Expr>| parts.into_iter().fold(true, |all, part| fold_part(part) && all);
+    // Not `all`, which would stop at the first part that is no constant.
+    let fold_all = |parts: Vec<&mut Expr>| parts.into_iter().map(fold_part).filter(|folded| !folded).count() == 0;
     if let Expr::Let { values, body } = expr {
         if !fold_all(values.iter_mut().collect()) {
             fold_part(body);

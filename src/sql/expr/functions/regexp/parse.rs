@@ -262,7 +262,7 @@ impl Parser<'_> {
     /// As in PostgreSQL, a run of atoms without groups or conflicting preferences claims its share of a match as one part.
     fn branch(&mut self, depth: usize) -> Result<NodeId> {
         let (mut parts, mut run, mut run_traits) = (Vec::new(), Vec::new(), Traits::default());
-        while !matches!(self.token, Token::Bar | Token::End) && !(depth > 0 && matches!(self.token, Token::Close)) {
+        while !(matches!(self.token, Token::Bar | Token::End) || depth > 0 && matches!(self.token, Token::Close)) {
             let Some(atom) = self.quantified(depth)? else { continue };
             run_traits = run_traits.then(self.nodes[atom].traits);
             if !run_traits.mixed && !run_traits.captures {
