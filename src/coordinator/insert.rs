@@ -241,6 +241,7 @@ impl Session {
                     if let Some(open) = self.transaction.take() {
                         dismiss_bystanders(&self.core, &open);
                     }
+                    self.settings.end_transaction(true);
                     return Ok(());
                 }
             }

@@ -160,3 +160,16 @@ fn the_timeout_covers_parsing_and_planning() {
     assert_eq!(wire.batch(&[parse("", &long)]), "E(57014)");
     assert_eq!(wire.query(&format!("PREPARE q AS {long}")), "E(57014)");
 }
+
+#[test]
+fn a_commit_in_one_hop_ends_the_settings_of_its_transaction() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut wire = with_row(&node);
+    let run = |text: &str| [parse("", text), bind("", ""), execute("", 0)].concat();
+    let settings = "SELECT set_config('app.kept', 'yes', false), set_config('app.local', 'yes', true)";
+    assert!(wire.batch(&[run(settings), run("INSERT INTO t VALUES (8)")]).ends_with("C(INSERT 0 1)"));
+    assert_eq!(wire.query("SHOW app.local"), "T(1) D() C(SHOW)");
+    assert!(wire.query("INSERT INTO t SELECT a / 0 FROM t").contains("E(22012)"));
+    assert_eq!(wire.query("SHOW app.kept"), "T(1) D(yes) C(SHOW)");
+}
