@@ -155,6 +155,11 @@ impl Binder<'_> {
             return None;
         }
         let common = self.member_type(data_type(operand), items).ok()?;
+        // A literal is compared with a char(n) as one, without trailing blanks, whatever type the columns in the list have.
+        let loses_padding = data_type(operand).kind == TypeKind::Bpchar && common.kind != TypeKind::Bpchar;
+        if loses_padding && !items.iter().all(|(item, _)| is_free_of_columns(item)) {
+            return None;
+        }
         let fits = |item: &Expr| {
             fiber::charge(RESOLVE_UNITS);
             is_free_of_columns(item)

@@ -24,6 +24,7 @@ fn of_node(tree: &ast::Expr) -> Option<(String, bool)> {
         E::Nested(inner) => find(inner),
         E::Identifier(name) => Some((names::fold(name), true)),
         E::CompoundIdentifier(parts) => parts.last().map(|name| (names::fold(name), true)),
+        E::QualifiedWildcard(table, _) => Some((names::fold(table.0.last()?.as_ident()?), true)),
         E::CompoundFieldAccess { root, access_chain } => {
             let field = access_chain.iter().rev().find_map(|access| match access {
                 ast::AccessExpr::Dot(name) => find(name),
@@ -76,7 +77,12 @@ fn of_node(tree: &ast::Expr) -> Option<(String, bool)> {
 }
 
 fn of_query(query: &ast::Query) -> Option<(String, bool)> {
-    let SetExpr::Select(select) = &*query.body else { return None };
+    let select = match &*query.body {
+        SetExpr::Select(select) => select,
+        SetExpr::Query(inner) => return fiber::recurse(|| of_query(inner)),
+        SetExpr::Values(_) => return Some(("column1".to_owned(), true)),
+        _ => return None,
+    };
     match select.projection.first()? {
         ast::SelectItem::UnnamedExpr(tree) => find(tree),
         ast::SelectItem::ExprWithAlias { expr: _, alias } => Some((names::fold(alias), true)),

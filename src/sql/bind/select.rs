@@ -132,6 +132,12 @@ impl Binder<'_> {
         let mut outputs = Vec::with_capacity(items.len());
         for item in items {
             match item {
+                // Parentheses do not make a row of `t.*` here.
+                SelectItem::UnnamedExpr(tree) | SelectItem::ExprWithAlias { expr: tree, alias: _ }
+                    if let ast::Expr::QualifiedWildcard(table, _) = super::compare::unnested(tree) =>
+                {
+                    self.table_star(table, namespace, &mut outputs)?;
+                }
                 SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, output_name::of(tree), scope)?),
                 SelectItem::ExprWithAlias { expr, alias } => {
                     outputs.push(self.output(expr, names::fold(alias), scope)?)
@@ -146,9 +152,7 @@ impl Binder<'_> {
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(tree), options) => {
                     self.plain_wildcard(options)?;
-                    let name = self.name(tree)?;
-                    let table = self.find_table(name.schema.as_deref(), &name.name, namespace, name.span)?;
-                    self.star(&table.columns, name.span, &mut outputs)?;
+                    self.table_star(tree, namespace, &mut outputs)?;
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::Expr(_), _) => {
                     return Err(self.unsupported("this item of a select list", item.span()));
@@ -160,6 +164,12 @@ impl Binder<'_> {
             self.check_output_width(outputs.len(), outputs.last().map_or(Span::empty(), |last| last.span))?;
         }
         Ok(outputs)
+    }
+
+    fn table_star(&mut self, table: &ast::ObjectName, namespace: &Namespace, outputs: &mut Vec<Output>) -> Result<()> {
+        let name = self.name(table)?;
+        let table = self.find_table(name.schema.as_deref(), &name.name, namespace, name.span)?;
+        self.star(&table.columns, name.span, outputs)
     }
 
     fn star(&mut self, columns: &[ScopeColumn], span: Span, outputs: &mut Vec<Output>) -> Result<()> {

@@ -1,7 +1,7 @@
 //! WITH queries (common table expressions).
 //!
 //! Each is bound once, where it is defined, into a subplan that does not run. A use is a leaf that reads the rows of that
-//! subplan. When the whole statement is bound and all uses are known, [`expand`] puts the plan in place of these leaves, or has
+//! subplan. When the whole statement is bound and all uses are known, `expand` puts the plan in place of these leaves, or has
 //! the subplan run once before the statement.
 
 mod expand;
