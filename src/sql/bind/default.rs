@@ -26,7 +26,7 @@ use crate::{
     },
 };
 use sqlparser::{
-    ast::{self, Spanned, Visit, VisitMut, Visitor, VisitorMut},
+    ast::{self, Spanned, Visit, Visitor, VisitorMut},
     tokenizer::{Location, Span},
 };
 use std::{collections::BTreeMap, ops::ControlFlow};
@@ -45,7 +45,7 @@ pub fn stored_default(text: &str, to: DataType, bind: &BindContext<'_>, context:
         let binder = || Binder { style: Some(bind.style), ..Binder::new(bind, source) };
         let types = binder().literal_types(&tree, to);
         let mut constants = Constants { binder: binder(), types, context, is_root: true };
-        if let ControlFlow::Break(error) = VisitMut::visit(&mut tree, &mut constants) {
+        if let ControlFlow::Break(error) = parse::walk(&mut tree, &mut constants) {
             return Err(error);
         }
         let is_operator = matches!(tree, ast::Expr::BinaryOp { left: _, op: _, right: _ });
@@ -76,7 +76,7 @@ impl Binder<'_> {
         }
         self.default(tree, name, to)?;
         let mut written = tree.clone();
-        let _ = VisitMut::visit(&mut written, &mut Normalize);
+        let _ = parse::walk(&mut written, &mut Normalize);
         let text = printed(written.clone());
         match parse::with_expression(&text, |parsed, _| Ok(*parsed == written)) {
             Ok(true) => Ok(text),
@@ -126,7 +126,7 @@ impl Binder<'_> {
             return [(position, if to.kind == TypeKind::Interval { to } else { to.with_modifier(-1) })].into();
         }
         let (mut tree, mut parameters) = (tree.clone(), AsParameters { positions: Vec::new(), intervals: 0 });
-        let _ = VisitMut::visit(&mut tree, &mut parameters);
+        let _ = parse::walk(&mut tree, &mut parameters);
         let namespace = Namespace::default();
         let bound = self.expression(&tree, Scope { namespace: &namespace, clause: Clause::Default });
         if bound.and_then(|bound| self.assign(bound, "", to, Span::empty())).is_err() {
@@ -311,7 +311,7 @@ fn printed(mut tree: ast::Expr) -> String {
             ControlFlow::Continue(())
         }
     }
-    let _ = VisitMut::visit(&mut tree, &mut Quote);
+    let _ = parse::walk(&mut tree, &mut Quote);
     tree.to_string()
 }
 

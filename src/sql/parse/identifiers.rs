@@ -30,7 +30,7 @@ struct Names<'d> {
 impl Postgres {
     /// Checks the names in a tree that `sqlparser` has just built, outside of its expressions.
     pub(super) fn check_names(&self, parser: &Parser<'_>, tree: &mut impl VisitMut) -> Step<()> {
-        match tree.visit(&mut Names { dialect: self, skipped: None }) {
+        match super::walk(tree, &mut Names { dialect: self, skipped: None }) {
             ControlFlow::Continue(()) => Ok(()),
             ControlFlow::Break(Wrong::Reserved(location)) => self.syntax_error_at(location),
             ControlFlow::Break(Wrong::String(value)) => {

@@ -32,6 +32,7 @@ mod strings;
 mod tokens;
 mod unsupported;
 mod utility;
+mod walk;
 mod weight;
 
 use crate::{
@@ -49,6 +50,7 @@ pub(super) use rewrite::{CONFLICT_PREDICATE, LIKE_CLAUSE};
 pub use script::Script;
 pub use source::Source as SourceText;
 pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};
+pub(super) use walk::walk;
 pub use weight::{kept_bytes, memory_bytes, text_bytes_max};
 
 /// Stack for a statement, and for one that nests deeply: trees are built, bound and dropped by recursion. Grammar that was compiled
@@ -216,14 +218,23 @@ fn released_expression(text: &str) -> Option<ast::Expr> {
         let mut parser =
             Parser::new(&PostgreSqlDialect {}).with_recursion_limit(RECURSION_MAX).try_with_sql(text).ok()?;
         let mut tree = parser.parse_expr().ok().filter(|_| parser.peek_token_ref().token == Token::EOF)?;
-        let _ = ast::visit_expressions_mut(&mut tree, |node| {
-            if let ast::Expr::Array(array) = node {
-                array.named = true;
-            }
-            ControlFlow::<()>::Continue(())
-        });
+        let _ = walk(&mut tree, &mut NameArrays);
         Some(tree)
     })
+}
+
+/// Reads `[1, 2]` as `ARRAY[1, 2]`.
+struct NameArrays;
+
+impl ast::VisitorMut for NameArrays {
+    type Break = ();
+
+    fn post_visit_expr(&mut self, node: &mut ast::Expr) -> ControlFlow<()> {
+        if let ast::Expr::Array(array) = node {
+            array.named = true;
+        }
+        ControlFlow::Continue(())
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,47 @@
+//! Walks a syntax tree with a visitor.
+//!
+//! `sqlparser` compiles its walk over all of the syntax once for each type of visitor, about a thousand functions each time.
+//! Here all visitors share one copy.
+
+use sqlparser::ast::{self, VisitMut, VisitorMut};
+use std::ops::ControlFlow;
+
+macro_rules! hooks {
+    ($($variant:ident: $method:ident($node:ty),)*) => {
+        enum Hook<'a> {
+            $($variant(&'a mut $node),)*
+        }
+
+        struct Erased<'a>(&'a mut dyn FnMut(Hook<'_>) -> ControlFlow<()>);
+
+        impl VisitorMut for Erased<'_> {
+            type Break = ();
+
+            $(fn $method(&mut self, node: &mut $node) -> ControlFlow<()> {
+                (self.0)(Hook::$variant(node))
+            })*
+        }
+
+        fn call<V: VisitorMut>(visitor: &mut V, hook: Hook<'_>) -> ControlFlow<V::Break> {
+            match hook {
+                $(Hook::$variant(node) => visitor.$method(node),)*
+            }
+        }
+    };
+}
+
+hooks! {
+    BeforeSelect: pre_visit_select(ast::Select),
+    BeforeIdent: pre_visit_ident(ast::Ident),
+    BeforeExpr: pre_visit_expr(ast::Expr),
+    AfterExpr: post_visit_expr(ast::Expr),
+    AfterValue: post_visit_value(ast::ValueWithSpan),
+}
+
+/// Like `tree.visit(visitor)`, but calls only the methods that are listed in this module.
+pub fn walk<V: VisitorMut>(tree: &mut impl VisitMut, visitor: &mut V) -> ControlFlow<V::Break> {
+    let mut outcome = ControlFlow::Continue(());
+    let mut forward = |hook: Hook<'_>| call(visitor, hook).map_break(|reason| outcome = ControlFlow::Break(reason));
+    let _ = tree.visit(&mut Erased(&mut forward));
+    outcome
+}
