@@ -14,7 +14,7 @@ use super::{
     session::Session,
 };
 use crate::{
-    base::{ids::TabletId, value::Value},
+    base::{fiber, ids::TabletId, value::Value},
     catalog::system_tablet,
     error::Result,
     shard::{OVERDUE, Request, Reread, Response, try_refresh_catalog},
@@ -40,7 +40,8 @@ impl Session {
         let mut statement = self.planned(prepared).await?;
         for _ in 0..PLAN_TRIES_MAX {
             self.catch_up(&statement, values).await?;
-            if self.core.shard.has_missed_catalog() {
+            // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
+            if self.core.shard.has_missed_catalog() || self.lags && reads_system_view(&statement) {
                 self.refresh_catalog().await?;
             }
             if self.planned_with == self.committed_catalog_version() || self.has_same_tables(&statement) {
@@ -187,6 +188,14 @@ impl Session {
         // What is wrong with a key is told when the statement runs.
         row.ok().flatten().map_or(Reach::Anything, |(tablet, key)| Reach::Row(tablet, key))
     }
+}
+
+fn reads_system_view(statement: &Statement) -> bool {
+    fn in_plan(node: &Node) -> bool {
+        matches!(node, Node::Virtual { .. }) || fiber::recurse(|| node.inputs().into_iter().any(in_plan))
+    }
+    matches!(&statement.body, Body::Query(node) if in_plan(node))
+        || statement.subplans.iter().any(|subplan| in_plan(&subplan.plan))
 }
 
 fn reads_nothing(insert: &Insert) -> bool {
