@@ -61,7 +61,7 @@ struct Pending {
 impl Router {
     /// A router for writes to one table; `fenced` tables need no version check.
     pub(super) fn new(catalog: Arc<Catalog>, table: &Table, fenced: bool) -> Router {
-        let used = TableUse { table: table.id, version: table.version };
+        let used = TableUse::of(table);
         Router { catalog, tables: if fenced { Vec::new() } else { vec![used] }, pending: BTreeMap::new(), sent: false }
     }
 

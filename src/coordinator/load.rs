@@ -104,7 +104,7 @@ impl Flight {
 impl Session {
     /// A load of a table by the running statement. A fenced table needs no version check.
     pub(super) fn loader(&self, table: &Table) -> Loader {
-        let used = TableUse { table: table.id, version: table.version };
+        let used = TableUse::of(table);
         Loader::new(self.catalog(), if self.is_fenced(table.id) { Vec::new() } else { vec![used] })
     }
 

@@ -53,7 +53,7 @@ impl Session {
         // Before the statement is numbered: it does not read what it writes.
         let view = self.read_view();
         self.begin_statement();
-        let used = TableUse { table: table.id, version: table.version };
+        let used = TableUse::of(table);
         let fenced = self.transaction.as_ref().is_some_and(|transaction| transaction.has_fenced(table.id));
         let core = self.core.clone();
         let is_key = |position: &usize| table.key_positions().any(|key| key == *position);

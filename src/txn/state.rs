@@ -73,7 +73,7 @@ pub struct Open {
     pub has_session: bool,
     /// See [`Transactions::is_confirmed`](super::Transactions::is_confirmed).
     pub is_confirmed: bool,
-    /// Opens when it is not open any more or has released a table, if somebody wants to know.
+    /// Opens when it is not open any more or has released a table. `None` until a schema change waits for that.
     pub ended: Option<Gate>,
 }
 

@@ -385,7 +385,7 @@ impl Transactions {
         self.0.options.row_bytes_max
     }
 
-    /// Every new write passes here before it is buffered or logged, whoever made it. Rows that were acknowledged before (in
+    /// Every new write passes here before it is buffered or logged, from any caller. Rows that were acknowledged before (in
     /// recovery, on followers, in a partition that moves) do not.
     pub(super) fn check_size(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
         check_key_bytes(key.len(), KEY_BYTES_MAX)?;

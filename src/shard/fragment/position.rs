@@ -17,7 +17,7 @@ use std::ops::Bound;
 /// What an open cursor takes beside its blocks, about.
 const CURSOR_BYTES: usize = 4 << 10;
 
-/// See the module.
+/// The open cursors of a scan and the entry that each stands on.
 #[derive(Default)]
 pub(super) struct Position {
     lanes: Vec<Lane>,
