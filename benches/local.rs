@@ -52,8 +52,9 @@ async fn run(shard: &Shard, time: Duration) -> Result<Vec<String>> {
 /// Keys that this core owns; with one core, all.
 fn own_keys(shard: &Shard) -> Vec<[u8; 8]> {
     let catalog = shard.catalog();
-    let owners = catalog.keyspace(KEY_VALUE_KEYSPACE).map(|keyspace| keyspace.partitions.clone()).unwrap_or_default();
-    let own = |key: &[u8; 8]| owners[usize::from(partition_of(key, owners.len() as u16).0)] == shard.home();
+    let owners =
+        catalog.keyspace(KEY_VALUE_KEYSPACE).map(|keyspace| keyspace.partitions().to_vec()).unwrap_or_default();
+    let own = |key: &[u8; 8]| owners[usize::from(partition_of(key, owners.len() as u16).0)].tablet == shard.home();
     (0..KEYS).map(u64::to_be_bytes).filter(own).collect()
 }
 

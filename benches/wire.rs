@@ -64,12 +64,12 @@ fn fragment(statement: &str, catalog: &Catalog) -> Result<FragmentRequest> {
     };
     let context = Arc::new(Context { parameters: vec![Value::Int4(5)], ..Context::default() });
     let view = ReadView::at(Timestamp(1 << 60));
-    let partitions = Vec::new();
+    let positions = Default::default();
     Ok(FragmentRequest {
         plan: input,
         context,
         view,
-        partitions,
+        positions,
         modify: None,
         watched: false,
         in_background: false,

@@ -16,6 +16,7 @@ pub mod key;
 pub mod limits;
 pub mod numeric;
 pub mod pack;
+pub mod position;
 pub mod random;
 pub mod row;
 pub mod sqlstate;

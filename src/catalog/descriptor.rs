@@ -2,8 +2,8 @@
 
 use crate::{
     base::{
-        ids::{ColumnId, DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, StorageId, TableId, TabletId},
-        row,
+        ids::{ColumnId, DatabaseId, IndexId, KeyspaceId, SchemaId, StorageId, TableId},
+        key, row,
         types::DataType,
         value::Value,
     },
@@ -26,23 +26,6 @@ pub struct Schema {
     pub name: String,
 }
 
-/// Tables of equal options, and where their partitions lie.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Keyspace {
-    pub id: KeyspaceId,
-    pub name: String,
-    /// The tablet of each partition, by partition number.
-    pub partitions: Vec<TabletId>,
-}
-
-impl Keyspace {
-    /// The partitions that a tablet holds, ascending.
-    pub fn held_by(&self, tablet: TabletId) -> Vec<PartitionId> {
-        let partitions = (0..).map(PartitionId).zip(&self.partitions);
-        partitions.filter(|(_, holder)| **holder == tablet).map(|(partition, _)| partition).collect()
-    }
-}
-
 /// A table.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Table {
@@ -62,9 +45,66 @@ pub struct Table {
     pub indexes: Vec<Index>,
     /// The number of the next index: numbers are not used twice, as entries of a dropped index stay for a while.
     pub next_index: IndexId,
+    /// How many leading columns of the primary key form the partition key. `None`: no PARTITION BY was given, so all do.
+    #[serde(default)]
+    pub partition_columns: Option<u16>,
+    #[serde(default)]
+    pub engine: Engine,
+}
+
+/// Where a table's rows are read from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Engine {
+    /// From memtables and SSTables, through the block cache.
+    #[default]
+    Lsm,
+    /// From memory alone; the log and SSTables only make them durable.
+    Memory,
 }
 
 impl Table {
+    /// Positions of the partition key's columns; empty for a table with a hidden row id.
+    pub fn partition_positions(&self) -> impl Iterator<Item = usize> + '_ {
+        self.key_positions().take(self.partition_columns.map_or(usize::MAX, usize::from))
+    }
+
+    /// The partition key at the front of an encoded primary key.
+    #[inline]
+    pub fn partition_key<'k>(&self, primary_key: &'k [u8]) -> &'k [u8] {
+        let key_columns = self.primary_key.as_ref().map_or(0, |key| key.columns.len());
+        if self.partition_columns.is_none_or(|count| usize::from(count) >= key_columns) {
+            return primary_key;
+        }
+        let rest = self.skip_columns(primary_key, self.partition_positions().map(|position| (position, false)));
+        &primary_key[..primary_key.len() - rest.len()]
+    }
+
+    /// The bytes that place a row or index entry, given the columns of its key: the entry's own columns for a global index, else
+    /// the row's partition key. `None` if the table has no such index.
+    #[inline]
+    pub fn partition_key_of<'k>(&self, index: IndexId, columns: &'k [u8]) -> Option<&'k [u8]> {
+        if index == IndexId::PRIMARY {
+            return Some(self.partition_key(columns));
+        }
+        let index = self.index(index)?;
+        let parts = index.columns.iter().map(|part| (usize::from(part.column.0), part.descending));
+        let rest = self.skip_columns(columns, parts);
+        Some(if index.is_global() { &columns[..columns.len() - rest.len()] } else { self.partition_key(rest) })
+    }
+
+    /// Whether the leading columns of an index's keys decide where its entries lie.
+    pub fn is_placed_by_own_columns(&self, index: IndexId) -> bool {
+        index == IndexId::PRIMARY || self.index(index).is_some_and(Index::is_global)
+    }
+
+    /// The bytes after some key columns, each given by its position and direction; none if they cannot be decoded.
+    fn skip_columns<'k>(&self, bytes: &'k [u8], mut columns: impl Iterator<Item = (usize, bool)>) -> &'k [u8] {
+        let skip = |bytes, (position, descending): (usize, bool)| {
+            key::skip_value(bytes, self.columns.get(position)?.data_type, descending)
+        };
+        columns.try_fold(bytes, skip).unwrap_or_default()
+    }
+
     /// The columns that exist, with their position in stored rows.
     pub fn live_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
         self.columns.iter().enumerate().filter(|(_, column)| !column.dropped)
@@ -136,10 +176,11 @@ pub struct PrimaryKey {
 
 /// A secondary index.
 ///
-/// A unique index is global: its entry lies in the partition that its own columns hash to, so that one core decides on
-/// uniqueness; key = columns, value = encoded primary key. (An entry with a NULL column takes the primary key into its
-/// key, as NULLs never collide.) Any other index is local: its entry lies in the partition of its row, key = columns and
-/// then primary key, so it is kept in the same log entry as the row.
+/// The key of an entry is the index's columns and then the primary key. An entry of a unique index has the primary key as its
+/// value, and in its key only if a column is NULL, as NULLs never collide.
+///
+/// The entry of a global index lies at the position of its own columns, so one tablet has all entries with equal values. That of
+/// a local index lies with its row, and is written in the same log record.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Index {
     pub id: IndexId,
@@ -150,6 +191,17 @@ pub struct Index {
     pub unique: bool,
     /// Whether it was made by a UNIQUE constraint.
     pub constraint: bool,
+    /// It was created `USING HASH`, which makes it global.
+    #[serde(default)]
+    pub hash: bool,
+}
+
+impl Index {
+    /// Whether entries are placed by their own columns instead of with their rows.
+    #[inline]
+    pub fn is_global(&self) -> bool {
+        self.unique || self.hash
+    }
 }
 
 /// A column of an index.

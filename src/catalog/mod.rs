@@ -8,11 +8,18 @@
 //! used twice; every table's keyspace and schema exist. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
 mod descriptor;
+mod duplicate;
+mod keyspace;
 mod map;
+mod partitioner;
+pub mod repartition;
 mod statistics;
 mod stored;
 
-pub use descriptor::{Column, Database, Index, IndexColumn, Keyspace, PrimaryKey, Schema, Table};
+pub use descriptor::{Column, Database, Engine, Index, IndexColumn, PrimaryKey, Schema, Table};
+pub use duplicate::{duplicate_key, show_value};
+pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
+pub use partitioner::Partitioner;
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 
@@ -20,9 +27,9 @@ use map::Map;
 use stored::Header;
 
 use crate::{
-    base::ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, ShardId, StorageId, TableId, TabletId},
+    base::ids::{DatabaseId, IndexId, KeyspaceId, PartitionId, SchemaId, StorageId, TableId, TabletId},
     base::key,
-    base::limits::PARTITIONS_PER_TABLET,
+    base::position::Position,
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -65,6 +72,9 @@ pub struct Catalog {
     schema_names: Map<DatabaseId, Map<Arc<str>, SchemaId>>,
     /// Derived: which table a storage belongs to.
     storages: Map<StorageId, TableId>,
+    /// Derived: how many tables each keyspace has, and how many keyspaces have rows in each tablet or are moving some there.
+    keyspace_tables: Map<KeyspaceId, usize>,
+    tablet_keyspaces: Map<TabletId, usize>,
 }
 
 /// What a relation name stands for.
@@ -78,8 +88,8 @@ pub enum Relation {
 impl Catalog {
     /// The catalog of a new node with `shards` cores: the databases `distdb` and `postgres`, each with a schema `public`.
     pub fn bootstrap(shards: u16) -> Catalog {
-        let homes = (0..shards).map(|shard| TabletId::home(ShardId(shard)));
-        Catalog::spread(TabletId::home(ShardId(0)), homes.collect(), SQL_PARTITIONS_PER_SHARD * shards)
+        let tablets = (0..shards).map(|shard| TabletId(shard.into())).collect();
+        Catalog::spread(TabletId(0), tablets, usize::from(SQL_PARTITIONS_PER_SHARD) * usize::from(shards))
     }
 
     /// The tablets of a new cluster: the system's, then so many of SQL tables.
@@ -90,23 +100,19 @@ impl Catalog {
     /// The catalog of a new cluster with these tablets.
     pub fn bootstrap_cluster(tablets: impl IntoIterator<Item = TabletId>) -> Catalog {
         let tablets: Vec<TabletId> = tablets.into_iter().filter(|tablet| *tablet != CLUSTER_SYSTEM_TABLET).collect();
-        let partitions = (tablets.len() as u16).saturating_mul(PARTITIONS_PER_TABLET);
+        let partitions = tablets.len();
         Catalog::spread(CLUSTER_SYSTEM_TABLET, tablets, partitions)
     }
 
-    fn spread(system: TabletId, tablets: Vec<TabletId>, sql_partitions: u16) -> Catalog {
+    fn spread(system: TabletId, tablets: Vec<TabletId>, sql_partitions: usize) -> Catalog {
         let mut catalog = Catalog {
             header: Header { version: 1, next_oid: FIRST_USER_OID, next_storage: FIRST_USER_STORAGE.0 },
             ..Catalog::default()
         };
-        let spread = |partitions: u16| tablets.iter().copied().cycle().take(usize::from(partitions)).collect();
-        for (id, name, partitions) in [
-            (SYSTEM_KEYSPACE, "system", vec![system]),
-            (SQL_KEYSPACE, "sql", spread(sql_partitions)),
-            (KEY_VALUE_KEYSPACE, "key_value", spread(KEY_VALUE_PARTITIONS)),
-        ] {
-            catalog.keyspaces.insert(id, Arc::new(Keyspace { id, name: name.into(), partitions }));
-        }
+        let buckets = KEY_VALUE_PARTITIONS;
+        catalog.put_keyspace(Keyspace::hashed(SYSTEM_KEYSPACE, "system", 1, 1, &[system]));
+        catalog.put_keyspace(Keyspace::hashed(SQL_KEYSPACE, "sql", 1, sql_partitions, &tablets));
+        catalog.put_keyspace(Keyspace::hashed(KEY_VALUE_KEYSPACE, "key_value", buckets, buckets.into(), &tablets));
         for (database, name, schema) in [(5, "postgres", 2200), (6, "distdb", 2201)] {
             let (id, schema) = (DatabaseId(database), SchemaId(schema));
             catalog.databases.insert(id, Arc::new(Database { id, name: name.into() }));
@@ -130,7 +136,7 @@ impl Catalog {
         self.header.version += 1;
     }
 
-    /// A new id for a database, schema, table or index.
+    /// A new id for a database, schema, keyspace, table or index.
     pub fn next_oid(&mut self) -> u32 {
         self.header.next_oid += 1;
         self.header.next_oid - 1
@@ -193,6 +199,12 @@ impl Catalog {
     /// All keyspaces.
     pub fn keyspaces(&self) -> impl Iterator<Item = &Arc<Keyspace>> {
         self.keyspaces.values()
+    }
+
+    /// The keyspaces that were created since `base`, from which this catalog was made.
+    pub fn keyspaces_since(&self, base: &Catalog) -> Vec<Arc<Keyspace>> {
+        let [_, changed] = base.keyspaces.unshared(&self.keyspaces);
+        changed.into_values().filter(|keyspace| base.keyspace(keyspace.id).is_none()).cloned().collect()
     }
 
     /// A table by id.
@@ -261,25 +273,40 @@ impl Catalog {
         }
     }
 
-    /// The tablet that holds a partition of a keyspace.
-    pub fn tablet_of(&self, keyspace: KeyspaceId, partition: PartitionId) -> Option<TabletId> {
-        self.keyspaces.get(&keyspace)?.partitions.get(usize::from(partition.0)).copied()
+    /// The tablet in which a bucket of a hash keyspace begins.
+    pub fn tablet_of(&self, keyspace: KeyspaceId, bucket: PartitionId) -> Option<TabletId> {
+        let keyspace = self.keyspaces.get(&keyspace).filter(|found| bucket.0 < found.partitioner().buckets())?;
+        Some(keyspace.tablet_at(&Position::hashed(bucket, 0)))
+    }
+
+    /// The keyspace and position of a row or index entry; `None` if this catalog does not have its table or index.
+    #[inline]
+    pub fn position_of_key<'k>(&self, key: &'k [u8]) -> Option<(&Keyspace, Position<'k>)> {
+        let table = self.table_of_storage(key::split(key)?.0)?;
+        let keyspace = self.keyspaces.get(&table.keyspace)?;
+        Some((keyspace, keyspace.partitioner().position_of_key(table, key)?))
+    }
+
+    /// Whether a key belongs to a table or index that was created after this version of the catalog.
+    pub fn is_older_than_key(&self, key: &[u8]) -> bool {
+        key::split(key).is_some_and(|(storage, index, ..)| match self.table_of_storage(storage) {
+            Some(table) => index >= table.next_index,
+            None => storage >= self.storages_end().max(FIRST_USER_STORAGE),
+        })
     }
 
     /// The tablet that holds a user key.
     pub fn tablet_of_key(&self, key: &[u8]) -> Option<TabletId> {
-        let (storage, _, partition, _) = key::split(key)?;
-        let keyspace = match storage {
-            SYSTEM_STORAGE => SYSTEM_KEYSPACE,
-            KEY_VALUE_STORAGE => KEY_VALUE_KEYSPACE,
-            _ => self.table_of_storage(storage)?.keyspace,
-        };
-        self.tablet_of(keyspace, partition)
+        match key::split(key)? {
+            (SYSTEM_STORAGE, _, bucket, _) => self.tablet_of(SYSTEM_KEYSPACE, bucket),
+            (KEY_VALUE_STORAGE, _, bucket, _) => self.tablet_of(KEY_VALUE_KEYSPACE, bucket),
+            _ => self.position_of_key(key).map(|(keyspace, position)| keyspace.tablet_at(&position)),
+        }
     }
 
-    /// Every tablet that holds partitions, once.
+    /// Every tablet that has partitions or is about to get some, once.
     pub fn tablets(&self) -> BTreeSet<TabletId> {
-        self.keyspaces.values().flat_map(|keyspace| keyspace.partitions.iter().copied()).collect()
+        self.tablet_keyspaces.iter().map(|(tablet, _)| *tablet).collect()
     }
 
     /// Adds or replaces a database.
@@ -315,7 +342,14 @@ impl Catalog {
 
     /// Adds or replaces a keyspace.
     pub fn put_keyspace(&mut self, keyspace: Keyspace) {
+        self.remove_keyspace(keyspace.id);
+        tablets_of(&keyspace).into_iter().for_each(|tablet| count_up(&mut self.tablet_keyspaces, tablet));
         self.keyspaces.insert(keyspace.id, Arc::new(keyspace));
+    }
+
+    fn remove_keyspace(&mut self, id: KeyspaceId) {
+        let tablets = self.keyspaces.remove(&id).map(|keyspace| tablets_of(&keyspace)).unwrap_or_default();
+        tablets.into_iter().for_each(|tablet| count_down(&mut self.tablet_keyspaces, tablet));
     }
 
     /// Adds a table, or replaces the one with its id. The caller has seen to it that its names are free.
@@ -325,12 +359,17 @@ impl Catalog {
             add_name(&mut self.relations, table.schema, name, relation);
         }
         self.storages.insert(table.storage, table.id);
+        count_up(&mut self.keyspace_tables, table.keyspace);
         self.tables.insert(table.id, Arc::new(table));
     }
 
-    /// Removes a table with its indexes and statistics.
+    /// Removes a table with its indexes and statistics, and its keyspace unless that is built in or has other tables.
     pub fn remove_table(&mut self, id: TableId) {
+        let keyspace = self.table(id).map(|table| table.keyspace).filter(|keyspace| keyspace.0 >= FIRST_USER_OID);
         self.forget_table(id);
+        if let Some(unused) = keyspace.filter(|keyspace| self.keyspace_tables.get(keyspace).is_none()) {
+            self.remove_keyspace(unused);
+        }
         self.statistics.remove(&id);
     }
 
@@ -350,12 +389,27 @@ impl Catalog {
             remove_name(&mut self.relations, table.schema, name);
         }
         self.storages.remove(&table.storage);
+        count_down(&mut self.keyspace_tables, table.keyspace);
     }
 }
 
 /// The tablet of the system keyspace.
 pub fn system_tablet(catalog: &Catalog) -> TabletId {
     catalog.tablet_of(SYSTEM_KEYSPACE, PartitionId(0)).unwrap_or_default()
+}
+
+fn tablets_of(keyspace: &Keyspace) -> BTreeSet<TabletId> {
+    keyspace.partitions().iter().flat_map(|partition| [partition.tablet, partition.destination()]).collect()
+}
+
+fn count_up<K: Ord + Copy>(counts: &mut Map<K, usize>, key: K) {
+    counts.insert(key, counts.get(&key).map_or(1, |count| count + 1));
+}
+
+fn count_down<K: Ord + Copy>(counts: &mut Map<K, usize>, key: K) {
+    if let Some(count @ 2..) = counts.remove(&key) {
+        counts.insert(key, count - 1);
+    }
 }
 
 /// The names a table takes in its schema.

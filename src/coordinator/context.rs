@@ -28,6 +28,7 @@ impl Session {
         self.seed = self.seed.wrapping_add(SEED_STEP);
         let memory = self.settings.memory();
         let transaction = self.transaction.as_ref();
+        let definition = transaction.and_then(|transaction| transaction.definition.as_ref());
         let context = Arc::new(Context {
             seed: self.seed,
             parameters,
@@ -37,6 +38,7 @@ impl Session {
             transaction_id: transaction.map_or(0, |transaction| transaction.id.0),
             work_memory_bytes: memory.work,
             temporary_bytes_max: memory.temporary,
+            new_keyspaces: definition.map(|new| new.current.keyspaces_since(&new.base)).unwrap_or_default(),
             ..Context::of(self.facts())
         });
         self.context = Some(context.clone());

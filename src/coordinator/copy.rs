@@ -16,7 +16,6 @@ use crate::{
     base::{
         batch::Batch,
         binary,
-        ids::TabletId,
         sqlstate::SqlState,
         text::{self, Style},
         types::{DataType, TypeKind},
@@ -62,8 +61,6 @@ pub struct CopyIn {
     /// Most rows go through it, if the table lets them.
     direct: Option<Direct>,
     loader: Loader,
-    /// The shard of each partition.
-    shards: Vec<TabletId>,
     /// One value per stored position, reused from row to row.
     values: Vec<Value>,
     rows: u64,
@@ -170,7 +167,6 @@ impl Session {
         self.run = Run::CopyIn(Box::new(CopyIn {
             direct,
             loader: self.loader(table),
-            shards: keyspace.partitions.clone(),
             catalog: catalog.clone(),
             columns: columns.to_vec(),
             format: options.format,
@@ -351,8 +347,7 @@ impl CopyIn {
             self.rows += 1;
             let row = self.reader.line();
             for made in direct.writes() {
-                let shard = self.shards[usize::from(made.partition.0)];
-                self.loader.push(shard, |pack| pack.push(made.key, Some(made.value), made.insert, row));
+                self.loader.push(made.tablet, |pack| pack.push(made.key, Some(made.value), made.insert, row));
             }
         }
         true

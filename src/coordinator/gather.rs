@@ -9,8 +9,9 @@ use super::{Core, refresh::Reads, session::Session, subplans::Correlated};
 use crate::{
     base::{
         batch::Batch,
-        ids::{DatabaseId, PartitionId, TabletId},
+        ids::{DatabaseId, TabletId},
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
+        position::Intervals,
     },
     catalog::Catalog,
     error::{Error, Result},
@@ -30,13 +31,7 @@ use crate::{
         plan::{Gather, Node, Targets},
     },
 };
-use std::{
-    collections::{BTreeSet, VecDeque},
-    ops::Range,
-    rc::Rc,
-    sync::Arc,
-    time::Duration,
-};
+use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
 /// What a query's operators and fragments take without any rows, about.
 const QUERY_BYTES: usize = 8 << 10;
@@ -254,7 +249,7 @@ impl Query {
                     plan: plan.clone(),
                     context: self.context.clone(),
                     view: self.view,
-                    partitions: target.partitions.clone(),
+                    positions: target.positions.clone(),
                     modify: None,
                     watched: !self.fragments.is_empty(),
                     in_background: self.in_background,
@@ -338,7 +333,7 @@ fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
 pub struct Target {
     pub tablet: TabletId,
     /// What it holds, by the catalog that told of it.
-    pub partitions: Vec<PartitionId>,
+    pub positions: Intervals,
 }
 
 /// Where an exchange's fragments run.
@@ -346,12 +341,9 @@ pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Resu
     let table = sql::plan::table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
     let keyspace = catalog.keyspace(table.keyspace);
     let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
-    let target = |tablet| Target { tablet, partitions: keyspace.held_by(tablet) };
+    let target = |tablet| Target { tablet, positions: keyspace.owned_by(tablet) };
     match &gather.targets {
-        Targets::All => {
-            let tablets: BTreeSet<TabletId> = keyspace.partitions.iter().copied().collect();
-            Ok(tablets.into_iter().map(target).collect())
-        }
+        Targets::All => Ok(keyspace.tablets().map(|(tablet, _)| target(tablet)).collect()),
         Targets::PartitionOf(key) => {
             let layout = super::insert::layout(catalog, table)?;
             let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(Vec::new()) };

@@ -66,11 +66,11 @@ impl Session {
         let (patience, time_left, watched) = (self.patience(), self.time_left(), self.watch.is_some());
         let transaction = self.open_transaction();
         let (id, statement, may_move) = (transaction.id, transaction.statement, transaction.reads.is_empty());
-        let request = |partitions| FragmentRequest {
+        let request = |positions| FragmentRequest {
             plan: input.input.clone(),
             context: context.clone(),
             view,
-            partitions,
+            positions,
             modify: Some(Modify {
                 table: table.clone(),
                 kind: kind(),
@@ -88,15 +88,15 @@ impl Session {
         let key: &[Expr] = if let Targets::PartitionOf(key) = &input.targets { key } else { &[] };
         if let Some((tablet, key)) = self.evaluate_only(key, |_| only_row(input, &catalog, context)).await? {
             self.open_transaction().touched.insert(tablet);
-            let change = Request::ChangeRow { key, change: Box::new(request(Vec::new())) };
+            let change = Request::ChangeRow { key, change: Box::new(request(Default::default())) };
             let changing = core.shard.call(tablet, change);
             let changed = self.cancel.race(changing).await.map_err(|error| self.named(error))?;
             return self.end_row(tablet, changed, table, input, context).await;
         }
         let mut starting = Vec::new();
-        for Target { tablet, partitions } in targets_of(input, &catalog, context)? {
+        for Target { tablet, positions } in targets_of(input, &catalog, context)? {
             self.open_transaction().touched.insert(tablet);
-            let (at, request) = (&core.shard, request(partitions));
+            let (at, request) = (&core.shard, request(positions));
             starting.push(Box::pin(async move { at.fragment(tablet, request).await.map(|stream| (tablet, stream)) }));
         }
         let streams = self.cancel.race(try_join_all(starting)).await.map_err(|error| self.named(error))?;

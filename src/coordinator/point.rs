@@ -71,7 +71,7 @@ pub(super) fn locate(
 ) -> Result<Option<(TabletId, Vec<u8>)>> {
     let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(None) };
     let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
-    let key = sql::modify::row_key_of(table, keyspace.partitions.len() as u16, &key)?;
-    let tablet = catalog.tablet_of_key(&key).ok_or_else(|| Error::internal("a key without a shard"))?;
+    let key = sql::modify::row_key_of(table, keyspace.partitioner().buckets(), &key)?;
+    let tablet = keyspace.tablet_of_key(table, &key).ok_or_else(|| Error::internal("a key without a shard"))?;
     Ok(Some((tablet, key)))
 }

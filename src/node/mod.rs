@@ -167,7 +167,7 @@ impl Node {
         let catalog = node.run_on(ShardId(0), |coordinator| async move { coordinator.shard().catalog() })?;
         let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE);
         let missing = || Error::corrupt("the catalog has no key-value namespace");
-        let tablets = keyspace.ok_or_else(missing)?.partitions.iter();
+        let tablets = keyspace.ok_or_else(missing)?.partitions().iter().map(|partition| partition.tablet);
         node.key_value_owners = tablets.filter_map(|tablet| tablet.home_shard()).collect();
         Ok(node)
     }

@@ -153,7 +153,11 @@ impl Tablet {
     pub(super) fn begin_request(&self, request: Request) -> Begun {
         let transactions = &self.transactions;
         match request {
-            Request::Get { view, key } if self.is_replicated() => return Begun::Waits(Request::Get { view, key }),
+            Request::Get { view, key }
+                if self.is_replicated() || !matches!(transactions.try_check_read(&view, &key), Ok(true)) =>
+            {
+                return Begun::Waits(Request::Get { view, key });
+            }
             Request::Get { view, key } => match transactions.look_with(&view, &key, <[u8]>::to_vec) {
                 Ok(Look::Value(value)) => return Begun::Answered(Ok(Response::Value(value))),
                 Ok(Look::Own(value)) => return Begun::Answered(Ok(Response::OwnValue(value))),
@@ -348,7 +352,7 @@ impl Tablet {
         let (transactions, tells_time) = (&self.transactions, matches!(request, Request::Holdings | Request::Page(_)));
         let done = match request {
             Request::Holdings => {
-                let holdings = transactions.holdings(&ReadView::at(Timestamp::MAX)).await;
+                let holdings = transactions.ownership(&ReadView::at(Timestamp::MAX)).await;
                 holdings.map(|holdings| Response::Holdings {
                     holdings: holdings.map(|holdings| Holdings::clone(&holdings)),
                     at: transactions.sequencer().last(),
@@ -356,7 +360,7 @@ impl Tablet {
             }
             Request::Page(wanted) => transactions.page(&wanted).await.map(Response::Page),
             Request::Fill { courier, writes } => transactions.fill(courier, writes).await.map(Response::Committed),
-            Request::Sweep { partition, from } => transactions.sweep_from(partition, from).await.map(Response::Value),
+            Request::Sweep { span, from } => transactions.sweep_from(span, from).await.map(Response::Value),
             _ => return Err(Error::internal("a request was taken for one about partitions")),
         };
         if tells_time {

@@ -80,8 +80,8 @@ impl Shard {
     /// The partition of the key-value namespace that a key lies in.
     pub fn key_value_partition(&self, key: &[u8]) -> PartitionId {
         let catalog = self.catalog();
-        let partitions = catalog.keyspace(KEY_VALUE_KEYSPACE).map_or(1, |keyspace| keyspace.partitions.len());
-        key::partition_of(key, partitions as u16)
+        let partitions = catalog.keyspace(KEY_VALUE_KEYSPACE).map_or(1, |keyspace| keyspace.partitioner().buckets());
+        key::partition_of(key, partitions)
     }
 
     /// The longest row or value that this node stores.
@@ -140,9 +140,8 @@ impl Shard {
         check_length(key)?;
         let partition = self.0.transactions.with_catalog(|catalog| {
             let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE)?;
-            let partition = key::partition_of(key, keyspace.partitions.len() as u16);
-            let owner = *keyspace.partitions.get(usize::from(partition.0))?;
-            Some((partition, owner))
+            let position = keyspace.partitioner().position(key);
+            Some((position.bucket(), keyspace.tablet_at(&position)))
         });
         let Some((partition, owner)) = partition else {
             return Err(Error::internal("the key-value namespace is not in the catalog"));
@@ -280,8 +279,9 @@ impl Shard {
     /// that is open.
     pub async fn local_first(&self, from: &[u8], limit: usize, at: Timestamp) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let catalog = self.catalog();
-        let partitions = catalog.keyspace(KEY_VALUE_KEYSPACE).into_iter().flat_map(|keyspace| &keyspace.partitions);
-        let own = (0..).map(PartitionId).zip(partitions).filter(|(_, owner)| **owner == self.home());
+        let owners =
+            (0..).map(PartitionId).map_while(|bucket| Some((bucket, catalog.tablet_of(KEY_VALUE_KEYSPACE, bucket)?)));
+        let own = owners.filter(|(_, owner)| *owner == self.home());
         let mut first = BTreeMap::new();
         for (partition, _) in own {
             let visit = |key: &[u8], value: &[u8]| {

@@ -58,7 +58,6 @@ use crate::{
     catalog::Catalog,
     env::{Env, Task, signal::Signal},
     error::Error,
-    sql,
     storage::log::Log,
     txn::{self, Failure, Transactions},
 };
@@ -192,7 +191,7 @@ impl Shard {
 
     /// What a tablet holds that is led here, as far as that has ever changed, and is known without asking anybody.
     pub fn holdings_here(&self, tablet: TabletId) -> Option<Rc<txn::Holdings>> {
-        self.0.replicas.as_ref()?.transactions(tablet).ok()?.holdings_now()
+        self.0.replicas.as_ref()?.transactions(tablet).ok()?.ownership_now()
     }
 
     /// How many the node has.
@@ -276,7 +275,7 @@ impl Shard {
     fn error(&self, failure: Failure) -> Error {
         match failure {
             Failure::Duplicate { key, is_newer } => {
-                let duplicate = sql::modify::duplicate_key(&self.catalog(), &key);
+                let duplicate = crate::catalog::duplicate_key(&self.catalog(), &key);
                 if is_newer { duplicate.with_stale_snapshot() } else { duplicate }
             }
             Failure::Error(error) => error,

@@ -6,7 +6,7 @@
 use crate::{
     base::{
         batch::Batch,
-        ids::{PartitionId, ShardId, TableId, TabletId, TransactionId},
+        ids::{ShardId, TableId, TabletId, TransactionId},
         pack::Pack,
         time::Timestamp,
         write::Write,
@@ -117,7 +117,7 @@ pub enum Request {
     /// Takes rows of a partition that this tablet does not hold yet → [`Response::Committed`].
     Fill { courier: Courier, writes: Vec<Write> },
     /// Removes some rows of a partition that the tablet does not hold, from a key on → [`Response::Value`], where to go on.
-    Sweep { partition: PartitionId, from: Vec<u8> },
+    Sweep { span: txn::Span, from: Vec<u8> },
     /// Makes sure that who answers leads the tablet → [`Response::Done`].
     Confirm,
     /// A time after all that were drawn before, of the system tablet → [`Response::Epoch`].

@@ -3,8 +3,7 @@
 //! Pure: it neither reads what is there nor decides conflicts; that is done by the shard that owns each key. NOT NULL is
 //! checked here, because it needs nothing but the row.
 //!
-//! A row's key is its primary key (or a hidden 64-bit row id); the partition is the hash of that key. A unique index is
-//! global: its entry lies where its own columns hash to. Any other index is local: its entry lies in the row's partition.
+//! A row's key is its primary key (or a hidden 64-bit row id). It is stored under the bucket of its partition key.
 //! Start with [`Layout::insert`].
 
 use crate::{
@@ -18,15 +17,18 @@ use crate::{
         value::Value,
         write::{Write, WriteKind, check_row_bytes},
     },
-    catalog::{Catalog, Index, Keyspace, Table},
+    catalog::{Index, Keyspace, Table, show_value},
     error::{Error, Result},
 };
+
+#[doc(hidden)]
+pub use crate::catalog::duplicate_key;
 
 /// A table with what turning rows into writes needs at hand.
 pub struct Layout<'a> {
     table: &'a Table,
-    /// Number of partitions of the table's keyspace.
-    partitions: u16,
+    /// Buckets of the table's keyspace.
+    buckets: u16,
     /// Types by stored position.
     types: Vec<DataType>,
 }
@@ -35,7 +37,7 @@ impl<'a> Layout<'a> {
     /// The layout of a table in its keyspace.
     pub fn new(table: &'a Table, keyspace: &Keyspace) -> Layout<'a> {
         let types = table.columns.iter().map(|column| column.data_type).collect();
-        Layout { table, partitions: keyspace.partitions.len() as u16, types }
+        Layout { table, buckets: keyspace.partitioner().buckets(), types }
     }
 
     /// The writes of a new row. `values` has one value per stored position (NULL for dropped columns); `row_id` is used by
@@ -100,7 +102,7 @@ impl<'a> Layout<'a> {
 
     /// The user key of the row whose encoded key columns are given.
     pub fn primary_key_from(&self, columns: &[u8]) -> Result<Vec<u8>> {
-        row_key_of(self.table, self.partitions, columns)
+        row_key_of(self.table, self.buckets, columns)
     }
 
     /// The stored form of a row.
@@ -144,12 +146,11 @@ impl<'a> Layout<'a> {
             let data_type = self.types[position];
             key::encode_value(&values[position], data_type, part.descending, part.nulls_first, &mut columns);
         }
+        let partition = if index.is_global() { key::partition_of(&columns, self.buckets) } else { row_partition };
         if index.unique && !null {
-            let partition = key::partition_of(&columns, self.partitions);
             let key = assemble(self.table, index.id, partition, &columns)?;
             return Ok((key, WriteKind::Insert(primary_key.to_vec())));
         }
-        let partition = if index.unique { key::partition_of(&columns, self.partitions) } else { row_partition };
         columns.extend_from_slice(primary_key);
         // The primary key is the value of every unique entry, so that readers treat them alike.
         let value = if index.unique { primary_key.to_vec() } else { Vec::new() };
@@ -173,14 +174,14 @@ impl<'a> Layout<'a> {
     }
 
     fn show(&self, values: &[Value]) -> String {
-        let shown = self.table.live_columns().map(|(position, column)| show(&values[position], column.data_type));
+        let shown = self.table.live_columns().map(|(position, column)| show_value(&values[position], column.data_type));
         shown.collect::<Vec<_>>().join(", ")
     }
 }
 
-/// The user key of the row whose encoded key columns are given, in a keyspace with so many partitions.
-pub fn row_key_of(table: &Table, partitions: u16, columns: &[u8]) -> Result<Vec<u8>> {
-    assemble(table, IndexId::PRIMARY, key::partition_of(columns, partitions), columns)
+/// The user key of the row whose encoded key columns are given.
+pub fn row_key_of(table: &Table, buckets: u16, columns: &[u8]) -> Result<Vec<u8>> {
+    assemble(table, IndexId::PRIMARY, key::partition_of(table.partition_key(columns), buckets), columns)
 }
 
 fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {
@@ -201,21 +202,6 @@ fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8
 
 fn encode_part(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
     key::encode_value(value, data_type, false, false, out);
-}
-
-/// A value as error details show it, shortened as PostgreSQL does.
-fn show(value: &Value, data_type: DataType) -> String {
-    const SHOWN_CHARACTERS_MAX: usize = 64;
-    if matches!(value, Value::Null) {
-        return "null".into();
-    }
-    let mut bytes = Vec::new();
-    crate::base::text::write(value, data_type, &mut bytes);
-    let text = String::from_utf8_lossy(&bytes);
-    match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
-        None => text.into_owned(),
-        Some((end, _)) => format!("{}...", &text[..end]),
-    }
 }
 
 /// Equality in which NULL equals NULL and values that print differently (1.0 and 1.00) are different.
@@ -242,45 +228,4 @@ fn merge_same_key(writes: Vec<Write>) -> Vec<Write> {
         }
     }
     merged
-}
-
-/// The error for a key that exists already (23505), with the constraint's name and the values; with the key alone where
-/// this catalog does not have the constraint (yet).
-pub fn duplicate_key(catalog: &Catalog, user_key: &[u8]) -> Error {
-    let fallback =
-        || Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint").with_key(user_key);
-    let Some((storage, index, _, columns)) = key::split(user_key) else { return fallback() };
-    let Some(table) = catalog.table_of_storage(storage) else { return fallback() };
-    let (name, parts): (&str, Vec<(usize, bool)>) = match (index, &table.primary_key) {
-        (IndexId::PRIMARY, Some(primary)) => {
-            (&primary.name, table.key_positions().map(|position| (position, false)).collect())
-        }
-        _ => match table.index(index) {
-            Some(index) => {
-                let parts = index.columns.iter();
-                let parts = parts.map(|part| (usize::from(part.column.0), part.descending));
-                (&index.name, parts.collect())
-            }
-            None => return fallback(),
-        },
-    };
-    let schema = catalog.schema(table.schema).map_or("public", |schema| schema.name.as_str());
-    let message = format!("duplicate key value violates unique constraint \"{name}\"");
-    let error = Error::new(SqlState::UNIQUE_VIOLATION, message).with_table(schema, &table.name).with_constraint(name);
-    let error = error.with_key(user_key);
-    match decode_parts(table, &parts, columns) {
-        Some((names, values)) => error.with_detail(format!("Key ({names})=({values}) already exists.")),
-        None => error,
-    }
-}
-
-fn decode_parts(table: &Table, parts: &[(usize, bool)], mut bytes: &[u8]) -> Option<(String, String)> {
-    let (mut names, mut values) = (Vec::new(), Vec::new());
-    for &(position, descending) in parts {
-        let column = &table.columns[position];
-        let value = key::decode_value(&mut bytes, column.data_type, descending).ok()?;
-        names.push(column.name.clone());
-        values.push(show(&value, column.data_type));
-    }
-    Some((names.join(", "), values.join(", ")))
 }

@@ -164,6 +164,8 @@ impl World {
                     primary_key,
                     indexes: Vec::new(),
                     next_index: IndexId(1),
+                    partition_columns: None,
+                    engine: Default::default(),
                 });
                 for (name, columns) in &create.unique {
                     let columns: Vec<IndexColumn> = columns.iter().map(|&position| key_part(position)).collect();
@@ -183,7 +185,7 @@ impl World {
         let mut table = (**self.catalog.table(id).unwrap()).clone();
         let index = IndexId(table.indexes.len() as u16 + 1);
         let oid = self.catalog.next_oid();
-        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint });
+        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash: false });
         self.catalog.put_table(table);
     }
 }

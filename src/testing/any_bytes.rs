@@ -234,6 +234,8 @@ pub fn catalog() -> Catalog {
         primary_key: Some(PrimaryKey { name: "t_pkey".into(), oid, columns: vec![ColumnId(0)] }),
         indexes: Vec::new(),
         next_index: IndexId(1),
+        partition_columns: None,
+        engine: Default::default(),
     });
     catalog
 }

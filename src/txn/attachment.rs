@@ -18,7 +18,7 @@
 //!
 //! Bytes of version 1 end before the second list.
 
-use super::holdings::Held;
+use super::guard::CachedOwnership;
 use super::{
     record::{Decision, Encoder},
     sequencer::Sequencer,
@@ -150,7 +150,7 @@ pub struct Retained {
     /// Provisional versions of transactions that have not promised to commit.
     pub open: RefCell<BTreeMap<Timestamp, TransactionId>>,
     /// Which partitions are here.
-    pub held: Held,
+    pub held: CachedOwnership,
 }
 
 impl Retained {

@@ -10,7 +10,7 @@
 use super::{
     Changes, Common, Journal, Transactions,
     attachment::{Attachment, Retained},
-    holdings::Held,
+    guard::CachedOwnership,
     record::{Decision, Record, Writes},
     spill::pairs,
     state::State,
@@ -78,7 +78,7 @@ impl Follower {
         let flushed = lsm.flushed();
         let end = attachment.needed_from(flushed);
         let open = RefCell::new(attachment.open);
-        let held = Held::load(&lsm).await?;
+        let held = CachedOwnership::load(&lsm).await?;
         let retained = Rc::new(Retained { sequencer, retention, prepares: RefCell::default(), open, held });
         // Before anything is applied: that fills memtables, which may be sealed.
         let for_flush = retained.clone();

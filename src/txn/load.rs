@@ -158,6 +158,10 @@ impl Transactions {
         let transaction = writer.transaction;
         self.check_space()?;
         self.admit(writer, tables).await?;
+        let snapshot = self.seen_by(transaction)?.0;
+        while let Some(closed) = self.check_places_of(pack.iter().map(|entry| entry.key), snapshot)? {
+            closed.wait().await;
+        }
         self.0.lsm.throttle().await;
         if self.is_worth_a_table(transaction, pack.bytes()) {
             // What the transaction wrote before comes before it in the tree as well.

@@ -17,7 +17,7 @@
 //! - Who commits gives its locks back in the step in which its keys become pending: the next holder waits for the commit
 //!   to be durable before it reads or writes the key.
 //! - Who changes a table waits for those who have written to it, and keeps others from beginning to (`fence.rs`).
-//! - A key is read and written only where its partition is held at that time (`holdings.rs`).
+//! - A key is read and written only where its partition is held at that time (`guard.rs`).
 //! - A circle of waits is refused when it would close, over all cores of the node (`waits.rs`). One over several nodes is found
 //!   from outside, and ended by [`Transactions::give_way`].
 //! - A commit's timestamp is drawn in the same step in which its keys become pending. So a reader whose snapshot is at or
@@ -45,12 +45,13 @@ mod follower;
 #[cfg(test)]
 mod follower_tests;
 mod gate;
-mod holdings;
+mod guard;
 mod image;
 mod journal;
 mod load;
 mod locks;
 mod obstacle;
+mod ownership;
 mod pages;
 mod pending;
 mod read;
@@ -73,9 +74,12 @@ pub use commit::Whole;
 pub use failure::{Failure, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
-pub use holdings::{Courier, Holdings};
+pub use guard::Writers;
 pub use journal::{Group, Journal, Replicated};
 pub use load::LoadStep;
+#[doc(hidden)]
+pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
+pub use ownership::{MigrationToken, Ownership, Span};
 pub use pages::{Page, Wanted};
 pub use read::Look;
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! The rows and index entries of one partition, page by page: all of them, or what was written after some time.
+//! The rows and index entries at some positions of a keyspace, page by page: all of them, or those written after some time.
 //!
-//! In the tree a partition is many ranges, one for each index of each table. They are found by their keys and not by a catalog,
-//! so that nothing is left behind of a table that this core has not heard of.
+//! In the tree they lie in many ranges, one or more for each index of each table. The tree's keys drive the walk, so data that
+//! this core's catalog does not describe yet fails the page instead of being left behind.
 
 use super::{
-    Failure, ReadView, Transactions,
+    Failure, ReadView, Span, Transactions,
     failure::{moved, too_long_ago},
 };
 use crate::{
@@ -15,104 +15,99 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::FIRST_USER_STORAGE,
+    catalog::{Catalog, FIRST_USER_STORAGE},
 };
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
-/// By how much the clocks of nodes may differ, and more.
-/// A new leader of the system tablet lets time jump.
-const MARGIN_MILLIS: u64 = 5 * crate::base::limits::OWN_EPOCHS_MAX;
 /// Keys between two looks at the clock.
 const KEYS_BETWEEN_YIELDS: usize = 32;
 
-/// A part of a partition.
+/// What to read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Wanted {
-    pub partition: PartitionId,
-    /// What was written at this time or before is not wanted. [`Timestamp::MIN`]: everything that lives is.
+    pub span: Span,
+    /// Only changes after this time, deletions included. [`Timestamp::MIN`]: all live keys.
     pub since: Timestamp,
-    /// From this key on; at first an empty one.
+    /// The first user key; empty at the beginning.
     pub from: Vec<u8>,
     /// Keys before this one; `None`: to the end.
     pub until: Option<Vec<u8>>,
 }
 
-/// See the module.
+/// A bounded part of what was wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Page {
     pub writes: Vec<Write>,
-    /// Where the next one begins, if there is one.
+    /// Where the next page begins, if there is one.
     pub next: Option<Vec<u8>>,
-    /// All that was committed up to then, and is wanted of this part, is here.
+    /// The page has every wanted change of its keys that was committed up to this time.
     pub at: Timestamp,
 }
 
+/// A page that is being filled.
+struct Filling {
+    page: Page,
+    bytes: usize,
+    keys_seen: usize,
+}
+
 impl Transactions {
-    /// The next page of what is wanted.
+    /// The next page. A caller that will ask for later changes must keep a snapshot open, or deletions may be compacted away.
     pub async fn page(&self, wanted: &Wanted) -> Result<Page, Failure> {
         let at = self.settled_until().await?;
-        if wanted.since != Timestamp::MIN && wanted.since < self.remembered_since() {
+        let mut filling = Filling { page: Page { writes: Vec::new(), next: None, at }, bytes: 0, keys_seen: 0 };
+        let mut from = wanted.from.clone().max(index_start(FIRST_USER_STORAGE, IndexId::PRIMARY));
+        while let Some(next) = self.read_range(wanted, from, &mut filling).await? {
+            from = next;
+            self.0.env.yield_if_needed().await;
+        }
+        if wanted.since != Timestamp::MIN && wanted.since < self.0.retained.retention.horizon.get() {
             return Err(too_long_ago());
         }
-        let mut page = Page { writes: Vec::new(), next: None, at };
-        let mut from = wanted.from.clone().max(begin(FIRST_USER_STORAGE, IndexId::PRIMARY, wanted.partition));
-        while let Some(next) = self.read_from(wanted, from, &mut page).await? {
-            from = next;
-        }
         self.check_leads()?;
-        Ok(page)
+        Ok(filling.page)
     }
 
-    /// Deletions since then are in the tree.
-    fn remembered_since(&self) -> Timestamp {
-        let horizon = self.0.retained.sequencer.horizon();
-        // Parts of the tree may come from a replica whose clock was ahead.
-        let is_shared = self.0.retained.sequencer.follows() && horizon != Timestamp::MIN;
-        if is_shared { Timestamp::from_millis(horizon.millis() + MARGIN_MILLIS) } else { horizon }
-    }
-
-    /// Reads on until the page is full, the part ends, or keys of another partition come; gives where to go on after these.
-    async fn read_from(&self, wanted: &Wanted, from: Vec<u8>, page: &mut Page) -> Result<Option<Vec<u8>>, Failure> {
+    /// Reads until the page is full or the keys leave their range; gives the key to seek to if there may be more.
+    async fn read_range(&self, wanted: &Wanted, from: Vec<u8>, into: &mut Filling) -> Result<Option<Vec<u8>>, Failure> {
         let mut latest = self.0.lsm.latest(from, wanted.since);
-        let (mut bytes, mut passed) = (page.writes.iter().map(weight).sum::<usize>(), 0);
-        let mut living = None;
+        let (catalog, mut end) = (self.catalog(), Vec::new());
         while latest.next().await? {
             let key = latest.key();
             if wanted.until.as_deref().is_some_and(|until| key >= until) {
                 return Ok(None);
             }
-            let Some((storage, index, partition, _)) = key::split(key) else { return Ok(None) };
-            if partition != wanted.partition {
-                return Ok(begin_behind(storage, index, partition, wanted.partition));
-            }
-            if living != Some(storage) {
-                if self.with_catalog(|catalog| catalog.is_gone(storage)) {
-                    return Ok(begin_behind(storage, IndexId(u16::MAX), partition, wanted.partition));
-                }
-                living = Some(storage);
-            }
-            if bytes >= PARTITION_PAGE_BYTES || passed >= PARTITION_PAGE_KEYS_MAX {
-                page.next = Some(key.to_vec());
+            if into.bytes >= PARTITION_PAGE_BYTES || into.keys_seen >= PARTITION_PAGE_KEYS_MAX {
+                into.page.next = Some(key.to_vec());
                 return Ok(None);
             }
-            passed += 1;
-            let is_wanted = latest.timestamp() > wanted.since;
-            let kind = latest.value().map_or(WriteKind::Delete, |value| WriteKind::Put(value.to_vec()));
-            if is_wanted && (wanted.since != Timestamp::MIN || kind != WriteKind::Delete) {
-                page.writes.push(Write { key: key.to_vec(), kind });
-                bytes += page.writes.last().map_or(0, weight);
+            into.keys_seen += 1;
+            if key >= end.as_slice() {
+                match next_range(&catalog, &wanted.span, key)? {
+                    Some(range) if range.start.as_slice() <= key => end = range.end,
+                    later => return Ok(later.map(|range| range.start)),
+                }
             }
-            if passed % KEYS_BETWEEN_YIELDS == 0 {
+            let is_wanted = latest.timestamp() > wanted.since
+                && (wanted.since != Timestamp::MIN || latest.value().is_some())
+                && catalog.position_of_key(key).is_some_and(|(_, at)| wanted.span.positions.contains(&at));
+            if is_wanted {
+                into.bytes += key.len() + latest.value().map_or(0, <[u8]>::len);
+                let kind = latest.value().map_or(WriteKind::Delete, |value| WriteKind::Put(value.to_vec()));
+                into.page.writes.push(Write { key: key.to_vec(), kind });
+            }
+            if into.keys_seen.is_multiple_of(KEYS_BETWEEN_YIELDS) {
                 self.0.env.yield_if_needed().await;
             }
         }
         Ok(None)
     }
 
-    /// A time up to which all that was committed is in the tree, and all that had promised to commit when this was asked.
+    /// A time up to which all commits are in the tree, including those that had prepared when this was called.
     async fn settled_until(&self) -> Result<Timestamp, Failure> {
         let mut at = Timestamp::MIN;
-        // What was promised before the first round may be committed at a later time; that is before the second.
+        // A transaction prepared before the first round may commit at a later time, which is before the second.
         for _ in 0..2 {
             at = self.0.sequencer.last();
             let view = ReadView::at(at);
@@ -125,35 +120,35 @@ impl Transactions {
         Ok(at)
     }
 
-    /// Removes some rows of a partition that is not held, from a key on (at first an empty one); gives where to go on.
-    pub async fn sweep_from(&self, partition: PartitionId, from: Vec<u8>) -> Result<Option<Vec<u8>>, Failure> {
-        let Some(holdings) = self.holdings(&ReadView::at(Timestamp::MAX)).await? else { return Err(moved()) };
-        if holdings.holds(partition) {
-            return Err(moved());
+    /// Deletes a page of abandoned stray rows, from a key on (empty at first); gives the key to go on from.
+    pub async fn sweep_from(&self, span: Span, from: Vec<u8>) -> Result<Option<Vec<u8>>, Failure> {
+        let wanted = Wanted { span, since: Timestamp::MIN, from, until: None };
+        let Page { mut writes, next, .. } = self.page(&wanted).await?;
+        if !writes.is_empty() {
+            writes.iter_mut().for_each(|write| write.kind = WriteKind::Delete);
+            let is_same = |abandoned: &Span| abandoned.keyspace == wanted.span.keyspace;
+            self.commit_strays(writes, |ownership| ownership.abandoned().into_iter().find(is_same)).await?;
         }
-        let page = self.page(&Wanted { partition, since: Timestamp::MIN, from, until: None }).await?;
-        if !page.writes.is_empty() {
-            self.sweep(partition, page.writes.into_iter().map(|write| write.key).collect()).await?;
-        }
-        Ok(page.next)
+        Ok(next)
     }
 }
 
-fn weight(write: &Write) -> usize {
-    write.key.len() + write.value().map_or(0, <[u8]>::len)
+fn index_start(storage: StorageId, index: IndexId) -> Vec<u8> {
+    key::prefix(storage, index, PartitionId(0)).to_vec()
 }
 
-fn begin(storage: StorageId, index: IndexId, partition: PartitionId) -> Vec<u8> {
-    key::prefix(storage, index, partition).to_vec()
-}
-
-/// The next place where keys of `wanted` may be, behind one of another partition; `None`: nowhere.
-fn begin_behind(storage: StorageId, index: IndexId, found: PartitionId, wanted: PartitionId) -> Option<Vec<u8>> {
-    if found < wanted {
-        return Some(begin(storage, index, wanted));
+/// The range of wanted keys that has `key`, or else a range whose start is the next key worth a seek.
+fn next_range(catalog: &Catalog, span: &Span, key: &[u8]) -> Result<Option<Range<Vec<u8>>>, Failure> {
+    if catalog.is_older_than_key(key) {
+        return Err(moved());
     }
-    match index.0.checked_add(1) {
-        Some(next) => Some(begin(storage, IndexId(next), wanted)),
-        None => storage.0.checked_add(1).map(|next| begin(StorageId(next), IndexId::PRIMARY, wanted)),
-    }
+    let Some((storage, index, ..)) = key::split(key) else { return Ok(None) };
+    let seek = |start: Vec<u8>| start.clone()..start;
+    let next_storage = || storage.0.checked_add(1).map(|next| seek(index_start(StorageId(next), IndexId::PRIMARY)));
+    let table = catalog.table_of_storage(storage).filter(|table| table.keyspace == span.keyspace);
+    let Some((table, keyspace)) = table.zip(catalog.keyspace(span.keyspace)) else { return Ok(next_storage()) };
+    let is_live = index == IndexId::PRIMARY || table.index(index).is_some();
+    let ranges = if is_live { keyspace.partitioner().key_ranges(table, index, &span.positions) } else { Vec::new() };
+    let next_index = || index.0.checked_add(1).map(|next| seek(index_start(storage, IndexId(next))));
+    Ok(ranges.into_iter().find(|range| key < range.end.as_slice()).or_else(next_index).or_else(next_storage))
 }

@@ -35,7 +35,7 @@ impl Transactions {
         state.pending.clear();
         state.fences.clear();
         drop(state);
-        self.0.retained.held.let_go();
+        self.0.retained.held.wake_writers();
         self.settle_waits();
         follower
     }

@@ -38,6 +38,29 @@ pub fn decode_value(input: &mut &[u8], data_type: DataType, descending: bool) ->
     Ok(value)
 }
 
+/// The bytes after the first key column of `input`; `None` if that is not a valid one. Common types are not decoded.
+#[inline]
+pub fn skip_value(mut input: &[u8], data_type: DataType, descending: bool) -> Option<&[u8]> {
+    if let Some((&PRESENT, mut rest)) = input.split_first().filter(|_| !data_type.array) {
+        match data_type.kind {
+            TypeKind::Int2 => return rest.get(2..),
+            TypeKind::Int4 | TypeKind::Date => return rest.get(4..),
+            TypeKind::Int8 | TypeKind::Timestamp | TypeKind::Timestamptz => return rest.get(8..),
+            kind if kind.is_textual() || kind == TypeKind::Bytea => loop {
+                let mask = if descending { 0xFF } else { 0x00 };
+                let zero = memchr::memchr(mask, rest)?;
+                let is_end = rest.get(zero + 1)? ^ mask != ESCAPED_ZERO;
+                rest = &rest[zero + 2..];
+                if is_end {
+                    return Some(rest);
+                }
+            },
+            _ => {}
+        }
+    }
+    decode_value(&mut input, data_type, descending).ok().map(|_| input)
+}
+
 fn broken(data_type: DataType) -> Error {
     Error::corrupt(format!("key column of type {data_type} cannot be decoded"))
 }

@@ -23,7 +23,7 @@ mod encode;
 #[cfg(test)]
 mod tests;
 
-pub use decode::decode_value;
+pub use decode::{decode_value, skip_value};
 pub use encode::{encode_column_value, encode_text, encode_value};
 
 use super::ids::{IndexId, PartitionId, StorageId};
@@ -53,6 +53,9 @@ pub fn split(key: &[u8]) -> Option<(StorageId, IndexId, PartitionId, &[u8])> {
 ///
 /// This is on disk (it decides where a row lies), so it never changes.
 pub fn partition_of(partition_columns: &[u8], partitions: u16) -> PartitionId {
+    if partitions == 1 {
+        return PartitionId(0);
+    }
     PartitionId((xxhash_rust::xxh3::xxh3_64(partition_columns) % u64::from(partitions)) as u16)
 }
 

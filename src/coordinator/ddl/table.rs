@@ -47,6 +47,8 @@ impl Session {
             primary_key: None,
             indexes: Vec::new(),
             next_index: IndexId(1),
+            partition_columns: None,
+            engine: Default::default(),
         };
         if let Some((name, positions)) = &create.primary_key {
             self.set_primary_key(&mut table, name.as_deref(), positions)?;
@@ -117,7 +119,7 @@ impl Session {
                 .with_hint("TRUNCATE or recreate the table.")
         })?);
         let oid = self.catalog_mut()?.next_oid();
-        Ok(Index { id, oid, name, columns, unique, constraint: false })
+        Ok(Index { id, oid, name, columns, unique, constraint: false, hash: false })
     }
 
     pub(super) async fn drop_tables(&mut self, tables: &[TableId], missing: &[String]) -> Result<()> {

@@ -4,7 +4,7 @@
 //! on no others (what is brought holds nothing that is brought) and have places of their own, so cores never wait for each
 //! other.
 
-use super::{FragmentRequest, FragmentStream};
+use super::{FragmentRequest, FragmentStream, source::keyspace_of};
 use crate::{
     base::{batch::Batch, ids::TabletId},
     catalog::Keyspace,
@@ -16,7 +16,7 @@ use crate::{
         plan::{Gather, Node, Targets, table_of},
     },
 };
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 /// See the module.
 pub struct Brought {
@@ -44,12 +44,11 @@ impl Brought {
         if gather.merge.is_some() || !matches!(gather.targets, Targets::All) {
             return Err(Error::internal("rows that cannot be brought to a core"));
         }
-        let catalog = tablet.shard.catalog();
-        let keyspace = table_of(&gather.input).and_then(|table| catalog.keyspace(table.keyspace));
-        let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?.clone();
-        let tablets: BTreeSet<TabletId> = keyspace.partitions.iter().copied().collect();
+        let table = table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
+        let keyspace = keyspace_of(&tablet, table, &context)?;
+        let tablets = keyspace.tablets().map(|(tablet, _)| tablet);
         // Each begins with itself, so that not all of them ask the same one.
-        let (before, after): (Vec<TabletId>, Vec<TabletId>) = tablets.into_iter().partition(|other| *other < tablet.id);
+        let (before, after): (Vec<TabletId>, Vec<TabletId>) = tablets.partition(|other| *other < tablet.id);
         let mut tablets = [after, before].concat();
         tablets.reverse();
         let (plan, measured) = (gather.input.clone(), Measurements::default());
@@ -71,7 +70,7 @@ impl Brought {
                     plan,
                     context,
                     view: self.view,
-                    partitions: self.keyspace.held_by(target),
+                    positions: self.keyspace.owned_by(target),
                     modify: None,
                     watched: self.watched,
                     in_background: false,

@@ -2,7 +2,7 @@
 
 use super::{FragmentRequest, Modify, Summary, brought::Brought, modify::Modifier, source::Source};
 use crate::{
-    base::{batch::Batch, ids::PartitionId},
+    base::batch::Batch,
     error::{Error, Result},
     shard::{ReadView, TableUse, scratch::ScratchFile, tablet::Tablet},
     sql::{
@@ -27,8 +27,7 @@ pub struct Driver {
     /// By the executor's numbers; `None` where one has ended.
     sources: Vec<Option<Feed>>,
     modifier: Option<Modifier>,
-    /// What the tablet must hold, and when; looked at before anything is read.
-    unchecked: Option<(ReadView, Vec<PartitionId>)>,
+    has_started: bool,
     view: ReadView,
     /// The versions of the tables that it only reads. A writer's table is checked when the writer is admitted.
     scanned: Vec<TableUse>,
@@ -44,7 +43,7 @@ pub struct Driver {
 impl Driver {
     /// Makes the transaction it writes for known; nothing is read yet. The tablet was confirmed to be led here.
     pub fn new(tablet: Tablet, request: FragmentRequest) -> Result<Driver> {
-        let FragmentRequest { plan, context, view, partitions, modify, watched, .. } = request;
+        let FragmentRequest { plan, context, view, positions, modify, watched, .. } = request;
         let clock = watched.then(|| {
             let env = tablet.shard.env().clone();
             Rc::new(move || env.now()) as execute::Clock
@@ -56,7 +55,7 @@ impl Driver {
             sources.push(Some(match source {
                 execute::Source::Scan(scan) => {
                     scanned.extend(modify.is_none().then(|| TableUse::of(&scan.table)));
-                    Feed::Own(Box::new(Source::new(tablet.clone(), scan.clone(), &partitions, &context, view)?))
+                    Feed::Own(Box::new(Source::new(tablet.clone(), scan.clone(), &positions, &context, view)?))
                 }
                 execute::Source::Gather(gather) => {
                     Feed::Brought(Box::new(Brought::new(tablet.clone(), gather, context.clone(), view, watched)?))
@@ -86,29 +85,20 @@ impl Driver {
             ..execute::Sent::default()
         });
         let brought = Vec::new();
-        let unchecked = Some((view, partitions));
-        Ok(Driver { tablet, executor, sources, modifier, unchecked, view, scanned, scratch, sent, brought, context })
+        let has_started = false;
+        Ok(Driver { tablet, executor, sources, modifier, has_started, view, scanned, scratch, sent, brought, context })
     }
 
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
     async fn lock_first(&mut self) -> Result<()> {
-        let (Some((view, _)), Some(modifier), [Some(Feed::Own(source))]) =
-            (&mut self.unchecked, &mut self.modifier, &mut self.sources[..])
-        else {
+        let (Some(modifier), [Some(Feed::Own(source))]) = (&mut self.modifier, &mut self.sources[..]) else {
             return Ok(());
         };
         source.evaluate_bounds().await?;
         let Some(key) = source.only_key() else { return Ok(()) };
-        view.snapshot = modifier.lock(key).await?;
-        source.move_to(view.snapshot);
+        let snapshot = modifier.lock(key).await?;
+        source.move_to(snapshot);
         Ok(())
-    }
-
-    /// Makes sure that what is about to be read is here, and is all that the reader expects.
-    async fn check_holds(&mut self) -> Result<()> {
-        let Some((view, partitions)) = self.unchecked.take() else { return Ok(()) };
-        let checked = self.tablet.transactions.check_holds(&view, &partitions).await;
-        checked.map_err(|failure| self.tablet.error(failure))
     }
 
     /// The next batch; `None` at the end.
@@ -129,8 +119,9 @@ impl Driver {
     }
 
     async fn run(&mut self) -> Result<Option<Batch>> {
-        self.lock_first().await?;
-        self.check_holds().await?;
+        if !std::mem::replace(&mut self.has_started, true) {
+            self.lock_first().await?;
+        }
         loop {
             if let Some(modifier) = &mut self.modifier
                 && let Some(returned) = modifier.change_more().await?

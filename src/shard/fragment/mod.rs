@@ -28,7 +28,8 @@ pub(super) use stream::{Next, Stream};
 use super::{ReadView, TableUse};
 use crate::{
     base::{
-        ids::{PartitionId, TabletId, TransactionId},
+        ids::{TabletId, TransactionId},
+        position::Intervals,
         time::Timestamp,
         write::Write,
     },
@@ -48,8 +49,9 @@ pub struct FragmentRequest {
     pub plan: Arc<Node>,
     pub context: Arc<Context>,
     pub view: ReadView,
-    /// What the sender takes the tablet to hold, ascending: it reads exactly these, or the fragment fails.
-    pub partitions: Vec<PartitionId>,
+    /// The positions to read; the fragment fails unless the tablet owns them. They are all that the sender takes the tablet to
+    /// own, except in a scan by the primary key of a range table, which may ask for fewer.
+    pub positions: Intervals,
     /// Instead of putting rows out: change them.
     pub modify: Option<Modify>,
     /// What its operators do is measured.

@@ -10,7 +10,6 @@ use crate::{
         batch::{Batch, Column},
         fiber,
         ids::TabletId,
-        key,
         time::Timestamp,
         value::Value,
         write::Write,
@@ -74,8 +73,7 @@ impl Modifier {
         if !scan.with_key {
             return Err(Error::internal("a change of rows whose keys are not read"));
         }
-        let keyspace = tablet.shard.catalog().keyspace(modify.table.keyspace).cloned();
-        let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+        let keyspace = super::source::keyspace_of(&tablet, &modify.table, &context)?;
         let (positions, summary) = (scan.columns.clone(), Summary::default());
         Ok(Modifier {
             tablet,
@@ -158,8 +156,7 @@ impl Modifier {
     async fn write(&mut self, writes: Vec<Write>) -> Result<()> {
         let mut local = Vec::with_capacity(writes.len());
         for write in writes {
-            let owner = key::split(&write.key)
-                .and_then(|(_, _, partition, _)| self.keyspace.partitions.get(usize::from(partition.0)).copied());
+            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
             if owner == Some(self.tablet.id) {
                 local.push(write);
             } else {
@@ -229,8 +226,7 @@ impl Modifier {
     async fn send_remote(&mut self) -> Result<()> {
         let mut by_tablet: BTreeMap<TabletId, Vec<Write>> = BTreeMap::new();
         for write in std::mem::take(&mut self.summary.remote) {
-            let owner = key::split(&write.key)
-                .and_then(|(_, _, partition, _)| self.keyspace.partitions.get(usize::from(partition.0)).copied());
+            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
             let owner = owner.ok_or_else(|| Error::internal("a write for a key without a tablet"))?;
             by_tablet.entry(owner).or_default().push(write);
         }

@@ -4,15 +4,17 @@
 //! partition's ranges are a lane of their own, and the next entry is the least of those that the lanes stand on (the greatest
 //! when reading backwards). What is compared is the key behind the partition's number.
 
-use super::{ranges::Range, scans::Permit};
+use super::{
+    ranges::{Range, bucket_of},
+    scans::Permit,
+};
 use crate::{
-    base::{ids::PartitionId, key},
+    base::key,
     error::Result,
     shard::{ReadView, tablet::Tablet},
     storage::lsm::Direction,
     txn::{Scan, Step},
 };
-use std::ops::Bound;
 
 /// What an open cursor takes beside its blocks, about.
 const CURSOR_BYTES: usize = 4 << 10;
@@ -42,7 +44,7 @@ impl Position {
         let mut lanes: Vec<Lane> = Vec::new();
         let mut last_partition = None;
         for range in ranges {
-            let partition = partition_of(&range).filter(|_| ordered);
+            let partition = bucket_of(&range).filter(|_| ordered);
             match lanes.last_mut() {
                 Some(lane) if last_partition == partition => lane.ranges.push(range),
                 _ => lanes.push(Lane { ranges: vec![range], ..Lane::default() }),
@@ -142,12 +144,5 @@ impl Lane {
     /// The key that the lane stands on, without its prefix.
     fn entry(&self) -> Option<&[u8]> {
         self.scan.as_ref().and_then(|scan| scan.key().get(key::PREFIX_BYTES..))
-    }
-}
-
-fn partition_of(range: &Range) -> Option<PartitionId> {
-    match &range.0 {
-        Bound::Included(low) | Bound::Excluded(low) => key::split(low).map(|(_, _, partition, _)| partition),
-        Bound::Unbounded => None,
     }
 }

@@ -1,17 +1,18 @@
 //! From the bounds of a scan to ranges of stored keys on this core.
 //!
-//! A range never reaches over a partition. Bounds that no value can fulfil (a comparison with NULL, a number that the
+//! A range never reaches over a bucket. Bounds that no value can fulfil (a comparison with NULL, a number that the
 //! column's type cannot hold) give no range.
 
 use crate::{
     base::{
         ids::{IndexId, PartitionId},
         key,
+        position::Intervals,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Keyspace, Table},
+    catalog::{Partitioner, Table},
     error::{Error, Result},
     sql::{
         expr::{self, Context, Expr},
@@ -35,27 +36,59 @@ pub struct KeyColumn {
     nulls_first: bool,
 }
 
-/// The ranges of a scan in some of the keyspace's partitions, one after the other, each in the scan's direction.
-pub fn ranges(scan: &Scan, keyspace: &Keyspace, partitions: &[PartitionId], context: &Context) -> Result<Vec<Range>> {
+/// The ranges of a scan at some positions of its keyspace: bucket by bucket, and within each in the scan's direction.
+pub fn ranges(scan: &Scan, partitioner: &Partitioner, positions: &Intervals, context: &Context) -> Result<Vec<Range>> {
     let columns = key_columns(&scan.table, scan.index)?;
     let Some(spans) = spans(&scan.bounds, &columns, context)? else { return Ok(Vec::new()) };
-    let whole = hashed_columns(&scan.table, scan.index, &columns) == Some(scan.bounds.len())
-        && scan.bounds.iter().all(|bound| !matches!(bound, PlanBound::Range { .. }));
-    check_room(if whole { 1 } else { partitions.len() }, spans.len(), context)?;
+    let equalities = scan.bounds.iter().take_while(|bound| !matches!(bound, PlanBound::Range { .. })).count();
+    let is_placed = placing_columns(&scan.table, scan.index, &columns).is_some_and(|count| equalities >= count);
     let mut ranges = Vec::new();
-    for &partition in partitions {
-        let prefix = key::prefix(scan.table.storage, scan.index, partition);
-        let here = spans.iter().filter(|span| {
-            // A key that is given as a whole lies in the partition that it hashes to.
-            !whole || key::partition_of(&span.equal, keyspace.partitions.len() as u16) == partition
-        });
-        let start = ranges.len();
-        ranges.extend(here.map(|span| span.range(&prefix)));
-        if scan.reverse {
-            ranges[start..].reverse();
+    if is_placed {
+        // Each span has one position, so it lies in one bucket of one tablet.
+        for span in spans {
+            let position =
+                partitioner.position(scan.table.partition_key_of(scan.index, &span.equal).unwrap_or_default());
+            if positions.contains(&position) {
+                ranges.push(span.range(&key::prefix(scan.table.storage, scan.index, position.bucket())));
+            }
+        }
+        ranges.sort_by_key(bucket_of);
+    } else {
+        let owned = partitioner.key_ranges(&scan.table, scan.index, positions);
+        check_room(if partitioner.is_ordered() { 1 } else { owned.len() }, spans.len(), context)?;
+        for keys in &owned {
+            let prefix = &keys.start[..key::PREFIX_BYTES];
+            ranges.extend(spans.iter().filter_map(|span| clipped(span.range(prefix), keys)));
         }
     }
+    if scan.reverse {
+        ranges.chunk_by_mut(|one, other| bucket_of(one) == bucket_of(other)).for_each(<[Range]>::reverse);
+    }
     Ok(ranges)
+}
+
+/// The bucket that a range lies in.
+pub fn bucket_of(range: &Range) -> Option<PartitionId> {
+    match &range.0 {
+        Bound::Included(low) | Bound::Excluded(low) => key::split(low).map(|(_, _, bucket, _)| bucket),
+        Bound::Unbounded => None,
+    }
+}
+
+/// The part of a range that lies within `keys`, if there is one.
+fn clipped((low, high): Range, keys: &std::ops::Range<Vec<u8>>) -> Option<Range> {
+    let low = match &low {
+        Bound::Included(key) | Bound::Excluded(key) if *key >= keys.end => return None,
+        Bound::Included(key) | Bound::Excluded(key) if *key >= keys.start => low,
+        _ => Bound::Included(keys.start.clone()),
+    };
+    let high = match &high {
+        Bound::Included(key) if *key < keys.start => return None,
+        Bound::Excluded(key) if *key <= keys.start => return None,
+        Bound::Included(key) | Bound::Excluded(key) if *key < keys.end => high,
+        _ => Bound::Excluded(keys.end.clone()),
+    };
+    Some((low, high))
 }
 
 /// Whether a scan's bounds give one whole primary key: its only range begins with that key.
@@ -223,10 +256,12 @@ pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
     Ok(index.columns.iter().map(part).collect())
 }
 
-/// How many leading columns decide on the partition, if they are the whole of the index's columns.
-fn hashed_columns(table: &Table, index: IndexId, columns: &[KeyColumn]) -> Option<usize> {
-    let decides = index == IndexId::PRIMARY || table.index(index).is_some_and(|index| index.unique);
-    decides.then_some(columns.len())
+/// How many leading columns of an index decide on an entry's position; `None` for a local index.
+fn placing_columns(table: &Table, index: IndexId, columns: &[KeyColumn]) -> Option<usize> {
+    match (index, table.partition_columns) {
+        (IndexId::PRIMARY, Some(count)) => Some(count.into()),
+        _ => table.is_placed_by_own_columns(index).then_some(columns.len()),
+    }
 }
 
 /// The primary key's bytes behind the columns of a non-unique index entry (or of a unique one with a NULL).

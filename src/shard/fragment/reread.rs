@@ -6,8 +6,7 @@
 
 use super::source::Source;
 use crate::{
-    base::{batch::Batch, ids::PartitionId, key, limits::REREAD_ROWS_MAX, row, time::Timestamp},
-    catalog::SQL_KEYSPACE,
+    base::{batch::Batch, ids::KeyspaceId, limits::REREAD_ROWS_MAX, position::Intervals, row, time::Timestamp},
     error::Result,
     shard::{ReadView, Reread, tablet::Tablet},
     sql::execute::{self, Executor},
@@ -18,14 +17,17 @@ impl Tablet {
     pub(in crate::shard) async fn reread(&self, reads: &[Reread], from: Timestamp, to: Timestamp) -> Result<bool> {
         let (before, after) = (ReadView::at(from), ReadView::at(to));
         let (mut rows_left, catalog) = (REREAD_ROWS_MAX, self.shard.catalog());
-        let Some(partitions) = self.held_throughout(from, to).await? else { return Ok(false) };
         for read in reads {
             let same = match read {
                 Reread::Key(key) => {
                     rows_left = rows_left.saturating_sub(1);
                     // Of a table that was emptied, dropped or written anew nothing is left to compare.
-                    let storage = key::split(key).map(|(storage, ..)| storage);
-                    if storage.is_none_or(|storage| catalog.table_of_storage(storage).is_none()) {
+                    let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
+                    if !self
+                        .owned_throughout(keyspace.id, from, to)
+                        .await?
+                        .is_some_and(|owned| owned.contains(&position))
+                    {
                         return Ok(false);
                     }
                     let (before, after) = (self.value_at(&before, key).await?, self.value_at(&after, key).await?);
@@ -40,7 +42,10 @@ impl Tablet {
                         if catalog.table_of_storage(scan.table.storage).is_none() {
                             return Ok(false);
                         }
-                        let open = |view| Source::new(self.clone(), scan.clone(), &partitions, context, view);
+                        let Some(positions) = self.owned_throughout(scan.table.keyspace, from, to).await? else {
+                            return Ok(false);
+                        };
+                        let open = |view| Source::new(self.clone(), scan.clone(), &positions, context, view);
                         same = same && self.same_rows(open(before)?, open(after)?, &mut rows_left).await?;
                     }
                     same
@@ -55,14 +60,22 @@ impl Tablet {
         Ok(true)
     }
 
-    /// The partitions of the tablet, if they are the same at both times.
-    async fn held_throughout(&self, from: Timestamp, to: Timestamp) -> Result<Option<Vec<PartitionId>>> {
-        let holdings = self.transactions.holdings(&ReadView::at(Timestamp::MAX)).await;
-        match holdings.map_err(|failure| self.error(failure))? {
-            Some(holdings) => Ok(Some(holdings.at(to)).filter(|held| *held == holdings.at(from))),
-            // That has never changed, so any catalog knows.
-            None => Ok(self.shard.catalog().keyspace(SQL_KEYSPACE).map(|keyspace| keyspace.held_by(self.id))),
-        }
+    /// The tablet's positions in a keyspace, if they are the same at both times.
+    async fn owned_throughout(
+        &self,
+        keyspace: KeyspaceId,
+        from: Timestamp,
+        to: Timestamp,
+    ) -> Result<Option<Intervals>> {
+        let ownership = self.transactions.ownership(&ReadView::at(Timestamp::MAX)).await;
+        let ownership = ownership.map_err(|failure| self.error(failure))?;
+        let periods = |at| ownership.as_ref()?.since(keyspace, at);
+        Ok(match periods(from).zip(periods(to)) {
+            Some(([before, ..], [after, ..])) if before.owned == after.owned => Some(after.owned.clone()),
+            Some(_) => None,
+            // They have never changed, so any catalog knows them.
+            None => self.shard.catalog().keyspace(keyspace).map(|keyspace| keyspace.owned_by(self.id)),
+        })
     }
 
     async fn value_at(&self, view: &ReadView, key: &[u8]) -> Result<Option<Vec<u8>>> {

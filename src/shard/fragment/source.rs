@@ -1,7 +1,7 @@
 //! Reads the rows of one scan into batches.
 //!
 //! Through the primary key rows come straight from the cursor. Through an index, entries are read until a batch is full,
-//! then each entry's row: from this core, or from another one that a unique index points to.
+//! then each entry's row: from this core, or from another one that a global index points to.
 
 use super::{
     covered::Covered,
@@ -12,15 +12,17 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column, value_bytes},
-        ids::{IndexId, PartitionId, TabletId},
+        ids::{IndexId, TabletId},
         key,
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
+        position::Intervals,
         row,
+        sqlstate::SqlState,
         time::Timestamp,
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::Keyspace,
+    catalog::{Keyspace, Table},
     error::{Error, Result},
     shard::{ReadView, tablet::Tablet},
     sql::{expr::Context, plan},
@@ -68,8 +70,11 @@ pub struct Source {
     plan: plan::Scan,
     keyspace: Arc<Keyspace>,
     view: ReadView,
+    positions: Intervals,
+    /// Whether the key ranges may have entries at other positions. `None` until the tablet's ownership has been checked.
+    has_strays: Option<bool>,
     /// What the ranges are made from, until they are.
-    unevaluated: Option<(Vec<PartitionId>, Arc<Context>)>,
+    unevaluated: Option<Arc<Context>>,
     position: Position,
     /// Instead of `position` between two batches, if that has open cursors.
     parked: Option<Parked>,
@@ -96,19 +101,19 @@ impl Source {
     pub fn new(
         tablet: Tablet,
         plan: plan::Scan,
-        partitions: &[PartitionId],
+        positions: &Intervals,
         context: &Arc<Context>,
         view: ReadView,
     ) -> Result<Source> {
-        let catalog = tablet.shard.catalog();
-        let keyspace = catalog.keyspace(plan.table.keyspace).cloned();
-        let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+        let keyspace = keyspace_of(&tablet, &plan.table, context)?;
         let wanted = wanted(&plan)?;
         Ok(Source {
             tablet,
             keyspace,
             view,
-            unevaluated: Some((partitions.to_vec(), context.clone())),
+            positions: positions.clone(),
+            has_strays: None,
+            unevaluated: Some(context.clone()),
             position: Position::default(),
             parked: None,
             is_point: !plan.ordered && is_point(&plan)?,
@@ -126,8 +131,8 @@ impl Source {
 
     /// Turns the scan's bounds into key ranges, unless that was done.
     pub async fn evaluate_bounds(&mut self) -> Result<()> {
-        let Some((partitions, context)) = &self.unevaluated else { return Ok(()) };
-        let evaluate = || ranges(&self.plan, &self.keyspace, partitions, context);
+        let Some(context) = &self.unevaluated else { return Ok(()) };
+        let evaluate = || ranges(&self.plan, self.keyspace.partitioner(), &self.positions, context);
         let ranges = self.tablet.shard.env().run_preemptible(evaluate).await?;
         self.unevaluated = None;
         if !self.is_point {
@@ -151,6 +156,9 @@ impl Source {
     /// The next rows within the bounds; `None` at the end. (The executor applies the filter.)
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
+        if self.has_strays.is_none() {
+            self.has_strays = Some(self.check_ownership().await?);
+        }
         if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
             self.position = position;
         }
@@ -170,6 +178,31 @@ impl Source {
         self.park();
         self.size_next_batch(&batch, bytes_max * BATCH_GROWTH);
         Ok((batch.rows > 0).then_some(batch))
+    }
+
+    /// Fails unless the tablet owns the positions to read; tells whether entries must be filtered by position.
+    async fn check_ownership(&self) -> Result<bool> {
+        let checked = self.tablet.transactions.check_scan(&self.view, self.keyspace.id, &self.positions).await;
+        let has_strays = checked.map_err(|failure| self.tablet.error(failure))?;
+        Ok(has_strays
+            && !self.keyspace.partitioner().has_exact_ranges(&self.plan.table, self.plan.index, &self.positions))
+    }
+
+    /// Goes to the next entry at a wanted position; false at the end.
+    async fn advance(&mut self) -> Result<bool> {
+        let mut skipped = 0usize;
+        while self.position.advance(&self.tablet, self.view).await? {
+            let Some(scan) = self.position.current().filter(|_| self.has_strays == Some(true)) else { return Ok(true) };
+            let position = self.keyspace.partitioner().position_of_key(&self.plan.table, scan.key());
+            if position.is_some_and(|position| self.positions.contains(&position)) {
+                return Ok(true);
+            }
+            skipped += 1;
+            if skipped.is_multiple_of(ROWS_BETWEEN_YIELDS) {
+                self.tablet.shard.env().yield_if_needed().await;
+            }
+        }
+        Ok(false)
     }
 
     fn park(&mut self) {
@@ -199,7 +232,7 @@ impl Source {
     /// position stands on it.
     async fn read_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         let mut looked_at = 0;
-        while self.position.advance(&self.tablet, self.view).await? {
+        while self.advance().await? {
             let Some(scan) = self.position.current() else { break };
             push_row(batch, &self.plan, &self.wanted, scan.key(), scan.value())?;
             gauge.estimate += scan.key().len() + scan.value().len() + self.missing_bytes;
@@ -219,7 +252,10 @@ impl Source {
     /// Takes the rows behind the current one that can be had without looking at them one by one.
     fn drain_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         let room = gauge.rows_max.saturating_sub(batch.rows + 1);
-        let may_drain = room > 0 && !self.plan.with_key && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX;
+        let may_drain = room > 0
+            && self.has_strays == Some(false)
+            && !self.plan.with_key
+            && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX;
         let Some(scan) = self.position.only_scan().filter(|_| may_drain) else { return Ok(()) };
         let mut rows = Vec::new();
         scan.drain(room, &mut rows).map_err(|failure| self.tablet.error(failure))?;
@@ -230,7 +266,7 @@ impl Source {
 
     /// Fills a batch from the entries of an index alone.
     async fn read_entries(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
-        while !gauge.is_full(batch) && self.position.advance(&self.tablet, self.view).await? {
+        while !gauge.is_full(batch) && self.advance().await? {
             let (Some(scan), Some(covered)) = (self.position.current(), &self.covered) else { break };
             covered.push(scan.key(), batch)?;
             gauge.estimate += scan.key().len();
@@ -244,7 +280,7 @@ impl Source {
     /// Fills a batch with the rows that index entries point to, as many as one answer of each tablet brings.
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
         let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
-        while self.row_keys.len() < rows_max && self.position.advance(&self.tablet, self.view).await? {
+        while self.row_keys.len() < rows_max && self.advance().await? {
             let Some(scan) = self.position.current() else { break };
             let row_key = self.row_key(scan.key(), scan.value())?;
             self.row_keys.push(row_key);
@@ -270,19 +306,32 @@ impl Source {
 
     /// The row that an index entry points to: its tablet and user key.
     fn row_key(&self, entry: &[u8], value: &[u8]) -> Result<(TabletId, Vec<u8>)> {
-        let Some((storage, index, partition, columns)) = key::split(entry) else {
+        let Some((_, index, _, columns)) = key::split(entry) else {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
-        let unique = self.plan.table.index(index).is_some_and(|index| index.unique);
-        let (primary_key, partition) = if unique {
-            (value, key::partition_of(value, self.keyspace.partitions.len() as u16))
-        } else {
-            (primary_key_of_entry(&self.plan.table, index, columns)?, partition)
-        };
-        let tablet = self.keyspace.partitions.get(usize::from(partition.0)).copied();
-        let tablet = tablet.ok_or_else(|| Error::internal("a row key without a tablet"))?;
-        Ok((tablet, [&key::prefix(storage, IndexId::PRIMARY, partition), primary_key].concat()))
+        let table = &self.plan.table;
+        let unique = table.index(index).is_some_and(|index| index.unique);
+        let primary_key = if unique { value } else { primary_key_of_entry(table, index, columns)? };
+        let position = self.keyspace.partitioner().position(table.partition_key(primary_key));
+        let is_global = table.is_placed_by_own_columns(index);
+        let tablet = if is_global { self.keyspace.tablet_at(&position) } else { self.tablet.id };
+        Ok((tablet, [&key::prefix(table.storage, IndexId::PRIMARY, position.bucket()), primary_key].concat()))
     }
+}
+
+/// The keyspace of a table: from this core's catalog, unless the statement's transaction has created it.
+pub(super) fn keyspace_of(tablet: &Tablet, table: &Table, context: &Context) -> Result<Arc<Keyspace>> {
+    let new = context.new_keyspaces.iter().find(|keyspace| keyspace.id == table.keyspace).cloned();
+    new.or_else(|| tablet.transactions.with_catalog(|catalog| catalog.keyspace(table.keyspace).cloned())).ok_or_else(
+        || {
+            Error::new(
+                SqlState::SERIALIZATION_FAILURE,
+                format!("table \"{}\" was dropped or is not known here yet", table.name),
+            )
+            .with_hint("Run the transaction again.")
+            .with_stale_catalog()
+        },
+    )
 }
 
 /// Type of each column that a scan puts out, and its value in rows that are older than the column.

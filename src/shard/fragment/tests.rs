@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    base::position::Intervals,
     base::{
         batch::Batch,
         ids::{ColumnId, IndexId, SchemaId, StorageId, TableId, TabletId},
@@ -20,6 +21,7 @@ use crate::{
         modify::Layout,
         plan::{Bound, Scan},
     },
+    txn::Span,
     txn::Wanted,
 };
 
@@ -46,6 +48,7 @@ pub fn table() -> Table {
         columns: vec![part],
         unique,
         constraint: unique,
+        hash: false,
     };
     Table {
         id: TableId(20_000),
@@ -61,6 +64,8 @@ pub fn table() -> Table {
         ],
         primary_key: Some(PrimaryKey { name: "t_pkey".into(), oid: 20_001, columns: vec![ColumnId(0)] }),
         next_index: IndexId(3),
+        partition_columns: None,
+        engine: Default::default(),
         indexes: vec![index(1, "t_name_key", part(1, false), true), index(2, "t_n_idx", part(2, true), false)],
     }
 }
@@ -113,15 +118,15 @@ async fn fill(shard: &Shard) -> Timestamp {
     shard.sequencer().now()
 }
 
-fn held_by(shard: &Shard, tablet: TabletId) -> Vec<PartitionId> {
-    shard.catalog().keyspace(crate::catalog::SQL_KEYSPACE).unwrap().held_by(tablet)
+fn owned_by(shard: &Shard, tablet: TabletId) -> Intervals {
+    shard.catalog().keyspace(crate::catalog::SQL_KEYSPACE).unwrap().owned_by(tablet)
 }
 
 /// What a fragment puts out on both cores, core by core.
 async fn run(shard: &Shard, request: FragmentRequest) -> Vec<(Vec<Batch>, Summary)> {
     let mut outputs = Vec::new();
     for target in shard.homes() {
-        let request = FragmentRequest { partitions: held_by(shard, target), ..request.clone() };
+        let request = FragmentRequest { positions: owned_by(shard, target), ..request.clone() };
         let mut stream = shard.fragment(target, request).await.unwrap();
         let mut batches = Vec::new();
         while let Some(batch) = stream.next().await.unwrap() {
@@ -137,7 +142,7 @@ async fn ids(shard: &Shard, scan: Scan, view: ReadView) -> Vec<i64> {
         plan: Arc::new(Node::Scan(scan)),
         context: Arc::default(),
         view,
-        partitions: Vec::new(),
+        positions: Intervals::default(),
         modify: None,
         watched: false,
         in_background: false,
@@ -199,7 +204,7 @@ fn changes_write_rows_and_index_entries_and_do_not_see_themselves() {
             plan: Arc::new(Node::Scan(Scan { with_key: true, ..scan })),
             context: Arc::default(),
             view: view(statement),
-            partitions: Vec::new(),
+            positions: Intervals::default(),
             watched: false,
             in_background: false,
             time_left: None,
@@ -256,7 +261,7 @@ fn a_reader_that_goes_away_stops_the_fragment() {
                 plan: plan.clone(),
                 context: Arc::default(),
                 view,
-                partitions: held_by(&shard, TabletId(1)),
+                positions: owned_by(&shard, TabletId(1)),
                 modify: None,
                 watched: false,
                 in_background: false,
@@ -290,7 +295,7 @@ fn what_cannot_be_read_is_refused() {
             plan: plan.clone(),
             context: Arc::default(),
             view: ReadView::at(at),
-            partitions: Vec::new(),
+            positions: Intervals::default(),
             modify: None,
             watched: false,
             in_background: false,
@@ -308,9 +313,10 @@ fn what_cannot_be_read_is_refused() {
 }
 
 /// All writes that are wanted of a partition, page by page, and a time since which others may have come.
-async fn pages(shard: &Shard, partition: PartitionId, since: Timestamp) -> (Vec<Write>, Timestamp) {
+async fn pages(shard: &Shard, pid: usize, since: Timestamp) -> (Vec<Write>, Timestamp) {
     let (mut writes, mut at) = (Vec::new(), Timestamp::MAX);
-    let mut wanted = Wanted { partition, since, from: Vec::new(), until: None };
+    let positions = shard.catalog().keyspace(SQL_KEYSPACE).unwrap().positions(|own, _| own == pid);
+    let mut wanted = Wanted { span: Span { keyspace: SQL_KEYSPACE, positions }, since, from: Vec::new(), until: None };
     loop {
         let Response::Page(page) = shard.call(TabletId(0), Request::Page(wanted.clone())).await.unwrap() else {
             panic!()
@@ -333,23 +339,27 @@ fn a_partition_is_read_with_all_its_indexes_and_then_what_has_changed() {
         // Some of it lies in tables, some in memory.
         shard.call(TabletId(0), Request::Flush).await.unwrap();
         let (mut all, mut since) = (0, Timestamp::MAX);
-        for partition in held_by(&shard, TabletId(0)) {
-            let (writes, at) = pages(&shard, partition, Timestamp::MIN).await;
-            assert!(writes.iter().all(|write| key::split(&write.key).unwrap().2 == partition));
+        let keyspace = shard.catalog().keyspace(SQL_KEYSPACE).unwrap().clone();
+        let pid_of = |key: &[u8]| keyspace.pid_at(&keyspace.partitioner().position_of_key(&table(), key).unwrap());
+        for pid in 0..keyspace.partitions().len() {
+            let (writes, at) = pages(&shard, pid, Timestamp::MIN).await;
+            assert!(writes.iter().all(|write| pid_of(&write.key) == pid));
             assert!(writes.is_sorted_by_key(|write| write.key.clone()));
             (all, since) = (all + writes.len(), since.min(at));
         }
         assert_eq!(all, 3 * 500, "rows, and entries of two indexes");
-        let prefix = key::prefix(StorageId(200), IndexId::PRIMARY, PartitionId(1));
-        let change = |name: &str, kind| Write { key: [&prefix, name.as_bytes()].concat(), kind };
-        let (gone, _) = pages(&shard, PartitionId(1), Timestamp::MIN).await;
-        let changes =
-            vec![change("new", WriteKind::Put(vec![7])), Write { key: gone[0].key.clone(), kind: WriteKind::Delete }];
+        let prefix = key::prefix(StorageId(200), IndexId::PRIMARY, Default::default());
+        let new = (0..=u8::MAX).map(|last| [&prefix[..], &[b'n', last]].concat()).find(|key| pid_of(key) == 1).unwrap();
+        let (gone, _) = pages(&shard, 1, Timestamp::MIN).await;
+        let changes = vec![
+            Write { key: new, kind: WriteKind::Put(vec![7]) },
+            Write { key: gone[0].key.clone(), kind: WriteKind::Delete },
+        ];
         let request = Request::CommitOne { snapshot: Timestamp::MAX, writes: changes.clone(), tables: Vec::new() };
         shard.call(TabletId(0), request).await.unwrap();
-        let (mut found, _) = pages(&shard, PartitionId(1), since).await;
+        let (mut found, _) = pages(&shard, 1, since).await;
         found.sort_by_key(|write| write.kind == WriteKind::Delete);
         assert_eq!(found, changes);
-        assert_eq!(pages(&shard, PartitionId(0), since).await.0, []);
+        assert_eq!(pages(&shard, 0, since).await.0, []);
     });
 }

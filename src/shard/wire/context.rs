@@ -48,6 +48,7 @@ impl Form for Context {
             memory_bytes_max,
             work_memory_bytes,
             temporary_bytes_max,
+            new_keyspaces,
             effects: _,
         } = self;
         session.write(to);
@@ -63,6 +64,7 @@ impl Form for Context {
         memory_bytes_max.write(to);
         work_memory_bytes.write(to);
         temporary_bytes_max.write(to);
+        new_keyspaces.write(to);
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Context> {
@@ -80,6 +82,7 @@ impl Form for Context {
             memory_bytes_max: Form::read(from)?,
             work_memory_bytes: Form::read(from)?,
             temporary_bytes_max: Form::read(from)?,
+            new_keyspaces: Form::read(from)?,
             effects: Effects::of_copy(),
         })
     }

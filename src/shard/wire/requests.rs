@@ -17,7 +17,7 @@ use crate::{
     },
     sql::execute::{Measured, Measurements, Sent, spill::Usage},
     storage,
-    txn::{self, Courier, Holdings, Page, Wanted},
+    txn::{self, Courier, Holdings, Page, Span, Wanted},
 };
 use std::sync::Arc;
 
@@ -54,7 +54,7 @@ choice!(Request, "request":
     31 Holdings,
     32 Page(wanted),
     33 Fill { courier, writes },
-    34 Sweep { partition, from },
+    34 Sweep { span, from },
     35 Over { transactions },
     36 ChangeRow { key, change },
     37 TimeOf { key },
@@ -119,10 +119,22 @@ named! {
     Holdings, "list of partitions";
     Courier, "courier";
     Wanted, "part of a partition";
+    Span, "span of positions";
+    Arc<crate::catalog::Keyspace>, "keyspace";
+}
+
+impl Form for crate::base::position::Intervals {
+    fn write(&self, to: &mut Writer<'_>) {
+        self.bounds().to_vec().write(to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Self> {
+        Vec::<Vec<u8>>::read(from)?.try_into().map_err(super::reader::broken)
+    }
 }
 
 // The context stands last: see [`super::context`].
-record!(FragmentRequest { plan, view, partitions, modify, watched, in_background, time_left, context });
+record!(FragmentRequest { plan, view, positions, modify, watched, in_background, time_left, context });
 
 record!(Modify { table, kind, transaction, statement, tables, patience, may_move, returning });
 

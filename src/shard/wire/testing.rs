@@ -45,12 +45,12 @@ pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
 
 pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
     let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3, schema: None };
-    let partitions = vec![PartitionId(1), PartitionId(500)];
+    let positions = span().positions;
     FragmentRequest {
         plan,
         context: Arc::default(),
         view,
-        partitions,
+        positions,
         modify,
         watched: true,
         in_background: false,
@@ -244,17 +244,9 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::Ping { topology: 7 },
         Request::CatalogVersion,
         Request::TimeOf { key: Some(vec![1, 2]) },
-        Request::Page(Wanted {
-            partition: PartitionId(3),
-            since: snapshot,
-            from: random.bytes(9),
-            until: Some(random.bytes(9)),
-        }),
-        Request::Fill {
-            courier: Courier { id: random.next(), partition: PartitionId(3) },
-            writes: list(random, write),
-        },
-        Request::Sweep { partition: PartitionId(3), from: random.bytes(9) },
+        Request::Page(Wanted { span: span(), since: snapshot, from: random.bytes(9), until: Some(random.bytes(9)) }),
+        Request::Fill { courier: Courier(random.next()), writes: list(random, write) },
+        Request::Sweep { span: span(), from: random.bytes(9) },
         Request::Flush,
         Request::Over { transactions: vec![TransactionId(random.next())] },
         Request::Waits,
@@ -299,10 +291,7 @@ pub(super) fn responses(random: &mut Generator) -> Vec<Result<Response>> {
         Ok(Response::Topology(topology())),
         Ok(Response::Waits(vec![WaitsFor { serial: u64::MAX, waiter: TransactionId(2), holder: TransactionId(1) }])),
         Ok(Response::Status(Box::new(status))),
-        Ok(Response::Holdings {
-            holdings: Some(Holdings::founded([PartitionId(1)]).closing(PartitionId(1))),
-            at: Timestamp(7),
-        }),
+        Ok(Response::Holdings { holdings: Some(ownership()), at: Timestamp(7) }),
         Ok(Response::Page(Page { writes: list(random, write), next: Some(random.bytes(9)), at: Timestamp(7) })),
         Ok(Response::Done),
         Err(error()),
@@ -362,6 +351,8 @@ pub(super) fn scan() -> (Catalog, Node) {
         primary_key: None,
         indexes: Vec::new(),
         next_index: crate::base::ids::IndexId(1),
+        partition_columns: None,
+        engine: Default::default(),
     };
     catalog.put_table(table.clone());
     (catalog, Node::Scan(Scan::whole(Arc::new(table), Vec::new(), false)))
@@ -399,4 +390,16 @@ pub(crate) fn samples() -> Vec<(String, Vec<u8>)> {
         all.extend(fragments(&statement).iter().map(|sent| sample(format!("fragment-{number}"), sent, &catalog)));
     }
     all
+}
+
+fn span() -> crate::txn::Span {
+    let [low, high] = [1, 500].map(|bucket| crate::base::position::Intervals::bucket(PartitionId(bucket)));
+    crate::txn::Span { keyspace: crate::catalog::SQL_KEYSPACE, positions: low.union(&high) }
+}
+
+fn ownership() -> Holdings {
+    let mut ownership = Holdings::default();
+    ownership.prepare(TabletId(1), span().keyspace, &Catalog::bootstrap(2), Timestamp::MIN);
+    ownership.set_closed(Some(span()));
+    ownership
 }

@@ -6,7 +6,7 @@
 
 use crate::{
     base::{
-        ids::{IndexId, PartitionId},
+        ids::{IndexId, PartitionId, TabletId},
         key,
         limits::KEY_BYTES_MAX,
         row::RowEncoder,
@@ -33,10 +33,12 @@ pub struct Direct {
     /// How many of them come from the stream.
     fields: usize,
     has_key: bool,
-    partitions: u16,
+    table: Table,
+    keyspace: Keyspace,
     key: Vec<u8>,
     row: Vec<u8>,
-    partition: PartitionId,
+    /// The bucket and the tablet of the row read last.
+    place: (PartitionId, TabletId),
     indexes: Vec<Entries>,
     /// What the row read last adds to the keys of index entries, in the order of the row's columns.
     parts: Vec<u8>,
@@ -47,7 +49,7 @@ pub struct Direct {
 /// A write of the row read last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Made<'a> {
-    pub partition: PartitionId,
+    pub tablet: TabletId,
     pub key: &'a [u8],
     pub value: &'a [u8],
     /// Nothing may live at the key.
@@ -57,11 +59,12 @@ pub struct Made<'a> {
 /// The entries of one index.
 struct Entries {
     unique: bool,
+    is_global: bool,
     /// Its parts' places in `spans`.
     spans: Range<usize>,
     /// The entry of the row read last.
     key: Vec<u8>,
-    partition: PartitionId,
+    tablet: TabletId,
     insert: bool,
 }
 
@@ -145,8 +148,8 @@ impl Direct {
                 spans += 1;
             }
             let key = key::prefix(table.storage, index.id, PartitionId(0)).to_vec();
-            let (unique, partition) = (index.unique, PartitionId(0));
-            Some(Entries { unique, spans: first..spans, key, partition, insert: false })
+            let (unique, is_global, tablet) = (index.unique, index.is_global(), TabletId::default());
+            Some(Entries { unique, is_global, spans: first..spans, key, tablet, insert: false })
         });
         let indexes = indexes.collect::<Option<_>>()?;
         let prefix = key::prefix(table.storage, IndexId::PRIMARY, PartitionId(0));
@@ -158,10 +161,11 @@ impl Direct {
             columns: columns_of_rows,
             fields: columns.len(),
             has_key: table.primary_key.is_some(),
-            partitions: keyspace.partitions.len() as u16,
+            table: table.clone(),
+            keyspace: keyspace.clone(),
             key: prefix.to_vec(),
             row: Vec::new(),
-            partition: PartitionId(0),
+            place: Default::default(),
             indexes,
             parts: Vec::new(),
             spans: vec![0..0; spans],
@@ -186,17 +190,19 @@ impl Direct {
         if self.key.len() > KEY_BYTES_MAX {
             return None;
         }
-        self.partition = place(&mut self.key, self.partitions);
+        self.place = place(&self.keyspace, self.table.partition_key(&self.key[key::PREFIX_BYTES..]));
+        set_bucket(&mut self.key, self.place.0);
         self.indexes.iter_mut().try_for_each(|entries| {
             entries.key.truncate(key::PREFIX_BYTES);
             for span in &self.spans[entries.spans.clone()] {
                 entries.key.extend_from_slice(&self.parts[span.clone()]);
             }
-            // A unique index is global, any other lies with its rows.
-            entries.partition = match entries.unique {
-                true => place(&mut entries.key, self.partitions),
-                false => place_in(&mut entries.key, self.partition),
+            let (bucket, tablet) = match entries.is_global {
+                true => place(&self.keyspace, &entries.key[key::PREFIX_BYTES..]),
+                false => self.place,
             };
+            set_bucket(&mut entries.key, bucket);
+            entries.tablet = tablet;
             if !entries.insert {
                 entries.key.extend_from_slice(&self.key[key::PREFIX_BYTES..]);
             }
@@ -238,10 +244,10 @@ impl Direct {
 
     /// The writes of the row read last: the row itself, then its index entries.
     pub fn writes(&self) -> impl Iterator<Item = Made<'_>> {
-        let row = Made { partition: self.partition, key: &self.key, value: &self.row, insert: true };
+        let row = Made { tablet: self.place.1, key: &self.key, value: &self.row, insert: true };
         let primary_key = &self.key[key::PREFIX_BYTES..];
         let entries = self.indexes.iter().map(move |entries| Made {
-            partition: entries.partition,
+            tablet: entries.tablet,
             key: &entries.key,
             value: if entries.unique { primary_key } else { &[] },
             insert: entries.insert,
@@ -250,17 +256,16 @@ impl Direct {
     }
 }
 
-/// Puts the partition that the columns of a key hash to into its prefix.
+/// The bucket and the tablet of a partition key.
 #[inline]
-fn place(key: &mut [u8], partitions: u16) -> PartitionId {
-    let partition = key::partition_of(&key[key::PREFIX_BYTES..], partitions);
-    place_in(key, partition)
+fn place(keyspace: &Keyspace, partition_key: &[u8]) -> (PartitionId, TabletId) {
+    let position = keyspace.partitioner().position(partition_key);
+    (position.bucket(), keyspace.tablet_at(&position))
 }
 
 #[inline]
-fn place_in(key: &mut [u8], partition: PartitionId) -> PartitionId {
-    key[key::PREFIX_BYTES - 2..key::PREFIX_BYTES].copy_from_slice(&partition.0.to_be_bytes());
-    partition
+fn set_bucket(key: &mut [u8], bucket: PartitionId) {
+    key[key::PREFIX_BYTES - 2..key::PREFIX_BYTES].copy_from_slice(&bucket.0.to_be_bytes());
 }
 
 /// Where the columns of a row go.

@@ -5,7 +5,7 @@ use crate::{
     base::{
         batch::Batch,
         ids::{ColumnId, IndexId, KeyspaceId, SchemaId, StorageId, TableId, TabletId},
-        key, text,
+        text,
         types::{DataType, TypeKind},
         value::Value,
         write::{Write, WriteKind},
@@ -214,6 +214,8 @@ fn table(key: &[u16]) -> Table {
             index(4, false, &[(5, true, false), (2, true, false), (4, true, true)]),
         ],
         next_index: IndexId(5),
+        partition_columns: None,
+        engine: Default::default(),
     }
 }
 
@@ -231,6 +233,7 @@ fn index(number: u16, unique: bool, columns: &[(u16, bool, bool)]) -> Index {
         oid: 10 + u32::from(number),
         unique,
         constraint: false,
+        hash: false,
         columns,
     }
 }
@@ -253,7 +256,7 @@ fn rows_that_go_straight_are_those_of_the_long_way() {
         "6\tx\t1\ta\tone",
         "",
     ];
-    let keyspace = Keyspace { id: KeyspaceId(1), name: "k".into(), partitions: vec![TabletId(0); 8] };
+    let keyspace = Keyspace::hashed(KeyspaceId(1), "k", 8, 20, &[0, 1, 2].map(TabletId));
     let options = CopyOptions { null: "null".into(), ..options(CopyFormat::Text) };
     for key in [&[0][..], &[1], &[0, 1], &[]] {
         let (table, positions) = (table(key), [0, 1, 2, 4, 5]);
@@ -280,7 +283,7 @@ fn rows_that_go_straight_are_those_of_the_long_way() {
             };
             let made = direct.writes().map(|made| Write { key: made.key.to_vec(), kind: kind(&made) });
             assert_eq!(made.collect::<Vec<_>>(), long, "{line:?}");
-            assert!(direct.writes().all(|made| key::split(made.key).unwrap().2 == made.partition));
+            assert!(direct.writes().all(|made| keyspace.tablet_of_key(&table, made.key) == Some(made.tablet)));
             straight += 1;
         }
         assert_eq!(straight, 3, "the plain ones, and no others");

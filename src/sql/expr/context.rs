@@ -10,7 +10,7 @@ use crate::{
         text::Style,
         value::Value,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Keyspace},
     error::{Error, Result},
     sql::{plan::Subplan, settings::DEFINITIONS},
 };
@@ -105,6 +105,8 @@ pub struct Context {
     pub work_memory_bytes: usize,
     /// Bytes of rows that one executor may have put aside.
     pub temporary_bytes_max: u64,
+    /// Keyspaces that the statement's transaction has created: no other core's catalog has them yet.
+    pub new_keyspaces: Vec<Arc<Keyspace>>,
     /// What evaluation leaves behind. A new one for each statement.
     pub effects: Arc<Effects>,
 }
@@ -132,6 +134,7 @@ impl Context {
         Context {
             session,
             parameters: Vec::new(),
+            new_keyspaces: Vec::new(),
             subplans: Vec::new(),
             subplan_errors: Vec::new(),
             correlated: None,

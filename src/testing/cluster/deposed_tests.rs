@@ -8,8 +8,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, TabletId},
-        key,
+        ids::TabletId,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -62,10 +61,9 @@ fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
         let shard = shard(&machines.all[0]);
         let (begun, snapshot, catalog) = (shard.begin_transaction(), shard.begin_snapshot(), shard.catalog());
         let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
-        let partition: PartitionId = catalog.keyspace(table.keyspace).expect("it has one").held_by(tablet)[0];
         let (transaction, snapshot) = (begun.id(), snapshot.timestamp());
         let write = |last: u8| {
-            let key = [&key::prefix(table.storage, IndexId::PRIMARY, partition)[..], &[last]].concat();
+            let key = super::tests::key_in(&catalog, table, tablet, &[last]);
             let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Vec::new());
             shard.call(tablet, Request::Write { transaction, snapshot, statement, writes, tables, patience: None })
         };

@@ -176,13 +176,25 @@ fn left_by_transactions(machines: &Machines) -> Vec<TransactionId> {
     left.collect()
 }
 
+/// A row key of a hash table that begins with `columns` and lies in a tablet.
+pub(super) fn key_in(
+    catalog: &crate::catalog::Catalog,
+    table: &crate::catalog::Table,
+    tablet: TabletId,
+    columns: &[u8],
+) -> Vec<u8> {
+    let prefix = key::prefix(table.storage, IndexId::PRIMARY, PartitionId(0));
+    let mut keys = (0..=u16::MAX).map(|last| [&prefix, columns, &last.to_be_bytes()].concat());
+    keys.find(|key| catalog.tablet_of_key(key) == Some(tablet)).expect("the tablet has a partition")
+}
+
 /// Locks a key of each partition, as requests do that come late.
 async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<()> {
     let catalog = shard.catalog();
     let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
-    for (partition, &tablet) in (0..).zip(&catalog.keyspace(table.keyspace).expect("it has one").partitions) {
-        let prefix = key::prefix(table.storage, IndexId::PRIMARY, PartitionId(partition));
-        let write = Write { key: [&prefix[..], &transaction.0.to_be_bytes()].concat(), kind: WriteKind::Delete };
+    for (tablet, _) in catalog.keyspace(table.keyspace).expect("it has one").tablets() {
+        let write =
+            Write { key: key_in(&catalog, table, tablet, &transaction.0.to_be_bytes()), kind: WriteKind::Delete };
         let snapshot = shard.begin_snapshot().timestamp();
         let (statement, writes, tables, patience) = (1, vec![write], Vec::new(), None);
         shard.call(tablet, Request::Write { transaction, snapshot, statement, writes, tables, patience }).await?;
@@ -293,8 +305,8 @@ pub(super) fn led(machine: &Machine) -> Vec<(TabletId, Transactions)> {
 async fn two_leaders<'a>(env: &Env, machines: &'a Machines) -> (&'a Machine, &'a Machine) {
     let catalog = machines.all[0].door(0).expect("it serves").coordinator.shard().catalog();
     let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
-    let partitions = &catalog.keyspace(table.keyspace).expect("it has one").partitions;
-    let leads = |machine: &&Machine| led(machine).iter().any(|(tablet, _)| partitions.contains(tablet));
+    let keyspace = catalog.keyspace(table.keyspace).expect("it has one");
+    let leads = |machine: &&Machine| led(machine).iter().any(|(tablet, _)| !keyspace.owned_by(*tablet).is_empty());
     loop {
         let mut leaders = machines.all.iter().filter(leads);
         if let (Some(one), Some(other)) = (leaders.next(), leaders.next()) {

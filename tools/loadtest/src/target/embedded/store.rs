@@ -71,7 +71,7 @@ impl Store {
         let owners = node.run_on(ShardId(0), |coordinator| async move {
             let catalog = coordinator.shard().catalog();
             catalog.keyspace(KEY_VALUE_KEYSPACE).map(|keyspace| {
-                let tablets = keyspace.partitions.iter();
+                let tablets = keyspace.partitions().iter().map(|partition| partition.tablet);
                 tablets.filter_map(|tablet| tablet.home_shard()).collect::<Vec<_>>()
             })
         })?;

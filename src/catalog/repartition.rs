@@ -1,0 +1,125 @@
+//! Decides how partition maps change. Each function gives the changed keyspaces; the jobs commit them and move the rows.
+
+use super::{Catalog, Keyspace, Partition, SQL_KEYSPACE, SYSTEM_KEYSPACE};
+use crate::base::{
+    ids::{KeyspaceId, TabletId},
+    position::Intervals,
+};
+use std::collections::BTreeSet;
+
+impl Keyspace {
+    /// The positions that are to move from one tablet to another.
+    pub fn moving(&self, source: TabletId, target: TabletId) -> Intervals {
+        self.positions(|_, partition| partition.tablet == source && partition.target == Some(target))
+    }
+
+    /// The keyspace after these positions have moved; `None` if they are not to move that way any more.
+    pub fn after_move(&self, positions: &Intervals, source: TabletId, target: TabletId) -> Option<Keyspace> {
+        let moved = self.edited(|partitions| {
+            let arrived = partitions.iter_mut().filter(|partition| positions.contains(&partition.start));
+            arrived.for_each(|partition| (partition.tablet, partition.target) = (target, None));
+        });
+        let is_exact = moved.owned_by(target) == self.owned_by(target).union(positions);
+        (is_exact && self.moving(source, target).covers(positions)).then_some(moved)
+    }
+
+    /// The keyspace with one more bound, whose upper part is to move to `target`.
+    pub fn split_at(&self, bound: Vec<u8>, target: TabletId) -> Keyspace {
+        let pid = self.pid_at(&bound);
+        self.edited(|partitions| {
+            let mut upper = Partition::new(bound, partitions[pid].tablet);
+            upper.move_to(target);
+            partitions.insert(pid + 1, upper);
+        })
+    }
+
+    /// The partitions that a tablet has once no move is pending.
+    fn pids_of(&self, tablet: TabletId) -> Vec<usize> {
+        (0..self.partitions().len()).filter(|pid| self.partitions()[*pid].destination() == tablet).collect()
+    }
+
+    fn with_moves(&self, pids: &[usize], target: TabletId) -> Keyspace {
+        self.edited(|partitions| pids.iter().for_each(|pid| partitions[*pid].move_to(target)))
+    }
+}
+
+/// The moves that are pending, each as keyspace, source and target.
+pub fn pending_moves(catalog: &Catalog) -> BTreeSet<(KeyspaceId, TabletId, TabletId)> {
+    let partitions = catalog.keyspaces().flat_map(|keyspace| keyspace.partitions().iter().map(|it| (keyspace.id, it)));
+    partitions.filter_map(|(keyspace, partition)| Some((keyspace, partition.tablet, partition.target?))).collect()
+}
+
+/// The keyspaces whose partitions may move: all but that of the catalog itself.
+fn movable(catalog: &Catalog) -> impl Iterator<Item = &Keyspace> {
+    catalog.keyspaces().map(|keyspace| &**keyspace).filter(|keyspace| keyspace.id != SYSTEM_KEYSPACE)
+}
+
+/// Sends all partitions of a tablet to another one. Empty once that is planned.
+pub fn empty_tablet(catalog: &Catalog, source: TabletId, target: TabletId) -> Vec<Keyspace> {
+    let with_pids = movable(catalog).map(|keyspace| (keyspace, keyspace.pids_of(source)));
+    with_pids.filter(|(_, pids)| !pids.is_empty()).map(|(keyspace, pids)| keyspace.with_moves(&pids, target)).collect()
+}
+
+/// Sends about half of a tablet's rows to a new one. Empty once that is planned.
+pub fn halve_tablet(catalog: &Catalog, source: TabletId, target: TabletId) -> Vec<Keyspace> {
+    let present: Vec<&Keyspace> = movable(catalog).filter(|keyspace| !keyspace.pids_of(source).is_empty()).collect();
+    let is_planned = |keyspace: &Keyspace| !keyspace.pids_of(target).is_empty();
+    // A tablet that format 1 has emptied may still be named by the key-value keyspace, so the default one decides if it can.
+    let is_done = match present.iter().find(|keyspace| keyspace.id == SQL_KEYSPACE) {
+        Some(default) => is_planned(default),
+        None => movable(catalog).any(is_planned),
+    };
+    let mut moves_single = false;
+    let halved = present.into_iter().filter(|_| !is_done).filter_map(|keyspace| match keyspace.pids_of(source)[..] {
+        [pid] if keyspace.id == SQL_KEYSPACE => {
+            let middle = keyspace.partitioner().midpoint(&keyspace.partitions()[pid].start, keyspace.end_of(pid))?;
+            Some(keyspace.split_at(middle, target))
+        }
+        // Tables with declared partitions keep their number: every second one moves as it is.
+        [pid] => {
+            moves_single = !moves_single;
+            moves_single.then(|| keyspace.with_moves(&[pid], target))
+        }
+        ref pids => Some(keyspace.with_moves(&pids[pids.len().div_ceil(2)..], target)),
+    });
+    halved.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Commits changed keyspaces and carries out all moves.
+    fn apply(catalog: &mut Catalog, changed: Vec<Keyspace>) {
+        changed.into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
+        for (id, source, target) in pending_moves(catalog) {
+            let keyspace = catalog.keyspace(id).unwrap();
+            let moved = keyspace.after_move(&keyspace.moving(source, target), source, target).unwrap();
+            catalog.put_keyspace(moved);
+        }
+    }
+
+    #[test]
+    fn a_tablet_can_be_halved_again_and_again_and_emptied() {
+        let mut catalog = Catalog::bootstrap(1);
+        for number in 0..40 {
+            let (source, target) = (TabletId(number), TabletId(number + 1));
+            let changed = halve_tablet(&catalog, source, target);
+            apply(&mut catalog, changed);
+            let default = catalog.keyspace(SQL_KEYSPACE).unwrap();
+            assert!(!default.owned_by(source).is_empty() && !default.owned_by(target).is_empty());
+            assert_eq!(halve_tablet(&catalog, source, target), [], "planning twice changes nothing");
+        }
+        let changed = empty_tablet(&catalog, TabletId(3), TabletId(1));
+        apply(&mut catalog, changed);
+        assert_eq!(catalog.tablets().len(), 40);
+    }
+
+    #[test]
+    fn a_move_that_is_no_longer_wanted_is_refused() {
+        let keyspace = Keyspace::hashed(KeyspaceId(9), "k", 1, 2, &[TabletId(0)]).with_moves(&[1], TabletId(1));
+        let positions = keyspace.moving(TabletId(0), TabletId(1));
+        assert!(keyspace.after_move(&positions, TabletId(0), TabletId(1)).is_some());
+        assert!(keyspace.with_moves(&[1], TabletId(2)).after_move(&positions, TabletId(0), TabletId(1)).is_none());
+    }
+}

@@ -1,0 +1,244 @@
+//! Moves the rows at some positions of a keyspace from one tablet to another, while they are read and written.
+//!
+//! 1. The source's leader copies all rows and index entries, and then what has changed meanwhile, until that is little.
+//! 2. It closes the positions, so that writers wait, and copies the last changes.
+//! 3. One transaction changes the catalog and the ownership rows of both tablets (`txn/ownership.rs`).
+//! 4. The source deletes the rows that were left behind (`cleanup.rs`).
+//!
+//! All state is in the catalog and the two rows. After a crash the next leader starts the copy over. Every change of a row is
+//! conditional on what was read, so of two leaders that try the same move one is refused.
+
+use super::{
+    begin_catalog_change,
+    tablet::{TabletClient, changed, unexpected_reply},
+};
+use crate::{
+    base::{sqlstate::SqlState, time::Timestamp},
+    coordinator::{Core, session::Session},
+    error::{Error, Result},
+    shard::{Request, Response},
+    txn::{MigrationToken, Span, Transactions, Wanted, Writers},
+};
+use std::{rc::Rc, time::Duration};
+
+/// How long rows are copied before the changes of those already copied are.
+const ROUND: Duration = Duration::from_secs(60);
+
+/// Rounds after which the positions are closed however much is written to them.
+const ROUNDS_AT_END_MAX: usize = 5;
+
+/// Bytes of changes that may be left when the positions are closed.
+const LAST_BYTES_MAX: usize = 1 << 20;
+
+/// How long writers may be kept waiting; after that the positions are opened again.
+const CLOSED_MAX: Duration = Duration::from_secs(10);
+
+/// How long the switch waits for a moment without open writers, which it might abort. A bulk load is waited for much longer.
+const SMALL_WRITERS_WAIT: Duration = Duration::from_millis(500);
+const LARGE_WRITERS_WAIT: Duration = Duration::from_secs(600);
+const WRITERS_POLL: Duration = Duration::from_millis(5);
+
+/// Attempts at the switch for one copy: another migration may change one of the two rows at the same time.
+const SWITCH_TRIES_MAX: usize = 5;
+
+/// What one pass has copied.
+struct Pass {
+    /// It has the changes up to this time.
+    at: Timestamp,
+    bytes: usize,
+    /// Where the rest begins, if the round ended first.
+    next: Option<Vec<u8>>,
+}
+
+/// How fast a pass copies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Pace {
+    /// Within the transfer rate, for one round at most.
+    Round,
+    /// Within the transfer rate, to the end.
+    Limited,
+    /// Writers are waiting.
+    Unlimited,
+}
+
+/// One move.
+pub(super) struct Migration<'a> {
+    pub core: &'a Rc<Core>,
+    pub span: Span,
+    pub source: TabletClient<'a>,
+    pub target: TabletClient<'a>,
+    /// Those of the source, which this core leads.
+    pub transactions: Transactions,
+}
+
+/// While it lives, the cleanup leaves the source's closed positions alone.
+struct Closing<'a>(&'a Core);
+
+impl Drop for Closing<'_> {
+    fn drop(&mut self) {
+        self.0.closing.set(None);
+    }
+}
+
+impl Migration<'_> {
+    pub async fn run(&self) -> Result<()> {
+        // Keeps the tombstones that later passes must see.
+        let _snapshot = self.core.shard.begin_snapshot();
+        let token = self.announce().await?;
+        let mut since = self.copy(token, Timestamp::MIN).await?;
+        for _ in 1..SWITCH_TRIES_MAX {
+            since = self.await_writers(token, since).await?;
+            match self.switch(token, since).await {
+                Err(error) if error.state() == SqlState::SERIALIZATION_FAILURE => {}
+                switched => return switched,
+            }
+        }
+        self.switch(token, since).await
+    }
+
+    /// Has the target accept copies, after deleting what earlier attempts or an earlier ownership left at these positions.
+    async fn announce(&self) -> Result<MigrationToken> {
+        let keyspace = self.span.keyspace;
+        let mut row = self.target.read_ownership(keyspace).await?;
+        if row.ownership.current(keyspace).is_some_and(|now| now.owned.overlaps(&self.span.positions)) {
+            return Err(changed());
+        }
+        if row.ownership.current(keyspace).is_some_and(|now| now.strays.overlaps(&self.span.positions)) {
+            self.target.commit(row, |ownership| ownership.cancel_copies(&self.span)).await?;
+            row = self.target.read_ownership(keyspace).await?;
+            self.target.sweep(&self.span).await?;
+        }
+        let token = MigrationToken(self.core.shard.sequencer().next().0);
+        self.target.commit(row, |ownership| ownership.expect_copy(token, &self.span)).await?;
+        Ok(token)
+    }
+
+    /// Copies what was written after `since` until little has changed meanwhile; gives the time after which changes are missing.
+    async fn copy(&self, token: MigrationToken, mut since: Timestamp) -> Result<Timestamp> {
+        let (mut rest, mut rounds_at_end) = ((since == Timestamp::MIN).then(Vec::new), 0);
+        loop {
+            let changes = match since {
+                Timestamp::MIN => None,
+                _ => Some(self.pass(token, self.wanted(since, Vec::new(), rest.clone()), Pace::Limited).await?),
+            };
+            let more = match rest.take() {
+                Some(from) => Some(self.pass(token, self.wanted(Timestamp::MIN, from, None), Pace::Round).await?),
+                None => None,
+            };
+            let bytes = changes.iter().chain(&more).map(|pass| pass.bytes).sum::<usize>();
+            since = changes.iter().chain(&more).map(|pass| pass.at).min().unwrap_or(since);
+            rest = more.and_then(|more| more.next);
+            rounds_at_end += usize::from(rest.is_none());
+            if rest.is_none() && (bytes <= LAST_BYTES_MAX || rounds_at_end > ROUNDS_AT_END_MAX) {
+                return Ok(since);
+            }
+        }
+    }
+
+    /// Waits for a moment at which the switch aborts no transaction, and keeps the copy up to date.
+    async fn await_writers(&self, token: MigrationToken, mut since: Timestamp) -> Result<Timestamp> {
+        let env = self.core.shard.env();
+        let (began, mut has_met_large) = (env.now(), false);
+        loop {
+            let writers = self.transactions.writers_of(self.span.keyspace);
+            let wait_max = match writers {
+                Writers::None => Duration::ZERO,
+                Writers::Small => SMALL_WRITERS_WAIT,
+                Writers::Large => LARGE_WRITERS_WAIT,
+            };
+            if env.now() < began + wait_max && !self.core.stopping.get() {
+                has_met_large |= writers == Writers::Large;
+                env.sleep(if has_met_large { SMALL_WRITERS_WAIT } else { WRITERS_POLL }).await;
+            } else if std::mem::take(&mut has_met_large) {
+                since = self.copy(token, since).await?;
+            } else {
+                return Ok(since);
+            }
+        }
+    }
+
+    fn wanted(&self, since: Timestamp, from: Vec<u8>, until: Option<Vec<u8>>) -> Wanted {
+        Wanted { span: self.span.clone(), since, from, until }
+    }
+
+    async fn pass(&self, token: MigrationToken, mut wanted: Wanted, pace: Pace) -> Result<Pass> {
+        let env = self.core.shard.env();
+        let began = env.now();
+        let mut pass = Pass { at: Timestamp::MAX, bytes: 0, next: None };
+        loop {
+            let Response::Page(page) = self.source.ask(Request::Page(wanted.clone())).await? else {
+                return Err(unexpected_reply());
+            };
+            // That of the first page: later changes of its keys were not seen.
+            pass.at = pass.at.min(page.at);
+            let bytes = page.writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
+            pass.bytes += bytes;
+            if !page.writes.is_empty() {
+                if let Some(replicas) = self.core.shard.replicas().filter(|_| pace != Pace::Unlimited) {
+                    replicas.pace(bytes).await;
+                }
+                self.target.ask(Request::Fill { courier: token, writes: page.writes }).await?;
+            }
+            match page.next {
+                Some(next) if pace == Pace::Round && env.now() >= began + ROUND => {
+                    pass.next = Some(next);
+                    return Ok(pass);
+                }
+                Some(next) => wanted.from = next,
+                None => return Ok(pass),
+            }
+        }
+    }
+
+    /// Closes the positions, copies the last changes, and makes the target their owner.
+    async fn switch(&self, token: MigrationToken, since: Timestamp) -> Result<()> {
+        let mut session = begin_catalog_change(self.core).await?;
+        let env = self.core.shard.env().clone();
+        self.core.closing.set(Some(self.source.tablet));
+        let _closing = Closing(self.core);
+        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut session, token, since)).await;
+        let switched = match written.unwrap_or_else(|| Err(Error::internal("the last changes took too long"))) {
+            Ok(()) => session.commit().await,
+            Err(error) => {
+                session.roll_back().await;
+                Err(error)
+            }
+        };
+        if switched.is_err() {
+            // If the commit is not decided yet, this waits for it.
+            self.source.reopen().await?;
+        }
+        switched
+    }
+
+    async fn close_and_write(&self, session: &mut Session, token: MigrationToken, since: Timestamp) -> Result<()> {
+        let (span, catalog) = (&self.span, session.catalog());
+        let keyspace = catalog.keyspace(span.keyspace).ok_or_else(changed)?;
+        let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
+        let row = self.source.read_ownership(span.keyspace).await?;
+        self.source.commit(row, |ownership| ownership.set_closed(Some(span.clone()))).await?;
+        self.pass(token, self.wanted(since, Vec::new(), None), Pace::Unlimited).await?;
+        let mut source = self.source.read_ownership(span.keyspace).await?;
+        let mut target = self.target.read_ownership(span.keyspace).await?;
+        if source.ownership.closed() != Some(span) || target.ownership.expected(token).is_none() {
+            return Err(changed());
+        }
+        source.ownership.give(span);
+        target.ownership.take(span);
+        session.catalog_mut()?.put_keyspace(moved);
+        for (client, row) in [(&self.source, source), (&self.target, target)] {
+            let transaction = session.open_transaction();
+            transaction.writers.insert(client.tablet);
+            let request = Request::Write {
+                transaction: transaction.id,
+                snapshot: row.read_at,
+                statement: transaction.statement,
+                writes: vec![row.ownership.to_write()?],
+                tables: Vec::new(),
+                patience: Some(Duration::ZERO),
+            };
+            client.ask(request).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,159 @@
+//! Background work that changes the catalog. Each core moves the partitions of the tablets that it leads.
+
+mod cleanup;
+mod migration;
+mod tablet;
+
+use super::{Coordinator, Core, Startup, session::Session};
+use crate::{
+    base::ids::{KeyspaceId, TabletId},
+    catalog::{Catalog, repartition},
+    cluster::Change,
+    env::TaskClass,
+    error::{Error, Result},
+    shard::{refresh_catalog, replicas::Turn},
+    txn::{Span, Transactions},
+};
+use migration::Migration;
+use std::{
+    collections::BTreeSet,
+    rc::{Rc, Weak},
+    time::Duration,
+};
+use tablet::TabletClient;
+
+/// How often a core looks for work.
+const POLL: Duration = Duration::from_millis(250);
+
+/// How long until a job that has failed is tried again.
+const RETRY: Duration = Duration::from_secs(1);
+
+impl Coordinator {
+    /// Starts the partition jobs of this core; they run until it stops.
+    pub fn reshape(&self) {
+        let env = self.0.shard.env();
+        env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(&self.0))).detach();
+        env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(&self.0))).detach();
+    }
+}
+
+fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
+    core.upgrade().filter(|core| !core.stopping.get())
+}
+
+/// The transactions of a tablet that this core leads.
+fn led_here(core: &Core, tablet: TabletId) -> Option<Transactions> {
+    match core.shard.replicas() {
+        Some(replicas) => replicas.replica(tablet)?.transactions(),
+        None => (tablet == core.shard.home()).then(|| core.shard.transactions().clone()),
+    }
+}
+
+/// A task of its own, so that a long copy does not keep the writers of another tablet waiting.
+async fn clean_tablets(core: Weak<Core>) {
+    let mut turn = Turn::default();
+    while let Some(core) = running(&core) {
+        let tablets = match core.shard.replicas() {
+            Some(replicas) => replicas.due(&mut turn).iter().map(|replica| replica.tablet).collect(),
+            None => vec![core.shard.home()],
+        };
+        for tablet in tablets {
+            let Some(cached) = led_here(&core, tablet).and_then(|led| led.ownership_now()) else { continue };
+            if let Err(error) = cleanup::clean(TabletClient { core: &core, tablet }, &cached).await {
+                tracing::debug!(%tablet, %error, "the remains of a partition move stay for now");
+            }
+        }
+        let env = core.shard.env().clone();
+        drop(core);
+        env.sleep(2 * POLL).await;
+    }
+}
+
+async fn move_partitions(core: Weak<Core>) {
+    let (mut moves, mut version) = (BTreeSet::new(), None);
+    while let Some(core) = running(&core) {
+        let mut outcome = resize_tablets(&core).await;
+        let catalog = core.shard.catalog();
+        if version.replace(catalog.version()) != Some(catalog.version()) {
+            moves = repartition::pending_moves(&catalog);
+        }
+        for &(keyspace, source, target) in &moves {
+            outcome = outcome.and(migrate(&core, keyspace, source, target).await);
+        }
+        let pause = outcome.map_or_else(|error| retry_after(&core, &error), |()| POLL);
+        let env = core.shard.env().clone();
+        drop(core);
+        env.sleep(pause).await;
+    }
+}
+
+/// The pause after a failure. It varies, so that two jobs that collide do not do so for ever.
+fn retry_after(core: &Core, error: &Error) -> Duration {
+    if !core.stopping.get() && !error.is_retryable() {
+        tracing::warn!(%error, "a partition job has failed and will be tried again");
+    }
+    RETRY / 100 * (25 + (core.shard.env().random_u64() % 100) as u32)
+}
+
+/// Moves the partitions of a keyspace that are to go from one tablet to another, if this core leads the first.
+async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target: TabletId) -> Result<()> {
+    let Some(transactions) = led_here(core, source) else { return Ok(()) };
+    refresh_catalog(&core.shard).await?;
+    let moving = core.shard.catalog().keyspace(keyspace).map(|keyspace| keyspace.moving(source, target));
+    let Some(positions) = moving.filter(|positions| !positions.is_empty()) else { return Ok(()) };
+    let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
+    Migration { core, span: Span { keyspace, positions }, source: from, target: to, transactions }.run().await?;
+    tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
+    Ok(())
+}
+
+/// Turns the topology's splits and merges of whole tablets into partition moves, and reports their end.
+async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
+    let Some(topology) = core.shard.nodes().map(|nodes| nodes.topology()) else { return Ok(()) };
+    for (&id, tablet) in &topology.tablets {
+        let (source, target, other) = match (tablet.filled_from, tablet.emptied_into) {
+            (Some(from), _) => (from, id, from),
+            (_, Some(into)) => (id, into, into),
+            (None, None) => continue,
+        };
+        if led_here(core, source).is_none() {
+            continue;
+        }
+        let plan = if source == id { repartition::empty_tablet } else { repartition::halve_tablet };
+        refresh_catalog(&core.shard).await?;
+        if !plan(&core.shard.catalog(), source, target).is_empty() {
+            change_catalog(core, |catalog| {
+                plan(catalog, source, target).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
+                Ok(())
+            })
+            .await?;
+        } else if !repartition::pending_moves(&core.shard.catalog()).iter().any(|(_, from, _)| *from == source) {
+            core.shard.change_topology(Change::Reshaped { tablet: id, other }).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Begins a transaction that has the catalog's lock.
+async fn begin_catalog_change(core: &Rc<Core>) -> Result<Session> {
+    let catalog = core.shard.catalog();
+    let database = catalog.databases().next().ok_or_else(|| Error::internal("there is no database"))?;
+    // A long schema change must not keep a job from being tried again.
+    let parameters = vec![("lock_timeout".to_string(), "10s".to_string())];
+    let startup = Startup { user: "distdb".into(), database: database.name.clone(), parameters, ..Startup::default() };
+    let mut session = Coordinator(core.clone()).open_session(startup)?;
+    session.begin_definition().await?;
+    Ok(session)
+}
+
+/// Changes the catalog in a transaction of its own; an error changes nothing.
+async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
+    let mut session = begin_catalog_change(core).await?;
+    match session.catalog_mut().and_then(change) {
+        Ok(outcome) => session.commit().await.map(|()| outcome),
+        Err(error) => {
+            session.roll_back().await;
+            Err(error)
+        }
+    }
+}

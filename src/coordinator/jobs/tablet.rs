@@ -1,0 +1,91 @@
+//! The requests by which partition jobs read and change a tablet's ownership row.
+
+use crate::{
+    base::{
+        ids::{KeyspaceId, TabletId},
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    coordinator::Core,
+    error::{Error, Result},
+    shard::{Request, Response},
+    txn::{Ownership, Span},
+};
+
+/// One tablet, wherever it is led.
+#[derive(Clone, Copy)]
+pub(super) struct TabletClient<'a> {
+    pub core: &'a Core,
+    pub tablet: TabletId,
+}
+
+/// An ownership row that is ready to be changed.
+pub(super) struct OwnershipRow {
+    pub ownership: Ownership,
+    /// A change fails if another one was committed after this time.
+    pub read_at: Timestamp,
+}
+
+impl TabletClient<'_> {
+    pub async fn ask(&self, request: Request) -> Result<Response> {
+        match self.core.stopping.get() {
+            true => Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping")),
+            false => self.core.shard.call(self.tablet, request).await,
+        }
+    }
+
+    /// Reads the row, for a change that concerns a keyspace.
+    pub async fn read_ownership(&self, keyspace: KeyspaceId) -> Result<OwnershipRow> {
+        let mut row = self.read_row().await?;
+        let shard = &self.core.shard;
+        row.ownership.prepare(self.tablet, keyspace, &shard.catalog(), shard.sequencer().shared().horizon());
+        Ok(row)
+    }
+
+    async fn read_row(&self) -> Result<OwnershipRow> {
+        match self.ask(Request::Holdings).await? {
+            Response::Holdings { holdings, at } => {
+                Ok(OwnershipRow { ownership: holdings.unwrap_or_default(), read_at: at })
+            }
+            _ => Err(unexpected_reply()),
+        }
+    }
+
+    /// Changes the row, unless it was changed since it was read.
+    pub async fn commit(&self, mut row: OwnershipRow, change: impl FnOnce(&mut Ownership)) -> Result<()> {
+        change(&mut row.ownership);
+        let writes = vec![row.ownership.to_write()?];
+        match self.ask(Request::CommitOne { snapshot: row.read_at, writes, tables: Vec::new() }).await? {
+            Response::Committed(_) => Ok(()),
+            _ => Err(changed()),
+        }
+    }
+
+    /// Lets writers of closed positions go on. The migration that closed them is refused if it tries to switch.
+    pub async fn reopen(&self) -> Result<()> {
+        match self.read_row().await? {
+            row if row.ownership.closed().is_some() => self.commit(row, |ownership| ownership.set_closed(None)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Deletes the abandoned rows at some positions.
+    pub async fn sweep(&self, span: &Span) -> Result<()> {
+        let mut next = Some(Vec::new());
+        while let Some(from) = next {
+            let Response::Value(found) = self.ask(Request::Sweep { span: span.clone(), from }).await? else {
+                return Err(unexpected_reply());
+            };
+            next = found;
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn changed() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "another job has changed the partition").with_hint("It is tried again.")
+}
+
+pub(super) fn unexpected_reply() -> Error {
+    Error::internal("a request about a partition got a reply of another kind")
+}

@@ -1,0 +1,257 @@
+//! Checks reads and writes against the tablet's ownership row (`ownership.rs`), never against a partition map.
+//!
+//! ```text
+//! a reader at snapshot S     its positions were owned at S
+//! a writer at snapshot S     its position has been owned ever since S; it waits while the position is closed
+//! a migration                it fills the positions that the row expects under its token
+//! ```
+//!
+//! A change of the row is known here as soon as it is applied, before the requests that wait for its commit go on.
+
+use super::{
+    Failure, ReadView, Transactions,
+    commit::changes_of,
+    failure::{conflict, moved, taken_over},
+    gate::Gate,
+    ownership::{MigrationToken, Ownership, Period, Span, row_key},
+    state::Open,
+};
+use crate::{
+    base::{
+        ids::{KeyspaceId, StorageId},
+        key,
+        position::{Intervals, Position},
+        time::Timestamp,
+        write::Write,
+    },
+    catalog::Catalog,
+    error::Result,
+    storage::lsm::{Lsm, View},
+};
+use std::{cell::RefCell, rc::Rc};
+
+/// The newest ownership row of a tablet, kept in memory.
+#[derive(Default)]
+pub struct CachedOwnership {
+    key: Vec<u8>,
+    current: RefCell<Option<Rc<Ownership>>>,
+    /// Opens with the next change.
+    changed: RefCell<Gate>,
+}
+
+impl CachedOwnership {
+    /// Reads the row from a tree that was just opened.
+    pub async fn load(lsm: &Lsm) -> Result<CachedOwnership> {
+        let key = row_key();
+        let row = lsm.get(&View::at(Timestamp::MAX), &key).await?;
+        let ownership = row.map(|row| Ownership::from_row(&row, row.timestamp())).transpose()?;
+        Ok(CachedOwnership { key, current: RefCell::new(ownership.map(Rc::new)), changed: RefCell::default() })
+    }
+
+    /// Looks for the row among writes that are applied to the tree.
+    pub fn note<'a>(&self, mut writes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>, at: Timestamp) {
+        let Some((_, Some(row))) = writes.find(|(key, _)| *key == self.key) else { return };
+        if self.current.borrow().as_ref().is_some_and(|current| current.committed_at() > at) {
+            return;
+        }
+        let ownership = Ownership::from_row(row, at).unwrap_or_else(|error| {
+            tracing::error!(%error, "the tablet refuses all reads and writes");
+            Ownership::unreadable()
+        });
+        *self.current.borrow_mut() = Some(Rc::new(ownership));
+        self.wake_writers();
+    }
+
+    /// Has the writers that wait for a closed partition check again.
+    pub fn wake_writers(&self) {
+        self.changed.take().open();
+    }
+}
+
+/// The keyspace and position of a key that can move. `None` for the tablet's own rows, for dropped data, and for data newer than
+/// the catalog: that was created after the last change of ownership, so its writer routed it by a map that has the change.
+fn locate<'k>(
+    ownership: &Ownership,
+    catalog: &Catalog,
+    key: &'k [u8],
+) -> Result<Option<(KeyspaceId, Position<'k>)>, Failure> {
+    match catalog.position_of_key(key) {
+        _ if ownership.is_unreadable() => Err(moved()),
+        Some((keyspace, position)) => Ok(Some((keyspace.id, position))),
+        None if catalog.version() < ownership.catalog_version() && catalog.is_older_than_key(key) => Err(moved()),
+        None => Ok(None),
+    }
+}
+
+/// Whether a position is owned in each of some periods, of which there must be one.
+fn is_owned_in(periods: &[Period], position: &[u8]) -> bool {
+    !periods.is_empty() && periods.iter().all(|period| period.owned.contains(position))
+}
+
+impl Transactions {
+    /// The ownership row, if the tablet has one. Waits for a change that the view would see.
+    pub async fn ownership(&self, view: &ReadView) -> Result<Option<Rc<Ownership>>, Failure> {
+        self.admit_snapshot(view.snapshot)?;
+        while let Some(gate) = self.commit_before(view, &self.0.retained.held.key) {
+            gate.wait().await;
+        }
+        self.check_leads()?;
+        Ok(self.ownership_now())
+    }
+
+    /// The same without waiting: it may be about to change.
+    pub fn ownership_now(&self) -> Option<Rc<Ownership>> {
+        self.0.retained.held.current.borrow().clone()
+    }
+
+    /// Fails unless the tablet owned these positions at the view's time. Tells whether the view may also see rows of the keyspace
+    /// at positions that the partition map does not give to the tablet; then a scan has to filter by position.
+    pub async fn check_scan(&self, view: &ReadView, keyspace: KeyspaceId, wanted: &Intervals) -> Result<bool, Failure> {
+        self.check_own_writes(view)?;
+        let Some(ownership) = self.ownership(view).await? else { return Ok(false) };
+        match ownership.since(keyspace, view.snapshot) {
+            _ if ownership.is_unreadable() => Err(moved()),
+            None => Ok(false),
+            Some([then, ..]) if then.owned.covers(wanted) => Ok(then.owned != *wanted || !then.strays.is_empty()),
+            Some(_) => Err(moved()),
+        }
+    }
+
+    /// Fails if a key that was read, or found missing, belonged to another tablet at the view's time.
+    pub async fn check_read(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        self.check_own_writes(view)?;
+        let Some(ownership) = self.ownership(view).await? else { return Ok(()) };
+        keys.iter().try_for_each(|key| self.check_key_at(&ownership, key, view.snapshot))
+    }
+
+    /// The same for a read of one key that does not wait. `false`: the row is changing, so [`Transactions::check_read`] must decide.
+    #[inline]
+    pub fn try_check_read(&self, view: &ReadView, key: &[u8]) -> Result<bool, Failure> {
+        let current = self.0.retained.held.current.borrow();
+        let Some(ownership) = &*current else { return Ok(true) };
+        if self.commit_before(view, &self.0.retained.held.key).is_some() {
+            return Ok(false);
+        }
+        self.check_key_at(ownership, key, view.snapshot).map(|()| true)
+    }
+
+    fn check_key_at(&self, ownership: &Ownership, key: &[u8], snapshot: Timestamp) -> Result<(), Failure> {
+        let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(()) };
+        match ownership.since(keyspace, snapshot) {
+            Some(periods) if !is_owned_in(&periods[..periods.len().min(1)], &position) => Err(moved()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if the reader may have written to a former leader: it would miss its own rows, and learn why only at its commit.
+    fn check_own_writes(&self, view: &ReadView) -> Result<(), Failure> {
+        match view.transaction {
+            Some(transaction) if transaction.0 < self.0.led_from.0 => Err(taken_over()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails unless a writer at `snapshot` may write a key here; gives the gate to wait for if the key's partition is closed.
+    pub(super) fn check_place(&self, key: &[u8], snapshot: Timestamp) -> Result<Option<Gate>, Failure> {
+        let held = &self.0.retained.held;
+        let current = held.current.borrow();
+        let Some(ownership) = current.as_ref().filter(|_| !self.0.options.write_anywhere) else { return Ok(None) };
+        let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(None) };
+        if ownership.since(keyspace, snapshot).is_some_and(|periods| !is_owned_in(periods, &position)) {
+            return Err(self.conflicts(moved()));
+        }
+        let closed = ownership.closed().filter(|span| span.keyspace == keyspace && span.positions.contains(&position));
+        Ok(closed.map(|_| held.changed.borrow().clone()))
+    }
+
+    /// The same for several keys.
+    pub(super) fn check_places_of<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        snapshot: Timestamp,
+    ) -> Result<Option<Gate>, Failure> {
+        if self.0.retained.held.current.borrow().is_none() {
+            return Ok(None);
+        }
+        keys.into_iter().find_map(|key| self.check_place(key, snapshot).transpose()).transpose()
+    }
+
+    /// Whether any of the writes has to wait until its partition is open.
+    pub(super) fn is_closed(&self, snapshot: Timestamp, writes: &[Write]) -> Result<bool, Failure> {
+        Ok(self.check_places_of(writes.iter().map(|write| write.key.as_slice()), snapshot)?.is_some())
+    }
+
+    /// The same for all that a transaction has written, when it commits or prepares. It cannot wait then.
+    pub(super) fn check_places(&self, open: &Open) -> Result<(), Failure> {
+        let Some(ownership) = self.ownership_now() else { return Ok(()) };
+        // The positions of spilled keys are not known any more, only their storages.
+        let has_changed = |keyspace| {
+            let differ = |periods: &[Period]| periods.iter().any(|period| period.owned != periods[0].owned);
+            ownership.closed().is_some_and(|span| span.keyspace == keyspace)
+                || ownership.since(keyspace, open.first_snapshot).is_some_and(|all| all.is_empty() || differ(all))
+        };
+        let mut spilled = open.spilled_storages.iter().filter_map(|storage| self.keyspace_of(*storage));
+        if spilled.any(has_changed) || self.check_places_of(open.buffer.keys(), open.first_snapshot)?.is_some() {
+            return Err(self.conflicts(conflict()));
+        }
+        Ok(())
+    }
+
+    fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {
+        self.0.catalog.borrow().table_of_storage(storage).map(|table| table.keyspace)
+    }
+
+    /// The open transactions that have written to a keyspace here, and that a move of its partitions might abort.
+    pub fn writers_of(&self, keyspace: KeyspaceId) -> Writers {
+        let is_in = |storage: StorageId| self.keyspace_of(storage) == Some(keyspace);
+        let state = self.0.state.borrow();
+        let of_transaction = |open: &Open| {
+            let mut buffered = open.buffer.keys().filter_map(key::split).map(|(storage, ..)| storage);
+            match open.spilled_storages.iter().copied().any(is_in) || open.load.bytes() > 0 {
+                true => Writers::Large,
+                false if buffered.any(is_in) => Writers::Small,
+                false => Writers::None,
+            }
+        };
+        state.open.values().map(of_transaction).max().unwrap_or(Writers::None)
+    }
+
+    /// Stores copied rows at positions that the tablet does not own yet.
+    pub async fn fill(&self, token: MigrationToken, writes: Vec<Write>) -> Result<Timestamp, Failure> {
+        self.commit_strays(writes, |ownership| ownership.expected(token).cloned()).await
+    }
+
+    /// Commits writes whose keys all lie in a span that `allowed` picks from the current row.
+    pub(super) async fn commit_strays(
+        &self,
+        writes: Vec<Write>,
+        allowed: impl Fn(&Ownership) -> Option<Span>,
+    ) -> Result<Timestamp, Failure> {
+        self.check_space()?;
+        self.0.journal.room().await;
+        self.0.lsm.throttle().await;
+        // After the last wait, so that the row cannot change between this check and the commit.
+        let ownership = self.ownership(&ReadView::at(Timestamp::MAX)).await?;
+        let Some(span) = ownership.and_then(|ownership| allowed(&ownership)) else { return Err(moved()) };
+        let catalog = self.catalog();
+        let is_allowed = |write: &Write| match catalog.position_of_key(&write.key) {
+            Some((keyspace, position)) => keyspace.id == span.keyspace && span.positions.contains(&position),
+            // Its table or index was dropped meanwhile, and garbage collection will take it.
+            None => !catalog.is_older_than_key(&write.key),
+        };
+        if !writes.iter().all(is_allowed) {
+            return Err(self.conflicts(moved()));
+        }
+        self.commit_unchecked(changes_of(writes)).await
+    }
+}
+
+/// The largest open transaction that has written to a keyspace.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Writers {
+    None,
+    /// Its writes are in its buffer.
+    Small,
+    /// It has spilled or is a bulk load, so running it again is expensive.
+    Large,
+}
