@@ -3,9 +3,14 @@
 //! Reads and writes of keys that one core owns take none of this: they are [`Shard`]'s, in `shard/local.rs`.
 
 use super::{
-    Coordinator, Core,
-    commit::{commit_writes, roll_back},
-    transaction::Transaction,
+    Coordinator,
+    state::{
+        shared::Core,
+        transaction::{
+            Transaction,
+            commit::{commit_writes, roll_back},
+        },
+    },
 };
 use crate::{
     base::{ids::TabletId, write::Write},

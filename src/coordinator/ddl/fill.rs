@@ -4,18 +4,13 @@
 //! transaction. It does not stop other readers.
 
 use crate::{
-    base::{
-        ids::{IndexId, TableId},
-        sqlstate::SqlState,
-        value::Value,
-        write::Write,
-    },
+    base::{ids::IndexId, sqlstate::SqlState, value::Value, write::Write},
     catalog::Table,
-    coordinator::{
+    coordinator::execution::{
+        Execution,
         gather::{Place, Query},
-        insert::{ROWS_BETWEEN_YIELDS, layout},
-        load::Loader,
-        session::Session,
+        load::{Loader, end_load, fail_load, send_packs},
+        write::{ROWS_BETWEEN_YIELDS, layout},
     },
     error::{Error, Result},
     shard::ReadView,
@@ -28,130 +23,127 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc};
 
-impl Session {
-    /// Fills the indexes `fresh` of a table (a description that already has them) from its rows.
-    pub(super) async fn fill_indexes(&mut self, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
-        let wanted = fresh.to_vec();
-        let result = self
-            .each_row(table, table, |layout, key, values, _| {
-                let indexes = table.indexes.iter().filter(|index| wanted.contains(&index.id));
-                let entries = indexes.map(|index| {
-                    let (key, kind) = layout.index_entry(index, key, values)?;
-                    Ok(Write { key, kind })
-                });
-                entries.collect()
-            })
-            .await;
-        let name = |id: &IndexId| table.index(*id).map_or(String::new(), |index| index.name.clone());
-        result.map_err(|error| could_not_create(error, &fresh.first().map(name).unwrap_or_default()))
-    }
+/// Fills the indexes `fresh` of a table (a description that already has them) from its rows.
+pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
+    let wanted = fresh.to_vec();
+    let result = each_row(execution, table, table, |layout, key, values, _| {
+        let indexes = table.indexes.iter().filter(|index| wanted.contains(&index.id));
+        let entries = indexes.map(|index| {
+            let (key, kind) = layout.index_entry(index, key, values)?;
+            Ok(Write { key, kind })
+        });
+        entries.collect()
+    })
+    .await;
+    let name = |id: &IndexId| table.index(*id).map_or(String::new(), |index| index.name.clone());
+    result.map_err(|error| could_not_create(error, &fresh.first().map(name).unwrap_or_default()))
+}
 
-    /// Writes every row of `old` into the storage and indexes of `new`, which has the same columns, and behind them the one
-    /// that is `added`, with a value computed for each row.
-    pub(super) async fn rewrite(&mut self, old: &Arc<Table>, new: &Arc<Table>, added: Option<&Expr>) -> Result<()> {
-        let context = self.context(Vec::new());
-        let result = self
-            .each_row(old, new, |layout, _, values, row_id| {
-                let Some(added) = added else { return layout.insert(values, row_id) };
-                let mut values = values.to_vec();
-                values.push(sql::expr::constant(added, &context)?);
-                layout.insert(&values, row_id)
-            })
-            .await;
-        let name = new.primary_key.as_ref().map_or("", |key| key.name.as_str());
-        result.map_err(|error| could_not_create(error, name))
-    }
+/// Writes every row of `old` into the storage and indexes of `new`, which has the same columns, and behind them the one
+/// that is `added`, with a value computed for each row.
+pub async fn rewrite(
+    execution: &mut Execution<'_>,
+    old: &Arc<Table>,
+    new: &Arc<Table>,
+    added: Option<&Expr>,
+) -> Result<()> {
+    let context = execution.context(Vec::new());
+    let result = each_row(execution, old, new, |layout, _, values, row_id| {
+        let Some(added) = added else { return layout.insert(values, row_id) };
+        let mut values = values.to_vec();
+        values.push(sql::expr::constant(added, &context)?);
+        layout.insert(&values, row_id)
+    })
+    .await;
+    let name = new.primary_key.as_ref().map_or("", |key| key.name.as_str());
+    result.map_err(|error| could_not_create(error, name))
+}
 
-    /// Whether a table has no rows.
-    pub(super) async fn is_empty(&mut self, table: &Arc<Table>) -> Result<bool> {
-        let mut query = self.scan(table)?;
-        let cancel = self.cancel.clone();
-        Ok(cancel.race(query.next(&self.core)).await?.is_none())
-    }
+/// Whether a table has no rows.
+pub async fn is_empty(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<bool> {
+    let mut query = scan_table(execution, table)?;
+    let cancel = execution.connection.cancel.clone();
+    Ok(cancel.race(query.next(&execution.connection.core)).await?.is_none())
+}
 
-    /// Calls `make` for every row of `from`, with its key and values by stored position, and loads what it makes.
-    async fn each_row(
-        &mut self,
-        from: &Arc<Table>,
-        into: &Arc<Table>,
-        make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
-    ) -> Result<()> {
-        // The table is fenced: its version needs no check.
-        let mut loader = Loader::new(self.catalog(), Vec::new());
-        match self.load_each(from, into, make, &mut loader).await {
-            Ok(()) => Ok(()),
-            Err(error) => Err(self.fail_load(&loader.flight(), error).await),
-        }
+/// Calls `make` for every row of `from`, with its key and values by stored position, and loads what it makes.
+async fn each_row(
+    execution: &mut Execution<'_>,
+    from: &Arc<Table>,
+    into: &Arc<Table>,
+    make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
+) -> Result<()> {
+    // The table is fenced: its version needs no check.
+    let mut loader = Loader::new(execution.connection.catalog(), Vec::new());
+    match load_each(execution, from, into, make, &mut loader).await {
+        Ok(()) => Ok(()),
+        Err(error) => Err(fail_load(execution, &loader.flight(), error).await),
     }
+}
 
-    async fn load_each(
-        &mut self,
-        from: &Arc<Table>,
-        into: &Arc<Table>,
-        make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
-        loader: &mut Loader,
-    ) -> Result<()> {
-        let catalog = self.catalog();
-        let layout = layout(&catalog, into)?;
-        let mut query = self.scan(from)?;
-        let cancel = self.cancel.clone();
-        while let Some(batch) = cancel.race(query.next(&self.core)).await? {
-            let Some((keys, columns)) = batch.columns.split_last() else { continue };
-            for row in 0..batch.rows {
-                let Value::Bytea(key) = keys.value(row) else { return Err(Error::internal("a row without a key")) };
-                let mut live = columns.iter();
-                let value = |column: &crate::catalog::Column| match column.dropped {
-                    true => Value::Null,
-                    false => live.next().map_or(Value::Null, |column| column.value(row)),
-                };
-                let values: Vec<Value> = from.columns.iter().map(value).collect();
-                let row_id = self.core.row_id(into);
-                // Only the default of an added column is an expression.
-                let writes = match into.columns.len() > from.columns.len() {
-                    true => self.evaluate(|_| make(&layout, &key, &values, row_id)).await?,
-                    false => make(&layout, &key, &values, row_id)?,
-                };
-                for write in writes {
-                    loader.push_write(&write, 0)?;
-                }
-                if loader.is_full() {
-                    self.send_packs(loader).await?;
-                }
-                if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
-                    self.core.shard.env().yield_if_needed().await;
-                }
+async fn load_each(
+    execution: &mut Execution<'_>,
+    from: &Arc<Table>,
+    into: &Arc<Table>,
+    make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
+    loader: &mut Loader,
+) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    let layout = layout(&catalog, into)?;
+    let mut query = scan_table(execution, from)?;
+    let cancel = execution.connection.cancel.clone();
+    while let Some(batch) = cancel.race(query.next(&execution.connection.core)).await? {
+        let Some((keys, columns)) = batch.columns.split_last() else { continue };
+        for row in 0..batch.rows {
+            let Value::Bytea(key) = keys.value(row) else { return Err(Error::internal("a row without a key")) };
+            let mut live = columns.iter();
+            let value = |column: &crate::catalog::Column| match column.dropped {
+                true => Value::Null,
+                false => live.next().map_or(Value::Null, |column| column.value(row)),
+            };
+            let values: Vec<Value> = from.columns.iter().map(value).collect();
+            let row_id = execution.connection.core.row_id(into);
+            // Only the default of an added column is an expression.
+            let writes = match into.columns.len() > from.columns.len() {
+                true => execution.connection.preemptible().run(|| make(&layout, &key, &values, row_id)).await?,
+                false => make(&layout, &key, &values, row_id)?,
+            };
+            for write in writes {
+                loader.push_write(&write, 0)?;
+            }
+            if loader.is_full() {
+                send_packs(execution, loader).await?;
+            }
+            if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
+                execution.connection.core.shard.env().yield_if_needed().await;
             }
         }
-        self.end_load(loader).await
     }
+    end_load(execution, loader).await
+}
 
-    /// All rows of a table with their keys, as of now.
-    pub(super) fn scan(&mut self, table: &Arc<Table>) -> Result<Query> {
-        let columns: Vec<usize> = table.live_columns().map(|(position, _)| position).collect();
-        let mut types: Vec<_> = table.live_columns().map(|(_, column)| column.data_type).collect();
-        types.push(crate::base::types::DataType::of(crate::base::types::TypeKind::Bytea));
-        let scan = Scan::whole(table.clone(), columns, true);
-        let input = Arc::new(Node::Scan(scan));
-        let gather = Node::Gather(Gather { input, targets: Targets::All, merge: None, types });
-        let snapshot = Rc::new(self.core.shard.begin_snapshot());
-        let transaction = self.open_transaction();
-        let own = (!transaction.writers.is_empty()).then_some(transaction.id);
-        let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
-        let context = self.context(Vec::new());
-        let catalog = self.catalog();
-        let place = Place { catalog: &catalog, database: self.database, scratch: self.core.shard.scratch() };
-        let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;
-        query.deadline = self.cancel.deadline();
-        Ok(query)
-    }
-
-    /// Puts a changed description in place of the old one.
-    pub(super) fn replace_table(&mut self, mut table: Table) -> Result<Arc<Table>> {
-        table.version += 1;
-        let id: TableId = table.id;
-        self.catalog_mut()?.put_table(table);
-        self.table(id)
-    }
+/// All rows of a table with their keys, as of now.
+pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Query> {
+    let columns: Vec<usize> = table.live_columns().map(|(position, _)| position).collect();
+    let mut types: Vec<_> = table.live_columns().map(|(_, column)| column.data_type).collect();
+    types.push(crate::base::types::DataType::of(crate::base::types::TypeKind::Bytea));
+    let scan = Scan::whole(table.clone(), columns, true);
+    let input = Arc::new(Node::Scan(scan));
+    let gather = Node::Gather(Gather { input, targets: Targets::All, merge: None, types });
+    let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
+    let transaction = execution.connection.open_transaction();
+    let own = (!transaction.writers.is_empty()).then_some(transaction.id);
+    let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
+    let context = execution.context(Vec::new());
+    let catalog = execution.connection.catalog();
+    let place = Place {
+        catalog: &catalog,
+        database: execution.connection.database,
+        scratch: execution.connection.core.shard.scratch(),
+    };
+    let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;
+    query.deadline = execution.connection.cancel.deadline();
+    Ok(query)
 }
 
 /// A duplicate found while filling is told as PostgreSQL tells it.

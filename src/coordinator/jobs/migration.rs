@@ -9,12 +9,13 @@
 //! conditional on what was read, so of two leaders that try the same move one is refused.
 
 use super::{
-    begin_catalog_change,
+    CATALOG_LOCK_TIMEOUT,
+    catalog_transaction::CatalogTransaction,
     tablet::{TabletClient, changed, unexpected_reply},
 };
 use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
-    coordinator::{Core, session::Session},
+    coordinator::state::shared::Core,
     error::{Error, Result},
     shard::{Request, Response},
     txn::{MigrationToken, Span, Transactions, Wanted, Writers},
@@ -192,15 +193,15 @@ impl Migration<'_> {
 
     /// Closes the positions, copies the last changes, and makes the target their owner.
     async fn switch(&self, token: MigrationToken, since: Timestamp) -> Result<()> {
-        let mut session = begin_catalog_change(self.core).await?;
+        let mut transaction = CatalogTransaction::begin(self.core, CATALOG_LOCK_TIMEOUT).await?;
         let env = self.core.shard.env().clone();
         self.core.closing.set(Some(self.source.tablet));
         let _closing = Closing(self.core);
-        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut session, token, since)).await;
+        let written = env.timeout(CLOSED_MAX, self.close_and_write(&mut transaction, token, since)).await;
         let switched = match written.unwrap_or_else(|| Err(Error::internal("the last changes took too long"))) {
-            Ok(()) => session.commit().await,
+            Ok(()) => transaction.commit().await,
             Err(error) => {
-                session.roll_back().await;
+                transaction.rollback().await;
                 Err(error)
             }
         };
@@ -211,8 +212,13 @@ impl Migration<'_> {
         switched
     }
 
-    async fn close_and_write(&self, session: &mut Session, token: MigrationToken, since: Timestamp) -> Result<()> {
-        let (span, catalog) = (&self.span, session.catalog());
+    async fn close_and_write(
+        &self,
+        transaction: &mut CatalogTransaction,
+        token: MigrationToken,
+        since: Timestamp,
+    ) -> Result<()> {
+        let (span, catalog) = (&self.span, transaction.catalog());
         let keyspace = catalog.keyspace(span.keyspace).ok_or_else(changed)?;
         let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
         let row = self.source.read_ownership(span.keyspace).await?;
@@ -225,19 +231,9 @@ impl Migration<'_> {
         }
         source.ownership.give(span);
         target.ownership.take(span);
-        session.catalog_mut()?.put_keyspace(moved);
+        transaction.catalog_mut()?.put_keyspace(moved);
         for (client, row) in [(&self.source, source), (&self.target, target)] {
-            let transaction = session.open_transaction();
-            transaction.writers.insert(client.tablet);
-            let request = Request::Write {
-                transaction: transaction.id,
-                snapshot: row.read_at,
-                statement: transaction.statement,
-                writes: vec![row.ownership.to_write()?],
-                tables: Vec::new(),
-                patience: Some(Duration::ZERO),
-            };
-            client.ask(request).await?;
+            transaction.write(client.tablet, row.read_at, vec![row.ownership.to_write()?]).await?;
         }
         Ok(())
     }

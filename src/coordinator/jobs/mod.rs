@@ -1,10 +1,15 @@
-//! Background work that changes the catalog. Each core moves the partitions of the tablets that it leads.
+//! Maintenance work that changes the catalog: ANALYZE, and splitting and merging partitions.
+//!
+//! Each core moves the partitions of the tablets that it leads.
 
+pub mod analyze;
+pub mod auto_analyze;
+mod catalog_transaction;
 mod cleanup;
 mod migration;
 mod tablet;
 
-use super::{Coordinator, Core, Startup, session::Session};
+use super::state::shared::Core;
 use crate::{
     base::ids::{KeyspaceId, TabletId},
     catalog::{Catalog, repartition},
@@ -14,6 +19,7 @@ use crate::{
     shard::{refresh_catalog, replicas::Turn},
     txn::{Span, Transactions},
 };
+use catalog_transaction::CatalogTransaction;
 use migration::Migration;
 use std::{
     collections::BTreeSet,
@@ -28,13 +34,14 @@ const POLL: Duration = Duration::from_millis(250);
 /// How long until a job that has failed is tried again.
 const RETRY: Duration = Duration::from_secs(1);
 
-impl Coordinator {
-    /// Starts the partition jobs of this core; they run until it stops.
-    pub fn reshape(&self) {
-        let env = self.0.shard.env();
-        env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(&self.0))).detach();
-        env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(&self.0))).detach();
-    }
+/// A long schema change must not keep a job from being tried again.
+const CATALOG_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Starts the partition jobs of a core; they run until it stops.
+pub fn start_partition_jobs(core: &Rc<Core>) {
+    let env = core.shard.env();
+    env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
 }
 
 fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
@@ -134,25 +141,13 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
     Ok(())
 }
 
-/// Begins a transaction that has the catalog's lock.
-async fn begin_catalog_change(core: &Rc<Core>) -> Result<Session> {
-    let catalog = core.shard.catalog();
-    let database = catalog.databases().next().ok_or_else(|| Error::internal("there is no database"))?;
-    // A long schema change must not keep a job from being tried again.
-    let parameters = vec![("lock_timeout".to_string(), "10s".to_string())];
-    let startup = Startup { user: "distdb".into(), database: database.name.clone(), parameters, ..Startup::default() };
-    let mut session = Coordinator(core.clone()).open_session(startup)?;
-    session.begin_definition().await?;
-    Ok(session)
-}
-
 /// Changes the catalog in a transaction of its own; an error changes nothing.
 async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
-    let mut session = begin_catalog_change(core).await?;
-    match session.catalog_mut().and_then(change) {
-        Ok(outcome) => session.commit().await.map(|()| outcome),
+    let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
+    match transaction.catalog_mut().and_then(change) {
+        Ok(outcome) => transaction.commit().await.map(|()| outcome),
         Err(error) => {
-            session.roll_back().await;
+            transaction.rollback().await;
             Err(error)
         }
     }

@@ -6,7 +6,7 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    coordinator::Core,
+    coordinator::state::shared::Core,
     error::{Error, Result},
     shard::{Request, Response},
     txn::{Ownership, Span},

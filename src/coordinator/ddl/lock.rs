@@ -1,0 +1,31 @@
+//! Which tables a DDL statement locks.
+
+use crate::{base::ids::TableId, catalog::Catalog, sql::define::Define};
+
+/// The existing tables that a statement changes.
+pub fn tables_changed(define: &Define, catalog: &Catalog, own: crate::base::ids::DatabaseId) -> Vec<TableId> {
+    let mut tables: Vec<TableId> = match define {
+        Define::CreateDatabase { .. }
+        | Define::CreateSchema { .. }
+        | Define::CreateTable(_)
+        | Define::DropAbsent { .. }
+        | Define::AlterMissingTable { .. } => Vec::new(),
+        Define::DropDatabase { name, .. } => {
+            let database = catalog.database(name).filter(|database| database.id != own);
+            let schemas = database.into_iter().flat_map(|database| catalog.schemas(database.id));
+            schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
+        }
+        Define::DropSchema { names, .. } => {
+            let schemas = names.iter().filter_map(|name| catalog.resolve_schema(own, name));
+            schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
+        }
+        Define::DropTable { tables, .. } | Define::Truncate { tables } => tables.clone(),
+        Define::CreateIndex(create) => vec![create.table],
+        Define::DropIndex { indexes, .. } => indexes.iter().map(|(table, _)| *table).collect(),
+        Define::AlterTable { table, .. } => vec![*table],
+    };
+    // Always in the same order, so that two who change the same tables do not block each other.
+    tables.sort_unstable();
+    tables.dedup();
+    tables
+}

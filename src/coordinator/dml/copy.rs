@@ -1,0 +1,461 @@
+//! COPY FROM STDIN and COPY TO STDOUT.
+//!
+//! FROM: chunks are cut into rows, fields are parsed into the columns' types, and the writes go to their shards while more
+//! data comes, all under the statement's transaction. That is done in tasks of the class for bulk loads, so that statements
+//! of others come first. TO: a query whose batches are written in the format asked for.
+
+use crate::{
+    base::{
+        batch::Batch,
+        binary,
+        sqlstate::SqlState,
+        text::{self, Style},
+        types::{DataType, TypeKind},
+        value::Value,
+        write::check_row_bytes,
+    },
+    catalog::{Catalog, Table},
+    coordinator::{
+        execution::{
+            Execution,
+            gather::Query,
+            load::{Loader, end_load, fail_load, loader_for, send_packs},
+            plan::bind_default,
+            point::point_read,
+            subplans::statement_context,
+            write::layout,
+        },
+        state::shared::Core,
+    },
+    env::TaskClass,
+    error::{Error, Result},
+    sql::{
+        self,
+        copy::{Direct, Fields, Reader, Writer, checked_text},
+        execute::memory::Held,
+        expr::{Context, Expr},
+        modify::Layout,
+        plan::{Gather, Node, Scan, Targets},
+        utility::{Copy, CopyFormat, CopyOptions, CopySource},
+    },
+};
+use std::{rc::Rc, sync::Arc};
+
+/// Values and rows longer than this are cut in the CONTEXT line of an error.
+const CONTEXT_BYTES_MAX: usize = 100;
+/// Rows read between two chances for others.
+const STEP_ROWS: usize = 32;
+
+/// A COPY FROM that is under way.
+pub struct CopyIn {
+    table: Arc<Table>,
+    catalog: Arc<Catalog>,
+    /// Stored positions of the stream's fields, in order.
+    columns: Vec<usize>,
+    format: CopyFormat,
+    reader: Reader,
+    fields: Fields,
+    row_bytes_max: usize,
+    /// Memory of the unfinished row.
+    held: Held,
+    /// What columns that are not in the stream get: stored position and default.
+    defaults: Vec<(usize, Expr)>,
+    context: Arc<Context>,
+    style: Style,
+    /// Most rows go through it, if the table lets them.
+    direct: Option<Direct>,
+    loader: Loader,
+    /// One value per stored position, reused from row to row.
+    values: Vec<Value>,
+    rows: u64,
+}
+
+/// A COPY TO that is under way.
+pub struct CopyOut {
+    query: Query,
+    writer: Writer,
+    /// The order of the stream's columns in the batches; `None` as they are.
+    order: Option<Vec<usize>>,
+    names: Vec<String>,
+    state: OutState,
+    rows: u64,
+}
+
+#[derive(PartialEq, Eq)]
+enum OutState {
+    Header,
+    Rows,
+    Done,
+}
+
+/// Whole rows, laid end to end.
+#[derive(Clone, Debug, Default)]
+pub struct CopyRows {
+    pub bytes: Vec<u8>,
+    /// End of each row in `bytes`.
+    pub ends: Vec<usize>,
+}
+
+impl CopyRows {
+    /// Each row with its line end.
+    pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
+        let starts = std::iter::once(0).chain(self.ends.iter().copied());
+        starts.zip(&self.ends).map(|(start, &end)| &self.bytes[start..end])
+    }
+}
+
+/// A COPY statement that has begun.
+pub enum CopyStream {
+    In(Box<CopyIn>),
+    Out(Box<CopyOut>),
+}
+
+impl CopyOut {
+    /// Number of columns in the stream.
+    pub fn columns(&self) -> usize {
+        self.names.len()
+    }
+
+    /// The command tag.
+    pub fn tag(&self) -> String {
+        format!("COPY {}", self.rows)
+    }
+}
+
+pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<Value>) -> Result<CopyStream> {
+    let context = match &copy.source {
+        CopySource::Query(statement) => statement_context(execution, statement, values).await?,
+        CopySource::Table { .. } => execution.context(values),
+    };
+    match (&copy.source, copy.from) {
+        (CopySource::Table { table, columns }, true) => {
+            start_copy_in(execution, table, columns, &copy.options, context)
+        }
+        (CopySource::Table { table, columns }, false) => {
+            let (node, order) = table_scan(table, columns);
+            let columns = columns.iter().map(|&position| &table.columns[position]);
+            let columns: Vec<(String, DataType)> =
+                columns.map(|column| (column.name.clone(), column.data_type)).collect();
+            start_copy_out(execution, &node, Some(order), columns, &copy.options, context).await
+        }
+        (CopySource::Query(statement), _) => {
+            let columns = statement.fields.iter().map(|field| (field.name.clone(), field.data_type)).collect();
+            match &statement.body {
+                sql::plan::Body::Query(node) => {
+                    start_copy_out(execution, node, None, columns, &copy.options, context).await
+                }
+                sql::plan::Body::PointRead(read) => {
+                    let batch = point_read(execution, read, &context).await?;
+                    let types = read.types.clone();
+                    let rows = (0..batch.rows).map(|row| literals(&batch, row, &types)).collect();
+                    let node = Node::Values { rows, types };
+                    start_copy_out(execution, &node, None, columns, &copy.options, context).await
+                }
+                _ => Err(Error::unsupported("COPY of a statement that is not a query")),
+            }
+        }
+    }
+}
+
+fn start_copy_in(
+    execution: &mut Execution<'_>,
+    table: &Arc<Table>,
+    columns: &[usize],
+    options: &CopyOptions,
+    context: Arc<Context>,
+) -> Result<CopyStream> {
+    execution.connection.check_writable("COPY FROM")?;
+    execution.connection.begin_statement();
+    let absent = table.live_columns().filter(|(position, _)| !columns.contains(position));
+    let mut defaults = Vec::new();
+    for (position, column) in absent {
+        if let Some(default) = &column.default {
+            defaults.push((position, bind_default(execution.connection, default, column.data_type)?));
+        }
+    }
+    let catalog = execution.connection.catalog();
+    let keyspace = catalog.keyspace(table.keyspace);
+    let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+    let style = context.style();
+    let is_whole = defaults.is_empty();
+    let direct = is_whole.then(|| Direct::new(table, keyspace, columns, options, style.clone())).flatten();
+    Ok(CopyStream::In(Box::new(CopyIn {
+        direct,
+        loader: loader_for(execution.connection, table),
+        catalog: catalog.clone(),
+        columns: columns.to_vec(),
+        format: options.format,
+        reader: Reader::new(options.clone()).with_row_bytes_max(execution.connection.core.shard.row_bytes_max()),
+        row_bytes_max: execution.connection.core.shard.row_bytes_max(),
+        held: execution.connection.core.shard.scratch().budget().hold_result(0),
+        fields: Fields::default(),
+        defaults,
+        context,
+        style,
+        values: vec![Value::Null; table.columns.len()],
+        rows: 0,
+        table: table.clone(),
+    })))
+}
+
+/// Loads the rows that a chunk completes. After an error the load is over.
+pub async fn feed_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, bytes: &[u8]) -> Result<Box<CopyIn>> {
+    let (flight, table) = (copy.loader.flight(), copy.table.clone());
+    copy.held.change(copy.reader.pending_bytes() + bytes.len());
+    let room = execution.connection.core.shard.scratch().budget().check_results(copy.held.bytes());
+    let taken = match room.and_then(|()| copy.reader.feed(bytes)) {
+        Ok(()) => copy_rows(execution, copy, false).await,
+        Err(error) => Err(error),
+    };
+    match taken {
+        Ok(copy) => Ok(copy),
+        Err(error) => Err(at_row(&table, fail_load(execution, &flight, error).await)),
+    }
+}
+
+/// Loads what is left at the end of the stream; returns the number of rows.
+pub async fn finish_copy(execution: &mut Execution<'_>, copy: Box<CopyIn>) -> Result<u64> {
+    let (flight, table) = (copy.loader.flight(), copy.table.clone());
+    let taken = match copy_rows(execution, copy, true).await {
+        Ok(mut copy) => end_load(execution, &mut copy.loader).await.map(|()| copy.rows),
+        Err(error) => Err(error),
+    };
+    match taken {
+        Ok(rows) => Ok(rows),
+        Err(error) => Err(at_row(&table, fail_load(execution, &flight, error).await)),
+    }
+}
+
+/// Ends the load without keeping its rows; returns the error to answer with.
+pub async fn abort_copy(execution: &mut Execution<'_>, copy: &CopyIn, error: Error) -> Error {
+    fail_load(execution, &copy.loader.flight(), error).await
+}
+
+/// Reads the rows that are there and sends them.
+async fn copy_rows(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, last: bool) -> Result<Box<CopyIn>> {
+    loop {
+        let env = execution.connection.core.shard.env().clone();
+        let reading = copy.read_rows(execution.connection.core.clone(), last);
+        let task = env.spawn(TaskClass::Load, reading);
+        let read = execution.connection.cancel.race(async { Ok(task.await) }).await?;
+        let (read, has_more) = read.ok_or_else(|| Error::internal("COPY failed inside the server"))?;
+        copy = read;
+        if !has_more? {
+            return Ok(copy);
+        }
+        send_packs(execution, &mut copy.loader).await?;
+    }
+}
+
+async fn start_copy_out(
+    execution: &mut Execution<'_>,
+    node: &Node,
+    order: Option<Vec<usize>>,
+    columns: Vec<(String, DataType)>,
+    options: &CopyOptions,
+    context: Arc<Context>,
+) -> Result<CopyStream> {
+    let (names, types) = columns.into_iter().unzip();
+    let writer = Writer::new(options.clone(), types, context.style());
+    let query = execution.connection.preemptible().run(|| execution.query(node, context)).await?;
+    Ok(CopyStream::Out(Box::new(CopyOut { query, writer, order, names, state: OutState::Header, rows: 0 })))
+}
+
+pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> Result<Option<CopyRows>> {
+    let mut out = CopyRows::default();
+    if copy.state == OutState::Header {
+        copy.state = OutState::Rows;
+        copy.writer.header(&copy.names, &mut out.bytes, &mut out.ends);
+    }
+    if copy.state == OutState::Done {
+        return Ok(None);
+    }
+    let cancel = execution.connection.cancel.clone();
+    match cancel.race(copy.query.next(&execution.connection.core)).await? {
+        Some(batch) => {
+            copy.query.check_room(execution.connection.core.shard.scratch().budget())?;
+            copy.rows += batch.rows as u64;
+            let batch = match &copy.order {
+                None => batch,
+                Some(order) => Batch {
+                    rows: batch.rows,
+                    columns: order.iter().map(|&column| batch.columns[column].clone()).collect(),
+                },
+            };
+            copy.writer.write(&batch, &mut out.bytes, &mut out.ends)?;
+        }
+        None => {
+            copy.state = OutState::Done;
+            copy.writer.trailer(&mut out.bytes, &mut out.ends);
+        }
+    }
+    Ok(Some(out))
+}
+
+impl CopyIn {
+    /// Number of columns in the stream.
+    pub fn columns(&self) -> usize {
+        self.columns.len()
+    }
+
+    /// Reads rows until a pack is full, or none is left: then it gives false.
+    async fn read_rows(mut self: Box<Self>, core: Rc<Core>, last: bool) -> (Box<Self>, Result<bool>) {
+        let (table, catalog) = (self.table.clone(), self.catalog.clone());
+        let layout = match layout(&catalog, &table) {
+            Ok(layout) => layout,
+            Err(error) => return (self, Err(error)),
+        };
+        let row_id = || core.row_id(&table);
+        loop {
+            let goes_on = self.read_plain_rows(row_id);
+            if self.loader.is_full() {
+                return (self, Ok(true));
+            }
+            core.shard.env().yield_if_needed().await;
+            if goes_on {
+                continue;
+            }
+            let read = core.shard.env().run_preemptible(|| self.read_row(&layout, row_id(), last)).await;
+            match read {
+                Ok(true) if !self.loader.is_full() => {}
+                outcome => return (self, outcome),
+            }
+        }
+    }
+
+    /// Reads some rows, as long as no pack is full; false if the next one is not plain, or not there.
+    fn read_plain_rows(&mut self, row_id: impl Fn() -> i64) -> bool {
+        let Some(direct) = &mut self.direct else { return false };
+        for _ in 0..STEP_ROWS {
+            if self.loader.is_full() {
+                break;
+            }
+            let Some(line) = self.reader.plain_line() else { return false };
+            let length = line.len();
+            let is_read = length <= self.row_bytes_max && direct.read(line, row_id()).is_some();
+            if !is_read || direct.writes().any(|made| made.value.len() > self.row_bytes_max) {
+                self.reader.put_line_back(length);
+                return false;
+            }
+            self.rows += 1;
+            let row = self.reader.line();
+            for made in direct.writes() {
+                self.loader.push(made.tablet, |pack| pack.push(made.key, Some(made.value), made.insert, row));
+            }
+        }
+        true
+    }
+
+    /// Reads a row and routes its writes; false if there is none.
+    fn read_row(&mut self, layout: &Layout<'_>, row_id: i64, last: bool) -> Result<bool> {
+        let found = match last {
+            false => self.reader.next_row(&mut self.fields),
+            true => self.reader.finish(&mut self.fields),
+        };
+        if !found.map_err(|error| self.located(error, None))? {
+            return Ok(false);
+        }
+        self.parse()?;
+        self.fields.release();
+        for (position, default) in &self.defaults {
+            self.values[*position] = sql::expr::constant(default, &self.context)?;
+        }
+        let writes = layout.insert(&self.values, row_id).map_err(|error| self.located(error, None))?;
+        self.values.fill(Value::Null);
+        for write in writes {
+            self.loader.push_write(&write, self.reader.line())?;
+        }
+        self.rows += 1;
+        Ok(true)
+    }
+
+    /// The fields as values of their columns' types.
+    fn parse(&mut self) -> Result<()> {
+        if self.fields.len() > self.columns.len() {
+            let error = Error::new(SqlState::BAD_COPY_FILE_FORMAT, "extra data after last expected column");
+            return Err(self.located(error, None));
+        }
+        if self.fields.len() < self.columns.len() {
+            let name = &self.table.columns[self.columns[self.fields.len()]].name;
+            let message = format!("missing data for column \"{name}\"");
+            return Err(self.located(Error::new(SqlState::BAD_COPY_FILE_FORMAT, message), None));
+        }
+        check_row_bytes(self.string_bytes(), self.row_bytes_max).map_err(|error| self.located(error, None))?;
+        for (number, &position) in self.columns.iter().enumerate() {
+            let data_type = self.table.columns[position].data_type;
+            let value = match self.fields.get(number) {
+                None => Ok(Value::Null),
+                Some(bytes) if self.format == CopyFormat::Binary => binary::decode(bytes, data_type),
+                Some(bytes) => checked_text(bytes).and_then(|field| text::parse_with(field, data_type, &self.style)),
+            };
+            self.values[position] = value.map_err(|error| self.located(error, Some(number)))?;
+        }
+        Ok(())
+    }
+
+    /// Bytes of the fields that are stored as they come: a row that is too long for them alone is refused before it is copied.
+    fn string_bytes(&self) -> usize {
+        let is_string = |position: usize| self.table.columns[position].data_type == DataType::of(TypeKind::Text);
+        let strings = self.columns.iter().enumerate().filter(|(_, position)| is_string(**position));
+        strings.filter_map(|(number, _)| self.fields.get(number)).map(<[u8]>::len).sum()
+    }
+
+    /// Adds the line to an error, and the field or the row.
+    fn located(&self, error: Error, field: Option<usize>) -> Error {
+        let mut context = line_of(&self.table, self.reader.line());
+        match field {
+            Some(number) => {
+                let name = &self.table.columns[self.columns[number]].name;
+                context.push_str(&format!(", column {name}"));
+                if self.format != CopyFormat::Binary {
+                    let value = self.fields.get(number).map(shortened);
+                    context.push_str(&value.map_or(": null input".into(), |value| format!(": \"{value}\"")));
+                }
+            }
+            None => {
+                if let Some(row) = self.reader.row() {
+                    context.push_str(&format!(": \"{}\"", shortened(row)));
+                }
+            }
+        }
+        error.with_context(context)
+    }
+}
+
+fn line_of(table: &Table, line: u64) -> String {
+    format!("COPY {}, line {line}", table.name)
+}
+
+/// Adds the line to an error that a shard has met with one of the rows.
+fn at_row(table: &Table, error: Error) -> Error {
+    match error.row() {
+        Some(row) => error.with_context(line_of(table, row)),
+        None => error,
+    }
+}
+
+/// Bytes of the stream as an error shows them.
+fn shortened(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(&bytes[..bytes.len().min(2 * CONTEXT_BYTES_MAX)]);
+    if text.len() <= CONTEXT_BYTES_MAX {
+        return text.into_owned();
+    }
+    format!("{}...", &text[..text.floor_char_boundary(CONTEXT_BYTES_MAX)])
+}
+
+/// A plan that reads columns of a table, and where in its batches each of them is.
+fn table_scan(table: &Arc<Table>, columns: &[usize]) -> (Node, Vec<usize>) {
+    let mut stored = columns.to_vec();
+    stored.sort_unstable();
+    stored.dedup();
+    let order = columns.iter().map(|column| stored.partition_point(|before| before < column)).collect();
+    let types = stored.iter().map(|&position| table.columns[position].data_type).collect();
+    let scan = Scan::whole(table.clone(), stored, false);
+    let input = Arc::new(Node::Scan(scan));
+    (Node::Gather(Gather { input, targets: Targets::All, merge: None, types }), order)
+}
+
+fn literals(batch: &Batch, row: usize, types: &[DataType]) -> Vec<Expr> {
+    let values = batch.row(row).into_iter().zip(types);
+    values.map(|(value, &data_type)| Expr::Literal { value, data_type }).collect()
+}

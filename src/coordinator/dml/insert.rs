@@ -1,0 +1,209 @@
+//! INSERT. A single row of constants takes a short path; many rows go on as a bulk load (`execution/load.rs`) once a batch is full.
+
+use crate::{
+    base::{batch::Batch, types::DataType, value::Value, write::Write},
+    catalog::{Catalog, Table},
+    coordinator::execution::{
+        Execution,
+        gather::{Query, next_of_query},
+        kept::Kept,
+        load::{Loader, end_load, fail_load, send_packs},
+        write::{ROWS_BETWEEN_YIELDS, Router, deliver_writes, layout, router_for},
+    },
+    error::Result,
+    sql::{
+        self,
+        expr::{Context, Expr},
+        modify::Layout,
+        plan::{Insert, Node},
+    },
+};
+use std::sync::Arc;
+
+/// Statements of a transaction whose single rows without a primary key are put near its other rows.
+const NEARBY_STATEMENTS_MAX: u32 = 16;
+/// Row numbers that are tried for that.
+const NEARBY_TRIES_MAX: usize = 8;
+
+/// Runs an INSERT; gives the number of rows, and the rows for RETURNING.
+pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
+    if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
+        && let [row] = &rows[..]
+    {
+        let mut router = execution
+            .connection
+            .preemptible()
+            .run_for(row, || route_row(execution, &insert.table, row, context))
+            .await?;
+        return deliver_writes(execution, &mut router).await.map(|()| (1, Kept::default()));
+    }
+    // Boxed: a single row needs none of it.
+    Box::pin(insert_many(execution, insert, context)).await
+}
+
+/// The short path: the writes of one row of constant expressions.
+fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context: &Context) -> Result<Router> {
+    execution.connection.begin_statement();
+    let (mut live, mut values) = (row.iter(), Vec::with_capacity(table.columns.len()));
+    for column in &table.columns {
+        let expression = if column.dropped { None } else { live.next() };
+        values.push(expression.map_or(Ok(Value::Null), |expression| sql::expr::constant(expression, context))?);
+    }
+    let mut router = router_for(execution.connection, table);
+    let layout = layout(&router.catalog, table)?;
+    for write in layout.insert(&values, row_id_nearby(execution, table, &layout, &router.catalog)?)? {
+        router.push(write)?;
+    }
+    Ok(router)
+}
+
+async fn insert_many(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
+    // Before the statement is numbered: it does not read what it writes.
+    let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
+    execution.connection.begin_statement();
+    let mut outlet = Outlet::Few(router_for(execution.connection, &insert.table));
+    let inserted = match insert_rows(execution, insert, &mut input, &mut outlet, context).await {
+        Ok(inserted) => end_insert(execution, &mut outlet).await.map(|()| inserted),
+        Err(error) => Err(error),
+    };
+    match (inserted, outlet) {
+        (Err(error), Outlet::Many(loader)) => Err(fail_load(execution, &loader.flight(), error).await),
+        (inserted, _) => inserted,
+    }
+}
+
+async fn insert_rows(
+    execution: &mut Execution<'_>,
+    insert: &Insert,
+    input: &mut InsertInput<'_>,
+    outlet: &mut Outlet,
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
+    let catalog = execution.connection.catalog();
+    let table = &insert.table;
+    let layout = layout(&catalog, table)?;
+    let (mut rows, mut returned) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
+    while let Some(batch) = input.next(execution).await? {
+        for row in 0..batch.rows {
+            let values = stored_values(table, &batch, row);
+            let row_id = match batch.rows {
+                1 => row_id_nearby(execution, table, &layout, &catalog)?,
+                _ => execution.connection.core.row_id(table),
+            };
+            for write in layout.insert(&values, row_id)? {
+                outlet.push(write)?;
+            }
+            if let Outlet::Many(loader) = outlet
+                && loader.is_full()
+            {
+                send_packs(execution, loader).await?;
+            }
+            if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
+                execution.connection.core.shard.env().yield_if_needed().await;
+            }
+        }
+        rows += batch.rows as u64;
+        if let Some(project) = &insert.returning {
+            execution.connection.preemptible().run(|| returned.push_projected(project, &batch, context)).await?;
+        }
+    }
+    Ok((rows, returned))
+}
+
+async fn end_insert(execution: &mut Execution<'_>, outlet: &mut Outlet) -> Result<()> {
+    match outlet {
+        Outlet::Few(router) => deliver_writes(execution, router).await,
+        Outlet::Many(loader) => end_load(execution, loader).await,
+    }
+}
+
+pub fn insert_input<'a>(
+    execution: &mut Execution<'_>,
+    input: &'a Node,
+    context: &Arc<Context>,
+) -> Result<InsertInput<'a>> {
+    if let Node::Values { rows, types } = input {
+        return Ok(InsertInput::Values { rows, types, context: context.clone() });
+    }
+    Ok(InsertInput::Query(Some(Box::new(execution.main_query(input, context)?))))
+}
+
+/// The same for one of a few rows: where the row lies follows from its number, so a short transaction takes one that
+/// lies on a core it has written to already, and commits on fewer of them. Long ones spread their rows.
+fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
+    let writers = execution.connection.transaction.as_ref().filter(|open| open.statement <= NEARBY_STATEMENTS_MAX);
+    let writers = writers.map(|open| &open.writers).filter(|writers| !writers.is_empty());
+    if table.primary_key.is_none()
+        && let Some(writers) = writers
+    {
+        for _ in 0..NEARBY_TRIES_MAX {
+            let row_id = execution.connection.core.row_id(table);
+            let key = layout.row_key(&[], row_id)?;
+            if catalog.tablet_of_key(&key).is_some_and(|shard| writers.contains(&shard)) {
+                return Ok(row_id);
+            }
+        }
+    }
+    Ok(execution.connection.core.row_id(table))
+}
+
+/// Where an INSERT's writes go: to their shards once all are there, or in bulk while more are made.
+enum Outlet {
+    Few(Router),
+    Many(Loader),
+}
+
+impl Outlet {
+    fn push(&mut self, write: Write) -> Result<()> {
+        match self {
+            Outlet::Many(loader) => loader.push_write(&write, 0),
+            Outlet::Few(router) => {
+                if router.push(write)?.is_some() {
+                    *self = Outlet::Many(router.take_loader()?);
+                }
+                Ok(())
+            }
+        }
+    }
+}
+
+/// Where an INSERT's rows come from.
+pub enum InsertInput<'a> {
+    /// Rows that are still to be computed.
+    Values { rows: &'a [Vec<Expr>], types: &'a [DataType], context: Arc<Context> },
+    /// `None` after its last rows.
+    Query(Option<Box<Query>>),
+}
+
+impl InsertInput<'_> {
+    pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Batch>> {
+        match self {
+            InsertInput::Values { rows: [], .. } => Ok(None),
+            InsertInput::Values { rows, types, context } => {
+                let batch =
+                    execution.connection.preemptible().run(|| sql::execute::values(rows, types, context)).await?;
+                let all = *rows;
+                *rows = &all[batch.rows..];
+                Ok(Some(batch))
+            }
+            InsertInput::Query(running) => {
+                let Some(query) = running else { return Ok(None) };
+                let batch = next_of_query(execution.connection, query).await?;
+                if let Some(query) = running.take_if(|_| batch.is_none()) {
+                    execution.end_main_query(*query);
+                }
+                Ok(batch)
+            }
+        }
+    }
+}
+
+/// A row of live columns as a row of stored positions.
+pub fn stored_values(table: &Table, batch: &Batch, row: usize) -> Vec<Value> {
+    let mut live = batch.columns.iter();
+    let value = |column: &crate::catalog::Column| match column.dropped {
+        true => Value::Null,
+        false => live.next().map_or(Value::Null, |values| values.value(row)),
+    };
+    table.columns.iter().map(value).collect()
+}

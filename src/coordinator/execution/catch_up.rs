@@ -1,0 +1,196 @@
+//! In a cluster: bringing this node's clock up to date, so that a statement's snapshot has all that was acknowledged before it,
+//! on any node.
+//!
+//! As a rule the leader of the system tablet is asked (`shard::oracle`), once for all statements that wait on a core. While it does
+//! not answer, those are asked that the statement will read: the leader of its only row, or those of all tablets. A snapshot for which
+//! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
+//! if it has changed the snapshot moves (`refresh.rs`), or the statement fails (40001).
+
+use super::{
+    Execution,
+    plan::{CachedPlan, PLAN_TRIES_MAX, catalog_keeps_changing},
+    point::{locate, only_row},
+};
+use crate::{
+    base::{fiber, ids::TabletId, sqlstate::SqlState, value::Value},
+    catalog::{Table, system_tablet},
+    coordinator::state::{
+        connection::Connection,
+        refresh::{ask_for_times, move_snapshot_to_now, read_mark, refresh_snapshot},
+        visibility::Newer,
+    },
+    error::{Error, Result},
+    shard::{OVERDUE, Request, Reread, Response},
+    sql::plan::{Body, Insert, Node, Statement, table_of},
+    txn::stale_snapshot,
+};
+use futures_lite::future;
+use std::{sync::Arc, time::Duration};
+
+/// After so long without an epoch transactions do without one, too. An election is over sooner, and waiting makes none fail.
+const LONG_OVERDUE: Duration = Duration::from_secs(3);
+
+/// What a statement reads.
+enum Reach {
+    Nothing,
+    Row(TabletId, Vec<u8>),
+    Anything,
+}
+
+/// The plan of a statement that is about to run, with the clock and the catalog brought up to date as far as it needs them.
+pub async fn current_plan(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: &[Value],
+) -> Result<Arc<Statement>> {
+    let mut statement = visible_plan(execution, plan).await?;
+    for _ in 0..PLAN_TRIES_MAX {
+        catch_up(execution, &statement, values).await?;
+        // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
+        if execution.connection.core.shard.has_missed_catalog()
+            || execution.connection.lags && reads_system_view(&statement)
+        {
+            execution.connection.refresh_catalog().await?;
+        }
+        if execution.state.planned_with == execution.connection.committed_catalog_version()
+            || execution.connection.has_same_tables(&statement)
+        {
+            return Ok(statement);
+        }
+        // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.
+        statement = Box::pin(visible_plan(execution, plan)).await?;
+    }
+    Err(catalog_keeps_changing())
+}
+
+/// Makes the statement's snapshot include all that was acknowledged before it.
+async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
+    let has_snapshot =
+        execution.connection.transaction.as_ref().is_some_and(|transaction| transaction.snapshot.is_some());
+    let needs_none = match &statement.body {
+        _ if !statement.subplans.is_empty() => false,
+        // It reads what its tablet has now.
+        Body::PointRead(_) => execution.connection.transaction.is_none(),
+        // It reads nothing; but statements after it would, at its snapshot.
+        Body::Insert(insert) => execution.is_autocommit() && reads_nothing(insert),
+        Body::Utility(utility) => utility.is_brief(),
+        _ => false,
+    };
+    if has_snapshot && !execution.connection.lags || needs_none || execution.connection.core.shard.nodes().is_none() {
+        return Ok(());
+    }
+    let cancel = execution.connection.cancel.clone();
+    // Boxed, here and below: every statement would have to have room for them.
+    if has_snapshot {
+        return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
+    }
+    let core = execution.connection.core.clone();
+    let by_system = async { core.shard.catch_up().await.map(|()| false) };
+    let by_tablets = async {
+        core.shard.without_epoch_for(if execution.is_autocommit() { OVERDUE } else { LONG_OVERDUE }).await;
+        let reach = reach_of(execution, statement, values);
+        if matches!(reach, Reach::Anything) {
+            core.shard.without_epoch_for(LONG_OVERDUE).await;
+        }
+        match Box::pin(ask_tablets(execution.connection, &reach)).await {
+            Ok(()) => Ok(!matches!(reach, Reach::Anything)),
+            // The system tablet may be back sooner.
+            Err(_) => future::pending().await,
+        }
+    };
+    execution.connection.lags = cancel.race(Box::pin(future::or(by_system, by_tablets))).await?;
+    Ok(())
+}
+
+/// Before a statement of a transaction whose snapshot lags.
+async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
+    let (reach, made) = (reach_of(execution, statement, values), execution.connection.made_by_now());
+    ask_tablets(execution.connection, &reach).await?;
+    let (from, to) = (execution.read_view().snapshot, execution.connection.core.shard.sequencer().now());
+    let lags = match reach {
+        Reach::Nothing => return Ok(()),
+        Reach::Row(tablet, key) => {
+            let reread = Request::Reread { reads: vec![Reread::Key(key)], from, to };
+            if let Response::Unchanged(true) = execution.connection.core.shard.call(tablet, reread).await? {
+                return Ok(());
+            }
+            true
+        }
+        Reach::Anything => false,
+    };
+    if !move_snapshot_to_now(execution.connection, made).await? {
+        return Err(stale_snapshot().with_detail("The transaction began while the system partition did not answer."));
+    }
+    execution.connection.lags = lags;
+    Ok(())
+}
+
+/// Makes snapshots that begin from now on see what was acknowledged of all within reach.
+async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
+    match reach {
+        Reach::Nothing => Ok(()),
+        Reach::Row(tablet, key) => ask_for_times(connection, [(*tablet, Some(key.clone()))]).await,
+        // A commit has the latest time that one of its tablets has proposed, so none is missed that is not passed on yet.
+        Reach::Anything => {
+            let catalog = connection.core.shard.catalog();
+            let tablets = catalog.tablets().into_iter().filter(|tablet| *tablet != system_tablet(&catalog));
+            ask_for_times(connection, tablets.map(|tablet| (tablet, None))).await
+        }
+    }
+}
+
+fn reach_of(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Reach {
+    let catalog = execution.connection.catalog();
+    let row = match &statement.body {
+        _ if !statement.subplans.is_empty() => return Reach::Anything,
+        Body::Query(node) if table_of(node).is_none() => return Reach::Nothing,
+        Body::Insert(insert) if reads_nothing(insert) => return Reach::Nothing,
+        Body::PointRead(read) => locate(&read.table, &read.key, &catalog, &execution.context(values.to_vec())),
+        Body::Update(update) => only_row(&update.input, &catalog, &execution.context(values.to_vec())),
+        Body::Delete(delete) => only_row(&delete.input, &catalog, &execution.context(values.to_vec())),
+        _ => return Reach::Anything,
+    };
+    // What is wrong with a key is told when the statement runs.
+    row.ok().flatten().map_or(Reach::Anything, |(tablet, key)| Reach::Row(tablet, key))
+}
+
+fn reads_system_view(statement: &Statement) -> bool {
+    fn in_plan(node: &Node) -> bool {
+        matches!(node, Node::Virtual { .. }) || fiber::recurse(|| node.inputs().into_iter().any(in_plan))
+    }
+    matches!(&statement.body, Body::Query(node) if in_plan(node))
+        || statement.subplans.iter().any(|subplan| in_plan(&subplan.plan))
+}
+
+fn reads_nothing(insert: &Insert) -> bool {
+    matches!(insert.input, Node::Values { .. }) && insert.on_conflict.is_none()
+}
+
+/// A statement that is about to run, as planned for what there is now; the transaction's snapshot shows its tables.
+pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Arc<Statement>> {
+    loop {
+        // Before the plan: what comes between this and a snapshot that the statement draws is too new for it.
+        execution.state.made = execution.connection.made_by_now();
+        execution.state.planned_with = execution.connection.committed_catalog_version();
+        let statement = plan.statement(execution.connection).await?;
+        let Some(table) = too_new(execution.connection, &statement) else { return Ok(statement) };
+        let mark = read_mark(execution.connection);
+        // Boxed: every statement would have to have room for it.
+        if !Box::pin(refresh_snapshot(execution.connection, mark)).await? {
+            let message = format!("table \"{}\" was made or emptied after the transaction's snapshot", table.name);
+            return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."));
+        }
+    }
+}
+
+/// A table of the statement of which the transaction's snapshot shows nothing.
+fn too_new(connection: &Connection, statement: &Statement) -> Option<Arc<Table>> {
+    let newer = connection.newer();
+    // Who changes a table looks at what there is now.
+    if newer == Newer::default() || matches!(statement.body, Body::Define(_)) {
+        return None;
+    }
+    let catalog = connection.catalog();
+    let mut tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
+    tables.find(|table| newer.has_rows_of(table)).cloned()
+}

@@ -1,0 +1,114 @@
+//! EXPLAIN: shows a plan; with ANALYZE the statement is run first, and what its operators did is shown beside.
+
+use super::{
+    Execution,
+    gather::{Query, next_of_query},
+    kept::Kept,
+    point::point_read,
+    statement_name,
+    subplans::statement_context,
+};
+use crate::{
+    base::value::Value,
+    error::{Error, Result},
+    sql::{
+        self,
+        execute::{Clock, Measured, Measurements},
+        expr::Context,
+        plan::{Body, Explain, ExplainFormat},
+    },
+};
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+/// What is found out about a statement while it runs.
+pub struct Watch {
+    pub clock: Clock,
+    pub measured: Measurements,
+    /// The statement's query, after its last rows.
+    pub query: Option<Query>,
+}
+
+impl Watch {
+    /// Notes what a fragment did that changes rows: it is the only source of its statement.
+    pub fn add_fragment(&mut self, measured: Measurements) {
+        self.measured.add(Measurements { sources: vec![measured], ..Measurements::default() });
+    }
+}
+
+/// The lines of the output; a JSON document is one line. `change` runs an INSERT, UPDATE or DELETE for EXPLAIN ANALYZE.
+pub async fn run_explain(
+    execution: &mut Execution<'_>,
+    explain: &Explain,
+    values: Vec<Value>,
+    change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
+) -> Result<Vec<String>> {
+    let shape = explain.shape;
+    let (costs, timing) = (shape.costs, shape.timing);
+    let mut options = sql::explain::Options { costs, timing, ..sql::explain::Options::default() };
+    let measured = if shape.analyze {
+        let (rows, took, measured) = run_to_the_end(execution, explain, values, change).await?;
+        if shape.summary {
+            options.summary.push(("Rows", rows as f64));
+            options.summary.push(("Execution Time", took.as_secs_f64() * 1000.0));
+        }
+        Some(measured)
+    } else {
+        None
+    };
+    options.measured = measured.as_ref();
+    Ok(match shape.format {
+        ExplainFormat::Text => sql::explain::text(&explain.statement, &options),
+        ExplainFormat::Json => vec![sql::explain::json(&explain.statement, &options)],
+    })
+}
+
+/// Runs the statement; its rows are counted and dropped.
+async fn run_to_the_end(
+    execution: &mut Execution<'_>,
+    explain: &Explain,
+    values: Vec<Value>,
+    change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
+) -> Result<(u64, Duration, Measurements)> {
+    let began = execution.connection.core.shard.env().now();
+    let context = statement_context(execution, &explain.statement, values).await?;
+    let env = execution.connection.core.shard.env().clone();
+    let timing = explain.shape.timing;
+    let clock: Clock = Rc::new(move || if timing { env.now() } else { Duration::ZERO });
+    execution.state.watch = Some(Box::new(Watch { clock, measured: Measurements::default(), query: None }));
+    let rows = count_rows(execution, &explain.statement.body, &context, change).await;
+    let (watch, took) =
+        (execution.state.watch.take(), execution.connection.core.shard.env().now().saturating_sub(began));
+    let (rows, busy_nanos) = (rows?, took.as_nanos() as u64);
+    let mut measured = match watch.map(|watch| (watch.query, watch.measured)).unwrap_or_default() {
+        (Some(query), _) => execution.connection.cancel.race(async { Ok(query.measurements().await) }).await?,
+        (None, measured) => measured,
+    };
+    if measured.operators.is_empty() {
+        measured.operators.push(Measured { rows, busy_nanos, runs: 1, ..Measured::default() });
+    }
+    Ok((rows, took, measured))
+}
+
+async fn count_rows(
+    execution: &mut Execution<'_>,
+    body: &Body,
+    context: &Arc<Context>,
+    change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
+) -> Result<u64> {
+    Ok(match body {
+        Body::Query(node) => {
+            let (mut query, mut rows) = (execution.main_query(node, context)?, 0);
+            while let Some(batch) = next_of_query(execution.connection, &mut query).await? {
+                rows += batch.rows as u64;
+            }
+            execution.end_main_query(query);
+            rows
+        }
+        Body::PointRead(read) => point_read(execution, read, context).await?.rows as u64,
+        Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) => {
+            execution.connection.check_writable(statement_name(body))?;
+            change(execution, body, context).await?.0
+        }
+        _ => return Err(Error::unsupported("EXPLAIN ANALYZE of this statement")),
+    })
+}

@@ -1,0 +1,406 @@
+//! Running a query plan: the coordinator's own operators over what the fragments send.
+//!
+//! The plan is cut at its exchanges: every `Gather` becomes one fragment per core that holds rows, all of them started at
+//! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
+//! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
+//! rows are run one after the other instead.
+
+use super::{subplans::Correlated, write::layout};
+use crate::{
+    base::{
+        batch::Batch,
+        ids::{DatabaseId, TabletId},
+        limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
+        position::Intervals,
+    },
+    catalog::Catalog,
+    coordinator::state::{connection::Connection, refresh::Reads, shared::Core},
+    error::{Error, Result},
+    shard::{
+        FragmentRequest, FragmentStream, ReadView, Shard, Snapshot,
+        fragment::try_join_all,
+        scratch::{Scratch, ScratchFile},
+    },
+    sql::{
+        self,
+        execute::{
+            Clock, Executor, Measurements, Source, Step,
+            memory::{Budget, Held, too_many_results},
+            merge::Merge,
+        },
+        expr::Context,
+        plan::{Gather, Node, Targets},
+    },
+};
+use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
+
+/// What a query's operators and fragments take without any rows, about.
+const QUERY_BYTES: usize = 8 << 10;
+
+/// A query that is being run.
+pub struct Query {
+    executor: Executor,
+    /// Rows that there is no memory for.
+    scratch: ScratchFile,
+    feeds: Vec<Feed>,
+    context: Arc<Context>,
+    view: ReadView,
+    /// Rows that were made but not fetched.
+    leftover: Option<Batch>,
+    /// The last batch, which may wait for its client until the next one is asked for.
+    held: Held,
+    /// Whether there was room for that batch. What is left of it takes no more, so it is never refused.
+    is_admitted: bool,
+    /// Keeps what the query reads from being collected.
+    _snapshot: Option<Rc<Snapshot>>,
+    started: bool,
+    pub in_background: bool,
+    /// For fragments that start from now on, on the core's clock; none if later statements may read on.
+    pub deadline: Option<Duration>,
+    /// What fragments did, by source; empty unless the query is watched.
+    fragments: Vec<Measurements>,
+}
+
+/// Where a source of the executor gets its batches.
+enum Feed {
+    /// Fragments that are not started yet.
+    Waiting {
+        plan: Arc<Node>,
+        targets: Vec<Target>,
+        merge: Option<Vec<sql::plan::SortKey>>,
+    },
+    /// In whatever order rows come.
+    Streams(Vec<FragmentStream>),
+    /// One fragment at a time; those not started yet, the next one last.
+    Serial {
+        stream: Option<FragmentStream>,
+        later: Vec<(TabletId, FragmentRequest)>,
+    },
+    Merge(Merging),
+    /// Rows made from the catalog.
+    Ready(VecDeque<Batch>),
+    /// Values of a subquery for the rows that the executor asks about.
+    Subquery(Box<Correlated>),
+}
+
+/// Where a query runs.
+pub struct Place<'a> {
+    pub catalog: &'a Catalog,
+    pub database: DatabaseId,
+    pub scratch: &'a Scratch,
+}
+
+impl Query {
+    /// Sets up a plan; nothing runs before the first `next`.
+    pub fn new(
+        node: &Node,
+        context: Arc<Context>,
+        view: ReadView,
+        snapshot: Option<Rc<Snapshot>>,
+        place: Place<'_>,
+        clock: Option<Clock>,
+    ) -> Result<Query> {
+        let Place { catalog, database, scratch } = place;
+        let watched = clock.is_some();
+        let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock)?;
+        let held = scratch.budget().hold_result(0);
+        let scratch = scratch.file(context.temporary_bytes_max);
+        let mut feeds = Vec::new();
+        for source in executor.sources() {
+            feeds.push(match source {
+                Source::Gather(gather) => Feed::Waiting {
+                    targets: targets_of(gather, catalog, &context)?,
+                    plan: gather.input.clone(),
+                    merge: gather.merge.clone(),
+                },
+                Source::Virtual { relation, columns, types } => {
+                    let rows = sql::system::rows(relation, catalog, database, &context)?;
+                    Feed::Ready(sql::system::batches(rows, columns, types).into())
+                }
+                Source::Subquery { number, slots, types } => Feed::Subquery(Box::new(Correlated::new(
+                    *number,
+                    (slots.clone(), types.clone()),
+                    context.clone(),
+                    view,
+                )?)),
+                Source::Scan(_) => return Err(Error::internal("a scan outside of a fragment")),
+            });
+        }
+        let fragments = if watched { vec![Measurements::default(); feeds.len()] } else { Vec::new() };
+        Ok(Query {
+            executor,
+            scratch,
+            feeds,
+            context,
+            view,
+            leftover: None,
+            held,
+            is_admitted: false,
+            _snapshot: snapshot,
+            started: false,
+            in_background: false,
+            deadline: None,
+            fragments,
+        })
+    }
+
+    /// Has a transaction remember what will be read.
+    pub fn remember(&self, reads: &mut Reads) {
+        for feed in &self.feeds {
+            match feed {
+                Feed::Waiting { plan, targets, .. } => {
+                    reads.scans(targets.iter().map(|target| target.tablet), plan, &self.context);
+                }
+                Feed::Subquery(_) => reads.give_up(),
+                Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) => {}
+            }
+        }
+    }
+
+    /// The next rows; `None` after the last.
+    pub async fn next(&mut self, core: &Rc<Core>) -> Result<Option<Batch>> {
+        if let Some(batch) = self.leftover.take() {
+            return Ok(Some(batch));
+        }
+        self.held.change(0);
+        self.is_admitted = false;
+        if !std::mem::replace(&mut self.started, true) {
+            self.start(0..EXCHANGES_STARTED_AT_ONCE_MAX, core).await?;
+        }
+        loop {
+            match core.shard.env().run_preemptible(|| self.executor.next()).await? {
+                Step::Batch(batch) => {
+                    // A plan may need nothing that is waited for: others get their turn, and a cancel request is seen.
+                    core.shard.env().yield_if_needed().await;
+                    if batch.rows > 0 {
+                        // It is there a second time in the form that it is sent in.
+                        self.held.change(QUERY_BYTES + 2 * batch.bytes());
+                        return Ok(Some(batch));
+                    }
+                }
+                Step::Done => return Ok(None),
+                Step::Spill => {
+                    self.scratch.carry_out(&mut self.executor).await?;
+                    core.shard.env().yield_if_needed().await;
+                }
+                Step::Need(source) => {
+                    self.start(source..source + 1, core).await?;
+                    let began = self.executor.is_watched().then(|| core.shard.env().now());
+                    let batch = match &mut self.feeds[source] {
+                        Feed::Subquery(subquery) => {
+                            let asked = self.executor.asked(source);
+                            let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
+                            Some(subquery.values(asked, core, self.deadline).await?)
+                        }
+                        feed => feed.next(&core.shard, self.fragments.get_mut(source)).await?,
+                    };
+                    if let Some(began) = began {
+                        self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
+                    }
+                    self.executor.feed(source, batch)?;
+                    core.shard.env().yield_if_needed().await;
+                }
+            }
+        }
+    }
+
+    /// To be called before a batch goes to a client, which may take any time over it: 53200 if too many results wait.
+    pub fn check_room(&mut self, budget: &Budget) -> Result<()> {
+        if self.is_admitted {
+            return Ok(());
+        }
+        let streams = || self.feeds.iter().flat_map(Feed::streams);
+        if self.held.bytes() > SHORT_BATCH_BYTES && streams().any(FragmentStream::is_crowding) {
+            return Err(too_many_results("Too many queries of this core wait for their clients.".into()));
+        }
+        budget.check_results(self.held.bytes() + streams().map(FragmentStream::held_bytes).sum::<usize>())?;
+        self.is_admitted = true;
+        Ok(())
+    }
+
+    /// What every operator did, after the end of a query that is watched.
+    pub async fn measurements(mut self) -> Measurements {
+        for (feed, measured) in self.feeds.iter_mut().zip(&mut self.fragments) {
+            let (Feed::Streams(streams) | Feed::Merge(Merging { streams, .. })) = feed else { continue };
+            // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
+            // have run ahead of its reader; what fails there is no part of the answer.
+            for stream in streams {
+                for _ in 0..=FRAGMENT_BATCHES_MAX {
+                    let Ok(Some(_)) = stream.next().await else { break };
+                }
+                note(stream, Some(measured));
+            }
+        }
+        let operators = self.executor.measured().to_vec();
+        Measurements { operators, sources: self.fragments, ..Measurements::default() }
+    }
+
+    /// Keeps rows for the next `next`.
+    pub fn put_back(&mut self, batch: Option<Batch>) {
+        self.leftover = batch;
+    }
+
+    /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each
+    /// leader asks others first whether it still leads.
+    async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
+        for feed in self.feeds.iter_mut().skip(sources.start).take(sources.len()) {
+            let Feed::Waiting { plan, targets, merge } = feed else { continue };
+            let requests = targets.iter().map(|target| {
+                let request = FragmentRequest {
+                    plan: plan.clone(),
+                    context: self.context.clone(),
+                    view: self.view,
+                    positions: target.positions.clone(),
+                    modify: None,
+                    watched: !self.fragments.is_empty(),
+                    in_background: self.in_background,
+                    time_left: self.deadline.map(|deadline| deadline.saturating_sub(core.shard.env().now())),
+                };
+                (target.tablet, request)
+            });
+            let is_unbounded = merge.is_none() && self.fragments.is_empty() && !sends_few_rows(plan);
+            if is_unbounded && targets.len() > 1 && core.shard.scratch().budget().has_many_results() {
+                let mut later: Vec<_> = requests.collect();
+                // This core's own rows come first: they need no window.
+                later.sort_by_key(|(tablet, _)| *tablet == core.shard.home());
+                *feed = Feed::Serial { stream: None, later };
+                continue;
+            }
+            let starting = requests.map(|(tablet, request)| Box::pin(core.shard.fragment(tablet, request)));
+            let streams = try_join_all(starting.collect()).await?;
+            *feed = match merge.take() {
+                Some(keys) if streams.len() > 1 => {
+                    let merge = Merge::new(keys, streams.len(), self.context.clone());
+                    let held = core.shard.scratch().budget().hold(0);
+                    Feed::Merge(Merging { merge, streams, ahead: None, held })
+                }
+                _ => Feed::Streams(streams),
+            };
+        }
+        Ok(())
+    }
+}
+
+/// Whether a fragment usually sends much less than it reads.
+fn sends_few_rows(plan: &Node) -> bool {
+    matches!(plan, Node::Aggregate { .. } | Node::TopN { .. } | Node::Limit { .. } | Node::Sample { .. })
+}
+
+impl Feed {
+    /// The fragments that were started.
+    fn streams(&self) -> &[FragmentStream] {
+        match self {
+            Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
+            Feed::Serial { stream, .. } => stream.as_slice(),
+            Feed::Waiting { .. } | Feed::Ready(_) | Feed::Subquery(_) => &[],
+        }
+    }
+
+    /// The next rows; notes in `measured` what the fragments did that have ended.
+    async fn next(&mut self, shard: &Shard, measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
+        match self {
+            Feed::Waiting { .. } | Feed::Subquery(_) => Err(Error::internal("a source was read before it was started")),
+            Feed::Ready(batches) => Ok(batches.pop_front()),
+            Feed::Merge(merge) => merge.next(shard.scratch().budget().batch_bytes(), measured).await,
+            Feed::Serial { stream, later } => loop {
+                if let Some(running) = stream
+                    && let Some(batch) = running.next().await?
+                {
+                    return Ok(Some(batch));
+                }
+                let Some((tablet, request)) = later.pop() else { return Ok(None) };
+                *stream = Some(Box::pin(shard.fragment(tablet, request)).await?);
+            },
+            Feed::Streams(streams) => {
+                let batch = FragmentStream::next_of(streams).await?;
+                if batch.is_none() {
+                    let mut measured = measured;
+                    streams.drain(..).for_each(|mut ended| note(&mut ended, measured.as_deref_mut()));
+                }
+                Ok(batch)
+            }
+        }
+    }
+}
+
+/// Adds what an ended fragment did.
+fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
+    if let Some(measured) = measured {
+        measured.add(stream.summary().measured);
+    }
+}
+
+/// Where a fragment runs.
+pub struct Target {
+    pub tablet: TabletId,
+    /// What it holds, by the catalog that told of it.
+    pub positions: Intervals,
+}
+
+/// Where an exchange's fragments run.
+pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Vec<Target>> {
+    let table = sql::plan::table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
+    let keyspace = catalog.keyspace(table.keyspace);
+    let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
+    let target = |tablet| Target { tablet, positions: keyspace.owned_by(tablet) };
+    match &gather.targets {
+        Targets::All => Ok(keyspace.tablets().map(|(tablet, _)| target(tablet)).collect()),
+        Targets::PartitionOf(key) => {
+            let layout = layout(catalog, table)?;
+            let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(Vec::new()) };
+            let user_key = layout.primary_key_from(&key)?;
+            let shard = catalog.tablet_of_key(&user_key);
+            Ok(vec![target(shard.ok_or_else(|| Error::internal("a key without a shard"))?)])
+        }
+    }
+}
+
+/// Sorted streams and their merge.
+struct Merging {
+    merge: Merge,
+    streams: Vec<FragmentStream>,
+    /// A batch of this core's own stream, by number, that was read while another one was waited for.
+    ahead: Option<(usize, Option<Batch>)>,
+    /// Memory of the merge.
+    held: Held,
+}
+
+impl Merging {
+    async fn next(&mut self, batch_bytes: usize, mut measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
+        loop {
+            match self.merge.next_within(batch_bytes)? {
+                Step::Batch(batch) => return Ok(Some(batch)),
+                Step::Done => return Ok(None),
+                Step::Spill => return Err(Error::internal("a merge puts nothing aside")),
+                Step::Need(stream) => {
+                    let batch = self.next_of(stream).await?;
+                    if batch.is_none() {
+                        note(&mut self.streams[stream], measured.as_deref_mut());
+                    }
+                    self.merge.feed(stream, batch)?;
+                    self.held.change(self.merge.bytes());
+                }
+            }
+        }
+    }
+
+    /// The next batch of a stream. This core works on its own rows before it waits for another one.
+    async fn next_of(&mut self, number: usize) -> Result<Option<Batch>> {
+        if let Some((_, batch)) = self.ahead.take_if(|(ahead, _)| *ahead == number) {
+            return Ok(batch);
+        }
+        let local = self.streams.iter().position(FragmentStream::is_local).filter(|&local| local != number);
+        if let Some(local) = local
+            && self.ahead.is_none()
+            && !self.streams[number].is_ready()
+        {
+            self.ahead = Some((local, self.streams[local].next().await?));
+        }
+        self.streams[number].next().await
+    }
+}
+
+/// The next rows of a query, unless the statement is cancelled.
+pub fn next_of_query(connection: &Connection, query: &mut Query) -> impl Future<Output = Result<Option<Batch>>> {
+    connection.cancel.race(query.next(&connection.core))
+}

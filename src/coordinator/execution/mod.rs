@@ -1,0 +1,186 @@
+//! One statement while it runs: its plan, the snapshot that it reads, its queries and subplans, and the way of its writes.
+//!
+//! An [`Execution`] is what INSERT, UPDATE, DELETE, COPY, DDL and ANALYZE are given. It knows no prepared statements and no
+//! portals, and it neither retries a statement nor ends an explicit transaction: the session does that.
+
+pub mod catch_up;
+pub mod explain;
+pub mod gather;
+pub mod kept;
+pub mod load;
+pub mod plan;
+pub mod point;
+pub mod sample;
+pub mod stamp;
+pub mod subplans;
+pub mod write;
+
+use crate::{
+    base::value::Value,
+    coordinator::state::{connection::Connection, visibility::Made},
+    error::Result,
+    shard::{ReadView, SchemaVersion},
+    sql::{
+        execute::Clock,
+        expr::Context,
+        plan::{Body, ChangeFound, Node},
+    },
+};
+use explain::Watch;
+use gather::{Place, Query};
+use std::{rc::Rc, sync::Arc};
+
+/// Between the seeds of two statements: odd, so that none comes twice.
+const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// How often a read is tried when partitions get other leaders meanwhile. Each try waits for them by itself.
+pub const READ_TRIES_MAX: u32 = 5;
+
+/// The state of the running statement. It lasts from one message of the client to the next: rows are fetched, and COPY data
+/// arrives, after the statement has started.
+#[derive(Default)]
+pub struct StatementState {
+    /// The storages and indexes that existed when it was planned.
+    pub made: Made,
+    /// The version of the committed catalog at that time.
+    pub planned_with: u64,
+    /// Holds the side effects of its expressions until they are applied.
+    pub context: Option<Arc<Context>>,
+    /// While EXPLAIN ANALYZE runs it.
+    pub watch: Option<Box<Watch>>,
+    /// Its fragments run in the background class.
+    pub in_background: bool,
+    /// No statement follows it in its batch, so an implicit transaction may commit with it.
+    pub last_in_batch: bool,
+}
+
+/// A statement that is running on a connection.
+pub struct Execution<'a> {
+    pub connection: &'a mut Connection,
+    pub state: &'a mut StatementState,
+}
+
+impl Execution<'_> {
+    /// Whether the statement that is about to run is a transaction of its own.
+    pub fn is_autocommit(&self) -> bool {
+        self.connection.transaction.is_none() && self.state.last_in_batch
+    }
+
+    /// The context of a statement with these parameters.
+    pub fn context(&mut self, parameters: Vec<Value>) -> Arc<Context> {
+        let env = self.connection.core.shard.env();
+        let now = env.wall_micros();
+        // Every statement has its own seed; what makes it unpredictable was drawn when the session began.
+        self.connection.seed = self.connection.seed.wrapping_add(SEED_STEP);
+        let memory = self.connection.settings.memory();
+        let transaction = self.connection.transaction.as_ref();
+        let definition = transaction.and_then(|transaction| transaction.definition.as_ref());
+        let context = Arc::new(Context {
+            seed: self.connection.seed,
+            parameters,
+            transaction_micros: transaction.map_or(now, |transaction| transaction.started_micros),
+            statement_micros: now,
+            clock_micros: now,
+            transaction_id: transaction.map_or(0, |transaction| transaction.id.0),
+            work_memory_bytes: memory.work,
+            temporary_bytes_max: memory.temporary,
+            new_keyspaces: definition.map(|new| new.current.keyspaces_since(&new.base)).unwrap_or_default(),
+            ..Context::of(self.connection.facts())
+        });
+        self.state.context = Some(context.clone());
+        context
+    }
+
+    /// Does what the statement asked for by `set_config` and `pg_sleep`.
+    pub async fn apply_effects(&mut self) -> Result<()> {
+        let Some(context) = self.state.context.take() else { return Ok(()) };
+        context.take_warnings().into_iter().for_each(|warning| self.connection.warning(warning));
+        for change in context.take_setting_changes() {
+            // Settings end with a transaction, which a read of one row has not opened.
+            self.connection.open_transaction();
+            self.connection.settings.set(&change.name, Some(&change.value), change.local, true)?;
+        }
+        let time = context.take_sleep();
+        if !time.is_zero() {
+            let env = self.connection.core.shard.env().clone();
+            let sleep = async {
+                env.sleep(time).await;
+                Ok(())
+            };
+            self.connection.cancel.race(sleep).await?;
+        }
+        Ok(())
+    }
+
+    /// What the running statement's reads tell the tablets of its plan.
+    pub fn schema_version(&self) -> Option<SchemaVersion> {
+        // A transaction that changes the catalog holds its lock, and binds again once it has it.
+        let is_defining = self.connection.transaction.as_ref().is_some_and(|open| open.definition.is_some());
+        let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.planned_with };
+        Some(SchemaVersion { catalog, table: None })
+    }
+
+    /// What the next statement of this session reads, with a snapshot drawn if there is none. It sees the writes of its
+    /// transaction's statements so far, not those that it is about to make.
+    pub fn read_view(&mut self) -> ReadView {
+        if self.connection.open_transaction().snapshot.is_none() {
+            let (snapshot, made) = (Rc::new(self.connection.core.shard.begin_snapshot()), self.state.made);
+            let transaction = self.connection.open_transaction();
+            (transaction.snapshot, transaction.made) = (Some(snapshot), made);
+        }
+        let (newest, schema) = (self.connection.core.shard.sequencer().now(), self.schema_version());
+        let transaction = self.connection.open_transaction();
+        let snapshot = transaction.snapshot.as_ref().map_or(newest, |snapshot| snapshot.timestamp());
+        let own = (!transaction.writers.is_empty()).then_some(transaction.id);
+        ReadView { snapshot, transaction: own, statement: transaction.statement + 1, schema }
+    }
+
+    /// Sets up a plan to be fetched from.
+    pub fn query(&mut self, node: &Node, context: Arc<Context>) -> Result<Query> {
+        let view = self.read_view();
+        self.query_at(node, context, view, None)
+    }
+
+    /// Sets up the query that a statement has its rows from: it is measured if the statement is watched.
+    pub fn main_query(&mut self, node: &Node, context: &Arc<Context>) -> Result<Query> {
+        let (view, clock) = (self.read_view(), self.state.watch.as_ref().map(|watch| watch.clock.clone()));
+        self.query_at(node, context.clone(), view, clock)
+    }
+
+    /// After its last rows.
+    pub fn end_main_query(&mut self, query: Query) {
+        if let Some(watch) = &mut self.state.watch {
+            watch.query = Some(query);
+        }
+    }
+
+    /// The same, reading what the view shows; with a clock, what its operators do is measured.
+    pub fn query_at(
+        &mut self,
+        node: &Node,
+        context: Arc<Context>,
+        view: ReadView,
+        clock: Option<Clock>,
+    ) -> Result<Query> {
+        let snapshot = self.connection.transaction.as_ref().and_then(|open| open.snapshot.clone());
+        let catalog = self.connection.catalog();
+        let place = Place {
+            catalog: &catalog,
+            database: self.connection.database,
+            scratch: self.connection.core.shard.scratch(),
+        };
+        let mut query = Query::new(node, context, view, snapshot, place, clock)?;
+        (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
+        query.remember(&mut self.connection.open_transaction().reads);
+        Ok(query)
+    }
+}
+
+/// The name that error messages use for a statement.
+pub fn statement_name(body: &Body) -> &'static str {
+    match body {
+        Body::Insert(_) => "INSERT",
+        Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
+        _ => "DELETE",
+    }
+}

@@ -1,0 +1,240 @@
+//! Planning a statement, and planning it again when the search path or the catalog has changed.
+
+use super::stamp::CatalogStamp;
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        text::Style,
+        types::{DataType, TypeKind},
+    },
+    catalog::{Catalog, Index, Table, TableStatistics},
+    coordinator::state::{connection::Connection, live::Live, visibility::Newer},
+    error::{Error, Result},
+    sql::{
+        self,
+        expr::Expr,
+        parse::Parsed,
+        plan::{Field, Statement, statistics::Statistics},
+    },
+};
+use std::{
+    cell::{Ref, RefCell},
+    rc::Rc,
+    sync::Arc,
+};
+
+/// How often a statement is planned when the catalog keeps changing meanwhile.
+pub const PLAN_TRIES_MAX: usize = 10;
+
+/// A parsed statement with its newest plan.
+pub struct CachedPlan {
+    parsed: Parsed,
+    /// As told to the client; a new plan must not change them.
+    parameters: Vec<DataType>,
+    /// The result columns that the client was told, which a new plan must not change. `None` if they may change.
+    fixed_fields: Option<Rc<[Field]>>,
+    /// How its literals were read the first time; a new plan reads them in the same way.
+    style: Style,
+    fixes_clock: bool,
+    plan: RefCell<Plan>,
+}
+
+struct Plan {
+    statement: Arc<Statement>,
+    /// What it was planned for.
+    search_path: Rc<[String]>,
+    catalog: CatalogStamp,
+    /// Indexes that it leaves aside.
+    newer: Newer,
+}
+
+impl CachedPlan {
+    /// Binds and plans a statement. Parameter types of oid 0 are left to inference. For `fixes_clock` see
+    /// [`sql::BindContext::fixes_clock`].
+    pub async fn new(
+        connection: &Connection,
+        parsed: Parsed,
+        parameter_oids: &[u32],
+        fixes_clock: bool,
+    ) -> Result<CachedPlan> {
+        let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(oid)).collect();
+        let style = if fixes_clock { connection.style() } else { connection.settings.style().clone() };
+        let plan = Plan::new(connection, &parsed, &types, &style, fixes_clock).await?;
+        let parameters = plan.statement.parameters.clone();
+        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) })
+    }
+
+    /// From now on a new plan with other result columns is an error (0A000).
+    pub fn fix_fields(&mut self, fields: Rc<[Field]>) {
+        self.fixed_fields = Some(fields);
+    }
+
+    /// Whether [`CachedPlan::fix_fields`] was called.
+    pub fn has_fixed_fields(&self) -> bool {
+        self.fixed_fields.is_some()
+    }
+
+    /// The statement as parsed.
+    pub fn parsed(&self) -> &Parsed {
+        &self.parsed
+    }
+
+    /// Types of its parameters.
+    pub fn parameters(&self) -> &[DataType] {
+        &self.parameters
+    }
+
+    /// The newest plan, which may be out of date.
+    pub fn last(&self) -> Ref<'_, Statement> {
+        Ref::map(self.plan.borrow(), |plan| &*plan.statement)
+    }
+
+    /// The plan, made anew if what it depends on has changed.
+    pub async fn statement(&self, connection: &Connection) -> Result<Arc<Statement>> {
+        match self.cached(connection) {
+            Some(statement) => Ok(statement),
+            // Boxed: every statement would have to have room for it.
+            None => Box::pin(self.replan(connection)).await,
+        }
+    }
+
+    fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
+        let plan = self.plan.borrow();
+        let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.transaction.as_ref())
+            && plan.newer == connection.newer()
+            && plan.search_path == *connection.settings.search_path();
+        is_valid.then(|| plan.statement.clone())
+    }
+
+    async fn replan(&self, connection: &Connection) -> Result<Arc<Statement>> {
+        let types: Vec<Option<DataType>> = self.parameters.iter().copied().map(Some).collect();
+        for _ in 0..PLAN_TRIES_MAX {
+            let plan = Plan::new(connection, &self.parsed, &types, &self.style, self.fixes_clock).await?;
+            if let Some(told) = &self.fixed_fields {
+                check_types(&plan.statement.fields, told).map_err(Error::with_stale_catalog)?;
+            }
+            // Planning yields, so others may have changed the catalog since it began. A change of other tables counts as coming
+            // after this statement.
+            let fresh = connection.has_same_tables(&plan.statement).then(|| plan.statement.clone());
+            *self.plan.borrow_mut() = plan;
+            if let Some(statement) = fresh {
+                return Ok(statement);
+            }
+        }
+        Err(catalog_keeps_changing())
+    }
+}
+
+impl Plan {
+    /// Binds and plans. A name or a type that does not fit may be right in a catalog that this node has not received yet.
+    async fn new(
+        connection: &Connection,
+        parsed: &Parsed,
+        types: &[Option<DataType>],
+        style: &Style,
+        fixes_clock: bool,
+    ) -> Result<Plan> {
+        let version = connection.committed_catalog_version();
+        match Plan::with_known_catalog(connection, parsed, types, style, fixes_clock).await {
+            Err(error) if matches!(error.state().as_str().get(..2), Some("22" | "3F" | "42")) => {
+                connection.refresh_catalog().await?;
+                if connection.committed_catalog_version() == version {
+                    return Err(error);
+                }
+                Plan::with_known_catalog(connection, parsed, types, style, fixes_clock).await
+            }
+            planned => planned,
+        }
+    }
+
+    async fn with_known_catalog(
+        connection: &Connection,
+        parsed: &Parsed,
+        types: &[Option<DataType>],
+        style: &Style,
+        fixes_clock: bool,
+    ) -> Result<Plan> {
+        let (catalog, newer) = (connection.catalog(), connection.newer());
+        let prepare = |bind: &sql::BindContext| sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types);
+        let work = || with_bind_context(connection, &catalog, style, prepare).map(Arc::new);
+        Ok(Plan {
+            statement: connection.preemptible().run(work).await?,
+            search_path: connection.settings.search_path().clone(),
+            catalog: CatalogStamp::of(&catalog, connection.transaction.as_ref()),
+            newer,
+        })
+    }
+}
+
+/// The error after [`PLAN_TRIES_MAX`] plans were each out of date before they could run.
+pub fn catalog_keeps_changing() -> Error {
+    Error::new(SqlState::SERIALIZATION_FAILURE, "the catalog kept changing while the statement was planned")
+        .with_hint("Run the transaction again.")
+}
+
+pub fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {
+    let same = |(field, told): (&Field, &Field)| field.data_type == told.data_type && field.name == told.name;
+    if fields.len() == told.len() && fields.iter().zip(told).all(same) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cached plan must not change result type")
+        .with_hint("Prepare the statement again."))
+}
+
+fn declared_type(oid: u32) -> Option<DataType> {
+    DataType::from_oid(oid).filter(|data_type| data_type.kind != TypeKind::Unknown)
+}
+
+/// What the optimizer may know of the tables of a catalog.
+struct Known<'a> {
+    catalog: &'a Catalog,
+    live: &'a Live,
+    cores: usize,
+    newer: Newer,
+}
+
+impl Statistics for Known<'_> {
+    fn rows(&self, table: &Table) -> Option<f64> {
+        self.live.rows(self.catalog, table)
+    }
+
+    fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
+        self.catalog.statistics(table).map(Arc::as_ref)
+    }
+
+    fn cores(&self) -> usize {
+        self.cores
+    }
+
+    fn is_filled(&self, index: &Index) -> bool {
+        !self.newer.has_index(index)
+    }
+}
+
+/// The DEFAULT of a column as an expression of its type.
+pub fn bind_default(connection: &Connection, text: &str, data_type: DataType) -> Result<Expr> {
+    with_bind_context(connection, &connection.catalog(), connection.settings.style(), |bind| {
+        sql::bind::default_value(text, data_type, bind)
+    })
+}
+
+pub fn with_bind_context<T>(
+    connection: &Connection,
+    catalog: &Catalog,
+    style: &Style,
+    body: impl FnOnce(&sql::BindContext) -> Result<T>,
+) -> Result<T> {
+    let settings = |name: &str| connection.settings.get(name);
+    let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
+    let statistics = Known { catalog, live, cores, newer: connection.newer() };
+    body(&sql::BindContext {
+        catalog,
+        database: connection.database,
+        search_path: connection.settings.search_path(),
+        user: &connection.user,
+        settings: &settings,
+        style,
+        fixes_clock: false,
+        statistics: &statistics,
+    })
+}

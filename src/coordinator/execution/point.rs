@@ -1,0 +1,83 @@
+//! The short path: a row by its whole primary key. No operators, no exchange: one key, one core, one row.
+
+use super::Execution;
+use crate::{
+    base::{batch::Batch, ids::TabletId, row, time::Timestamp},
+    catalog::{Catalog, Table},
+    error::{Error, Result},
+    shard::{ReadView, Request, Response, Snapshot},
+    sql::{
+        self,
+        expr::{Context, Expr},
+        plan::{Gather, Node, PointRead, Targets},
+    },
+};
+use std::sync::Arc;
+
+/// Reads one row; the batch has one row or none.
+pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context: &Arc<Context>) -> Result<Batch> {
+    let find = || locate(&read.table, &read.key, &execution.connection.catalog(), context);
+    let Some((shard, user_key)) = execution.connection.preemptible().run_for(&read.key, find).await? else {
+        return Ok(read.no_rows());
+    };
+    let guard: Option<Snapshot>;
+    let view = match execution.connection.transaction {
+        // Outside a transaction the snapshot lasts as long as the read.
+        None => {
+            let snapshot = execution.connection.core.shard.begin_snapshot();
+            let latest = execution.connection.core.shard.nodes().is_some();
+            let at = if latest { Timestamp::MAX } else { snapshot.timestamp() };
+            guard = Some(snapshot);
+            ReadView { schema: execution.schema_version(), ..ReadView::at(at) }
+        }
+        Some(_) => {
+            guard = None;
+            execution.read_view()
+        }
+    };
+    let view = view.of_table(&read.table);
+    let cancel = execution.connection.cancel.clone();
+    let core = execution.connection.core.clone();
+    let remembered = execution.connection.transaction.is_some().then(|| user_key.clone());
+    let answer = cancel.race(core.shard.call(shard, Request::Get { view, key: user_key })).await?;
+    drop(guard);
+    let bytes = match answer {
+        Response::OwnValue(bytes) => bytes,
+        Response::Value(bytes) => {
+            if let (Some(transaction), Some(key)) = (&mut execution.connection.transaction, remembered) {
+                transaction.reads.key(shard, key);
+            }
+            bytes
+        }
+        _ => return Err(Error::internal("a read was answered with something else")),
+    };
+    let Some(bytes) = bytes else { return Ok(read.no_rows()) };
+    let mut batch = Batch { rows: 1, columns: read.empty_columns() };
+    row::decode_columns(&bytes, &read.positions, &read.stored, &mut batch.columns)?;
+    match &read.project {
+        None => Ok(batch),
+        Some(list) => {
+            execution.connection.preemptible().run_for(list, || sql::expr::project_at_once(list, &batch, context)).await
+        }
+    }
+}
+
+/// Where the row with this primary key is, and its user key; `None` if no row can have it.
+pub fn locate(
+    table: &Table,
+    key: &[Expr],
+    catalog: &Catalog,
+    context: &Context,
+) -> Result<Option<(TabletId, Vec<u8>)>> {
+    let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(None) };
+    let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
+    let key = sql::modify::row_key_of(table, keyspace.partitioner().buckets(), &key)?;
+    let tablet = keyspace.tablet_of_key(table, &key).ok_or_else(|| Error::internal("a key without a shard"))?;
+    Ok(Some((tablet, key)))
+}
+
+/// The only row that can be changed, and where it is, if its whole primary key is given.
+pub fn only_row(input: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<(TabletId, Vec<u8>)>> {
+    let (Node::Scan(scan), Targets::PartitionOf(values)) = (&*input.input, &input.targets) else { return Ok(None) };
+    locate(&scan.table, values, catalog, context)
+}

@@ -1,0 +1,37 @@
+//! Which catalog a plan was bound against.
+
+use crate::{catalog::Catalog, coordinator::state::transaction::Transaction};
+use std::sync::{Arc, Weak};
+
+/// The identity of a catalog. A plan is valid only for the catalog with its stamp: any change may matter to it, also one of a
+/// table that it does not use, which can hide another in the search path.
+#[derive(Clone, Debug)]
+pub enum CatalogStamp {
+    /// Committed versions only grow, so the number identifies the content.
+    Committed(u64),
+    /// A transaction's own copy has no version of its own, and the versions of its tables recur if it rolls back. The weak
+    /// reference keeps the address from being reused, and makes the next change of the copy move to another address.
+    Uncommitted(Weak<Catalog>),
+}
+
+impl CatalogStamp {
+    /// The stamp of `catalog`, which is what a session with this transaction sees.
+    pub fn of(catalog: &Arc<Catalog>, transaction: Option<&Transaction>) -> CatalogStamp {
+        match transaction.and_then(|open| open.definition.as_ref()) {
+            Some(definition) if !Arc::ptr_eq(catalog, &definition.base) => {
+                CatalogStamp::Uncommitted(Arc::downgrade(catalog))
+            }
+            _ => CatalogStamp::Committed(catalog.version()),
+        }
+    }
+}
+
+impl PartialEq for CatalogStamp {
+    fn eq(&self, other: &CatalogStamp) -> bool {
+        match (self, other) {
+            (CatalogStamp::Committed(version), CatalogStamp::Committed(other)) => version == other,
+            (CatalogStamp::Uncommitted(catalog), CatalogStamp::Uncommitted(other)) => catalog.ptr_eq(other),
+            _ => false,
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! Subqueries in expressions: those that name nothing of the query around them are run once, before their statement and in
+//! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
+//! name, or for each row if they are volatile.
+
+use super::{
+    Execution,
+    gather::{Place, Query},
+    sample::catalog_with_sizes,
+};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        row,
+        sqlstate::SqlState,
+        types::DataType,
+        value::Value,
+    },
+    coordinator::state::shared::Core,
+    error::{Error, Result},
+    shard::{ReadView, Stop},
+    sql::{
+        expr::Context,
+        plan::{Statement, Subplan, SubplanKind, SubplanRuns},
+    },
+};
+use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+
+/// The part of an executor's memory that remembered values of one subquery may take.
+const REMEMBERED_PART: usize = 8;
+
+/// The context of a statement's run, with the values of its subqueries.
+pub async fn statement_context(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    parameters: Vec<Value>,
+) -> Result<Arc<Context>> {
+    // Boxed: every statement would need room for it.
+    let sized = if statement.reads_sizes { Some(Box::pin(catalog_with_sizes(execution)).await?) } else { None };
+    let mut context = execution.context(parameters);
+    if let Some(catalog) = sized {
+        Arc::make_mut(&mut Arc::make_mut(&mut context).session).catalog = Arc::new(catalog);
+    }
+    if statement.subplans.iter().any(|subplan| subplan.runs == SubplanRuns::PerRow) {
+        Arc::make_mut(&mut context).correlated = Some(statement.subplans.clone());
+    }
+    for (number, subplan) in statement.subplans.iter().enumerate() {
+        let value = match subplan.runs {
+            SubplanRuns::Once => match run_once(execution, subplan, &context).await {
+                Err(error) if depends_on_data(&error) => {
+                    Arc::make_mut(&mut context).subplan_errors.push((number, error));
+                    Value::Null
+                }
+                value => value?,
+            },
+            SubplanRuns::PerRow | SubplanRuns::Slot | SubplanRuns::Never => Value::Null,
+        };
+        Arc::make_mut(&mut context).subplans.push(value);
+    }
+    Ok(context)
+}
+
+async fn run_once(execution: &mut Execution<'_>, subplan: &Subplan, context: &Arc<Context>) -> Result<Value> {
+    let mut query = execution.query(&subplan.plan, context.clone())?;
+    let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
+    cancel.race(value_of(&mut query, subplan.kind, &core, context)).await
+}
+
+/// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, or a
+/// name in a value that names nothing. Others, such as a cancel or a conflict, end the statement at once.
+fn depends_on_data(error: &Error) -> bool {
+    matches!(error.state().as_str().get(..2), Some("21" | "22")) || error.state() == SqlState::UNDEFINED_OBJECT
+}
+
+/// What the rows of a subquery add up to.
+async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context: &Context) -> Result<Value> {
+    let mut values = Vec::new();
+    let mut held = core.shard.scratch().budget().hold(0);
+    while let Some(batch) = query.next(core).await? {
+        match kind {
+            SubplanKind::Exists if batch.rows > 0 => return Ok(Value::Bool(true)),
+            SubplanKind::Exists => {}
+            _ => {
+                let Some(column) = batch.columns.first() else {
+                    return Err(Error::internal("a subquery without a column"));
+                };
+                held.grow(column.bytes())?;
+                values.extend(column.values());
+            }
+        }
+        if kind == SubplanKind::Scalar && values.len() > 1 {
+            let message = "more than one row returned by a subquery used as an expression";
+            return Err(Error::new(SqlState::CARDINALITY_VIOLATION, message));
+        }
+        if held.bytes() > context.memory_bytes_max {
+            return Err(Error::new(SqlState::OUT_OF_MEMORY, "the result of a subquery does not fit in memory")
+                .with_hint("Use a join instead of a subquery."));
+        }
+    }
+    Ok(match kind {
+        SubplanKind::Exists => Value::Bool(false),
+        SubplanKind::Scalar => values.pop().unwrap_or(Value::Null),
+        SubplanKind::Array => Value::array(values),
+        SubplanKind::Cancel | SubplanKind::Terminate => match values.pop() {
+            Some(Value::Int4(id)) => Value::Bool(stop(id, kind == SubplanKind::Terminate, core, context).await?),
+            _ => Value::Null,
+        },
+    })
+}
+
+/// Stops a session; false, with a warning, if there is none with this process id.
+async fn stop(process_id: i32, ends: bool, core: &Rc<Core>, context: &Context) -> Result<bool> {
+    let found = core.stop(process_id, Stop { secret: None, ends }).await?;
+    if !found {
+        let message = format!("PID {process_id} is not a PostgreSQL backend process");
+        let warning = Error::new(SqlState::WARNING, message);
+        context.warn(match core.shard.nodes() {
+            None => warning,
+            Some(_) => warning.with_hint("Each node knows its own sessions only: connect to the one that has it."),
+        });
+    }
+    Ok(found)
+}
+
+/// A subquery that is run for each row of the query around it.
+pub struct Correlated {
+    number: usize,
+    slots: Vec<usize>,
+    /// Those of the slots.
+    types: Vec<DataType>,
+    context: Arc<Context>,
+    view: ReadView,
+    data_type: DataType,
+    /// Values by encoded keys; rows with the same keys have the same value, unless the subquery is volatile.
+    known: BTreeMap<Vec<u8>, Value>,
+    known_bytes: usize,
+}
+
+impl Correlated {
+    /// A subquery of the statement whose context this is, read as the query around it reads.
+    pub fn new(
+        number: usize,
+        (slots, types): (Vec<usize>, Vec<DataType>),
+        context: Arc<Context>,
+        view: ReadView,
+    ) -> Result<Correlated> {
+        let data_type = match plan_of(&context, number)? {
+            Subplan { kind: SubplanKind::Exists | SubplanKind::Cancel | SubplanKind::Terminate, .. } => {
+                crate::sql::plan::expressions::BOOL
+            }
+            Subplan { kind, plan, .. } => {
+                let types = crate::sql::execute::output_types(plan);
+                let first = types.first().copied().ok_or_else(|| Error::internal("a subquery without a column"))?;
+                DataType { array: *kind == SubplanKind::Array || first.array, ..first }
+            }
+        };
+        Ok(Correlated { number, slots, types, context, view, data_type, known: BTreeMap::new(), known_bytes: 0 })
+    }
+
+    /// The values for rows of keys, as a batch of one column. It is boxed because a subquery may have subqueries.
+    pub fn values<'a>(
+        &'a mut self,
+        keys: Batch,
+        core: &'a Rc<Core>,
+        deadline: Option<Duration>,
+    ) -> Pin<Box<dyn Future<Output = Result<Batch>> + 'a>> {
+        Box::pin(async move {
+            let mut column = Column::new(self.data_type);
+            for row in 0..keys.rows {
+                let key: Vec<Value> = keys.columns.iter().map(|column| column.value(row)).collect();
+                let encoded = row::encode(0, &key, &self.types);
+                if let Some(value) = self.known.get(&encoded) {
+                    column.push(value.clone());
+                    continue;
+                }
+                let value = self.run(key, core, deadline).await?;
+                column.push(value.clone());
+                if !plan_of(&self.context, self.number)?.is_volatile {
+                    self.remember(encoded, value);
+                }
+            }
+            Ok(Batch { rows: keys.rows, columns: vec![column] })
+        })
+    }
+
+    async fn run(&self, key: Vec<Value>, core: &Rc<Core>, deadline: Option<Duration>) -> Result<Value> {
+        let mut context = Context::clone(&self.context);
+        for (&slot, value) in self.slots.iter().zip(key) {
+            let place = context.subplans.get_mut(slot);
+            *place.ok_or_else(|| Error::internal("a subquery has no place for a value around it"))? = value;
+        }
+        let context = Arc::new(context);
+        let Subplan { plan, kind, .. } = plan_of(&self.context, self.number)?;
+        let session = &self.context.session;
+        let place = Place { catalog: &session.catalog, database: session.database_id, scratch: core.shard.scratch() };
+        // The query around it keeps what both read.
+        let mut query = Query::new(plan, context.clone(), self.view, None, place, None)?;
+        query.deadline = deadline;
+        value_of(&mut query, *kind, core, &context).await
+    }
+
+    fn remember(&mut self, key: Vec<u8>, value: Value) {
+        let mut one = Column::new(self.data_type);
+        one.push(value.clone());
+        self.known_bytes += key.len() + one.bytes() + size_of::<(Vec<u8>, Value)>();
+        if self.known_bytes > self.context.memory_bytes_max / REMEMBERED_PART {
+            (self.known, self.known_bytes) = (BTreeMap::new(), 0);
+        }
+        self.known.insert(key, value);
+    }
+}
+
+fn plan_of(context: &Context, number: usize) -> Result<&Subplan> {
+    context
+        .correlated
+        .as_ref()
+        .and_then(|plans| plans.get(number))
+        .ok_or_else(|| Error::internal("a subquery without a plan"))
+}

@@ -1,0 +1,227 @@
+//! Cursors of SQL: DECLARE, FETCH, MOVE, CLOSE. A cursor is a portal that is begun by a statement. It goes forward only,
+//! unless it is declared with SCROLL: then the rows that it has passed are kept (`scroll.rs`).
+//!
+//! A cursor sees what its transaction saw and had written when it was declared, and ends with the transaction.
+
+use super::{
+    Session,
+    admit::memory_of,
+    portals::{Portal, cannot_be_run},
+    prepared::Prepared,
+    protocol::Started,
+    run::{Run, split},
+    scroll::Scroll,
+};
+use crate::{
+    base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
+    coordinator::execution::{
+        catch_up::current_plan, gather::next_of_query, kept::Kept, point::point_read, subplans::statement_context,
+    },
+    error::{Error, Result},
+    sql::{
+        plan::{Body, Field},
+        utility::Travel,
+    },
+};
+use std::rc::Rc;
+
+/// A FETCH that is under way.
+pub struct Fetching {
+    cursor: String,
+    /// Rows it may still give.
+    left: usize,
+    given: u64,
+}
+
+impl Fetching {
+    /// The command tag.
+    pub fn tag(&self) -> String {
+        format!("FETCH {}", self.given)
+    }
+}
+
+pub(super) async fn declare_cursor(session: &mut Session, name: &str, scroll: bool, text: &str) -> Result<()> {
+    session.connection.in_block("DECLARE CURSOR")?;
+    if session.portals.get(name).is_some() {
+        return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
+    }
+    if session.portals.len() >= limits::SESSION_PORTALS_MAX {
+        return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
+            .with_hint("CLOSE those that are not needed any more."));
+    }
+    let memory = memory_of(session, name, text)?;
+    let prepared = Rc::new(Prepared::new(session, session.parse_one(text).await?, &[]).await?.keeping(memory));
+    if !prepared.parameters().is_empty() {
+        let error = Error::unsupported("a cursor with parameters");
+        return Err(error.with_hint("Write the values into the query, or use a portal of the extended protocol."));
+    }
+    if !prepared.is_query() {
+        return Err(Error::unsupported("a cursor over a statement that is not a query"));
+    }
+    let mut portal = Portal::new(prepared, Vec::new(), None);
+    portal.scroll = scroll.then(|| Scroll::new(session.connection.core.shard.scratch().budget()));
+    session.portals.insert(name, portal);
+    begin_portal(session, name).await
+}
+
+/// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as
+/// they are. The portal is closed if that fails.
+pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()> {
+    let Some(portal) = session.portals.get_mut(name).filter(|portal| portal.prepared.is_query()) else {
+        return Ok(());
+    };
+    let Some(values) = portal.values.take() else { return Ok(()) };
+    let prepared = portal.prepared.clone();
+    prepared.note_run();
+    session.state.last_in_batch = false;
+    let run = begin_query(session, &prepared, values).await.inspect_err(|_| _ = session.portals.remove(name))?;
+    if let Some(portal) = session.portals.get_mut(name) {
+        (portal.suspended, portal.context) = (Some(run), session.state.context.take());
+    }
+    Ok(())
+}
+
+async fn begin_query(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Run> {
+    // With a transaction, a read of one row takes its snapshot too.
+    session.connection.open_transaction();
+    let statement = current_plan(&mut session.execution(), prepared.plan(), &values).await?;
+    let context = statement_context(&mut session.execution(), &statement, values).await?;
+    match &statement.body {
+        Body::Query(node) => {
+            let mut query = session.execution().query(node, context)?;
+            query.deadline = None;
+            Ok(Run::Query(Box::new(query)))
+        }
+        Body::PointRead(read) => {
+            let batch = point_read(&mut session.execution(), read, &context).await?;
+            let tag = format!("SELECT {}", batch.rows);
+            Ok(Run::Rows { batches: Kept::of(batch), tag })
+        }
+        _ => Err(Error::internal("a query was planned as something else")),
+    }
+}
+
+/// The columns of a cursor that can be read from.
+fn cursor_fields(session: &Session, name: &str) -> Result<Rc<[Field]>> {
+    let portal = session.portals.get(name).ok_or_else(|| no_cursor(name))?;
+    if portal.failed {
+        return Err(cannot_be_run(name));
+    }
+    if !portal.prepared.is_query() {
+        let error = Error::unsupported("FETCH or MOVE in a portal that is not a query");
+        return Err(error.with_hint("Run the portal with the Execute message."));
+    }
+    Ok(portal.prepared.shared_fields())
+}
+
+pub(super) async fn start_fetch(
+    session: &mut Session,
+    name: &str,
+    travel: Travel,
+    fetch: &Prepared,
+) -> Result<Started> {
+    let fields = cursor_fields(session, name)?;
+    fetch.check_fields(&fields)?;
+    session.run = match scrolled(session, name, travel).await? {
+        Some(batch) => {
+            let tag = format!("FETCH {}", batch.rows);
+            Run::Rows { batches: Kept::for_client(batch, session.connection.core.shard.scratch().budget())?, tag }
+        }
+        None => Run::Fetch(Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 }),
+    };
+    Ok(Started::Rows(fields))
+}
+
+/// MOVE: passes over rows; gives how many.
+pub(super) async fn move_cursor(session: &mut Session, name: &str, travel: Travel) -> Result<u64> {
+    cursor_fields(session, name)?;
+    if let Some(batch) = scrolled(session, name, travel).await? {
+        return Ok(batch.rows as u64);
+    }
+    let mut fetching = Fetching { cursor: name.to_string(), left: forward_only(travel)?, given: 0 };
+    while next_of_cursor(session, &mut fetching, usize::MAX).await?.is_some() {}
+    Ok(fetching.given)
+}
+
+/// The rows that a SCROLL cursor gives on its way; `None` for any other cursor.
+async fn scrolled(session: &mut Session, name: &str, travel: Travel) -> Result<Option<Batch>> {
+    let portal = session.portals.get_mut(name).ok_or_else(|| no_cursor(name))?;
+    let Some(mut scroll) = portal.scroll.take() else { return Ok(None) };
+    let types: Vec<DataType> = portal.prepared.shared_fields().iter().map(|field| field.data_type).collect();
+    let mut fetching = Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 };
+    let mut read = Ok(());
+    while read.is_ok() && scroll.rows_missing(travel) > 0 {
+        read = match next_of_cursor(session, &mut fetching, scroll.rows_missing(travel)).await {
+            Ok(Some(batch)) => scroll.keep(batch),
+            Ok(None) => {
+                scroll.end();
+                Ok(())
+            }
+            Err(error) => Err(error),
+        };
+    }
+    let given = read.map(|()| scroll.go(travel, &types));
+    if let Some(portal) = session.portals.get_mut(name) {
+        portal.scroll = Some(scroll);
+    }
+    given.map(Some)
+}
+
+pub(super) fn close_cursor(session: &mut Session, name: &str) -> Result<()> {
+    if session.portals.remove(name) { Ok(()) } else { Err(no_cursor(name)) }
+}
+
+/// The next rows, at most `rows_max` of them; the rest stays with the cursor.
+pub(super) async fn next_of_cursor(
+    session: &mut Session,
+    fetching: &mut Fetching,
+    rows_max: usize,
+) -> Result<Option<Batch>> {
+    let rows_max = rows_max.min(fetching.left);
+    if rows_max == 0 {
+        return Ok(None);
+    }
+    let portal = session.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
+    session.state.context = portal.context.clone();
+    let (batch, run) = match portal.suspended.take() {
+        Some(Run::Query(mut query)) => {
+            let next = next_of_query(&session.connection, &mut query).await;
+            let next = next
+                .and_then(|batch| query.check_room(session.connection.core.shard.scratch().budget()).map(|()| batch));
+            if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
+                portal.failed = next.is_err();
+            }
+            let Some(batch) = next? else { return Ok(None) };
+            let (first, rest) = split(batch, rows_max);
+            query.put_back(rest);
+            (first, Run::Query(query))
+        }
+        Some(Run::Rows { mut batches, tag }) => {
+            let Some(batch) = batches.pop() else { return Ok(None) };
+            let (first, rest) = split(batch, rows_max);
+            rest.into_iter().for_each(|rest| batches.put_back(rest));
+            (first, Run::Rows { batches, tag })
+        }
+        _ => return Ok(None),
+    };
+    if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
+        portal.suspended = Some(run);
+    }
+    fetching.left -= batch.rows;
+    fetching.given += batch.rows as u64;
+    Ok(Some(batch))
+}
+
+/// How many rows a cursor without SCROLL goes.
+fn forward_only(travel: Travel) -> Result<usize> {
+    match travel {
+        Travel::Forward(None) => Ok(usize::MAX),
+        Travel::Forward(Some(count)) => Ok(count as usize),
+        _ => Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
+            .with_hint("Declare it with SCROLL option to enable backward scan.")),
+    }
+}
+
+fn no_cursor(name: &str) -> Error {
+    Error::new(SqlState::INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
+}

@@ -1,0 +1,466 @@
+//! A session: one client's connection to a database, with its settings, prepared statements, portals and transaction.
+//!
+//! The listeners drive it: `start_*` begins a statement, `fetch` brings its rows, `end_batch` ends the implicit transaction.
+//! A session belongs to its core and is used by one task at a time.
+
+pub mod admit;
+mod aside;
+mod cursor;
+mod portals;
+pub mod prepared;
+pub mod protocol;
+mod retry;
+mod run;
+mod scroll;
+mod utility;
+
+use crate::{
+    base::{
+        batch::Column,
+        limits,
+        sqlstate::SqlState,
+        text::Style,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    coordinator::{
+        execution::{Execution, StatementState, kept::Kept},
+        state::{
+            cancel::Timer,
+            connection::{Connection, Notice},
+        },
+    },
+    error::{Error, Result},
+    sql::{
+        execute::memory::Held,
+        expr::{Context, convert::to_text},
+        parse::{Parsed, Script},
+        plan::Field,
+    },
+};
+use admit::{memory_of, memory_of_values};
+use aside::{Aside, take_unnamed_back};
+use cursor::begin_portal;
+use portals::{Portal, Portals, cannot_be_run};
+use prepared::Prepared;
+use protocol::{IdleLimit, Started, Watcher};
+use run::Run;
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+
+/// One client's session.
+pub struct Session {
+    connection: Connection,
+    /// Of the running statement.
+    state: StatementState,
+    /// What was last reported of the settings.
+    reported: Vec<(String, String)>,
+    /// The version of the settings at that time.
+    reported_version: u64,
+    prepared: BTreeMap<String, Rc<Prepared>>,
+    /// The unnamed one, if it is long and was run.
+    aside: Option<Aside>,
+    portals: Portals,
+    /// The portal that was bound last, if it has not been begun. Nearly always it is run next, as a transaction of its own or
+    /// with nothing in between; it is begun ahead only when something else comes first.
+    deferred_portal: Option<String>,
+    /// What its statements and portals take outside the core's budget; see `admit.rs`.
+    uncounted_bytes: Rc<Cell<usize>>,
+    /// The timer was started for parsing, and goes on for the statement that follows.
+    timed_since_parse: bool,
+    /// The statement that `fetch` continues.
+    run: Run,
+    /// The named portal that `run` belongs to, so that a suspended one is put back.
+    running_portal: Option<String>,
+    /// When the running statement began, on the core's clock.
+    began: Duration,
+    /// Rows that `fetch` gave since the last start.
+    rows_in_run: usize,
+    /// Ends statements that take longer than `statement_timeout`.
+    timer: Timer,
+    /// The statement is one of several in a simple query, which are a transaction block even without BEGIN.
+    in_script: bool,
+}
+
+impl Session {
+    pub(super) fn new(connection: Connection) -> Session {
+        Session {
+            state: StatementState::default(),
+            reported: connection.settings.reported(),
+            reported_version: connection.settings.version(),
+            prepared: BTreeMap::new(),
+            aside: None,
+            portals: Portals::default(),
+            deferred_portal: None,
+            uncounted_bytes: Rc::default(),
+            timed_since_parse: false,
+            run: Run::None,
+            running_portal: None,
+            began: Duration::ZERO,
+            rows_in_run: 0,
+            timer: Timer::default(),
+            in_script: false,
+            connection,
+        }
+    }
+
+    /// The running statement.
+    fn execution(&mut self) -> Execution<'_> {
+        Execution { connection: &mut self.connection, state: &mut self.state }
+    }
+
+    /// The memory that a text needs until it has run, once it is there.
+    pub async fn admit(&self, text: &str) -> Result<Held> {
+        admit::admit(&self.connection, text).await
+    }
+
+    /// How values are read and written, by the session's settings, and what `now` means in them.
+    pub fn style(&self) -> Style {
+        self.connection.style()
+    }
+
+    /// The text of a column of numbers that stand for objects, such as regclass.
+    pub fn names_of(&mut self, column: &Column, data_type: DataType) -> Column {
+        let context = Context::of(self.connection.facts());
+        let mut names = Column::with_capacity(DataType::of(TypeKind::Text), column.len());
+        for row in 0..column.len() {
+            names.push(match column.value(row) {
+                Value::Null => Value::Null,
+                value => Value::text(to_text(&value, data_type, &context)),
+            });
+        }
+        names
+    }
+
+    /// Names this session in a cancel request.
+    pub fn process_id(&self) -> i32 {
+        self.connection.process_id
+    }
+
+    /// Proves a cancel request.
+    pub fn secret(&self) -> i32 {
+        self.connection.secret
+    }
+
+    /// The settings that are reported when a session begins.
+    pub fn parameter_statuses(&self) -> Vec<(String, String)> {
+        self.reported.clone()
+    }
+
+    /// Reported settings that changed since the last call.
+    pub fn take_parameter_changes(&mut self) -> Vec<(String, String)> {
+        if self.reported_version == self.connection.settings.version() {
+            return Vec::new();
+        }
+        self.reported_version = self.connection.settings.version();
+        let now = self.connection.settings.reported();
+        let changed = now.iter().zip(&self.reported).filter(|(new, old)| new != old).map(|(new, _)| new.clone());
+        let changed: Vec<_> = changed.collect();
+        if !changed.is_empty() {
+            self.reported = now;
+        }
+        changed
+    }
+
+    /// What there is to tell beside the results.
+    pub fn take_notices(&mut self) -> Vec<Notice> {
+        std::mem::take(&mut self.connection.notices)
+    }
+
+    /// `I` outside a transaction, `T` in one, `E` in a failed one.
+    pub fn transaction_status(&self) -> u8 {
+        match &self.connection.transaction {
+            Some(transaction) if transaction.explicit && transaction.failed => b'E',
+            Some(transaction) if transaction.explicit => b'T',
+            _ => b'I',
+        }
+    }
+
+    /// To be used while a statement runs.
+    pub fn watcher(&self) -> Watcher {
+        Watcher { cancel: self.connection.cancel.clone(), env: self.connection.core.shard.env().clone() }
+    }
+
+    /// How long the client may keep silent now: `idle_in_transaction_session_timeout` while a transaction is open, also
+    /// an implicit one of which the batch has not ended, or `idle_session_timeout`.
+    pub fn idle_limit(&self) -> Option<IdleLimit> {
+        let limits = self.connection.settings.limits();
+        let (time, state, message) = match self.connection.transaction {
+            Some(_) => (
+                limits.idle_in_transaction?,
+                SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "terminating connection due to idle-in-transaction timeout",
+            ),
+            None => (
+                limits.idle_session?,
+                SqlState::IDLE_SESSION_TIMEOUT,
+                "terminating connection due to idle-session timeout",
+            ),
+        };
+        Some(IdleLimit { time, error: Error::new(state, message) })
+    }
+
+    /// The text of a simple query as statements.
+    pub async fn parse_script(&mut self, text: &str) -> Result<Script> {
+        self.begin_running()?;
+        self.timed_since_parse = true;
+        self.connection.preemptible().run(|| Script::new(text)).await
+    }
+
+    /// The next statement of a simple query. Other tasks get their turn first, since a statement may never have to wait.
+    pub async fn next_statement(&mut self, script: &mut Script) -> Result<Option<Parsed>> {
+        if !script.must_parse() {
+            return script.next();
+        }
+        self.connection.core.shard.env().yield_if_needed().await;
+        self.begin_running()?;
+        self.timed_since_parse = true;
+        self.connection.preemptible().run(|| script.next()).await
+    }
+
+    /// Begins a statement of a simple query with this many statements.
+    pub async fn start_simple(&mut self, parsed: &Parsed, statements_in_script: usize) -> Result<Started> {
+        self.check_serving()?;
+        self.check_not_failed(parsed)?;
+        parsed.notices().for_each(|notice| self.connection.notice(notice));
+        if !std::mem::take(&mut self.timed_since_parse) {
+            self.begin_running()?;
+        }
+        // As in PostgreSQL, a simple query takes the place of the unnamed portal.
+        self.portals.remove("");
+        self.begin_deferred_portal("").await?;
+        self.state.last_in_batch = statements_in_script == 1;
+        self.in_script = !self.state.last_in_batch;
+        let prepared = Rc::new(Prepared::for_one_run(self, parsed.clone()).await?);
+        if !prepared.parameters().is_empty() {
+            return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
+                .with_hint("Use the extended query protocol to pass parameters."));
+        }
+        self.running_portal = None;
+        self.rows_in_run = 0;
+        self.start(prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))
+    }
+
+    /// A statement without rows and data has ended when it was started.
+    fn count_if_ended(&self, started: &Started) {
+        if matches!(started, Started::Command(_)) {
+            self.count_end();
+        }
+    }
+
+    /// Tells whether the message after the next `start_portal` ends the batch (Sync), so that it may commit at once.
+    pub fn expect_sync(&mut self, yes: bool) {
+        self.state.last_in_batch = yes;
+    }
+
+    /// Prepares a statement; the empty name is replaced, others must be free (42P05).
+    pub async fn prepare(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
+        self.check_serving()?;
+        self.begin_running()?;
+        self.add_statement(name, text, parameter_oids).await
+    }
+
+    async fn add_statement(&mut self, name: &str, text: &str, parameter_oids: &[u32]) -> Result<()> {
+        if !name.is_empty() && self.prepared.contains_key(name) {
+            let message = format!("prepared statement \"{name}\" already exists");
+            return Err(Error::new(SqlState::DUPLICATE_PREPARED_STATEMENT, message));
+        }
+        // The unnamed one is always taken: drivers need it to send DEALLOCATE.
+        if !name.is_empty() && self.prepared.len() >= limits::SESSION_STATEMENTS_MAX {
+            let error = Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many prepared statements");
+            return Err(error.with_hint("Close those that are not needed any more (DEALLOCATE)."));
+        }
+        let parsed = self.parse_one(text).await?;
+        self.check_not_failed(&parsed)?;
+        parsed.notices().for_each(|notice| self.connection.notice(notice));
+        let prepared = Prepared::with_clock(self, parsed, parameter_oids, !name.is_empty()).await?;
+        let prepared = prepared.keeping(memory_of(self, name, text)?);
+        if name.is_empty() {
+            self.aside = None;
+        }
+        self.prepared.insert(name.to_string(), Rc::new(prepared));
+        Ok(())
+    }
+
+    /// Parses text that may hold one statement or none.
+    async fn parse_one(&self, text: &str) -> Result<Parsed> {
+        let mut script = self.connection.preemptible().run(|| Script::new(text)).await?;
+        if script.statements() > 1 {
+            let message = "cannot insert multiple commands into a prepared statement";
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        Ok(script.next()?.unwrap_or_else(Parsed::empty))
+    }
+
+    /// A prepared statement (26000 if there is none).
+    pub async fn statement(&mut self, name: &str) -> Result<Rc<Prepared>> {
+        // Boxed, here and below: every statement would have to have room for planning.
+        if name.is_empty() && self.aside.is_some() {
+            self.begin_running()?;
+            Box::pin(take_unnamed_back(self)).await?;
+        }
+        let found = self.find_statement(name)?;
+        if !found.has_other_target(self) {
+            return Ok(found);
+        }
+        self.begin_running()?;
+        let oids: Vec<u32> = found.parameters().iter().map(DataType::oid).collect();
+        let renewed = Box::pin(Prepared::new(self, found.parsed().clone(), &oids)).await?;
+        let renewed = Rc::new(renewed.keeping(memory_of(self, name, &found.parsed().text)?));
+        self.prepared.insert(name.to_string(), renewed.clone());
+        Ok(renewed)
+    }
+
+    fn find_statement(&self, name: &str) -> Result<Rc<Prepared>> {
+        match self.prepared.get(name) {
+            Some(prepared) => Ok(prepared.clone()),
+            None => {
+                let message = match name {
+                    "" => "unnamed prepared statement does not exist".to_string(),
+                    name => format!("prepared statement \"{name}\" does not exist"),
+                };
+                Err(Error::new(SqlState::INVALID_SQL_STATEMENT_NAME, message))
+            }
+        }
+    }
+
+    /// Runs work on behalf of the next statement, such as reading its parameters, under the statement's timeout.
+    pub(crate) async fn run_long<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.begin_running()?;
+        self.connection.preemptible().run(work).await
+    }
+
+    /// Makes a portal of a statement and values for its parameters. A query sees what was written before this call.
+    pub async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
+        let prepared = self.statement(statement).await?;
+        self.check_not_failed(prepared.parsed())?;
+        if values.len() != prepared.parameters().len() {
+            let message = format!(
+                "bind message supplies {} parameters, but prepared statement \"{statement}\" requires {}",
+                values.len(),
+                prepared.parameters().len()
+            );
+            return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
+        }
+        if !portal.is_empty() && self.portals.get(portal).is_some() {
+            let message = format!("cursor \"{portal}\" already exists");
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, message));
+        }
+        if !portal.is_empty() && self.portals.len() >= limits::SESSION_PORTALS_MAX {
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many portals")
+                .with_hint("Close those that are not needed any more, or end the transaction."));
+        }
+        // The unnamed one is the only one of its kind, and makes room for the next.
+        let memory = if portal.is_empty() { None } else { Some(memory_of_values(self, portal, &values)?) };
+        let begins_now = !portal.is_empty() && self.connection.transaction.is_some();
+        if begins_now || self.deferred_portal.is_some() {
+            self.begin_running()?;
+            self.begin_deferred_portal(portal).await?;
+        }
+        self.portals.insert(portal, Portal::new(prepared, values, memory));
+        if begins_now {
+            return Box::pin(begin_portal(self, portal)).await;
+        }
+        self.deferred_portal = Some(portal.to_string());
+        Ok(())
+    }
+
+    /// Before something happens in the portal `next`: another one that was only bound must not see it.
+    async fn begin_deferred_portal(&mut self, next: &str) -> Result<()> {
+        let has_failed = self.connection.transaction.as_ref().is_some_and(|open| open.failed);
+        match self.deferred_portal.take() {
+            Some(deferred) if deferred != next && !has_failed => Box::pin(begin_portal(self, &deferred)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// The columns of the rows that a portal returns, if it returns rows (34000 if there is no such portal).
+    pub fn portal_fields(&mut self, portal: &str) -> Result<Option<Rc<[Field]>>> {
+        let prepared = &self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared;
+        Ok(prepared.returns_rows().then(|| prepared.shared_fields()))
+    }
+
+    /// Begins a portal, or continues one that was suspended.
+    pub async fn start_portal(&mut self, portal: &str) -> Result<Started> {
+        self.check_serving()?;
+        self.rows_in_run = 0;
+        let prepared = self.portals.get(portal).ok_or_else(|| no_portal(portal))?.prepared.clone();
+        self.check_not_failed(prepared.parsed())?;
+        self.begin_running()?;
+        self.in_script = false;
+        let last_in_batch = self.state.last_in_batch;
+        self.begin_deferred_portal(portal).await?;
+        self.state.last_in_batch = last_in_batch;
+        let found = self.portals.get_mut(portal).ok_or_else(|| no_portal(portal))?;
+        if found.failed {
+            return Err(cannot_be_run(portal));
+        }
+        if let Some(run) = found.suspended.take() {
+            self.run = run;
+            self.state.context = found.context.clone();
+            self.running_portal = Some(portal.to_string());
+            return Ok(Started::Rows(prepared.shared_fields()));
+        }
+        let Some(values) = found.values.take() else {
+            // It was run to its end before.
+            if !prepared.returns_rows() {
+                return if prepared.parsed().is_empty() { Ok(Started::Empty) } else { Err(cannot_be_run(portal)) };
+            }
+            self.run = Run::Rows { batches: Kept::default(), tag: prepared.exhausted_tag().into() };
+            return Ok(Started::Rows(prepared.shared_fields()));
+        };
+        self.running_portal = Some(portal.to_string());
+        prepared.note_run();
+        let started = self.start(prepared, values).await?;
+        if matches!(started, Started::Command(_) | Started::Empty) {
+            self.running_portal = None;
+        }
+        self.count_if_ended(&started);
+        Ok(started)
+    }
+
+    /// Forgets a prepared statement; it is no error if there is none.
+    pub fn close_statement(&mut self, name: &str) {
+        self.prepared.remove(name);
+        if name.is_empty() {
+            self.aside = None;
+        }
+        // Its portal, if that has run to its end, would keep its memory until the next Bind.
+        let unnamed = self.portals.get("").filter(|_| name.is_empty());
+        if unnamed.is_some_and(|portal| portal.values.is_none() && portal.suspended.is_none()) {
+            self.portals.remove("");
+        }
+    }
+
+    /// Forgets all prepared statements.
+    fn forget_statements(&mut self) {
+        self.prepared.clear();
+        self.aside = None;
+    }
+
+    /// Forgets a portal; it is no error if there is none.
+    pub fn close_portal(&mut self, name: &str) {
+        self.portals.remove(name);
+    }
+
+    fn check_serving(&self) -> Result<()> {
+        match self.connection.core.stopping.get() {
+            false => Ok(()),
+            true => Err(Error::new(SqlState::ADMIN_SHUTDOWN, "terminating connection due to administrator command")),
+        }
+    }
+
+    /// In a failed transaction only its end is taken (25P02).
+    fn check_not_failed(&self, parsed: &Parsed) -> Result<()> {
+        match &self.connection.transaction {
+            Some(transaction) if transaction.failed && !parsed.ends_transaction() => Err(Error::new(
+                SqlState::IN_FAILED_SQL_TRANSACTION,
+                "current transaction is aborted, commands ignored until end of transaction block",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn no_portal(name: &str) -> Error {
+    Error::new(SqlState::INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
+}

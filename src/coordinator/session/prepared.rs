@@ -1,0 +1,169 @@
+//! A prepared statement: its plan, the columns that the client was told, and the memory that it takes.
+
+use super::{Session, admit::Retained};
+use crate::{
+    base::{sqlstate::SqlState, types::DataType},
+    coordinator::execution::plan::{CachedPlan, check_types},
+    error::{Error, Result},
+    sql::{
+        parse::Parsed,
+        plan::{Body, ChangeFound, Field, Statement},
+        utility::Utility,
+    },
+};
+use std::{cell::Cell, rc::Rc};
+
+/// A statement ready to run any number of times.
+pub struct Prepared {
+    plan: CachedPlan,
+    /// Result columns as told to the client.
+    fields: Rc<[Field]>,
+    /// Also true of a query without columns.
+    returns_rows: bool,
+    /// EXECUTE or FETCH: its columns are those of whatever has the name at the time.
+    forwards: bool,
+    /// What its tree and plan take, if it is kept.
+    memory: Option<Retained>,
+    was_run: Cell<bool>,
+}
+
+impl Prepared {
+    /// Binds and plans a statement in a session. Parameter types of oid 0 are left to inference.
+    pub(super) async fn new(session: &Session, parsed: Parsed, parameter_oids: &[u32]) -> Result<Prepared> {
+        Prepared::with_clock(session, parsed, parameter_oids, false).await
+    }
+
+    /// The same with a choice of [`fixes_clock`](crate::sql::BindContext::fixes_clock).
+    pub(super) async fn with_clock(
+        session: &Session,
+        parsed: Parsed,
+        parameter_oids: &[u32],
+        fixes_clock: bool,
+    ) -> Result<Prepared> {
+        let plan = CachedPlan::new(&session.connection, parsed, parameter_oids, fixes_clock).await?;
+        let mut prepared = Prepared::of(session, plan)?;
+        if !prepared.forwards {
+            prepared.plan.fix_fields(prepared.fields.clone());
+        }
+        Ok(prepared)
+    }
+
+    /// A statement of a simple query. The client learns its columns only when it has started, so a new plan may change them.
+    pub(super) async fn for_one_run(session: &Session, parsed: Parsed) -> Result<Prepared> {
+        Prepared::of(session, CachedPlan::new(&session.connection, parsed, &[], false).await?)
+    }
+
+    fn of(session: &Session, plan: CachedPlan) -> Result<Prepared> {
+        let statement = plan.last();
+        let (fields, returns_rows) = match target_of(session, &statement) {
+            Some(target) => (target.shared_fields(), target.returns_rows),
+            None => {
+                let is_query = matches!(statement.body, Body::Query(_) | Body::PointRead(_));
+                (statement.fields.as_slice().into(), is_query || !statement.fields.is_empty())
+            }
+        };
+        // The protocol counts them in 16 bits. The binder's own limit is lower.
+        if u16::try_from(fields.len()).is_err() {
+            return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "the result has too many columns"));
+        }
+        let forwards =
+            matches!(statement.body, Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. }));
+        drop(statement);
+        Ok(Prepared { plan, fields, returns_rows, forwards, memory: None, was_run: Cell::new(false) })
+    }
+
+    pub(super) fn plan(&self) -> &CachedPlan {
+        &self.plan
+    }
+
+    /// The columns of the rows that `statement`, a plan of this statement, returns.
+    pub(super) fn fields_of(&self, statement: &Statement) -> Rc<[Field]> {
+        if self.plan.has_fixed_fields() || self.check_fields(&statement.fields).is_ok() {
+            return self.shared_fields();
+        }
+        statement.fields.as_slice().into()
+    }
+
+    /// The same, with the memory that it takes.
+    pub(super) fn keeping(self, memory: Retained) -> Prepared {
+        Prepared { memory: Some(memory), ..self }
+    }
+
+    /// It is run.
+    pub(super) fn note_run(&self) {
+        self.was_run.set(true);
+    }
+
+    /// Whether it keeps memory that counts, and has served its purpose at least once.
+    pub(super) fn is_long_and_was_run(&self) -> bool {
+        self.was_run.get() && self.memory.as_ref().is_some_and(Retained::is_large)
+    }
+
+    /// Fails if it returns other columns than the client was told.
+    pub(super) fn check_fields(&self, told: &[Field]) -> Result<()> {
+        check_types(&self.fields, told)
+    }
+
+    /// The statement as parsed.
+    pub fn parsed(&self) -> &Parsed {
+        self.plan.parsed()
+    }
+
+    /// Types of its parameters.
+    pub fn parameters(&self) -> &[DataType] {
+        self.plan.parameters()
+    }
+
+    /// Columns it returns; empty for none.
+    pub fn fields(&self) -> &[Field] {
+        &self.fields
+    }
+
+    /// Whether it answers with rows, which may have no columns.
+    pub fn returns_rows(&self) -> bool {
+        self.returns_rows
+    }
+
+    /// Whether its columns are out of date: it is an EXECUTE or FETCH, and the name now means something else.
+    pub(super) fn has_other_target(&self, session: &Session) -> bool {
+        self.forwards && {
+            let target = target_of(session, &self.plan.last());
+            let (fields, returns_rows) = target.map_or((&[][..], false), |found| (found.fields(), found.returns_rows));
+            returns_rows != self.returns_rows || self.check_fields(fields).is_err()
+        }
+    }
+
+    /// The command tag of a portal that is run again after its last row.
+    pub(super) fn exhausted_tag(&self) -> &'static str {
+        match &self.plan.last().body {
+            Body::Insert(_) => "INSERT 0 0",
+            Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE 0",
+            Body::Delete(_) | Body::ChangeFound(_) => "DELETE 0",
+            Body::Explain(_) => "EXPLAIN",
+            Body::Utility(Utility::Show(_)) => "SHOW",
+            Body::Utility(Utility::Fetch { .. }) => "FETCH 0",
+            _ => "SELECT 0",
+        }
+    }
+
+    /// Whether it is a SELECT, VALUES or TABLE.
+    pub(super) fn is_query(&self) -> bool {
+        matches!(self.plan.last().body, Body::Query(_) | Body::PointRead(_))
+    }
+
+    /// Its columns, to keep.
+    pub(super) fn shared_fields(&self) -> Rc<[Field]> {
+        self.fields.clone()
+    }
+}
+
+/// The statement whose rows an EXECUTE or a FETCH returns.
+fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prepared> {
+    match &statement.body {
+        Body::Utility(Utility::Execute { name, .. }) => session.prepared.get(name).map(Rc::as_ref),
+        Body::Utility(Utility::Fetch { name, moves: false, .. }) => {
+            session.portals.get(name).map(|portal| portal.prepared.as_ref())
+        }
+        _ => None,
+    }
+}

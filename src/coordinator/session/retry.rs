@@ -1,0 +1,97 @@
+//! When a statement that failed is run again. The client has seen nothing of it at that point.
+//!
+//! - A read is planned again if a tablet rejects its plan as outdated. In autocommit it also starts over when a tablet changes
+//!   its leader. Neither happens on a single node.
+//! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`refresh.rs`). In
+//!   autocommit it also starts over as a new transaction, for example after a deadlock or while a tablet is being split.
+
+use super::Session;
+use crate::{
+    coordinator::{
+        execution::{Execution, READ_TRIES_MAX},
+        state::refresh::{Mark, read_mark, refresh_snapshot},
+    },
+    error::{Effect, Error, Result},
+};
+use std::time::Duration;
+
+/// How often a statement is tried when others keep changing the same rows.
+const CONFLICT_TRIES_MAX: u32 = 100;
+/// For how long a statement is tried again because a partition's leader was lost, and how soon.
+const LEADERLESS_MAX: Duration = Duration::from_secs(10);
+const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
+
+/// The retry state of one statement.
+pub(super) struct Retry {
+    is_read: bool,
+    is_autocommit: bool,
+    tries_left: u32,
+    /// Where the transaction stood before the statement.
+    mark: Mark,
+}
+
+impl Retry {
+    pub fn of_read(execution: &Execution<'_>) -> Retry {
+        let tries = if execution.connection.core.shard.nodes().is_some() { READ_TRIES_MAX } else { 1 };
+        Retry { is_read: true, is_autocommit: execution.is_autocommit(), tries_left: tries - 1, mark: Mark::default() }
+    }
+
+    pub fn of_change(execution: &Execution<'_>) -> Retry {
+        let (is_autocommit, mark) = (execution.is_autocommit(), read_mark(execution.connection));
+        Retry { is_read: false, is_autocommit, tries_left: CONFLICT_TRIES_MAX - 1, mark }
+    }
+
+    pub fn is_read(&self) -> bool {
+        self.is_read
+    }
+
+    /// Whether another attempt may follow the next one.
+    pub fn is_possible(&self) -> bool {
+        self.tries_left > 0
+    }
+
+    /// Whether that attempt would be a new transaction.
+    pub fn restarts(&self) -> bool {
+        self.is_autocommit && self.is_possible()
+    }
+
+    /// Readies the session for another attempt, or returns the error.
+    pub async fn recover(&mut self, session: &mut Session, error: Error) -> Result<()> {
+        if !self.is_possible() || !self.may_help(session, &error) {
+            return Err(error);
+        }
+        self.tries_left -= 1;
+        let connection = &mut session.connection;
+        connection.cancel.check()?;
+        if error.is_stale_catalog() {
+            connection.refresh_catalog().await?;
+        }
+        let keeps_transaction = match self.is_read {
+            true => !self.is_autocommit,
+            false => error.is_stale_snapshot() && refresh_snapshot(connection, self.mark).await?,
+        };
+        if keeps_transaction {
+            return Ok(());
+        }
+        if !self.is_autocommit {
+            return Err(error);
+        }
+        let portal = session.running_portal.take();
+        session.fail(&error).await;
+        // A read waits for the new leader by itself.
+        if !self.is_read && error.has_lost_leader() {
+            session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
+        }
+        (session.state.last_in_batch, session.running_portal) = (true, portal);
+        Ok(())
+    }
+
+    fn may_help(&self, session: &Session, error: &Error) -> bool {
+        let running_for = session.connection.core.shard.env().now().saturating_sub(session.began);
+        let awaits_leader = error.has_lost_leader() && running_for < LEADERLESS_MAX;
+        match self.is_read {
+            true => error.is_stale_catalog() || self.is_autocommit && (error.is_retryable() || awaits_leader),
+            false => error.is_retryable() || awaits_leader && error.effect() == Effect::NotDone,
+        }
+    }
+}

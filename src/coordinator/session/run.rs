@@ -1,0 +1,380 @@
+//! Running a statement: from a plan and values to rows or a tag.
+//!
+//! A statement runs in the session's transaction, or in one of its own that ends with it. `start` does all the work of
+//! statements without rows; of those with rows it sets up a [`Run`] that `fetch` drives.
+
+use super::{
+    Session,
+    aside::put_unnamed_aside,
+    cursor::{Fetching, next_of_cursor},
+    prepared::Prepared,
+    protocol::{Fetch, Started},
+    retry::Retry,
+    utility::{run_utility, text_rows},
+};
+use crate::{
+    base::{batch::Batch, sqlstate::SqlState, value::Value},
+    coordinator::{
+        ddl::run_define,
+        dml::{
+            copy::{CopyIn, CopyOut, CopyStream, abort_copy, feed_copy, finish_copy, next_of_copy, start_copy},
+            run_change,
+        },
+        execution::{
+            catch_up::{current_plan, visible_plan},
+            explain::run_explain,
+            gather::{Query, next_of_query},
+            kept::Kept,
+            point::point_read,
+            statement_name,
+            subplans::statement_context,
+        },
+        state::{refresh::give_back_locks, transaction::commit::undo_failed_statement},
+    },
+    error::{Error, Result},
+    sql::{
+        self,
+        plan::{Body, Explain, Statement},
+    },
+};
+use std::rc::Rc;
+
+/// What `fetch` continues.
+pub enum Run {
+    None,
+    /// Rows that a plan makes while they are fetched.
+    Query(Box<Query>),
+    /// Rows that are there already, and the tag that follows them.
+    Rows {
+        batches: Kept,
+        tag: String,
+    },
+    /// Rows of a cursor.
+    Fetch(Fetching),
+    CopyIn(Box<CopyIn>),
+    CopyOut(Box<CopyOut>),
+}
+
+impl Session {
+    /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
+    pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
+        self.run = Run::None;
+        let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
+        let mut retry = match &statement.body {
+            // Boxed: every statement would have to have room for what these need, also on the stack.
+            Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
+            Body::Explain(explain) => return Box::pin(self.start_explain(explain, values, &prepared)).await,
+            Body::PointRead(_) | Body::Query(_) => Retry::of_read(&self.execution()),
+            Body::Define(_) | Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) => {
+                Retry::of_change(&self.execution())
+            }
+        };
+        loop {
+            let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(&mut values) };
+            let attempt = match retry.is_read() {
+                true => self.attempt_read(&prepared, &statement, values_now, retry.restarts()).await,
+                false => self.attempt_change(&prepared, values_now).await,
+            };
+            let Err(error) = attempt else { return attempt };
+            let is_stale = error.is_stale_catalog();
+            Box::pin(retry.recover(self, error)).await?;
+            if is_stale {
+                statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
+            }
+        }
+    }
+
+    /// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
+    async fn attempt_change(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
+        let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
+        let (tag, batches) = if let Body::Define(_) = &statement.body {
+            (Box::pin(run_define(&mut self.execution(), prepared.plan())).await?, None)
+        } else {
+            self.connection.check_writable(statement_name(&statement.body))?;
+            let context = statement_context(&mut self.execution(), statement, values).await?;
+            let (rows, batches) = run_change(&mut self.execution(), &statement.body, &context).await?;
+            let tag = match &statement.body {
+                Body::Insert(_) => format!("INSERT 0 {rows}"),
+                body => format!("{} {rows}", statement_name(body)),
+            };
+            (tag, (!statement.fields.is_empty()).then_some(batches))
+        };
+        self.finish_command().await?;
+        give_back_locks(&mut self.connection).await;
+        let Some(batches) = batches else { return Ok(Started::Command(tag)) };
+        self.run = Run::Rows { batches, tag };
+        Ok(Started::Rows(prepared.fields_of(statement)))
+    }
+
+    async fn start_explain(&mut self, explain: &Explain, values: Vec<Value>, prepared: &Prepared) -> Result<Started> {
+        let lines = run_explain(&mut self.execution(), explain, values, run_change).await?;
+        text_rows(self, lines.into_iter().map(|line| vec![line]).collect(), 1, "EXPLAIN");
+        Ok(Started::Rows(prepared.shared_fields()))
+    }
+
+    pub(super) async fn begin_copy(&mut self, copy: &sql::utility::Copy, values: Vec<Value>) -> Result<Started> {
+        let format = copy.options.format;
+        let (started, run) = match start_copy(&mut self.execution(), copy, values).await? {
+            CopyStream::In(copy) => (Started::CopyIn { format, columns: copy.columns() }, Run::CopyIn(copy)),
+            CopyStream::Out(copy) => (Started::CopyOut { format, columns: copy.columns() }, Run::CopyOut(copy)),
+        };
+        self.run = run;
+        Ok(started)
+    }
+
+    /// SELECT. With `reads_ahead` it waits for the first rows, so that an error up to there can still be retried.
+    async fn attempt_read(
+        &mut self,
+        prepared: &Prepared,
+        statement: &Statement,
+        values: Vec<Value>,
+        reads_ahead: bool,
+    ) -> Result<Started> {
+        let context = statement_context(&mut self.execution(), statement, values).await?;
+        self.run = match &statement.body {
+            Body::PointRead(read) => {
+                let batch = point_read(&mut self.execution(), read, &context).await?;
+                let tag = if batch.rows == 0 { "SELECT 0" } else { "SELECT 1" };
+                Run::Rows {
+                    batches: Kept::for_client(batch, self.connection.core.shard.scratch().budget())?,
+                    tag: tag.into(),
+                }
+            }
+            Body::Query(node) => Run::Query(
+                self.connection.preemptible().run(|| self.execution().query(node, context).map(Box::new)).await?,
+            ),
+            _ => return Err(Error::internal("not a read")),
+        };
+        if reads_ahead {
+            self.fetch_ahead().await?;
+        }
+        Ok(Started::Rows(prepared.fields_of(statement)))
+    }
+
+    /// Waits for a query's first rows, or its end, and keeps them for `fetch`.
+    async fn fetch_ahead(&mut self) -> Result<()> {
+        self.run = match std::mem::replace(&mut self.run, Run::None) {
+            Run::Query(mut query) => match next_of_query(&self.connection, &mut query).await? {
+                None => Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() },
+                first => {
+                    query.put_back(first);
+                    Run::Query(query)
+                }
+            },
+            there => there,
+        };
+        Ok(())
+    }
+
+    /// The next rows or bytes of the statement just started. With a row limit (`max_rows`, 0 for none, the same in every
+    /// call of a run) the answer is `Suspended` once that many rows were given, whether or not there are more.
+    pub async fn fetch(&mut self, max_rows: usize) -> Result<Fetch> {
+        if let (Run::Query(query), 1..) = (&mut self.run, max_rows) {
+            query.deadline = None;
+        }
+        let left = match max_rows {
+            0 => usize::MAX,
+            limit if self.rows_in_run >= limit => return Box::pin(self.suspend()).await,
+            limit => limit - self.rows_in_run,
+        };
+        let fetched = self.fetch_next(left).await?;
+        if let Fetch::Batch(batch) = &fetched {
+            self.rows_in_run += batch.rows;
+        }
+        Ok(fetched)
+    }
+
+    async fn fetch_next(&mut self, left: usize) -> Result<Fetch> {
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::None => Err(Error::new(SqlState::INVALID_CURSOR_STATE, "no statement is running")),
+            Run::Rows { mut batches, tag } => match batches.pop() {
+                None => self.complete(tag).await,
+                Some(batch) => {
+                    let (first, rest) = split(batch, left);
+                    if let Some(rest) = rest {
+                        batches.put_back(rest);
+                    }
+                    self.run = Run::Rows { batches, tag };
+                    Ok(Fetch::Batch(first))
+                }
+            },
+            Run::Query(mut query) => match next_of_query(&self.connection, &mut query).await? {
+                None => {
+                    let tag = format!("SELECT {}", self.rows_in_run);
+                    drop(query);
+                    self.complete(tag).await
+                }
+                Some(batch) => {
+                    query.check_room(self.connection.core.shard.scratch().budget())?;
+                    let (first, rest) = split(batch, left);
+                    query.put_back(rest);
+                    self.run = Run::Query(query);
+                    Ok(Fetch::Batch(first))
+                }
+            },
+            Run::Fetch(mut fetching) => match next_of_cursor(self, &mut fetching, left).await? {
+                None => self.complete(fetching.tag()).await,
+                Some(batch) => {
+                    self.run = Run::Fetch(fetching);
+                    Ok(Fetch::Batch(batch))
+                }
+            },
+            Run::CopyOut(mut copy) => match next_of_copy(&mut self.execution(), &mut copy).await? {
+                None => {
+                    let tag = copy.tag();
+                    self.complete(tag).await
+                }
+                Some(bytes) => {
+                    self.run = Run::CopyOut(copy);
+                    Ok(Fetch::CopyData(bytes))
+                }
+            },
+            copy @ Run::CopyIn(_) => {
+                self.run = copy;
+                Err(Error::new(SqlState::PROTOCOL_VIOLATION, "COPY FROM STDIN awaits data"))
+            }
+        }
+    }
+
+    /// Puts the running portal aside after its row limit was met.
+    async fn suspend(&mut self) -> Result<Fetch> {
+        // The rest may never be asked for, and what the rows so far have done must count.
+        let context = self.state.context.clone();
+        self.execution().apply_effects().await?;
+        let run = std::mem::replace(&mut self.run, Run::None);
+        if let Some(name) = self.running_portal.take()
+            && let Some(portal) = self.portals.get_mut(&name)
+        {
+            (portal.suspended, portal.context) = (Some(run), context);
+        }
+        Ok(Fetch::Suspended)
+    }
+
+    async fn complete(&mut self, tag: String) -> Result<Fetch> {
+        self.running_portal = None;
+        self.finish_command().await?;
+        self.count_end();
+        Ok(Fetch::Complete(tag))
+    }
+
+    /// Counts a statement that has come to its end.
+    pub(super) fn count_end(&self) {
+        let took = self.connection.core.shard.env().now().saturating_sub(self.began);
+        self.connection.core.metrics.statement.observe_duration(took);
+    }
+
+    /// A statement is done: if it is the last of an implicit transaction, the transaction commits before the client is
+    /// told of success.
+    pub(super) async fn finish_command(&mut self) -> Result<()> {
+        self.execution().apply_effects().await?;
+        if std::mem::take(&mut self.state.last_in_batch) {
+            return self.end_batch().await;
+        }
+        Ok(())
+    }
+
+    /// A statement begins to run, or goes on after it was suspended: `statement_timeout` counts from here.
+    pub(super) fn begin_running(&mut self) -> Result<()> {
+        self.began = self.connection.core.shard.env().now();
+        self.timed_since_parse = false;
+        self.connection.cancel.begin();
+        self.connection.cancel.check()?;
+        if let Some(time) = self.connection.settings.limits().statement {
+            self.timer.start(self.connection.core.shard.env(), &self.connection.cancel, time);
+        }
+        Ok(())
+    }
+
+    /// Takes a chunk of the stream, cut anywhere.
+    pub async fn copy_data(&mut self, bytes: &[u8]) -> Result<()> {
+        let copy = self.take_copy_in()?;
+        self.run = Run::CopyIn(feed_copy(&mut self.execution(), copy, bytes).await?);
+        Ok(())
+    }
+
+    /// The stream has ended; gives the command tag.
+    pub async fn copy_done(&mut self) -> Result<String> {
+        let copy = self.take_copy_in()?;
+        let rows = finish_copy(&mut self.execution(), copy).await?;
+        self.finish_command().await?;
+        self.count_end();
+        Ok(format!("COPY {rows}"))
+    }
+
+    /// The client gave up; gives the error to answer with.
+    pub async fn copy_fail(&mut self, message: &str) -> Error {
+        let error = Error::new(SqlState::QUERY_CANCELED, format!("COPY from stdin failed: {message}"));
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::CopyIn(copy) => abort_copy(&mut self.execution(), &copy, error).await,
+            _ => error,
+        }
+    }
+
+    fn take_copy_in(&mut self) -> Result<Box<CopyIn>> {
+        self.connection.cancel.check()?;
+        match std::mem::replace(&mut self.run, Run::None) {
+            Run::CopyIn(copy) => Ok(copy),
+            other => {
+                self.run = other;
+                Err(Error::new(SqlState::PROTOCOL_VIOLATION, "no COPY FROM STDIN is under way"))
+            }
+        }
+    }
+
+    /// The end of a simple query or Sync: an implicit transaction commits.
+    pub async fn end_batch(&mut self) -> Result<()> {
+        self.state.last_in_batch = false;
+        match &self.connection.transaction {
+            Some(transaction) if !transaction.explicit => self.commit().await?,
+            Some(_) => return Ok(()),
+            None => self.portals.clear(),
+        }
+        put_unnamed_aside(self);
+        Ok(())
+    }
+
+    /// The listener met an error: an implicit transaction rolls back, an explicit one waits for its end.
+    pub async fn fail(&mut self, _error: &Error) {
+        self.state.last_in_batch = false;
+        self.run = Run::None;
+        self.state.context = None;
+        let portal = self.running_portal.take();
+        match &mut self.connection.transaction {
+            Some(transaction) if transaction.explicit => {
+                transaction.failed = true;
+                if let Some(portal) = portal.and_then(|name| self.portals.get_mut(&name)) {
+                    portal.failed = true;
+                }
+                self.connection.settings.roll_back_to(transaction.savepoints.len());
+                undo_failed_statement(&self.connection.core, transaction).await;
+            }
+            Some(_) => self.roll_back().await,
+            None => {}
+        }
+    }
+
+    /// Commits the open transaction, which closes its portals.
+    pub(super) fn commit(&mut self) -> impl Future<Output = Result<()>> {
+        if self.connection.transaction.is_some() {
+            self.portals.clear();
+        }
+        self.connection.commit()
+    }
+
+    /// Rolls the open transaction back, which closes its portals.
+    pub(super) fn roll_back(&mut self) -> impl Future<Output = ()> {
+        if self.connection.transaction.is_some() {
+            self.portals.clear();
+        }
+        self.connection.roll_back()
+    }
+}
+
+/// The first `max_rows` rows and the rest.
+pub(super) fn split(batch: Batch, max_rows: usize) -> (Batch, Option<Batch>) {
+    if batch.rows <= max_rows {
+        return (batch, None);
+    }
+    let rest = batch.slice(max_rows, batch.rows - max_rows);
+    (batch.slice(0, max_rows), Some(rest))
+}

@@ -1,0 +1,370 @@
+//! Transaction control, settings, SHOW, PREPARE and the other statements that are neither queries nor DDL.
+
+use super::{
+    Session,
+    cursor::{close_cursor, declare_cursor, move_cursor, start_fetch},
+    prepared::Prepared,
+    protocol::Started,
+    run::Run,
+};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        limits,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    cluster,
+    coordinator::{
+        execution::kept::Kept,
+        jobs::analyze::analyze,
+        state::{
+            settings::Modes,
+            transaction::{Savepoint, undo::undo_definition_to_savepoint},
+        },
+    },
+    error::{Error, Result},
+    sql::{
+        self,
+        expr::cast::{CastContext, cast_context},
+        parse::{Tree, UtilityTree},
+        utility::{Isolation, TransactionModes, Utility},
+    },
+};
+use std::rc::Rc;
+
+pub(super) async fn run_utility(
+    session: &mut Session,
+    utility: &Utility,
+    values: Vec<Value>,
+    prepared: &Prepared,
+) -> Result<Started> {
+    let done = |tag: &str| Ok(Started::Command(tag.to_string()));
+    match utility {
+        Utility::Empty => return Ok(Started::Empty),
+        Utility::Begin { modes, .. } => begin_block(session, *modes)?,
+        Utility::Commit { chain } => return commit_block(session, *chain).await,
+        Utility::Rollback { chain } => return roll_back_block(session, *chain).await,
+        Utility::Savepoint(name) => set_savepoint(session, name)?,
+        Utility::ReleaseSavepoint(name) => release_savepoint(session, name)?,
+        Utility::RollbackTo(name) => roll_back_to(session, name).await?,
+        Utility::SetTransaction(modes) => {
+            warn_outside_block(session, "SET TRANSACTION");
+            set_modes(session, "transaction", *modes)?;
+        }
+        Utility::SetSessionCharacteristics(modes) => set_modes(session, "default_transaction", *modes)?,
+        Utility::Set { name, value, local } => {
+            if *local {
+                warn_outside_block(session, "SET LOCAL");
+            }
+            set_setting(session, name, value.as_deref(), *local)?;
+        }
+        Utility::Reset(None) => reset_all(session),
+        Utility::Reset(Some(name)) => set_setting(session, name, None, false)?,
+        Utility::Show(name) => return show(session, name.as_deref(), prepared),
+        Utility::Copy(copy) => return session.begin_copy(copy, values).await,
+        Utility::Prepare { name, types, statement } => {
+            let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
+            session.add_statement(name, statement, &oids).await?;
+        }
+        Utility::Execute { name, arguments } => {
+            return execute_prepared(session, name, arguments, values, prepared).await;
+        }
+        Utility::Declare { name, scroll, statement } => declare_cursor(session, name, *scroll, statement).await?,
+        Utility::Fetch { name, travel, moves: false } => return start_fetch(session, name, *travel, prepared).await,
+        Utility::Fetch { name, travel, moves: true } => {
+            let moved = move_cursor(session, name, *travel).await?;
+            session.finish_command().await?;
+            return done(&format!("MOVE {moved}"));
+        }
+        Utility::Close(None) => session.portals.clear(),
+        Utility::Close(Some(name)) => close_cursor(session, name)?,
+        Utility::Deallocate(None) => session.forget_statements(),
+        Utility::Deallocate(Some(name)) => {
+            session.find_statement(name)?;
+            session.close_statement(name);
+        }
+        Utility::Discard => discard(session)?,
+        Utility::Vacuum { .. } if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) => {
+            let message = "VACUUM cannot run inside a transaction block";
+            return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+        }
+        Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
+        // Old versions are collected by compaction.
+        Utility::Vacuum { analyze: false, .. } | Utility::Accepted(_) => {}
+        Utility::Vacuum { tables, analyze: true, verbose } | Utility::Analyze { tables, verbose } => {
+            analyze(&mut session.execution(), tables, *verbose).await?;
+        }
+    }
+    session.finish_command().await?;
+    done(tag_of(utility))
+}
+
+fn begin_block(session: &mut Session, modes: TransactionModes) -> Result<()> {
+    session.state.last_in_batch = false;
+    if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) {
+        let state = SqlState::ACTIVE_SQL_TRANSACTION;
+        session.connection.warning(Error::new(state, "there is already a transaction in progress"));
+    }
+    set_modes(session, "transaction", modes)?;
+    session.connection.open_transaction().explicit = true;
+    Ok(())
+}
+
+async fn commit_block(session: &mut Session, chain: bool) -> Result<Started> {
+    session.state.last_in_batch = false;
+    let Some(transaction) = &session.connection.transaction else { return no_transaction(session, "COMMIT", chain) };
+    if !transaction.explicit {
+        let started = no_transaction(session, "COMMIT", chain)?;
+        session.commit().await?;
+        return Ok(started);
+    }
+    let (failed, modes) = (transaction.failed, session.connection.settings.modes());
+    if failed {
+        session.roll_back().await;
+    } else {
+        session.commit().await?;
+    }
+    begin_chained(session, chain, modes);
+    Ok(Started::Command(if failed { "ROLLBACK" } else { "COMMIT" }.into()))
+}
+
+async fn roll_back_block(session: &mut Session, chain: bool) -> Result<Started> {
+    session.state.last_in_batch = false;
+    let modes = match &session.connection.transaction {
+        Some(transaction) if transaction.explicit => session.connection.settings.modes(),
+        _ => {
+            let started = no_transaction(session, "ROLLBACK", chain)?;
+            session.roll_back().await;
+            return Ok(started);
+        }
+    };
+    session.roll_back().await;
+    begin_chained(session, chain, modes);
+    Ok(Started::Command("ROLLBACK".into()))
+}
+
+/// AND CHAIN: the next transaction begins at once.
+fn begin_chained(session: &mut Session, chain: bool, modes: Modes) {
+    if chain {
+        session.connection.open_transaction().explicit = true;
+        session.connection.settings.set_modes(modes);
+    }
+}
+
+fn no_transaction(session: &mut Session, tag: &str, chain: bool) -> Result<Started> {
+    let state = SqlState::NO_ACTIVE_SQL_TRANSACTION;
+    if chain {
+        let message = format!("{tag} AND CHAIN can only be used in transaction blocks");
+        return Err(Error::new(state, message));
+    }
+    session.connection.warning(Error::new(state, "there is no transaction in progress"));
+    Ok(Started::Command(tag.into()))
+}
+
+fn set_savepoint(session: &mut Session, name: &str) -> Result<()> {
+    session.connection.in_block("SAVEPOINT")?;
+    let portals = session.portals.mark();
+    let transaction = session.connection.open_transaction();
+    if transaction.savepoints.len() >= limits::SAVEPOINTS_MAX {
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
+            .with_hint("RELEASE those that are not needed any more."));
+    }
+    let savepoint = Savepoint {
+        name: name.to_string(),
+        statement: transaction.statement + 1,
+        portals,
+        definition: transaction.definition.clone(),
+    };
+    transaction.savepoints.push(savepoint);
+    session.connection.settings.savepoint();
+    Ok(())
+}
+
+fn release_savepoint(session: &mut Session, name: &str) -> Result<()> {
+    session.connection.in_block("RELEASE SAVEPOINT")?;
+    let transaction = session.connection.open_transaction();
+    let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
+    transaction.savepoints.truncate(position);
+    session.connection.settings.release(position);
+    Ok(())
+}
+
+async fn roll_back_to(session: &mut Session, name: &str) -> Result<()> {
+    session.connection.in_block("ROLLBACK TO SAVEPOINT")?;
+    let core = session.connection.core.clone();
+    let transaction = session.connection.open_transaction();
+    let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
+    transaction.savepoints.truncate(position + 1);
+    let savepoint = &transaction.savepoints[position];
+    let (statement, portals) = (savepoint.statement, savepoint.portals);
+    session.portals.remove_since(portals);
+    session.connection.settings.roll_back_to(position + 1);
+    let transaction = session.connection.open_transaction();
+    transaction.take_back(&core, statement..=transaction.statement, false).await?;
+    // What was read under the locks that are given back may change from here on.
+    transaction.reads.give_up();
+    undo_definition_to_savepoint(&core, transaction).await;
+    transaction.failed = false;
+    Ok(())
+}
+
+fn is_in_block(session: &Session) -> bool {
+    session.in_script || session.connection.transaction.as_ref().is_some_and(|open| open.explicit)
+}
+
+fn warn_outside_block(session: &mut Session, what: &str) {
+    if !is_in_block(session) {
+        let message = format!("{what} can only be used in transaction blocks");
+        session.connection.warning(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    }
+}
+
+/// Modes are settings whose names begin with `prefix`.
+fn set_modes(session: &mut Session, prefix: &str, modes: TransactionModes) -> Result<()> {
+    let TransactionModes { isolation, read_only, deferrable } = modes;
+    let on_or_off = |on: bool| if on { "on" } else { "off" };
+    let values = [
+        ("isolation", isolation.map(Isolation::name)),
+        ("read_only", read_only.map(on_or_off)),
+        ("deferrable", deferrable.map(on_or_off)),
+    ];
+    for (name, value) in values.into_iter().filter(|(_, value)| value.is_some()) {
+        set_setting(session, &format!("{prefix}_{name}"), value, false)?;
+    }
+    Ok(())
+}
+
+fn set_setting(session: &mut Session, name: &str, value: Option<&str>, local: bool) -> Result<()> {
+    // Also without BEGIN a change stands or falls with its transaction.
+    let transaction = session.connection.open_transaction();
+    let has_queried = transaction.snapshot.is_some() || transaction.statement > 0;
+    session.connection.settings.set(name, value, local, has_queried)?;
+    if matches!(name, "transaction_isolation" | "default_transaction_isolation")
+        && matches!(value.and_then(Isolation::named), Some(Isolation::ReadCommitted | Isolation::ReadUncommitted))
+    {
+        let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "the transaction runs as REPEATABLE READ");
+        let detail = "READ COMMITTED is not supported yet; snapshot isolation is the weakest level there is.";
+        session
+            .connection
+            .notice(notice.with_detail(detail).with_hint("Retry transactions that fail with SQLSTATE 40001."));
+    }
+    Ok(())
+}
+
+fn reset_all(session: &mut Session) {
+    session.connection.open_transaction();
+    session.connection.settings.reset_all();
+}
+
+fn discard(session: &mut Session) -> Result<()> {
+    if is_in_block(session) {
+        let message = "DISCARD ALL cannot run inside a transaction block";
+        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
+            .with_hint("End the transaction, and send it as a statement of its own."));
+    }
+    session.forget_statements();
+    session.portals.clear();
+    reset_all(session);
+    // It commits at once, as in PostgreSQL: a pooler sends the next client's statement right behind it.
+    session.state.last_in_batch = true;
+    Ok(())
+}
+
+fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Result<Started> {
+    let rows: Vec<Vec<String>> = match name {
+        None => session
+            .connection
+            .settings
+            .all()
+            .into_iter()
+            .map(|(name, value)| vec![name, value, String::new()])
+            .collect(),
+        Some("jobs") => {
+            let topology = session.connection.core.shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
+            cluster::jobs(&topology).into_iter().map(|job| vec![job.job, job.state]).collect()
+        }
+        Some(name) => vec![vec![session.connection.settings.show(name)?]],
+    };
+    text_rows(session, rows, prepared.fields().len(), "SHOW");
+    Ok(Started::Rows(prepared.shared_fields()))
+}
+
+/// Makes text rows the result.
+pub(super) fn text_rows(session: &mut Session, rows: Vec<Vec<String>>, columns: usize, tag: &str) {
+    let mut batch = Batch { rows: rows.len(), columns: Vec::new() };
+    for position in 0..columns {
+        let mut column = Column::new(DataType::of(TypeKind::Text));
+        for row in &rows {
+            column.push(Value::Text(row.get(position).map_or("", String::as_str).into()));
+        }
+        batch.columns.push(column);
+    }
+    let tag = tag.to_string();
+    session.run = Run::Rows { batches: Kept::of(batch), tag };
+}
+
+/// EXECUTE name (arguments).
+async fn execute_prepared(
+    session: &mut Session,
+    name: &str,
+    arguments: &[sql::expr::Expr],
+    parameters: Vec<Value>,
+    execute: &Prepared,
+) -> Result<Started> {
+    let prepared: Rc<Prepared> = session.find_statement(name)?;
+    // It could come back to itself, and nest without end.
+    if matches!(prepared.parsed().tree(), Tree::Utility(UtilityTree::Execute { .. })) {
+        return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
+    }
+    execute.check_fields(prepared.fields())?;
+    let expected = prepared.parameters().len();
+    if arguments.len() != expected {
+        let message = format!("wrong number of parameters for prepared statement \"{name}\"");
+        let detail = format!("Expected {expected} parameters but got {}.", arguments.len());
+        return Err(Error::new(SqlState::SYNTAX_ERROR, message).with_detail(detail));
+    }
+    let context = session.execution().context(parameters);
+    let value = |(argument, &to): (&sql::expr::Expr, &DataType)| {
+        let from = argument.data_type();
+        let is_assignable = matches!(cast_context(from, to), Some(CastContext::Implicit | CastContext::Assignment));
+        if !is_assignable {
+            let message = format!("parameter of type {from} cannot be coerced to the expected type {to}");
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the argument."));
+        }
+        sql::expr::convert::convert(&sql::expr::constant(argument, &context)?, from, to, false, &context)
+    };
+    let values = session
+        .connection
+        .preemptible()
+        .run(|| arguments.iter().zip(prepared.parameters()).map(value).collect())
+        .await?;
+    session.execution().apply_effects().await?;
+    Box::pin(session.start(prepared, values)).await
+}
+
+fn no_savepoint(name: &str) -> Error {
+    Error::new(SqlState::INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+}
+
+fn tag_of(utility: &Utility) -> &'static str {
+    match utility {
+        Utility::Savepoint(_) => "SAVEPOINT",
+        Utility::ReleaseSavepoint(_) => "RELEASE",
+        Utility::RollbackTo(_) => "ROLLBACK",
+        Utility::SetTransaction(_) | Utility::SetSessionCharacteristics(_) | Utility::Set { .. } => "SET",
+        Utility::Reset(_) => "RESET",
+        Utility::Prepare { .. } => "PREPARE",
+        Utility::Declare { .. } => "DECLARE CURSOR",
+        Utility::Close(None) => "CLOSE CURSOR ALL",
+        Utility::Close(Some(_)) => "CLOSE CURSOR",
+        Utility::Deallocate(None) => "DEALLOCATE ALL",
+        Utility::Deallocate(Some(_)) => "DEALLOCATE",
+        Utility::Discard => "DISCARD ALL",
+        Utility::Vacuum { .. } => "VACUUM",
+        Utility::Analyze { .. } => "ANALYZE",
+        Utility::Begin { tag, .. } | Utility::Accepted(tag) => tag,
+        _ => "",
+    }
+}

@@ -1,0 +1,357 @@
+//! The part of a session that statements work with: its identity, settings, open transaction and notices.
+
+use super::{
+    cancel::Cancel,
+    settings::Settings,
+    shared::Core,
+    transaction::{
+        Transaction,
+        catalog_commit::commit_definition,
+        commit::{abandon, commit_writes, roll_back},
+        table_lock::LockWait,
+    },
+    visibility::{Made, Newer},
+};
+use crate::{
+    base::{
+        ids::{DatabaseId, TableId},
+        sqlstate::SqlState,
+        text::Style,
+    },
+    catalog::Catalog,
+    error::{Error, Result},
+    shard::try_refresh_catalog,
+    sql::{
+        self,
+        expr::{Expr, SessionFacts},
+        plan::Statement,
+    },
+};
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+/// From the Unix epoch to 2000-01-01, in microseconds.
+const UNIX_TO_2000_MICROS: i64 = 946_684_800_000_000;
+
+/// What a client says when it connects.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Startup {
+    pub user: String,
+    /// Empty means: named like the user.
+    pub database: String,
+    /// Settings, in the order given.
+    pub parameters: Vec<(String, String)>,
+    /// The client's address, for logs.
+    pub remote: String,
+}
+
+/// Something to tell the user beside the result.
+#[derive(Clone, Debug)]
+pub struct Notice {
+    /// INFO, NOTICE or WARNING.
+    pub severity: &'static str,
+    pub error: Error,
+}
+
+/// A connection to one database. Dropping it rolls its transaction back in the background.
+pub struct Connection {
+    pub core: Rc<Core>,
+    pub process_id: i32,
+    pub secret: i32,
+    /// Of the last statement's randomness.
+    pub seed: u64,
+    pub user: String,
+    pub database: DatabaseId,
+    database_name: String,
+    pub settings: Settings,
+    pub transaction: Option<Transaction>,
+    /// The transaction's snapshot may lack commits that were acknowledged before it; see `catch_up.rs`.
+    pub lags: bool,
+    /// What expressions may know of the session, and the version of the settings that it was made from.
+    facts: Option<(u64, Arc<SessionFacts>)>,
+    pub notices: Vec<Notice>,
+    pub cancel: Rc<Cancel>,
+}
+
+impl Connection {
+    /// Fails with 3D000 for an unknown database and with 22023 for a bad setting.
+    pub fn open(core: Rc<Core>, startup: Startup) -> Result<Connection> {
+        let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
+        let catalog = core.shard.catalog();
+        let Some(database) = catalog.database(name) else {
+            let message = format!("database \"{name}\" does not exist");
+            let hint = "Name a database when you connect. The default one is \"distdb\".";
+            return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message).with_hint(hint));
+        };
+        let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
+        let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user, connections_max)?;
+        let cancel = Rc::new(Cancel::default());
+        let secret = core.shard.env().random_u64() as i32;
+        let process_id = core.register(secret, &cancel);
+        Ok(Connection {
+            process_id,
+            secret,
+            seed: core.shard.env().random_u64(),
+            user: startup.user,
+            database: database.id,
+            database_name: database.name.clone(),
+            settings,
+            transaction: None,
+            lags: false,
+            facts: None,
+            notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
+            cancel,
+            core,
+        })
+    }
+
+    /// The open transaction; an implicit one is begun if there is none.
+    pub fn open_transaction(&mut self) -> &mut Transaction {
+        let core = &self.core;
+        self.transaction.get_or_insert_with(|| {
+            Transaction::new(core.shard.begin_transaction(), false, core.shard.env().wall_micros())
+        })
+    }
+
+    /// Numbers the statement that is about to write.
+    pub fn begin_statement(&mut self) {
+        self.open_transaction().statement += 1;
+    }
+
+    /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
+    pub async fn commit(&mut self) -> Result<()> {
+        let Some(mut transaction) = self.transaction.take() else { return Ok(()) };
+        let committed = match transaction.definition.take() {
+            Some(definition) => commit_definition(&self.core, transaction, definition).await,
+            None => commit_writes(&self.core, transaction).await,
+        };
+        self.settings.end_transaction(committed.is_ok());
+        committed
+    }
+
+    /// Rolls the open transaction back.
+    pub async fn roll_back(&mut self) {
+        let Some(transaction) = self.transaction.take() else { return };
+        self.settings.end_transaction(false);
+        roll_back(&self.core, transaction).await;
+    }
+
+    /// Waits until no other transaction that has written to the table is open; writers then wait until this one ends.
+    pub async fn lock_table(&mut self, table: TableId) -> Result<()> {
+        let (core, cancel, timeout) = (self.core.clone(), self.cancel.clone(), self.settings.limits().lock);
+        self.open_transaction().lock_table(&core, LockWait { cancel: &cancel, timeout }, table).await
+    }
+
+    /// Makes the transaction one that changes the catalog.
+    pub async fn begin_definition(&mut self) -> Result<()> {
+        let (core, cancel, timeout) = (self.core.clone(), self.cancel.clone(), self.settings.limits().lock);
+        self.open_transaction().begin_definition(&core, LockWait { cancel: &cancel, timeout }).await
+    }
+
+    /// The transaction's own copy of the catalog.
+    pub fn catalog_mut(&mut self) -> Result<&mut Catalog> {
+        self.open_transaction().catalog_mut()
+    }
+
+    pub fn is_fenced(&self, table: TableId) -> bool {
+        self.transaction.as_ref().is_some_and(|transaction| transaction.has_fenced(table))
+    }
+
+    /// The catalog as this session sees it now.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        match self.transaction.as_ref().and_then(Transaction::catalog) {
+            Some(catalog) => catalog.clone(),
+            None => self.core.shard.catalog(),
+        }
+    }
+
+    /// The version of the committed catalog that the session sees, below any changes of its own.
+    pub fn committed_catalog_version(&self) -> u64 {
+        match self.transaction.as_ref().and_then(|open| open.definition.as_ref()) {
+            Some(definition) => definition.base.version(),
+            None => self.core.shard.transactions().with_catalog(Catalog::version),
+        }
+    }
+
+    /// What everybody has made by now. What this transaction makes has higher numbers until it commits.
+    pub fn made_by_now(&self) -> Made {
+        match self.transaction.as_ref().and_then(|open| open.definition.as_ref()) {
+            Some(definition) => Made::by(&definition.base),
+            None => self.core.shard.transactions().with_catalog(Made::by),
+        }
+    }
+
+    /// What is too new for the transaction's snapshot.
+    pub fn newer(&self) -> Newer {
+        let Some(open) = self.transaction.as_ref().filter(|open| open.snapshot.is_some()) else {
+            return Newer::default();
+        };
+        let (then, now) = (open.made, self.made_by_now());
+        Newer::between(then, now)
+    }
+
+    /// Whether the tables of a plan still have the versions that it was made for.
+    pub fn has_same_tables(&self, statement: &Statement) -> bool {
+        let catalog = self.catalog();
+        let is_same = |&(table, version): &(_, u32)| catalog.table(table).is_some_and(|table| table.version == version);
+        statement.dependencies.iter().all(is_same)
+    }
+
+    /// Fetches the catalog if it has changed, as far as the system tablet answers. Fails only if the statement is cancelled.
+    pub async fn refresh_catalog(&self) -> Result<()> {
+        let refreshing = async {
+            try_refresh_catalog(&self.core.shard).await;
+            Ok(())
+        };
+        // Boxed: every statement would have to have room for it.
+        Box::pin(self.cancel.race(refreshing)).await
+    }
+
+    /// A duplicate key by its constraint as this transaction knows it; the shards' catalogs do not know one that it has made.
+    pub fn named(&self, error: Error) -> Error {
+        match error.key().filter(|_| error.state() == SqlState::UNIQUE_VIOLATION) {
+            Some(key) => {
+                let named = sql::modify::duplicate_key(&self.catalog(), key);
+                let named = if error.is_stale_snapshot() { named.with_stale_snapshot() } else { named };
+                match error.row() {
+                    Some(row) => named.with_row(row),
+                    None => named,
+                }
+            }
+            None => error,
+        }
+    }
+
+    /// Refuses writes in a read-only transaction (25006).
+    pub fn check_writable(&self, name: &str) -> Result<()> {
+        match self.settings.is_read_only() {
+            false => Ok(()),
+            true => Err(Error::new(
+                SqlState::READ_ONLY_SQL_TRANSACTION,
+                format!("cannot execute {name} in a read-only transaction"),
+            )),
+        }
+    }
+
+    pub fn in_block(&self, what: &str) -> Result<()> {
+        match &self.transaction {
+            Some(transaction) if transaction.explicit => Ok(()),
+            _ => Err(Error::new(
+                SqlState::NO_ACTIVE_SQL_TRANSACTION,
+                format!("{what} can only be used in transaction blocks"),
+            )),
+        }
+    }
+
+    /// What PostgreSQL does not do in a transaction block.
+    pub fn not_in_a_block(&self, what: &str) -> Result<()> {
+        match &self.transaction {
+            Some(transaction) if transaction.explicit => Err(Error::new(
+                SqlState::ACTIVE_SQL_TRANSACTION,
+                format!("{what} cannot run inside a transaction block"),
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// How long other cores may still work for the running statement.
+    pub fn time_left(&self) -> Option<Duration> {
+        self.cancel.deadline().map(|deadline| deadline.saturating_sub(self.core.shard.env().now()))
+    }
+
+    /// Longest wait of the running statement for a row lock. `None` waits without limit.
+    pub fn lock_timeout(&self) -> Option<Duration> {
+        // Zero would mean that a lock is a conflict.
+        let left = self.time_left().map(|left| left.max(Duration::from_millis(1)));
+        self.settings.limits().lock.into_iter().chain(left).min()
+    }
+
+    /// The part of the context that changes only with settings; made anew when one did.
+    pub fn facts(&mut self) -> Arc<SessionFacts> {
+        let version = self.settings.version();
+        let is_current = |facts: &SessionFacts| match self.transaction.as_ref().and_then(|open| open.catalog()) {
+            Some(catalog) => Arc::ptr_eq(catalog, &facts.catalog),
+            // Without taking a share of it: all cores count its shares in one place.
+            None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
+        };
+        if let Some((made_for, facts)) = &self.facts
+            && *made_for == version
+            && is_current(facts)
+        {
+            return facts.clone();
+        }
+        let catalog = self.catalog();
+        let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
+        let facts = Arc::new(SessionFacts {
+            style: self.settings.style().clone(),
+            user: self.user.clone(),
+            database: self.database_name.clone(),
+            search_path: self.settings.search_path().iter().filter(exists).cloned().collect(),
+            settings: self.settings.all().into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
+            initial_settings: self.settings.initial().clone(),
+            process_id: self.process_id,
+            database_id: self.database,
+            catalog: catalog.clone(),
+        });
+        self.facts = Some((version, facts.clone()));
+        facts
+    }
+
+    /// How values are read and written, by the session's settings, and what `now` means in them.
+    pub fn style(&self) -> Style {
+        let started = self.transaction.as_ref().map(|transaction| transaction.started_micros);
+        let now = started.unwrap_or_else(|| self.core.shard.env().wall_micros());
+        Style { now_micros: now - UNIX_TO_2000_MICROS, ..self.settings.style().clone() }
+    }
+
+    pub fn info(&mut self, error: Error) {
+        self.notices.push(Notice { severity: "INFO", error });
+    }
+
+    pub fn notice(&mut self, error: Error) {
+        self.tell("NOTICE", error);
+    }
+
+    pub fn warning(&mut self, error: Error) {
+        self.tell("WARNING", error);
+    }
+
+    fn tell(&mut self, severity: &'static str, error: Error) {
+        if self.settings.wants(severity) {
+            self.notices.push(Notice { severity, error });
+        }
+    }
+
+    /// For synchronous work of the running statement whose length the client controls. It does not borrow the connection, so
+    /// the work may.
+    pub fn preemptible(&self) -> Preemptible {
+        Preemptible { cancel: self.cancel.clone(), core: self.core.clone() }
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        self.core.unregister(self.process_id);
+        if let Some(transaction) = self.transaction.take() {
+            abandon(&self.core, transaction);
+        }
+    }
+}
+
+/// Runs parsing, planning or expressions in a fiber, so that other tasks get their turns and a timeout or a cancel request
+/// stops the work. The work must not keep a `RefCell` of the core borrowed.
+pub struct Preemptible {
+    cancel: Rc<Cancel>,
+    core: Rc<Core>,
+}
+
+impl Preemptible {
+    pub async fn run<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        self.cancel.race(self.core.shard.env().run_preemptible(work)).await
+    }
+
+    /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
+    pub async fn run_for<T>(&self, expressions: &[Expr], work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
+        if expressions.iter().all(is_leaf) { work() } else { Box::pin(self.run(work)).await }
+    }
+}

@@ -1,0 +1,11 @@
+//! State that the statements of a connection share, and that the connections of a core share. The other folders of
+//! `coordinator` build on it; it imports none of them.
+
+pub mod cancel;
+pub mod connection;
+pub mod live;
+pub mod refresh;
+pub mod settings;
+pub mod shared;
+pub mod transaction;
+pub mod visibility;

@@ -1,0 +1,164 @@
+//! What the sessions and background jobs of one core share: its shard, its metrics and the registry of sessions.
+
+use super::{
+    cancel::{Cancel, Reason},
+    live::Live,
+};
+use crate::{
+    base::ids::{ShardId, TabletId, TransactionId},
+    catalog::Table,
+    error::{Error, Result},
+    observe::metrics::{Gauge, Histogram, ShardRegistry},
+    shard::{Request, Response, Shard, Stop, fragment::join_all},
+};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::{Rc, Weak},
+};
+
+/// Bits of a process id that count sessions; the bits above name the core.
+const SESSION_BITS: u32 = 20;
+const SESSION_MASK: u32 = (1 << SESSION_BITS) - 1;
+
+/// What a coordinator counts.
+pub struct Metrics {
+    /// Time from the start of a statement to its end, its rows' way to the client included.
+    pub(in crate::coordinator) statement: Histogram,
+    sessions: Gauge,
+}
+
+impl Metrics {
+    /// The metrics of a core.
+    pub fn new(registry: &ShardRegistry) -> Metrics {
+        let help = "Time from the start of a statement to its end";
+        Metrics {
+            statement: registry.duration_histogram("distdb_statement_seconds", help, &[]),
+            sessions: registry.gauge("distdb_sessions", "Open sessions", &[]),
+        }
+    }
+}
+
+/// What the sessions of a core share.
+pub struct Core {
+    pub shard: Shard,
+    pub metrics: Metrics,
+    /// Sessions that can be cancelled, by their number on this core.
+    sessions: RefCell<BTreeMap<u32, Canceller>>,
+    next_session: Cell<u32>,
+    /// Transactions whose commit every participant has on disk, by participant: soon forgotten.
+    pub over: RefCell<BTreeMap<TabletId, Vec<TransactionId>>>,
+    /// About how many rows tables have.
+    pub live: Rc<Live>,
+    /// A tablet that this core has closed a partition of, to hand it over.
+    pub closing: Cell<Option<TabletId>>,
+    /// Sessions that clients may have on this core, if it serves PostgreSQL's protocol.
+    pub sessions_max: Cell<Option<usize>>,
+    /// Set when the node stops taking statements.
+    pub stopping: Cell<bool>,
+}
+
+struct Canceller {
+    secret: i32,
+    cancel: Weak<Cancel>,
+}
+
+impl Core {
+    /// The shared state of a shard's core. It receives the cancel requests for the core's sessions.
+    pub fn new(shard: Shard, metrics: Metrics) -> Rc<Core> {
+        // Not the same on every node: who names a session on the wrong one is not to meet another.
+        let first_session = shard.env().wall_micros() as u32 & SESSION_MASK;
+        let core = Rc::new(Core {
+            shard,
+            metrics,
+            sessions: RefCell::default(),
+            next_session: Cell::new(first_session),
+            over: RefCell::default(),
+            live: Rc::default(),
+            closing: Cell::default(),
+            sessions_max: Cell::new(None),
+            stopping: Cell::new(false),
+        });
+        let canceller = Rc::downgrade(&core);
+        core.shard.on_cancel(Rc::new(move |number, how| {
+            canceller.upgrade().is_some_and(|core: Rc<Core>| core.stop_here(number, how))
+        }));
+        core
+    }
+
+    /// Number of open sessions.
+    pub fn sessions(&self) -> usize {
+        self.sessions.borrow().len()
+    }
+
+    /// The node has waited long enough: running statements end with 57P01, new ones are refused.
+    pub fn shut_down(&self) {
+        self.stopping.set(true);
+        for session in self.sessions.borrow().values() {
+            if let Some(cancel) = session.cancel.upgrade() {
+                cancel.request(Reason::Shutdown);
+            }
+        }
+    }
+
+    /// Stops the session with a process id of this node; false if there is none.
+    pub async fn stop(&self, process_id: i32, how: Stop) -> Result<bool> {
+        let Ok(process) = u32::try_from(process_id) else { return Ok(false) };
+        let (core, number) = ((process >> SESSION_BITS) as u16, process & SESSION_MASK);
+        if core >= self.shard.count() {
+            return Ok(false);
+        }
+        if ShardId(core) == self.shard.id() {
+            return Ok(self.stop_here(number, how));
+        }
+        match self.shard.call(TabletId::home(ShardId(core)), Request::Cancel { session: number, how }).await? {
+            Response::Found(found) => Ok(found),
+            _ => Err(Error::internal("a cancel request was answered with something else")),
+        }
+    }
+
+    fn stop_here(&self, number: u32, how: Stop) -> bool {
+        let sessions = self.sessions.borrow();
+        let named = sessions.get(&number).filter(|session| how.secret.is_none_or(|secret| secret == session.secret));
+        let Some(cancel) = named.and_then(|session| session.cancel.upgrade()) else { return false };
+        cancel.request(if how.ends { Reason::Terminated } else { Reason::User });
+        true
+    }
+
+    /// A number for a row of a table without a primary key; unique on this node.
+    pub fn row_id(&self, table: &Table) -> i64 {
+        match table.primary_key {
+            Some(_) => 0,
+            None => self.shard.sequencer().next().0 as i64,
+        }
+    }
+
+    /// Enters a session and gives it its process id.
+    pub fn register(&self, secret: i32, cancel: &Rc<Cancel>) -> i32 {
+        let mut sessions = self.sessions.borrow_mut();
+        let mut number = self.next_session.get();
+        while sessions.contains_key(&number) || number == 0 {
+            number = (number + 1) & SESSION_MASK;
+        }
+        self.next_session.set((number + 1) & SESSION_MASK);
+        sessions.insert(number, Canceller { secret, cancel: Rc::downgrade(cancel) });
+        self.metrics.sessions.set(sessions.len() as i64);
+        ((u32::from(self.shard.id().0) << SESSION_BITS) | number) as i32
+    }
+
+    pub fn unregister(&self, process_id: i32) {
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.remove(&(process_id as u32 & SESSION_MASK));
+        self.metrics.sessions.set(sessions.len() as i64);
+    }
+}
+
+/// Awaits all calls at the same time; the first error, after all have answered.
+pub async fn all<F: Future<Output = Result<Response>>>(calls: Vec<F>) -> Result<Vec<Response>> {
+    all_answers(calls).await.into_iter().collect()
+}
+
+/// Awaits all calls at the same time; gives what each came to.
+pub async fn all_answers<F: Future<Output = Result<Response>>>(calls: Vec<F>) -> Vec<Result<Response>> {
+    join_all(calls.into_iter().map(Box::pin).collect()).await
+}
