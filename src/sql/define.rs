@@ -6,7 +6,7 @@ use crate::{
         sqlstate::SqlState,
         types::DataType,
     },
-    catalog::IndexColumn,
+    catalog::{Engine, IndexColumn, Placement},
 };
 
 /// A change of the catalog.
@@ -65,6 +65,8 @@ pub struct CreateIndex {
     pub name: Option<String>,
     pub columns: Vec<IndexColumn>,
     pub unique: bool,
+    /// USING HASH, which makes the index global.
+    pub hash: bool,
     pub if_not_exists: bool,
     /// Writers go on meanwhile anyway; only a transaction block does not take it.
     pub concurrently: bool,
@@ -81,6 +83,10 @@ pub struct CreateTable {
     pub primary_key: Option<(Option<String>, Vec<usize>)>,
     /// UNIQUE constraints, as the primary key.
     pub unique: Vec<(Option<String>, Vec<usize>)>,
+    pub placement: Placement,
+    /// How many leading columns of the primary key PARTITION BY names.
+    pub partition_columns: Option<u16>,
+    pub engine: Engine,
 }
 
 /// A column in CREATE TABLE and ADD COLUMN.

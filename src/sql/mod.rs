@@ -4,6 +4,7 @@
 //! [`expr::Context`]; rows come in through [`execute`]'s sources.
 
 pub mod bind;
+pub mod bounds;
 pub mod copy;
 pub mod define;
 pub mod execute;

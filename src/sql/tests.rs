@@ -11,9 +11,10 @@ use super::{
     prepare,
 };
 use crate::{
-    base::ids::{ColumnId, IndexId, TableId},
+    base::ids::{ColumnId, IndexId, KeyspaceId, TableId, TabletId},
     catalog::{
-        Catalog, Column, ColumnStatistics, Index, IndexColumn, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,
+        Catalog, Column, ColumnStatistics, Index, IndexColumn, Keyspace, Partition, Partitioner, Partitioning,
+        Placement, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,
     },
     error::{Error, Result},
     shard::wire::testing::travels,
@@ -152,40 +153,66 @@ impl World {
                     oid: self.catalog.next_oid(),
                     columns: columns.iter().map(|&position| ColumnId(position as u16)).collect(),
                 });
-                let storage = self.catalog.next_storage();
+                let (storage, keyspace) = (self.catalog.next_storage(), self.keyspace(&create.placement));
                 self.catalog.put_table(Table {
                     id,
                     schema: create.schema,
                     name: create.name.clone(),
-                    keyspace: SQL_KEYSPACE,
+                    keyspace,
                     storage,
                     version: 1,
                     columns: columns.collect(),
                     primary_key,
                     indexes: Vec::new(),
                     next_index: IndexId(1),
-                    partition_columns: None,
-                    engine: Default::default(),
+                    partition_columns: create.partition_columns,
+                    engine: create.engine,
                 });
                 for (name, columns) in &create.unique {
                     let columns: Vec<IndexColumn> = columns.iter().map(|&position| key_part(position)).collect();
                     let name = name.clone().unwrap_or_else(|| format!("{}_{}_key", create.name, columns[0].column));
-                    self.add_index(id, name, columns, true, true);
+                    self.add_index(id, name, columns, true, true, false);
                 }
             }
             Define::CreateIndex(create) => {
                 let name = create.name.clone().unwrap_or_else(|| "unnamed_idx".to_owned());
-                self.add_index(create.table, name, create.columns.clone(), create.unique, false);
+                self.add_index(create.table, name, create.columns.clone(), create.unique, false, create.hash);
             }
             _ => {}
         }
     }
 
-    fn add_index(&mut self, id: TableId, name: String, columns: Vec<IndexColumn>, unique: bool, constraint: bool) {
+    /// Every table with options gets a keyspace of its own, over three tablets.
+    fn keyspace(&mut self, placement: &Placement) -> KeyspaceId {
+        if *placement == Placement::default() {
+            return SQL_KEYSPACE;
+        }
+        let (id, tablets) = (KeyspaceId(self.catalog.next_oid()), [0, 1, 2].map(TabletId));
+        self.catalog.put_keyspace(match &placement.partitioning {
+            Partitioning::Range { bounds } => {
+                let starts = [Vec::new()].into_iter().chain(bounds.iter().cloned());
+                let partitions =
+                    starts.zip(tablets.iter().cycle()).map(|(start, tablet)| Partition::new(start, *tablet));
+                Keyspace::new(id, "range".into(), placement.replication, Partitioner::Range, partitions.collect())
+            }
+            Partitioning::Hash { .. } | Partitioning::Ring { .. } => Keyspace::hashed(id, "hash", 1, 6, &tablets),
+        });
+        id
+    }
+
+    fn add_index(
+        &mut self,
+        id: TableId,
+        name: String,
+        columns: Vec<IndexColumn>,
+        unique: bool,
+        constraint: bool,
+        hash: bool,
+    ) {
         let mut table = (**self.catalog.table(id).unwrap()).clone();
         let index = IndexId(table.indexes.len() as u16 + 1);
         let oid = self.catalog.next_oid();
-        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash: false });
+        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash });
         self.catalog.put_table(table);
     }
 }

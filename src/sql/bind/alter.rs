@@ -172,7 +172,9 @@ impl Binder<'_> {
         use AlterTableOperation as O;
         let feature = match operation {
             O::OwnerTo { new_owner: ast::Owner::Ident(owner) } => return self.owner_role(owner).map(drop),
-            O::SetOptionsParens { options } => return self.table_parameters(options, span),
+            O::SetOptionsParens { options } => {
+                return self.table_parameters(options, span)?.reject_change().map_err(|error| self.at(error, span));
+            }
             O::ReplicaIdentity { identity: ast::ReplicaIdentity::Index(index) } => {
                 let (name, span) = located(index);
                 let is_key = table.primary_key.as_ref().is_some_and(|key| key.name == name);
@@ -209,6 +211,7 @@ impl Binder<'_> {
         match action {
             Action::DropColumn { name, if_exists } => match self.altered_column(table, name) {
                 Ok(position) => {
+                    self.check_partition_key_stays(table, Some(position), located(name).1)?;
                     let id = table.columns[position].id;
                     table.columns[position].dropped = true;
                     table.indexes.retain(|index| index.columns.iter().all(|part| part.column != id));
@@ -216,7 +219,12 @@ impl Binder<'_> {
                 }
                 Err(error) => skipped(error, if_exists, SqlState::SUCCESSFUL_COMPLETION),
             },
-            Action::DropConstraint { name, if_exists } => drop_constraint(table, name, if_exists),
+            Action::DropConstraint { name, if_exists } => {
+                if table.primary_key.as_ref().is_some_and(|key| key.name == name) {
+                    self.check_partition_key_stays(table, None, Span::empty())?;
+                }
+                drop_constraint(table, name, if_exists)
+            }
             Action::AddColumn { column, keys, if_not_exists } => add_column(altered, column, keys, if_not_exists),
             Action::SetNotNull { column, not_null } => {
                 let position = self.altered_column(table, column)?;

@@ -3,6 +3,7 @@
 use super::{Binder, constraint::Key};
 use crate::{
     base::{fiber, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
+    catalog::{Engine, Placement},
     error::Result,
     sql::define::{CreateTable, Define},
 };
@@ -16,18 +17,29 @@ struct Parts<'a> {
     constraints: &'a [ast::TableConstraint],
     options: &'a ast::CreateTableOptions,
     like: Option<&'a ast::CreateTableLikeKind>,
+    partition_by: Option<&'a ast::Expr>,
 }
 
 impl Binder<'_> {
     pub(super) fn create_table(&mut self, create: &ast::CreateTable) -> Result<Define> {
-        let Parts { name, if_not_exists, columns, constraints, options, like } = self.create_table_parts(create)?;
+        let Parts { name, if_not_exists, columns, constraints, options, like, partition_by } =
+            self.create_table_parts(create)?;
         let name = self.name(name)?;
         let span = name.span;
         self.reject_clauses("CREATE TABLE", &[(like.is_some(), "LIKE outside the parentheses")], span)?;
-        self.table_options(options, span)?;
+        let options = self.table_options(options, span)?;
         let schema = self.schema_for(&name)?;
-        let (primary_key, unique) = (None, Vec::new());
-        let mut table = CreateTable { schema, name: name.name, if_not_exists, columns: vec![], primary_key, unique };
+        let mut table = CreateTable {
+            schema,
+            name: name.name,
+            if_not_exists,
+            columns: Vec::new(),
+            primary_key: None,
+            unique: Vec::new(),
+            placement: Placement::default(),
+            partition_columns: None,
+            engine: Engine::default(),
+        };
         if columns.len() > TABLE_COLUMNS_MAX {
             let message = format!("tables can have at most {TABLE_COLUMNS_MAX} columns");
             return Err(self.error(SqlState::TOO_MANY_COLUMNS, message, span));
@@ -48,6 +60,7 @@ impl Binder<'_> {
             keys.push(self.table_constraint(constraint)?);
         }
         self.add_keys(keys, &mut table)?;
+        self.place_table(partition_by, &options, &mut table).map_err(|error| self.at(error, span))?;
         Ok(Define::CreateTable(table))
     }
 
@@ -97,20 +110,30 @@ impl Binder<'_> {
             (multiset.is_some() || fallback.is_some(), "SET, MULTISET or FALLBACK"),
         ];
         self.reject_clauses("CREATE TABLE", &foreign, span)?;
-        let (ordinary, partitioned) =
-            ("Create an ordinary table and drop it.", "Every table is partitioned by its key.");
+        let ordinary = "Create an ordinary table and drop it.";
         for (used, feature, hint) in [
             (*temporary, "a temporary table", ordinary),
             (query.is_some() || with_data.is_some(), "CREATE TABLE AS", "Use CREATE TABLE, then INSERT … SELECT."),
             (inherits.is_some(), "INHERITS", "List the parent's columns in the table."),
-            (partition_of.is_some() || for_values.is_some(), "PARTITION OF", partitioned),
-            (partition_by.is_some(), "PARTITION BY", partitioned),
+            (
+                partition_of.is_some() || for_values.is_some(),
+                "PARTITION OF",
+                "Partitions are not tables: declare them with WITH (bounds = …).",
+            ),
             (on_commit.is_some(), "ON COMMIT", ordinary),
         ] {
             self.reject_feature(used, feature, hint, span)?;
         }
         let (if_not_exists, like) = (*if_not_exists, like.as_ref());
-        Ok(Parts { name, if_not_exists, columns, constraints, options: table_options, like })
+        Ok(Parts {
+            name,
+            if_not_exists,
+            columns,
+            constraints,
+            options: table_options,
+            like,
+            partition_by: partition_by.as_deref(),
+        })
     }
 
     /// As in PostgreSQL, keys over the same columns become one, which has the first name given to any of them.

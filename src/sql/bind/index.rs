@@ -41,22 +41,31 @@ impl Binder<'_> {
         self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
         self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
         self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
-        self.check_index_method(method, span)?;
+        let hash = self.is_hash_method(method, span)?;
         self.index_parameters(with, span)?;
         let columns = columns.iter().map(|tree| self.index_column(tree, &table)).collect::<Result<_>>()?;
         let (unique, if_not_exists, concurrently) = (*unique, *if_not_exists, *concurrently);
-        Ok(Define::CreateIndex(CreateIndex { table: table.id, name, columns, unique, if_not_exists, concurrently }))
+        Ok(Define::CreateIndex(CreateIndex {
+            table: table.id,
+            name,
+            columns,
+            unique,
+            hash,
+            if_not_exists,
+            concurrently,
+        }))
     }
 
-    /// An ordered index answers all that a hash index does.
-    fn check_index_method(&self, method: Option<&IndexType>, span: Span) -> Result<()> {
+    /// Both methods keep their entries in order, and differ in where the entries are placed.
+    fn is_hash_method(&self, method: Option<&IndexType>, span: Span) -> Result<bool> {
         let (name, exists) = match method {
-            None | Some(IndexType::BTree | IndexType::Hash) => return Ok(()),
+            None | Some(IndexType::BTree) => return Ok(false),
+            Some(IndexType::Hash) => return Ok(true),
             Some(IndexType::Custom(name)) => (located(name).0, false),
             Some(other) => (other.to_string().to_lowercase(), true),
         };
         let error = match exists {
-            _ if name == "btree" || name == "hash" => return Ok(()),
+            _ if name == "btree" || name == "hash" => return Ok(name == "hash"),
             true => self.unsupported(&format!("the index method {name}"), span),
             false => self.error(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"), span),
         };

@@ -38,6 +38,7 @@ mod literal;
 mod modify;
 mod order;
 mod output_name;
+mod placement;
 mod position;
 mod power;
 mod query;

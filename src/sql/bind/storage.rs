@@ -3,7 +3,10 @@
 //! PostgreSQL's parameters tune its heap pages, vacuum and parallel workers, and change no result. Dumps and pgbench send them,
 //! so they are checked as PostgreSQL checks them and have no effect.
 
-use super::Binder;
+use super::{
+    Binder,
+    placement::{self, PlacementOptions},
+};
 use crate::{
     base::{
         fiber,
@@ -64,11 +67,15 @@ type Parameter<'a> = (&'a ast::Ident, Option<&'a ast::Expr>);
 
 impl Binder<'_> {
     /// What follows the column list of CREATE TABLE.
-    pub(super) fn table_options(&self, options: &ast::CreateTableOptions, span: Span) -> Result<()> {
+    pub(super) fn table_options<'t>(
+        &self,
+        options: &'t ast::CreateTableOptions,
+        span: Span,
+    ) -> Result<PlacementOptions<'t>> {
         use ast::CreateTableOptions as O;
-        match options {
+        let checked = match options {
             O::None => Ok(()),
-            O::With(options) => self.table_parameters(options, span),
+            O::With(options) => return self.table_parameters(options, span),
             O::Plain(options) => options.iter().try_for_each(|option| match option {
                 ast::SqlOption::TableSpace(ast::TablespaceOption { name, storage: None }) => {
                     self.tablespace(name, span)
@@ -76,7 +83,8 @@ impl Binder<'_> {
                 other => Err(self.no_such_clause("CREATE TABLE", &other.to_string(), span)),
             }),
             O::Options(_) | O::TableProperties(_) => Err(self.no_such_clause("CREATE TABLE", "table properties", span)),
-        }
+        };
+        checked.map(|()| PlacementOptions::default())
     }
 
     fn tablespace(&self, name: &str, span: Span) -> Result<()> {
@@ -87,13 +95,20 @@ impl Binder<'_> {
         Err(error.with_hint("The only tablespace is pg_default."))
     }
 
-    pub(super) fn table_parameters(&self, options: &[ast::SqlOption], span: Span) -> Result<()> {
-        let parameters = options.iter().map(|option| match option {
+    /// Checks the storage parameters in a list, and gives the placement options.
+    pub(super) fn table_parameters<'t>(
+        &self,
+        options: &'t [ast::SqlOption],
+        span: Span,
+    ) -> Result<PlacementOptions<'t>> {
+        let is_placement = |option: &ast::SqlOption| matches!(option, ast::SqlOption::KeyValue { key, value: _ } if placement::option_name(key).is_some());
+        let parameters = options.iter().filter(|option| !is_placement(option)).map(|option| match option {
             ast::SqlOption::KeyValue { key, value } => Some((key, Some(value))),
             ast::SqlOption::Ident(key) => Some((key, None)),
             _ => None,
         });
-        self.check_parameters(parameters, TABLE_PARAMETERS, span)
+        self.check_parameters(parameters, TABLE_PARAMETERS, &placement::known_options(), span)?;
+        PlacementOptions::new(options).map_err(|error| self.at(error, span))
     }
 
     pub(super) fn index_parameters(&self, options: &[ast::Expr], span: Span) -> Result<()> {
@@ -105,7 +120,12 @@ impl Binder<'_> {
             },
             _ => None,
         });
-        self.check_parameters(parameters, INDEX_PARAMETERS, span)
+        self.check_parameters(
+            parameters,
+            INDEX_PARAMETERS,
+            "Leave it out: the parameters of an index have no effect.",
+            span,
+        )
     }
 
     /// `None` among the parameters is one of another form than `name [= value]`.
@@ -113,20 +133,20 @@ impl Binder<'_> {
         &self,
         parameters: impl Iterator<Item = Option<Parameter<'t>>>,
         known: &[(&str, Domain)],
+        unknown_hint: &str,
         span: Span,
     ) -> Result<()> {
         let invalid = |message: String| self.error(SqlState::INVALID_PARAMETER_VALUE, message, span);
         let mut seen = Vec::new();
         for parameter in parameters {
             fiber::charge(500);
-            let written = parameter.and_then(|(key, value)| Some((key, value.map_or(Some("true".into()), constant)?)));
-            let Some((key, value)) = written else {
-                return Err(self.no_such_clause("WITH", "anything but parameters with constant values", span));
-            };
+            let malformed = || self.no_such_clause("WITH", "anything but parameters with constant values", span);
+            let (key, value) = parameter.ok_or_else(malformed)?;
             let name = names::fold(key);
             let Some((_, domain)) = known.iter().find(|(known, _)| *known == name) else {
-                return Err(invalid(format!("unrecognized parameter \"{name}\"")));
+                return Err(invalid(format!("unrecognized parameter \"{name}\"")).with_hint(unknown_hint));
             };
+            let value = value.map_or(Some("true".into()), constant).ok_or_else(malformed)?;
             if seen.contains(&name) {
                 return Err(invalid(format!("parameter \"{name}\" specified more than once")));
             }
@@ -153,7 +173,7 @@ impl Binder<'_> {
 }
 
 /// The text of a parameter's value: a word, a string or a signed number.
-fn constant(tree: &ast::Expr) -> Option<String> {
+pub(super) fn constant(tree: &ast::Expr) -> Option<String> {
     match tree {
         ast::Expr::Identifier(word) => Some(names::fold(word)),
         ast::Expr::Value(ast::ValueWithSpan { value, span: _ }) => match value {

@@ -132,10 +132,11 @@ impl Question<'_> {
         let is_primary = index == IndexId::PRIMARY;
         let covered = !is_primary && self.is_covered(parts, &whole);
         let checks = (self.filter.len() - whole.len()) as f64 * cost::CHECK;
+        let is_global = self.table.is_placed_by_own_columns(index);
         let per_row = match (is_primary, covered) {
             (true, _) => cost::ROW,
             (false, true) => cost::ENTRY,
-            (false, false) => cost::ENTRY + if unique { cost::LOOKUP_ELSEWHERE } else { cost::LOOKUP },
+            (false, false) => cost::ENTRY + if is_global { cost::LOOKUP_ELSEWHERE } else { cost::LOOKUP },
         };
         let rows = self.kept.min(found);
         let in_order = self.wanted.order.and_then(|order| order.served(parts, &bounds));

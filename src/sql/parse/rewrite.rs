@@ -39,6 +39,7 @@ struct Rewriter<'s> {
     labels: BTreeSet<Location>,
     joins: Joins,
     joins_around: Vec<Joins>,
+    has_moved_options: bool,
 }
 
 /// Gives the new tokens, and the places where a reserved word may stand for a name.
@@ -50,6 +51,7 @@ pub fn tokens(source: &Source, tokens: Vec<TokenWithSpan>) -> Result<(Vec<TokenW
         labels: BTreeSet::new(),
         joins: Joins::default(),
         joins_around: Vec::new(),
+        has_moved_options: false,
     };
     while let Some(token) = rewriter.input.front() {
         fiber::charge(TOKEN_UNITS);
@@ -160,6 +162,7 @@ impl Rewriter<'_> {
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
             ("on", "conflict", "(") => return self.conflict(),
             ("(" | ",", "like", _) if self.first() == "create" && self.joins_around.len() == 1 => return self.like(),
+            (")", "partition", "by") if self.joins_around.is_empty() && self.is_create_table() => self.partition_by(),
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),
@@ -247,6 +250,19 @@ impl Rewriter<'_> {
         let modifiers = [Token::LParen].into_iter().chain(modifiers).chain([Token::RParen]);
         self.output.extend(modifiers.map(|token| tokens::at(token, span)));
         Ok(())
+    }
+
+    /// `sqlparser` takes the WITH of CREATE TABLE only before `PARTITION BY strategy (columns)`, so the two change places.
+    fn partition_by(&mut self) {
+        let with = self.closing(3) + 1;
+        if !self.has_moved_options && (self.ahead(3), self.ahead(with), self.ahead(with + 1)) == ("(", "with", "(") {
+            let end = self.closing(with + 1);
+            if let Some(clauses) = self.input.make_contiguous().get_mut(..=end) {
+                clauses.rotate_left(with);
+            }
+            self.has_moved_options = true;
+        }
+        self.pass();
     }
 
     /// `ONLY (t)` is `t`.

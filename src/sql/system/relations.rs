@@ -17,6 +17,7 @@ use std::sync::Arc;
 /// Access methods, as PostgreSQL numbers them.
 const HEAP_OID: u32 = 2;
 const BTREE_OID: u32 = 403;
+const HASH_OID: u32 = 405;
 /// Bytes of a page, as clients take them to be.
 const PAGE_BYTES: f64 = 8192.0;
 /// About the length of an index entry.
@@ -240,7 +241,8 @@ fn classes(view: &View<'_>) -> Vec<Vec<Value>> {
             rows.push(class(key.oid, key.name.as_str(), BTREE_OID, "i", key.columns.len()).row());
         }
         for index in &table.indexes {
-            rows.push(class(index.oid, index.name.as_str(), BTREE_OID, "i", index.columns.len()).row());
+            let method = if index.hash { HASH_OID } else { BTREE_OID };
+            rows.push(class(index.oid, index.name.as_str(), method, "i", index.columns.len()).row());
         }
     }
     rows
@@ -296,7 +298,7 @@ fn index_row(oid: u32, table: &Table, unique: bool, primary: bool, positions: &[
 
 fn access_methods(_: &View<'_>) -> Vec<Vec<Value>> {
     let method = |oid, name, kind| vec![Value::Oid(oid), text(name), NO_OID, text(kind)];
-    vec![method(HEAP_OID, "heap", "t"), method(BTREE_OID, "btree", "i")]
+    vec![method(HEAP_OID, "heap", "t"), method(BTREE_OID, "btree", "i"), method(HASH_OID, "hash", "i")]
 }
 
 fn tables(view: &View<'_>) -> Vec<Vec<Value>> {
@@ -329,10 +331,11 @@ pub(super) fn index_names(table: &Table) -> impl Iterator<Item = (u32, &str)> {
 pub(super) fn definition_of(schema: &Schema, table: &Table, oid: u32) -> Option<String> {
     if let Some(key) = table.primary_key.as_ref().filter(|key| key.oid == oid) {
         let columns = table.key_positions().map(|position| column_name(table, position)).collect::<Vec<_>>();
-        return Some(definition(&key.name, true, schema, table, &columns));
+        return Some(definition(&key.name, true, "btree", schema, table, &columns));
     }
     let index = table.indexes.iter().find(|index| index.oid == oid)?;
-    Some(definition(&index.name, index.unique, schema, table, &index_columns(table, index)))
+    let method = if index.hash { "hash" } else { "btree" };
+    Some(definition(&index.name, index.unique, method, schema, table, &index_columns(table, index)))
 }
 
 /// Bytes of a table (`r`) or of one of its indexes (`i`), as whole pages; 0 where nobody has counted.
@@ -364,9 +367,9 @@ fn index_columns(table: &Table, index: &Index) -> Vec<String> {
 }
 
 /// CREATE INDEX, as `pg_get_indexdef` shows it.
-fn definition(name: &str, unique: bool, schema: &Schema, table: &Table, columns: &[String]) -> String {
+fn definition(name: &str, unique: bool, method: &str, schema: &Schema, table: &Table, columns: &[String]) -> String {
     format!(
-        "CREATE {}INDEX {} ON {}.{} USING btree ({})",
+        "CREATE {}INDEX {} ON {}.{} USING {method} ({})",
         if unique { "UNIQUE " } else { "" },
         quote(name),
         quote(&schema.name),

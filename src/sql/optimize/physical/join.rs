@@ -1,7 +1,7 @@
 //! Joins: which side is built, how rows meet, and where.
 //!
 //! A join runs in the fragments of its left side when the right side's rows are where the left ones are (both are spread by
-//! primary keys that the join compares), or when the right side is small enough to be brought to every core. Otherwise
+//! partition keys that the join compares), or when the right side is small enough to be brought to every core. Otherwise
 //! both sides are gathered.
 
 use super::{Part, Place, Placed, gathered, is_partial};
@@ -134,7 +134,7 @@ const EXPANDING_MAX: f64 = 4.0;
 /// What it is worth that all cores probe instead of one, for each row.
 const SPREAD_GAIN: f64 = 0.2;
 
-/// Whether rows that meet are on the same core already: both sides are spread by their primary keys over the same map, and
+/// Whether rows that meet are on the same core already: both sides are spread by their partition keys over the same map, and
 /// the join compares these, column by column.
 fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
     let (Place::Fragment(of_left), Place::Fragment(of_right)) = (&left.place, &right.place) else { return false };

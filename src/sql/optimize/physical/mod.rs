@@ -51,7 +51,7 @@ enum Place {
 struct Part {
     targets: Targets,
     keyspace: KeyspaceId,
-    /// The output columns whose values decide, as a primary key, on which core a row is; none if something else decides.
+    /// The output columns that form the partition key of each row; `None` if something else decides where a row is.
     hashed: Option<Vec<usize>>,
 }
 

@@ -62,10 +62,10 @@ pub fn projected(
 pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: Access) -> Placed {
     let types = scan_types(&table, &columns, with_key);
     let Access { index, bounds, filter, targets, in_order, covered, rows, cost, .. } = access;
-    // Entries of a unique index lie where their own columns hash to.
-    let at_home = table.index(index).is_none_or(|index| !index.unique);
+    // Entries of a global index lie at the position of their own columns, not with their rows.
+    let at_home = table.index(index).is_none_or(|index| !index.is_global());
     let place_of = |column: usize| columns.iter().position(|&stored| stored == column);
-    let hashed: Option<Vec<usize>> = table.key_positions().map(place_of).collect();
+    let hashed: Option<Vec<usize>> = table.partition_positions().map(place_of).collect();
     let hashed = hashed.filter(|key| at_home && !key.is_empty());
     let part = Part { targets, keyspace: table.keyspace, hashed };
     let scan = Scan {

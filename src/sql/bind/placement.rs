@@ -1,0 +1,311 @@
+//! PARTITION BY, and the options of CREATE TABLE that say how a table is partitioned, replicated and stored.
+
+use super::{Binder, constraint::located, storage::constant, types};
+use crate::{
+    base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
+    catalog::{Engine, Partitioning, Placement, Replication, ReplicationMode, Table},
+    error::{Error, Result},
+    sql::{bounds::BoundColumn, define::CreateTable, names, parse},
+};
+use sqlparser::{ast, tokenizer::Span};
+
+const OPTIONS: &[&str] =
+    &["replication", "replication_factor", "partitioning", "partitions", "partitions_per_node", "bounds", "engine"];
+
+/// Options of the other replication modes, each with its mode.
+const MODE_OPTIONS: &[(&str, &str)] = &[
+    ("conflict", "multi"),
+    ("write_quorum", "multi"),
+    ("read_quorum", "multi"),
+    ("sloppy", "multi"),
+    ("topology", "multi"),
+    ("sync_followers", "leader"),
+    ("failover", "leader"),
+];
+
+/// The options that belong to one partitioning.
+const PARTITIONING_OPTIONS: [(&str, &str); 3] =
+    [("partitions", "hash"), ("partitions_per_node", "ring"), ("bounds", "range")];
+
+const REPLICATION_FACTOR_MAX: u16 = 9;
+const PARTITIONS_PER_NODE_MAX: u16 = 256;
+const PARTITIONS_PER_NODE_DEFAULT: u16 = 64;
+/// All bounds of a table are stored in one row of the catalog.
+const BOUNDS_BYTES_MAX: usize = 1 << 20;
+
+/// The name of a placement option, without its aliases; `None` for any other parameter.
+pub(super) fn option_name(key: &ast::Ident) -> Option<&'static str> {
+    let name = names::fold(key);
+    let name = if name == "rf" { "replication_factor" } else { &name };
+    OPTIONS.iter().copied().chain(MODE_OPTIONS.iter().map(|(option, _)| *option)).find(|option| *option == name)
+}
+
+/// The hint for a parameter that a table does not have.
+pub(super) fn known_options() -> String {
+    format!("Tables take {}, and PostgreSQL's storage parameters.", OPTIONS.join(", "))
+}
+
+/// The placement options of a statement, as written.
+#[derive(Default)]
+pub(super) struct PlacementOptions<'t>(Vec<(&'static str, &'t ast::Expr)>);
+
+impl<'t> PlacementOptions<'t> {
+    /// Picks them from a list of table parameters.
+    pub fn new(parameters: &'t [ast::SqlOption]) -> Result<PlacementOptions<'t>> {
+        let mut options = PlacementOptions::default();
+        for parameter in parameters {
+            fiber::charge(500);
+            let ast::SqlOption::KeyValue { key, value } = parameter else { continue };
+            let Some(name) = option_name(key) else { continue };
+            if options.get(name).is_some() {
+                let hint = "Give each option once; rf is another name for replication_factor.";
+                return Err(invalid(format!("parameter \"{name}\" specified more than once"), hint));
+            }
+            options.0.push((name, value));
+        }
+        Ok(options)
+    }
+
+    fn get(&self, name: &str) -> Option<&'t ast::Expr> {
+        self.0.iter().find(|(option, _)| *option == name).map(|(_, value)| *value)
+    }
+
+    /// The value of an option that takes one of some words.
+    fn word(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>> {
+        let valid = format!("Valid values are '{}'.", words.join("', '"));
+        self.value(name, &valid, |value| words.iter().copied().find(|word| word.eq_ignore_ascii_case(value)))
+    }
+
+    /// The value of an option that takes a whole number from 1 on.
+    fn count(&self, name: &str, most: u16) -> Result<Option<u16>> {
+        let valid = format!("Valid values are whole numbers between 1 and {most}.");
+        self.value(name, &valid, |value| value.trim().parse().ok().filter(|count| (1..=most).contains(count)))
+    }
+
+    fn value<T>(&self, name: &str, valid: &str, read: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
+        let Some(tree) = self.get(name) else { return Ok(None) };
+        let Some(written) = constant(tree) else {
+            return Err(invalid(format!("invalid value for parameter \"{name}\""), valid));
+        };
+        let value = read(&written).map(Some);
+        value.ok_or_else(|| invalid(format!("invalid value for parameter \"{name}\": {written}"), valid))
+    }
+
+    fn replication(&self) -> Result<Replication> {
+        if let Some(mode @ ("leader" | "multi")) = self.word("replication", &["raft", "leader", "multi"])? {
+            let error = Error::unsupported(format_args!("replication = '{mode}'"));
+            return Err(error.with_hint("Use replication = 'raft', the default."));
+        }
+        self.check_mode_options()?;
+        let factor = self.count("replication_factor", REPLICATION_FACTOR_MAX)?.map(|factor| factor as u8);
+        Ok(Replication { mode: ReplicationMode::Raft, factor })
+    }
+
+    fn check_mode_options(&self) -> Result<()> {
+        let Some((name, mode)) = MODE_OPTIONS.iter().find(|(name, _)| self.get(name).is_some()) else { return Ok(()) };
+        let message = format!("parameter \"{name}\" does not apply to a table with replication = 'raft'");
+        Err(invalid(message, format!("It belongs to replication = '{mode}'. Leave it out.")))
+    }
+
+    /// The kind of partitioning. A ring hashes the partition key, so it agrees with PARTITION BY HASH.
+    fn partitioning(&self, strategy: Option<&'static str>) -> Result<&'static str> {
+        let kind = match (strategy, self.word("partitioning", &["hash", "ring", "range"])?) {
+            (Some(strategy), Some(kind)) if (strategy == "range") != (kind == "range") => {
+                let message = format!("partitioning = '{kind}' contradicts PARTITION BY {}", strategy.to_uppercase());
+                return Err(invalid(message, "PARTITION BY HASH goes with 'hash' and 'ring', and RANGE with 'range'."));
+            }
+            (strategy, kind) => kind.or(strategy).unwrap_or("hash"),
+        };
+        match PARTITIONING_OPTIONS.iter().find(|(name, owner)| *owner != kind && self.get(name).is_some()) {
+            Some((name, owner)) => Err(invalid(
+                format!("parameter \"{name}\" does not apply to {kind} partitioning"),
+                format!("It belongs to partitioning = '{owner}'."),
+            )),
+            None => Ok(kind),
+        }
+    }
+
+    /// Fails if ALTER TABLE … SET names any of them.
+    pub fn reject_change(&self) -> Result<()> {
+        self.check_mode_options()?;
+        let Some((name, _)) = self.0.first() else { return Ok(()) };
+        let error = Error::unsupported(format_args!("changing the option \"{name}\" of a table"));
+        Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."))
+    }
+}
+
+impl Binder<'_> {
+    /// Sets the partition key, placement and engine of a table whose columns and keys are bound.
+    pub(super) fn place_table(
+        &self,
+        partition_by: Option<&ast::Expr>,
+        options: &PlacementOptions<'_>,
+        table: &mut CreateTable,
+    ) -> Result<()> {
+        let clause = partition_by.map(partition_clause).transpose()?;
+        let replication = options.replication()?;
+        let kind = options.partitioning(clause.map(|(strategy, _)| strategy))?;
+        table.partition_columns = clause.map(|(_, columns)| partition_columns(columns, table)).transpose()?;
+        let partitioning = match kind {
+            "range" => {
+                let first = table.primary_key.as_ref().and_then(|(_, key)| table.columns.get(*key.first()?));
+                let first = first.ok_or_else(|| no_primary_key(table))?;
+                let column = BoundColumn::new(&first.name, first.data_type);
+                let bounds = options.get("bounds").map(|tree| self.bounds(tree, column)).transpose()?;
+                Partitioning::Range { bounds: bounds.unwrap_or_default() }
+            }
+            "ring" => {
+                let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
+                Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
+            }
+            _ => Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)? },
+        };
+        table.placement = Placement { partitioning, replication };
+        if options.word("engine", &["lsm", "memory"])? == Some("memory") {
+            table.engine = Engine::Memory;
+        }
+        Ok(())
+    }
+
+    /// The encoded values of the option `bounds`.
+    fn bounds(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Vec<Vec<u8>>> {
+        let values = self.bound_values(tree, column)?;
+        if values.len() >= PARTITIONS_MAX {
+            let message = format!("a table can have at most {} bounds", PARTITIONS_MAX - 1);
+            return Err(invalid(message, "Give fewer bounds. Partitions are split as they grow."));
+        }
+        let bounds = values.iter().map(|value| column.encode(value)).collect::<Result<Vec<_>>>()?;
+        if let Some(at) = bounds.windows(2).position(|pair| pair[0] >= pair[1]) {
+            let [before, after] = [at, at + 1].map(|at| text::to_text(&values[at], column.data_type));
+            let message = format!("partition bounds must ascend, but {after} follows {before}");
+            return Err(invalid(message, "List each bound once, from the least to the greatest."));
+        }
+        if bounds.iter().map(Vec::len).sum::<usize>() > BOUNDS_BYTES_MAX {
+            let message = format!("the bounds of a table can have at most {BOUNDS_BYTES_MAX} bytes in all");
+            return Err(invalid(message, "Give fewer or shorter bounds."));
+        }
+        Ok(bounds)
+    }
+
+    fn bound_values(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Vec<Value>> {
+        if column.data_type.array {
+            let message = format!("bounds cannot be declared for the array column \"{}\"", column.name);
+            return Err(invalid(message, "Leave them out. Partitions are split as they grow."));
+        }
+        let array_type = DataType { array: true, ..column.data_type };
+        let not_an_array = |problem: &str| {
+            let hint = format!("Write an array of {}, as '{{…}}' or ARRAY[…].", column.data_type.name());
+            invalid(format!("invalid value for parameter \"bounds\": {problem}"), hint)
+        };
+        match without_cast(tree, array_type) {
+            ast::Expr::Array(ast::Array { elem, named: _ }) => {
+                let items = parse::items(self.source, elem).take(PARTITIONS_MAX);
+                items.map(|item| self.bound_value(&*item?, column)).collect()
+            }
+            other => {
+                let written = constant(other).ok_or_else(|| not_an_array("it is no array of constants"))?;
+                match text::parse_with(&written, array_type, self.context.style) {
+                    Ok(Value::Array(array)) if array.dimensions.len() <= 1 => Ok(array.values.to_vec()),
+                    Ok(_) => Err(not_an_array("it has more than one dimension")),
+                    Err(error) => Err(not_an_array(error.message())),
+                }
+            }
+        }
+    }
+
+    /// An element of `ARRAY[…]`.
+    fn bound_value(&self, tree: &ast::Expr, column: BoundColumn<'_>) -> Result<Value> {
+        fiber::charge(500);
+        let written = match without_cast(tree, column.data_type) {
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Null, span: _ }) => return Ok(Value::Null),
+            ast::Expr::TypedString(ast::TypedString { data_type, value, uses_odbc_syntax: _ }) => {
+                value.clone().into_string().filter(|_| is_of_type(data_type, column.data_type))
+            }
+            ast::Expr::Identifier(_) => None,
+            other => constant(other),
+        };
+        let written = written.ok_or_else(|| column.invalid("it is no constant of the column's type"))?;
+        column.parse(&written, self.context.style)
+    }
+
+    /// Fails with 42P16 if a table's rows are placed by the key or column that is to be dropped. `None` is the primary key.
+    pub(super) fn check_partition_key_stays(&self, table: &Table, dropped: Option<usize>, span: Span) -> Result<()> {
+        let keyspace = self.context.catalog.keyspace(table.keyspace);
+        let is_declared =
+            table.partition_columns.is_some() || keyspace.is_some_and(|keyspace| keyspace.partitioner().is_ordered());
+        let what = match dropped {
+            _ if !is_declared => return Ok(()),
+            None => "the primary key".to_owned(),
+            Some(column) if table.partition_positions().any(|position| position == column) => {
+                format!("column \"{}\"", table.columns[column].name)
+            }
+            Some(_) => return Ok(()),
+        };
+        let message = format!("cannot drop {what} of table \"{}\" because the table is partitioned by it", table.name);
+        let error = self.error(SqlState::INVALID_TABLE_DEFINITION, message, span);
+        Err(error.with_hint("Create a table with another key, and fill it with INSERT … SELECT."))
+    }
+}
+
+/// The strategy and the columns of PARTITION BY, which the grammar reads as a function call.
+fn partition_clause(tree: &ast::Expr) -> Result<(&'static str, &[ast::FunctionArg])> {
+    let hint = "Write PARTITION BY HASH (columns) or PARTITION BY RANGE (columns).";
+    let syntax_error = || Error::new(SqlState::SYNTAX_ERROR, "syntax error in PARTITION BY").with_hint(hint);
+    #[rustfmt::skip]
+    let ast::Expr::Function(ast::Function {
+        name, args: ast::FunctionArguments::List(list), uses_odbc_syntax: false, parameters: ast::FunctionArguments::None,
+        within_group, filter: None, null_treatment: None, over: None,
+    }) = tree else { return Err(syntax_error()) };
+    let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+    let is_plain = duplicate_treatment.is_none() && clauses.is_empty() && within_group.is_empty() && !args.is_empty();
+    let ([ast::ObjectNamePart::Identifier(strategy)], true) = (&name.0[..], is_plain) else {
+        return Err(syntax_error());
+    };
+    match names::fold(strategy).as_str() {
+        "hash" => Ok(("hash", args)),
+        "range" => Ok(("range", args)),
+        "list" => Err(Error::unsupported("PARTITION BY LIST").with_hint(hint)),
+        other => Err(invalid(format!("unrecognized partitioning strategy \"{other}\""), hint)),
+    }
+}
+
+/// How many columns of the primary key PARTITION BY names.
+fn partition_columns(columns: &[ast::FunctionArg], table: &CreateTable) -> Result<u16> {
+    let Some((_, key)) = &table.primary_key else { return Err(no_primary_key(table)) };
+    let key: Vec<&str> = key.iter().map(|&position| table.columns[position].name.as_str()).collect();
+    let is_named = |(column, name): (&ast::FunctionArg, &&str)| match column {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Identifier(column))) => {
+            located(column).0 == *name
+        }
+        _ => false,
+    };
+    if columns.len() <= key.len() && columns.iter().zip(&key).all(is_named) {
+        return Ok(columns.len() as u16);
+    }
+    let message = format!("the partition key of table \"{}\" is not a prefix of its primary key", table.name);
+    let key: Vec<String> = key.into_iter().map(names::quote).collect();
+    let hint = format!("Name one or more leading columns of ({}), in this order.", key.join(", "));
+    Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).with_hint(hint))
+}
+
+fn no_primary_key(table: &CreateTable) -> Error {
+    let message = format!("table \"{}\" has no primary key to partition by", table.name);
+    Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
+        .with_hint("Add a PRIMARY KEY that begins with the partition columns.")
+}
+
+/// The operand of a cast to this type; any other tree as it is.
+fn without_cast(tree: &ast::Expr, to: DataType) -> &ast::Expr {
+    match tree {
+        ast::Expr::Cast { kind: _, expr, data_type, format: None } if is_of_type(data_type, to) => expr,
+        other => other,
+    }
+}
+
+fn is_of_type(written: &ast::DataType, wanted: DataType) -> bool {
+    types::data_type(written).is_ok_and(|written| written.with_modifier(-1) == wanted)
+}
+
+fn invalid(message: String, hint: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
+}

@@ -1,0 +1,125 @@
+//! Bounds of range partitions, between text and the encoding of keys.
+
+use crate::{
+    base::{
+        key,
+        limits::KEY_BYTES_MAX,
+        sqlstate::SqlState,
+        text::{self, Style},
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::Table,
+    error::{Error, Result},
+};
+
+/// Reads a value of a table's first partition column as a bound. Fails with 22023 if the text is no such value.
+pub fn parse_bound(table: &Table, written: &str) -> Result<Vec<u8>> {
+    let Some(column) = table.partition_positions().next().and_then(|position| table.columns.get(position)) else {
+        let error = invalid(format!("table \"{}\" has no partition column", table.name));
+        return Err(error.with_hint("Only a table with PARTITION BY RANGE has bounds."));
+    };
+    let column = BoundColumn::new(&column.name, column.data_type);
+    column.encode(&column.parse(written, &Style::default())?)
+}
+
+/// A bound as text: one column as its value, several as a row such as `(7,abc)`. Bytes that are not a prefix of the table's
+/// partition key are shown in hexadecimal.
+pub fn bound_text(table: &Table, bound: &[u8]) -> String {
+    let (mut rest, mut values) = (bound, Vec::new());
+    for column in table.partition_positions().filter_map(|position| table.columns.get(position)) {
+        let mut after = rest;
+        let Ok(value) = key::decode_value(&mut after, column.data_type, false) else { break };
+        values.push(if value.is_null() { String::new() } else { text::to_text(&value, column.data_type) });
+        rest = after;
+    }
+    match &values[..] {
+        _ if !rest.is_empty() => text::to_text(&Value::Bytea(bound.into()), DataType::of(TypeKind::Bytea)),
+        [] => String::new(),
+        [only] => only.clone(),
+        several => format!("({})", several.iter().map(|value| row_field(value)).collect::<Vec<_>>().join(",")),
+    }
+}
+
+/// A field in the text form of a row, quoted if it could be misread.
+fn row_field(value: &str) -> String {
+    if !value.is_empty() && !value.contains(|c: char| c.is_whitespace() || "\"\\(),".contains(c)) {
+        return value.to_owned();
+    }
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\"\""))
+}
+
+/// The first partition column of a table.
+#[derive(Clone, Copy)]
+pub(super) struct BoundColumn<'a> {
+    pub name: &'a str,
+    /// Without its modifier: a bound lies between values, so it is neither rounded nor cut.
+    pub data_type: DataType,
+}
+
+impl<'a> BoundColumn<'a> {
+    pub fn new(name: &'a str, data_type: DataType) -> BoundColumn<'a> {
+        BoundColumn { name, data_type: data_type.with_modifier(-1) }
+    }
+
+    pub fn parse(&self, written: &str, style: &Style) -> Result<Value> {
+        text::parse_with(written, self.data_type, style).map_err(|error| self.invalid(error.message()))
+    }
+
+    pub fn encode(&self, value: &Value) -> Result<Vec<u8>> {
+        if value.is_null() {
+            return Err(self.invalid("a bound cannot be NULL"));
+        }
+        let mut bytes = Vec::new();
+        key::encode_value(value, self.data_type, false, false, &mut bytes);
+        if key::PREFIX_BYTES + bytes.len() > KEY_BYTES_MAX {
+            return Err(self.invalid(&format!("a bound is longer than a key, which has at most {KEY_BYTES_MAX} bytes")));
+        }
+        Ok(bytes)
+    }
+
+    /// 22023 for something that is no bound of this column.
+    pub fn invalid(&self, problem: &str) -> Error {
+        let hint = format!("A bound is a value of column \"{}\", of type {}.", self.name, self.data_type.name());
+        invalid(format!("invalid partition bound: {problem}")).with_hint(hint)
+    }
+}
+
+fn invalid(message: String) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sql::tests::World;
+
+    fn table(definition: &str) -> std::sync::Arc<Table> {
+        let mut world = World::new();
+        world.run(definition);
+        world.catalog.tables().find(|table| table.name == "t").unwrap().clone()
+    }
+
+    #[test]
+    fn bounds_keep_their_order_and_text() {
+        let table = table("CREATE TABLE t (a int PRIMARY KEY) PARTITION BY RANGE (a)");
+        let bounds = ["-5", "9", "10"].map(|written| parse_bound(&table, written).unwrap());
+        assert!(bounds.is_sorted());
+        assert_eq!(bounds.map(|bound| bound_text(&table, &bound)), ["-5", "9", "10"]);
+        for written in ["", "ten", "1.5", "3000000000"] {
+            let error = parse_bound(&table, written).unwrap_err();
+            assert_eq!(error.state(), SqlState::INVALID_PARAMETER_VALUE);
+            assert!(error.hint().unwrap().contains("\"a\""));
+        }
+    }
+
+    #[test]
+    fn a_bound_of_several_columns_is_shown_as_a_row() {
+        let table = table("CREATE TABLE t (a int, b text, c int, PRIMARY KEY (a, b, c)) PARTITION BY RANGE (a, b)");
+        let mut bound = parse_bound(&table, "7").unwrap();
+        assert_eq!(bound_text(&table, &bound), "7");
+        key::encode_value(&Value::text("x, y"), DataType::of(TypeKind::Text), false, false, &mut bound);
+        assert_eq!(bound_text(&table, &bound), "(7,\"x, y\")");
+        assert_eq!(bound_text(&table, &[1, 2]), "\\x0102");
+    }
+}
