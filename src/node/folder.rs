@@ -1,9 +1,12 @@
 //! The data folder: who it belongs to, and what is in it.
 //!
-//! `NODE` is a label written once: the node's name, the number of shards that the rows were spread over, and the format of
+//! `NODE` is a label: the node's name, the number of shards that the rows were spread over, and the format of
 //! everything else in the folder. A folder of another node, of another number of shards, or of a newer format is refused by
 //! name, and so is one where the folder of a shard is missing: all of them are there before `NODE` is. So is, before anything
 //! is changed, a new folder that is not empty, and one whose logs are elsewhere than this start looks for them.
+//!
+//! A folder of an older format is labelled with the current one before anything else in it changes, so that the version that wrote
+//! it refuses it from then on.
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -16,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
 /// Grows with every change that older versions of distdb could not read.
-const FORMAT: u32 = 1;
+pub const FORMAT: u32 = 2;
 /// Name of the identity file.
 pub const FILE_NAME: &str = "NODE";
 
@@ -32,6 +35,21 @@ struct Identity {
     /// A random number: whether a node that wants to join is the one that asked before.
     #[serde(default)]
     folder: u64,
+    /// A single node of format 1 whose key-value data may not be in `kv.records` yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_migrating: bool,
+}
+
+impl Identity {
+    fn needs_migration(&self) -> bool {
+        self.is_migrating || (self.format == 1 && !self.is_member)
+    }
+}
+
+/// The one field that the labels of all formats have.
+#[derive(Deserialize)]
+struct Format {
+    format: u32,
 }
 
 /// What the identity file says that others need to know.
@@ -40,6 +58,8 @@ pub struct Opened {
     pub shards: u16,
     pub is_member: bool,
     pub folder: u64,
+    /// [`finish_migration`] is due once the node serves.
+    pub is_migrating: bool,
 }
 
 /// What a start that did not come far may have left in a folder, and what file systems put there.
@@ -146,6 +166,7 @@ pub fn open(config: &NodeConfig) -> Result<Opened> {
         shards: config.cores as u16,
         is_member: config.cluster_nodes.len() > 1 || !config.join.is_empty(),
         folder: 0,
+        is_migrating: false,
     };
     let (data, log) = (config.data_dir.clone(), config.wal_dir());
     let folder = data.clone();
@@ -156,7 +177,41 @@ pub fn open(config: &NodeConfig) -> Result<Opened> {
     for folder in [&config.data_dir, &config.wal_dir()] {
         check_shards(folder, found.shards)?;
     }
-    Ok(Opened { lock, shards: found.shards, is_member: found.is_member, folder: found.folder })
+    let is_migrating = found.needs_migration();
+    let opened = Opened { lock, shards: found.shards, is_member: found.is_member, folder: found.folder, is_migrating };
+    if found.format < FORMAT {
+        tracing::info!("upgrading the data directory from format {} to {FORMAT}", found.format);
+        relabel(&config.data_dir, move |found| Identity { format: FORMAT, is_migrating, ..found })?;
+    }
+    Ok(opened)
+}
+
+/// Records that nothing of format 1 is left to migrate.
+pub fn finish_migration(folder: &Path) -> Result<()> {
+    relabel(folder, |found| Identity { is_migrating: false, ..found })
+}
+
+fn relabel(folder: &Path, change: impl FnOnce(Identity) -> Identity + Send + 'static) -> Result<()> {
+    let folder = folder.to_path_buf();
+    env::glommio::block_on(move |env| async move {
+        let missing = || Error::corrupt(format!("the file {} is missing", folder.join(FILE_NAME).display()));
+        let found = read_identity(&env, &folder).await?.ok_or_else(missing)?;
+        label::write(&env, &folder, FILE_NAME, &change(found)).await
+    })
+}
+
+/// `None` if the folder has no label. A newer format is refused before its other fields are read, as these may have changed.
+async fn read_identity(env: &Env, folder: &Path) -> Result<Option<Identity>> {
+    let path = folder.join(FILE_NAME);
+    match label::read(env, &path).await? {
+        Some(Format { format }) if format > FORMAT => {
+            let folder = folder.display();
+            let message = format!("the data directory {folder} has format {format}; this distdb reads up to {FORMAT}");
+            let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
+            Err(error.with_hint("Start it with the newer distdb that wrote it."))
+        }
+        _ => label::read(env, &path).await,
+    }
 }
 
 /// The folders of all shards are there before the data folder is somebody's: where they are missing later, they were lost or are
@@ -187,12 +242,11 @@ fn check_shards(folder: &Path, shards: u16) -> Result<()> {
 
 /// How many shards the node of a data folder has; `None` if no label says that it is one's.
 pub async fn shards(env: &Env, folder: &Path) -> Result<Option<u16>> {
-    let found: Option<Identity> = label::read(env, &folder.join(FILE_NAME)).await?;
-    Ok(found.map(|found| found.shards))
+    Ok(read_identity(env, folder).await?.map(|found| found.shards))
 }
 
 async fn identify(env: &Env, folder: &Path, wanted: Identity) -> Result<Identity> {
-    if let Some(found) = label::read(env, &folder.join(FILE_NAME)).await? {
+    if let Some(found) = read_identity(env, folder).await? {
         check_identity(&found, &wanted, folder)?;
         return Ok(found);
     }
@@ -207,16 +261,17 @@ fn check_identity(found: &Identity, wanted: &Identity, folder: &Path) -> Result<
     let refuse = |message: String, hint: String| {
         Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
     };
-    if found.format > FORMAT {
-        return refuse(
-            format!("the data directory {folder} has format {}; this distdb reads up to {FORMAT}", found.format),
-            "Start it with the newer distdb that wrote it.".into(),
-        );
-    }
     if found.node_id != wanted.node_id {
         return refuse(
             format!("the data directory {folder} belongs to node \"{}\", not \"{}\"", found.node_id, wanted.node_id),
             format!("Start with --node-id {}, or give this node a directory of its own (--data-dir).", found.node_id),
+        );
+    }
+    // The migration reads the trees of a single node, as format 1 has laid them out.
+    if found.needs_migration() && (found.shards != wanted.shards || wanted.is_member) {
+        return refuse(
+            format!("the data directory {folder} must be upgraded before its cores change or it joins a cluster"),
+            format!("Start it once with --cores {} and without --cluster-nodes and --join.", found.shards),
         );
     }
     if found.shards != wanted.shards {
@@ -234,14 +289,15 @@ fn check_identity(found: &Identity, wanted: &Identity, folder: &Path) -> Result<
     Ok(())
 }
 
-/// Makes a folder a node's that has all of its data already.
-pub async fn adopt(env: &Env, folder: &Path, node_id: &str, shards: u16) -> Result<()> {
+/// Makes a folder a node's that has all of its data already, in this format.
+pub async fn adopt(env: &Env, folder: &Path, node_id: &str, shards: u16, format: u32) -> Result<()> {
     let identity = Identity {
         node_id: node_id.to_owned(),
-        format: FORMAT,
+        format,
         shards,
         is_member: false,
         folder: env.random_u64() >> 1,
+        is_migrating: false,
     };
     label::write(env, folder, FILE_NAME, &identity).await
 }

@@ -164,6 +164,9 @@ impl Node {
         }
         drop(reports);
         node.await_serving(&reported)?;
+        if folder.is_migrating {
+            folder::finish_migration(&node.config.data_dir)?;
+        }
         let catalog = node.run_on(ShardId(0), |coordinator| async move { coordinator.shard().catalog() })?;
         let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE);
         let missing = || Error::corrupt("the catalog has no key-value namespace");

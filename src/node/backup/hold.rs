@@ -38,6 +38,13 @@ pub(super) struct Moment {
     pub node_id: String,
     pub taken_at: u64,
     pub cores: Vec<Core>,
+    /// Of the node's data folder. Nodes of format 1 do not send it.
+    #[serde(default = "first_format")]
+    pub format: u32,
+}
+
+fn first_format() -> u32 {
+    1
 }
 
 /// The files of a core.
@@ -111,7 +118,8 @@ impl Holds {
             }
         };
         shard.env().spawn(TaskClass::Background, expire).detach();
-        let moment = Moment { hold, node_id: self.0.node_id.clone(), taken_at, cores };
+        let moment =
+            Moment { hold, node_id: self.0.node_id.clone(), taken_at, cores, format: crate::node::folder::FORMAT };
         serde_json::to_value(moment).map_err(|cause| Error::internal("a path is not valid UTF-8").with_cause(cause))
     }
 

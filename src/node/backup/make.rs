@@ -1,7 +1,7 @@
 //! `distdb backup`: asks a running node for its files and copies what is not there yet.
 
 use super::{
-    Description, FORMAT, LOGS, PARTIAL, PREFIX, backups,
+    Description, LOGS, PARTIAL, PREFIX, backups,
     files::{Copier, Segment, Tree},
     hold::{Core, Moment},
 };
@@ -9,7 +9,10 @@ use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     env::{self, Env, lock},
     error::{Error, Result},
-    node::{Progress, Watch, folder::of_shard},
+    node::{
+        Progress, Watch,
+        folder::{FORMAT, of_shard},
+    },
     storage::lsm::Stored,
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -73,6 +76,12 @@ async fn make_in(
     moment: Moment,
     watch: Box<dyn FnMut(Progress) -> Result<()>>,
 ) -> Result<Made> {
+    if moment.format > FORMAT {
+        let message = format!("the node's data has format {}; this distdb reads up to {FORMAT}", moment.format);
+        return Err(
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use the distdb that the node runs.")
+        );
+    }
     let doing = |error| Error::io(format!("cannot create the directory {}", place.display()), error);
     env.create_dir_all(place).await.map_err(doing)?;
     let _lock = lock::acquire(place).map_err(|error| match error.state() {
@@ -149,7 +158,8 @@ async fn copy(env: &Env, place: &Path, moment: Moment, watch: Box<dyn FnMut(Prog
         copier.tree(tree).await?;
     }
     let logs = moment.cores.iter().map(|core| core.log).collect();
-    let description = Description { format: FORMAT, node_id: made.node_id.clone(), taken_at: moment.taken_at, logs };
+    let description =
+        Description { format: moment.format, node_id: made.node_id.clone(), taken_at: moment.taken_at, logs };
     description.write(env, &partial).await?;
     let doing = |error| Error::io(format!("cannot write to {}", place.display()), error);
     env.rename(&partial, &made.folder).await.map_err(doing)?;

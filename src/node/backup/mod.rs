@@ -36,14 +36,12 @@ use crate::{
     base::sqlstate::SqlState,
     env::{self, Env},
     error::{Error, Result},
-    node::{inspect::Folders, label},
+    node::{folder::FORMAT, inspect::Folders, label},
     storage::log::LogPosition,
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// Grows with every change that older versions could not read.
-const FORMAT: u32 = 1;
 /// What makes a folder a backup.
 const FILE_NAME: &str = "BACKUP";
 /// How the folders of backups begin.
@@ -56,6 +54,7 @@ const LOGS: &str = "wal";
 /// What the file `BACKUP` says.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Description {
+    /// That of the data folder it is a copy of.
     format: u32,
     node_id: String,
     /// When the copy was of one moment, in seconds since 1970.

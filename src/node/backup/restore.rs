@@ -95,7 +95,7 @@ async fn copy(env: &Env, from: PathBuf, data: &Path, logs: &Path, watch: Watch) 
         copier.log(&segments, &logs.join(of_shard(shard)), range, true).await?;
         copier.tree(tree).await?;
     }
-    folder::adopt(env, data, &description.node_id, shards).await?;
+    folder::adopt(env, data, &description.node_id, shards, description.format).await?;
     let copied_bytes = copier.progress.done_bytes;
     Ok(Restored { from, node_id: description.node_id, shards, copied_bytes })
 }

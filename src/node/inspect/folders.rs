@@ -46,7 +46,7 @@ impl Folders {
                 let error = Error::corrupt(format!("the file {} is missing", label.display()));
                 (present, Some(error.with_hint("Restore the file from a backup.")))
             }
-            Err(error) if present.is_empty() => return Err(error),
+            Err(error) if present.is_empty() || is_newer_format(&error) => return Err(error),
             Err(error) => (present, Some(error)),
         };
         let mut cores = Vec::new();
@@ -121,4 +121,9 @@ fn names(folder: &Path) -> Result<Vec<String>> {
     let names = env::folder::names(folder);
     let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", folder.display()), error))?;
     Ok(names.unwrap_or_default())
+}
+
+/// Files of a newer format would look damaged.
+fn is_newer_format(error: &Error) -> bool {
+    [SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, SqlState::FEATURE_NOT_SUPPORTED].contains(&error.state())
 }
