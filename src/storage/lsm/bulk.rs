@@ -417,7 +417,7 @@ impl Lsm {
     /// Waits until no other bulk is on its way into tables: several at once would fill the memory for memtables, and other
     /// writers would have to wait for that.
     pub async fn room_for_bulk(&self) -> Result<()> {
-        self.until(|snapshot| !snapshot.sealed.iter().any(|sealed| sealed.memtable.bulk().is_some())).await
+        self.engine().until(|snapshot| !snapshot.sealed.iter().any(|sealed| sealed.memtable.bulk().is_some())).await
     }
 
     /// Puts an arranged bulk into the tree.
@@ -431,7 +431,7 @@ impl Lsm {
     /// Waits until an installed bulk is in tables, durably.
     pub async fn saved(&self, installed: &Installed) -> Result<()> {
         let is_it = |sealed: &Sealed| Rc::as_ptr(&sealed.memtable) == installed.0.as_ptr();
-        self.until(|snapshot| !snapshot.sealed.iter().any(is_it)).await
+        self.engine().until(|snapshot| !snapshot.sealed.iter().any(is_it)).await
     }
 }
 

@@ -1,4 +1,4 @@
-//! The block cache: S3-FIFO over (table, offset), bounded in bytes.
+//! The block cache: S3-FIFO over (tree, table, offset), bounded in bytes. The trees of a core share it.
 //!
 //! New blocks enter a small queue, a tenth of the cache. What is asked for again before it reaches the end goes to the
 //! main queue; the rest leaves, remembered for a while by its hash, and enters the main queue directly if it comes back.
@@ -14,7 +14,6 @@
 use super::hints::Hints;
 use super::table::block::{Block, Spot};
 use super::table::filter::Filter;
-use crate::base::time::Timestamp;
 use hashbrown::HashTable;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -37,8 +36,8 @@ impl Content {
     }
 }
 
-/// Which block: the table's number and the offset.
-pub type Name = (u64, u64);
+/// Which block: the tree's id, the table's number and the offset.
+pub type Name = (u64, u64, u64);
 
 /// What an entry costs beside its contents.
 const ENTRY_BYTES: usize = 96;
@@ -62,13 +61,13 @@ struct Inner {
     capacity_bytes: usize,
     /// Taken by what others pin on the cache's account.
     reserved_bytes: usize,
+    /// Taken by the blocks of resident storages.
+    displaced_bytes: usize,
     slots: Vec<Slot>,
     free: Vec<u32>,
     /// Slots that are empty and that a hint may still lead to.
     left: Vec<u32>,
     hints: Hints,
-    /// The latest time that anything in the tables is of.
-    newest: Timestamp,
     index: HashTable<u32>,
     small: Queue,
     main: Queue,
@@ -113,8 +112,8 @@ impl std::hash::Hasher for Plain {
 #[inline]
 fn hash(name: Name) -> u64 {
     let mut bytes = [0; 16];
-    bytes[..8].copy_from_slice(&name.0.to_le_bytes());
-    bytes[8..].copy_from_slice(&name.1.to_le_bytes());
+    bytes[..8].copy_from_slice(&(name.0.rotate_left(40) ^ name.1).to_le_bytes());
+    bytes[8..].copy_from_slice(&name.2.to_le_bytes());
     xxhash_rust::xxh3::xxh3_64(&bytes)
 }
 
@@ -125,11 +124,11 @@ impl Cache {
         Cache(RefCell::new(Inner {
             capacity_bytes: capacity_bytes - hints.bytes(),
             reserved_bytes: 0,
+            displaced_bytes: 0,
             slots: Vec::new(),
             free: Vec::new(),
             left: Vec::new(),
             hints,
-            newest: Timestamp::MIN,
             index: HashTable::new(),
             small: Queue::default(),
             main: Queue::default(),
@@ -149,33 +148,28 @@ impl Cache {
         inner.content(slot?)
     }
 
-    /// A block and an entry of it that is the newest version of its key, which may be the one with this hash.
+    /// A block of a tree and an entry of it that is the newest version of its key there, which may be the one with this hash.
     #[inline]
-    pub fn get_hinted(&self, key_hash: u64) -> Option<(Rc<Block>, Spot)> {
+    pub fn get_hinted(&self, tree: u64, key_hash: u64) -> Option<(Rc<Block>, Spot)> {
         let inner = &mut *self.0.borrow_mut();
-        let (slot, spot) = inner.hints.get(key_hash)?;
+        let (slot, spot) = inner.hints.get(key_hash).filter(|&(slot, _)| inner.slots[slot as usize].name.0 == tree)?;
         match inner.content(slot)? {
             Content::Block(block) => Some((block, spot)),
             Content::Filter(_) => None,
         }
     }
 
-    /// Notes which entry of a cached block is the newest version of a key that is seen at `seen_at`.
-    pub fn hint(&self, key_hash: u64, seen_at: Timestamp, name: Name, spot: Spot) {
+    /// Notes which entry of a cached block is the newest version of a key in the block's tree.
+    pub fn hint(&self, key_hash: u64, name: Name, spot: Spot) {
         let inner = &mut *self.0.borrow_mut();
-        // There may be versions that are not seen so early.
-        if seen_at >= inner.newest
-            && let Some(slot) = inner.slot_of(name)
-        {
+        if let Some(slot) = inner.slot_of(name) {
             inner.hints.note(key_hash, slot, spot);
         }
     }
 
-    /// Other tables are read from now on, in which nothing is later than `newest`.
-    pub fn tables_changed(&self, newest: Timestamp) {
-        let inner = &mut *self.0.borrow_mut();
-        inner.newest = newest;
-        inner.forget_hints();
+    /// A tree reads other tables from now on.
+    pub fn tables_changed(&self) {
+        self.0.borrow_mut().forget_hints();
     }
 
     /// Takes a block in, putting others out as needed.
@@ -208,7 +202,7 @@ impl Cache {
     /// Takes `bytes` of the capacity for something pinned outside, unless half of it is taken already.
     pub fn reserve(&self, bytes: usize) -> bool {
         let inner = &mut *self.0.borrow_mut();
-        if inner.reserved_bytes + bytes > inner.capacity_bytes / 2 {
+        if inner.reserved_bytes + bytes > inner.capacity_bytes.saturating_sub(inner.displaced_bytes) / 2 {
             return false;
         }
         inner.reserved_bytes += bytes;
@@ -220,6 +214,13 @@ impl Cache {
     pub fn release(&self, bytes: usize) {
         let inner = &mut *self.0.borrow_mut();
         inner.reserved_bytes = inner.reserved_bytes.saturating_sub(bytes);
+    }
+
+    /// Gives up this much of the capacity, until the next call.
+    pub fn set_displaced(&self, bytes: usize) {
+        let inner = &mut *self.0.borrow_mut();
+        inner.displaced_bytes = bytes;
+        inner.evict_to(inner.room_bytes());
     }
 
     /// Figures for metrics.
@@ -251,7 +252,7 @@ impl Inner {
     }
 
     fn room_bytes(&self) -> usize {
-        self.capacity_bytes.saturating_sub(self.reserved_bytes)
+        self.capacity_bytes.saturating_sub(self.reserved_bytes + self.displaced_bytes)
     }
 
     fn evict_to(&mut self, bytes: usize) {
@@ -328,13 +329,13 @@ mod tests {
     fn stays_within_its_bytes() {
         let cache = Cache::new(100 << 10);
         for i in 0..10_000u64 {
-            cache.insert((i % 7, i), filter(64 * (1 + i as usize % 20)));
-            cache.get((i % 7, i / 2));
+            cache.insert((0, i % 7, i), filter(64 * (1 + i as usize % 20)));
+            cache.get((0, i % 7, i / 2));
             assert!(cache.counts().bytes <= 100 << 10);
         }
         assert!(cache.counts().bytes > 90 << 10);
-        cache.insert((1, 1 << 40), filter(64 << 10));
-        assert!(cache.get((1, 1 << 40)).is_none(), "larger than a quarter");
+        cache.insert((0, 1, 1 << 40), filter(64 << 10));
+        assert!(cache.get((0, 1, 1 << 40)).is_none(), "larger than a quarter");
     }
 
     #[test]
@@ -342,15 +343,15 @@ mod tests {
         let cache = Cache::new(1 << 20);
         for round in 0..3 {
             for i in 0..300u64 {
-                if cache.get((1, i)).is_none() {
+                if cache.get((0, 1, i)).is_none() {
                     assert!(round == 0, "block {i} was put out in round {round}");
-                    cache.insert((1, i), filter(1024));
+                    cache.insert((0, 1, i), filter(1024));
                 }
             }
             // In the first round, the blocks are used twice before the scan.
-            (0..300u64).for_each(|i| assert!(cache.get((1, i)).is_some()));
+            (0..300u64).for_each(|i| assert!(cache.get((0, 1, i)).is_some()));
             for i in 0..20_000u64 {
-                cache.insert((2, round * 20_000 + i), filter(1024));
+                cache.insert((0, 2, round * 20_000 + i), filter(1024));
             }
         }
     }
@@ -358,7 +359,7 @@ mod tests {
     #[test]
     fn what_is_reserved_is_not_used() {
         let cache = Cache::new(100 << 10);
-        (0..1000u64).for_each(|i| cache.insert((1, i), filter(512)));
+        (0..1000u64).for_each(|i| cache.insert((0, 1, i), filter(512)));
         assert!(cache.reserve(40 << 10));
         assert!(cache.counts().bytes <= 60 << 10);
         assert!(!cache.reserve(20 << 10), "no more than half");

@@ -6,8 +6,12 @@
 //! Forward, the first version seen of a key decides. Backward, versions of a key come oldest first, so the last one
 //! seen decides, and the walk is one key ahead of what it shows.
 //!
+//! After a few old versions of one key it seeks past the rest. If it skipped more dead entries than it found live ones, it reports
+//! the range to `cleanup` when it is dropped.
+//!
 //! Invariant: every key is shown once at most; an error is final.
 
+use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
 use super::memtable::MemoryCursor;
 use super::merge::{MemorySource, Merge, Source};
@@ -19,6 +23,11 @@ use crate::base::time::Timestamp;
 use crate::error::Result;
 use std::ops::Bound;
 use std::rc::Rc;
+
+/// After this many old versions of a key a seek is cheaper than more steps. It also counts as this many skipped entries.
+const STEPS_PER_SEEK: u64 = 8;
+/// A cursor that skipped fewer dead entries does not report them.
+const SKIPPED_REPORT_MIN: u64 = 16;
 
 /// Which way a cursor walks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +59,12 @@ pub struct Cursor {
     deleted: Deleted,
     /// The end of the range in the walk's direction.
     limit: Bound<Vec<u8>>,
+    /// The other end.
+    origin: Bound<Vec<u8>>,
+    cleanup: Rc<Cleanup>,
+    /// Old versions and tombstones passed, and entries given.
+    skipped: u64,
+    found: u64,
     direction: Direction,
     ended: bool,
     /// Forward: what is left of `last_key` is older than what was decided on.
@@ -77,7 +92,7 @@ struct Candidate {
 impl Cursor {
     pub(super) fn new(
         snapshot: Rc<Snapshot>,
-        retention: Rc<Retention>,
+        (retention, cleanup): (Rc<Retention>, Rc<Cleanup>),
         view: View,
         range: Range,
         direction: Direction,
@@ -89,13 +104,17 @@ impl Cursor {
             true => Deleted::default(),
             false => snapshot.deleted.seen_in(&range, view.snapshot),
         };
-        let (start, end) = range;
+        let (origin, limit) = if forward { range } else { (range.1, range.0) };
         Cursor {
             merge: Merge::new(sources, forward),
             view,
             retention,
             deleted,
-            limit: if forward { end } else { start },
+            limit,
+            origin,
+            cleanup,
+            skipped: 0,
+            found: 0,
             direction,
             ended: false,
             decided: false,
@@ -130,8 +149,15 @@ impl Cursor {
             self.note_drained();
         }
         let provisional = self.retention.provisional.borrow();
+        let mut old_versions = 0;
         loop {
-            match self.merge.step()? {
+            let walk = if old_versions < STEPS_PER_SEEK {
+                self.merge.step()?
+            } else {
+                (old_versions, self.skipped) = (0, self.skipped + STEPS_PER_SEEK);
+                self.merge.skip_key()?
+            };
+            match walk {
                 Walk::Entry => {}
                 Walk::Load => return Ok(Step::Load),
                 Walk::End => {
@@ -146,8 +172,10 @@ impl Cursor {
             };
             self.is_shared = self.merge.is_shared();
             if same && self.decided {
+                (old_versions, self.skipped) = (old_versions + 1, self.skipped + 1);
                 continue;
             }
+            old_versions = 0;
             self.decided = false;
             if !source.is_surely_within() && is_beyond(&self.limit, source.key(), true) {
                 self.ended = true;
@@ -160,9 +188,10 @@ impl Cursor {
             let Some(timestamp) = self.view.sees(source.timestamp(), &provisional) else { continue };
             self.decided = true;
             if source.is_live() && !self.deleted.hides(source.key(), timestamp) {
-                self.timestamp = timestamp;
+                (self.timestamp, self.found) = (timestamp, self.found + 1);
                 return Ok(Step::Entry);
             }
+            self.skipped += 1;
         }
     }
 
@@ -178,9 +207,17 @@ impl Cursor {
     }
 
     fn try_backward(&mut self) -> Result<Step> {
+        let mut old_versions = 0;
         loop {
             if !self.fresh {
-                match self.merge.step()? {
+                // A provisional version may be invisible although it is older than the snapshot.
+                let walk = if old_versions < STEPS_PER_SEEK || !self.retention.provisional.borrow().is_empty() {
+                    self.merge.step()?
+                } else {
+                    (old_versions, self.skipped) = (0, self.skipped + STEPS_PER_SEEK);
+                    self.merge.skip_back_to(self.view.snapshot)?
+                };
+                match walk {
                     Walk::Entry => self.fresh = true,
                     Walk::Load => return Ok(Step::Load),
                     Walk::End => {
@@ -201,7 +238,9 @@ impl Cursor {
             if let Some(timestamp) = self.view.sees(source.timestamp(), &self.retention.provisional.borrow()) {
                 let is_there = source.is_live() && !self.deleted.hides(source.key(), timestamp);
                 let value = if is_there { source.hold(timestamp) } else { None };
-                self.candidate = Some(Candidate { value });
+                let has_older = self.candidate.replace(Candidate { value }).is_some();
+                old_versions = if has_older { old_versions + 1 } else { 0 };
+                self.skipped += u64::from(has_older) + u64::from(!is_there);
                 self.last_key.clear();
                 self.last_key.extend_from_slice(source.key());
             }
@@ -215,6 +254,7 @@ impl Cursor {
         std::mem::swap(&mut self.shown_key, &mut self.last_key);
         self.timestamp = value.timestamp();
         self.shown = Some(value);
+        self.found += 1;
         true
     }
 
@@ -229,7 +269,9 @@ impl Cursor {
         let limit = &self.limit;
         let is_within = |key: &[u8]| !is_beyond(limit, key, true);
         self.drained = true;
-        self.decided = self.merge.drain((&self.view, &provisional), is_within, wanted, values)?;
+        let before = values.len();
+        self.decided = self.merge.drain((&self.view, &provisional), is_within, wanted, values, &mut self.skipped)?;
+        self.found += (values.len() - before) as u64;
         Ok(())
     }
 
@@ -284,6 +326,28 @@ impl Cursor {
     #[inline]
     pub fn timestamp(&self) -> Timestamp {
         self.timestamp
+    }
+}
+
+impl Drop for Cursor {
+    fn drop(&mut self) {
+        self.cleanup.skipped_total.update(|total| total + self.skipped);
+        if self.skipped < SKIPPED_REPORT_MIN.max(self.found) {
+            return;
+        }
+        let forward = self.direction == Direction::Forward;
+        let (first, last): (&[u8], &[u8]) = if forward { (&[], KEY_MAX) } else { (KEY_MAX, &[]) };
+        let origin = key_of(&self.origin).unwrap_or(first);
+        let reached = self.merge.current().filter(|_| !self.ended).map(Source::key);
+        let reached = reached.or(key_of(&self.limit)).unwrap_or(last);
+        self.cleanup.note_skipped(origin.min(reached), origin.max(reached), self.skipped);
+    }
+}
+
+fn key_of(bound: &Bound<Vec<u8>>) -> Option<&[u8]> {
+    match bound {
+        Bound::Included(key) | Bound::Excluded(key) => Some(key),
+        Bound::Unbounded => None,
     }
 }
 

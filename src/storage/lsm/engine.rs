@@ -7,6 +7,8 @@
 //! Invariants: `snapshot` changes only by seal and commit, in steps without await; `state` is what the manifest says, and
 //! `snapshot.version` has exactly its tables.
 
+use super::cleanup::Cleanup;
+use super::compaction::manual::Request;
 use super::compaction::pick::level_zero_depth;
 use super::deleted::DeletedRange;
 use super::file::{Store, Table};
@@ -15,8 +17,10 @@ use super::lookup::{self, Held, Lookup, Scratch};
 use super::manifest::edit::{Edit, State};
 use super::manifest::file::{Failure, Found, ManifestFile, manifest_name};
 use super::manifest::reached::Extent;
+use super::memory::{Account, Usage};
 use super::memtable::Memtable;
 use super::options::Options;
+use super::resident;
 use super::retention::{Gone, Provisional, Resolution, View};
 use super::version::{Sealed, Snapshot, Version};
 use crate::base::time::Timestamp;
@@ -25,7 +29,7 @@ use crate::env::signal::Signal;
 use crate::error::{Error, Result};
 use crate::storage::log::LogPosition;
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::pin::Pin;
 use std::rc::{Rc, Weak};
 
@@ -92,8 +96,13 @@ pub struct Engine {
     /// Why compaction does not get on, while it does not.
     pub compaction_failure: RefCell<Option<Error>>,
     pub closing: Cell<bool>,
-    /// Somebody asked for a full compaction of this range.
-    pub compact_requests: RefCell<Vec<(Vec<u8>, Vec<u8>)>>,
+    /// Key ranges to compact. A request that its caller has dropped is not carried on.
+    pub compact_requests: RefCell<VecDeque<Weak<Request>>>,
+    pub cleanup: Rc<Cleanup>,
+    /// Its part of the core's memory.
+    pub account: Account,
+    /// The latest timestamp written since the tree was opened.
+    pub newest_applied: Cell<Timestamp>,
     pub scratch: RefCell<Scratch>,
     /// Images that wait for a sealed memtable to be in tables.
     images: RefCell<Vec<(Rc<Memtable>, Imaging)>>,
@@ -105,11 +114,14 @@ impl Engine {
     /// Puts the parts together; the tables are open already.
     pub fn new(env: &Env, options: Options, store: Rc<Store>, found: Found, version: Version) -> Engine {
         let Found { state, extent, log } = found;
-        store.cache.tables_changed(version.newest());
-        let active = Rc::new(Memtable::new(options.memtable_bytes));
+        store.tables_changed(version.newest());
+        let active = Rc::new(Memtable::new(options.memtable_bytes.min(store.memory.even_memtable_bytes())));
         let snapshot = Rc::new(Snapshot::new(active, Vec::new(), Rc::new(version)));
         Engine {
             env: env.clone(),
+            account: Account::new(store.memory.clone()),
+            cleanup: Rc::default(),
+            newest_applied: Cell::default(),
             store,
             history: RefCell::new(vec![Rc::downgrade(&snapshot)]),
             snapshot: RefCell::new(snapshot),
@@ -147,7 +159,7 @@ impl Engine {
 
     fn install(&self, snapshot: Snapshot) {
         if !Rc::ptr_eq(&snapshot.version, &self.snapshot.borrow().version) {
-            self.store.cache.tables_changed(snapshot.version.newest());
+            self.store.tables_changed(snapshot.version.newest());
         }
         let snapshot = Rc::new(snapshot);
         let mut history = self.history.borrow_mut();
@@ -155,6 +167,19 @@ impl Engine {
         let before = self.snapshot.replace(snapshot);
         drop(before);
         history.retain(|snapshot| snapshot.strong_count() > 0);
+        self.update_usage();
+    }
+
+    /// Tells the shared budget what the tree holds now. A closed tree is never flushed, so it must not hold writers up.
+    pub fn update_usage(&self) {
+        let snapshot = self.snapshot.borrow();
+        let pinned = snapshot.version.tables().map(|table| table.resident.borrow().bytes());
+        let usage = Usage {
+            active: snapshot.active.bytes(),
+            sealed: snapshot.sealed.iter().map(|sealed| sealed.memtable.bytes()).sum(),
+            resident: snapshot.memtables().map(|memtable| memtable.resident_bytes.get()).chain(pinned).sum(),
+        };
+        self.account.set(if self.closing.get() { Usage::default() } else { usage });
     }
 
     /// Every snapshot that somebody holds, the current one among them.
@@ -169,8 +194,10 @@ impl Engine {
         at: Timestamp,
         position: LogPosition,
     ) {
-        let full = {
-            let snapshot = self.snapshot.borrow();
+        let memory = &self.store.memory;
+        let (mut resident_bytes, mut deletes_resident) = (0, false);
+        let (bytes, entries) = {
+            let (snapshot, resident) = (self.snapshot.borrow(), memory.resident());
             let active = &snapshot.active;
             if self.options.retention.provisional.borrow().get(at).is_some() {
                 active.note_provisional(at);
@@ -178,13 +205,35 @@ impl Engine {
             for (key, value) in writes {
                 active.insert(key, at, value);
                 self.applied_bytes.update(|bytes| bytes + key.len() + value.map_or(0, <[u8]>::len));
+                if !resident.is_empty() {
+                    let bytes = resident::entry_bytes(&resident, key, value);
+                    resident_bytes += bytes;
+                    deletes_resident |= bytes > 0 && value.is_none();
+                }
             }
-            let log_bytes = position.0.saturating_sub(self.sealed_at.get().0);
-            active.bytes() >= self.options.memtable_bytes || log_bytes > self.options.log_bytes_max
+            active.resident_bytes.update(|bytes| bytes + resident_bytes);
+            (active.bytes(), active.len())
         };
         self.applied.set(self.applied.get().max(position));
-        if full {
+        self.newest_applied.set(self.newest_applied.get().max(at));
+        let usage = self.account.get();
+        // A memtable grows by chunks and leaves, so most writes change nothing here.
+        let has_grown = (bytes != usage.active || resident_bytes > 0) && !self.closing.get();
+        if has_grown {
+            self.account.set(Usage { active: bytes, resident: usage.resident + resident_bytes, ..usage });
+            self.cleanup.note_growth(entries);
+        }
+        if resident_bytes > 0 {
+            let written = self.cleanup.note_resident_write(resident_bytes);
+            if memory.is_resident_tight() && (deletes_resident || written > usage.resident / 4) {
+                self.cleanup.reclaim_resident();
+            }
+        }
+        let log_bytes = position.0.saturating_sub(self.sealed_at.get().0);
+        if bytes >= self.options.memtable_bytes || log_bytes > self.options.log_bytes_max {
             self.seal();
+        } else if has_grown {
+            memory.enforce_budget();
         }
     }
 
@@ -266,6 +315,7 @@ impl Engine {
         if !self.current().active.is_empty() {
             self.seal();
         }
+        self.count_resident(&memtable);
         self.push_sealed(&self.current(), memtable);
     }
 
@@ -284,9 +334,11 @@ impl Engine {
             Some(attachment) => attachment(),
             None => self.state.borrow().attachment.clone(),
         };
+        // The filter is sized for this: a tree that is written little must not pay for a full memtable's.
+        let expected_bytes = self.store.memory.even_memtable_bytes().max(2 * memtable.bytes());
         let sealed = Sealed { memtable, position, attachment: Rc::new(attachment) };
         let sealed = std::iter::once(sealed).chain(snapshot.sealed.iter().cloned()).collect();
-        let active = Rc::new(Memtable::new(self.options.memtable_bytes));
+        let active = Rc::new(Memtable::new(self.options.memtable_bytes.min(expected_bytes)));
         self.install(Snapshot::new(active, sealed, snapshot.version.clone()));
         self.flush_wanted.set();
     }
@@ -315,6 +367,7 @@ impl Engine {
                 Some(before) => Rc::new(Table::open(&self.store, meta.clone()).await?.beside(before)),
                 None => Rc::new(Table::open(&self.store, meta.clone()).await?),
             };
+            resident::pin(&table).await;
             added.insert(meta.number, table);
         }
         let mut manifest = self.take_manifest().await;
@@ -445,6 +498,50 @@ impl Engine {
             if let Err(error) = self.env.remove(&path).await {
                 tracing::warn!("removing table {}: {error}; the next start removes it", path.display());
             }
+        }
+    }
+
+    /// Waits until the memtables that are sealed by now are in tables.
+    pub async fn sealed_flushed(&self) -> Result<()> {
+        let Some(newest) = self.current().sealed.first().map(|sealed| Rc::downgrade(&sealed.memtable)) else {
+            return Ok(());
+        };
+        self.until(|snapshot| !snapshot.sealed.iter().any(|sealed| Rc::as_ptr(&sealed.memtable) == newest.as_ptr()))
+            .await
+    }
+
+    /// Waits for flushes, as long as they get on.
+    pub async fn until(&self, is_done: impl Fn(&Snapshot) -> bool) -> Result<()> {
+        while !is_done(&self.current()) {
+            if let Some(error) = self.failure.borrow().clone() {
+                return Err(error);
+            }
+            self.check_open()?;
+            self.changed.wait().await;
+        }
+        Ok(())
+    }
+
+    /// Compacts the tables that touch these key ranges, both ends included, and waits for it.
+    pub async fn compact_ranges(&self, ranges: &[(Vec<u8>, Vec<u8>)]) -> Result<()> {
+        let first_new_table = self.state.borrow().next_number;
+        for (start, end) in ranges {
+            let request = Rc::new(Request::new(start, end, first_new_table));
+            self.compact_requests.borrow_mut().push_back(Rc::downgrade(&request));
+            self.compaction_wanted.set();
+            while request.outcome.borrow().is_none() {
+                self.check_open()?;
+                self.changed.wait().await;
+            }
+            request.outcome.take().transpose()?;
+        }
+        Ok(())
+    }
+
+    pub fn check_open(&self) -> Result<()> {
+        match self.closing.get() {
+            true => Err(Error::internal("the storage engine was closed")),
+            false => Ok(()),
         }
     }
 

@@ -6,14 +6,17 @@
 //! Invariants: an open table's file exists; it is removed only after the last holder of the table is gone, by the
 //! background task that empties `Store::garbage` (nothing is removed in `Drop`).
 
-use super::cache::{Cache, Content, Name};
+use super::cache::{Content, Name};
 use super::manifest::edit::TableMeta;
+use super::memory::SharedMemory;
 use super::options::Options;
-use super::table::block::{Block, Malformed};
+use super::resident::PinnedBlocks;
+use super::table::block::{Block, BlockCursor, Malformed};
 use super::table::filter::Filter;
 use super::table::format::{self, Handle};
-use super::table::metadata::{Damage, Metadata, Parsed};
+use super::table::metadata::{Damage, Metadata, Parsed, read_handle};
 use crate::base::limits::READ_AHEAD_BYTES_MAX;
+use crate::base::time::Timestamp;
 use crate::env::{Buffer, Env, File, OpenOptions};
 use crate::error::{Error, Result};
 use std::cell::{Cell, OnceCell, RefCell};
@@ -28,7 +31,11 @@ const TAIL_BYTES: u64 = 16 << 10;
 pub struct Store {
     pub env: Env,
     pub dir: PathBuf,
-    pub cache: Cache,
+    pub memory: Rc<SharedMemory>,
+    /// Names the tree in the cache.
+    pub tree: u64,
+    /// The latest timestamp in the current tables.
+    pub newest: Cell<Timestamp>,
     /// Numbers of tables whose files may be removed.
     pub garbage: RefCell<Vec<u64>>,
     /// Tables that will be garbage when nobody reads them any more.
@@ -38,32 +45,31 @@ pub struct Store {
     pub bytes_read: Cell<u64>,
     pub bytes_written: Cell<u64>,
     pub metadata_bytes: Cell<usize>,
-    /// Blocks that readers fetched ahead and hold.
-    pub ahead_bytes: Cell<usize>,
-    ahead_bytes_max: usize,
 }
 
 impl Store {
     /// For a tree with these options.
     pub fn new(env: &Env, options: &Options) -> Rc<Store> {
+        let memory = options.shared.clone().unwrap_or_else(|| SharedMemory::new(options));
         Rc::new(Store {
             env: env.clone(),
             dir: options.dir.clone(),
-            cache: Cache::new(options.cache_bytes),
+            tree: memory.next_tree_id(),
+            memory,
+            newest: Cell::default(),
             garbage: RefCell::default(),
             leaving: Cell::new(0),
             damage: RefCell::default(),
             bytes_read: Cell::new(0),
             bytes_written: Cell::new(0),
             metadata_bytes: Cell::new(0),
-            ahead_bytes: Cell::new(0),
-            ahead_bytes_max: options.cache_bytes / 8,
         })
     }
 
-    /// Whether readers hold little enough to fetch more than they need at once.
-    pub fn may_read_ahead(&self) -> bool {
-        self.ahead_bytes.get() < self.ahead_bytes_max
+    /// Other tables are read from now on, in which nothing is later than `newest`.
+    pub fn tables_changed(&self, newest: Timestamp) {
+        self.newest.set(newest);
+        self.memory.cache.tables_changed();
     }
 
     /// Whether there are files to remove, now or as soon as nobody reads them any more.
@@ -113,6 +119,7 @@ pub struct Table {
     /// Filters and index blocks, kept as long as the table while the cache has room to spare for them.
     pinned: Vec<Pinned>,
     pinned_bytes: Cell<usize>,
+    pub(super) resident: RefCell<PinnedBlocks>,
     holders: Rc<Holders>,
 }
 
@@ -140,7 +147,7 @@ struct Pinned {
 
 impl Drop for Table {
     fn drop(&mut self) {
-        self.store.cache.release(self.pinned_bytes.get());
+        self.store.memory.cache.release(self.pinned_bytes.get());
         self.store.metadata_bytes.set(self.store.metadata_bytes.get() - self.metadata.bytes());
     }
 }
@@ -180,7 +187,8 @@ impl Table {
         store.metadata_bytes.set(store.metadata_bytes.get() + metadata.bytes());
         let pinned = metadata.parts.iter().map(|_| Pinned::default()).collect();
         let holders = Rc::new(Holders { store: store.clone(), number: meta.number, obsolete: Cell::new(false) });
-        Table { meta, metadata, store: store.clone(), file, pinned, pinned_bytes: Cell::new(0), holders }
+        let (pinned_bytes, resident) = Default::default();
+        Table { meta, metadata, store: store.clone(), file, pinned, pinned_bytes, resident, holders }
     }
 
     /// The same file was opened before: it stays for who holds it there, too.
@@ -208,7 +216,7 @@ impl Table {
 
     /// What the cache calls a block.
     pub fn name(&self, handle: Handle) -> Name {
-        (self.meta.number, handle.offset)
+        (self.store.tree, self.meta.number, handle.offset)
     }
 
     /// A part's filter, if it is in memory.
@@ -217,7 +225,10 @@ impl Table {
         if let Some(filter) = self.pinned.get(part)?.filter.get() {
             return Some(filter.clone());
         }
-        match self.store.cache.get(self.name(self.metadata.parts.get(part)?.filter)) {
+        if let Some((filter, _)) = self.resident.borrow().part(part) {
+            return Some(filter.clone());
+        }
+        match self.store.memory.cache.get(self.name(self.metadata.parts.get(part)?.filter)) {
             Some(Content::Filter(filter)) => Some(filter),
             _ => None,
         }
@@ -229,7 +240,10 @@ impl Table {
         if let Some(index) = self.pinned.get(part)?.index.get() {
             return Some(index.clone());
         }
-        match self.store.cache.get(self.name(self.metadata.parts.get(part)?.index)) {
+        if let Some((_, index)) = self.resident.borrow().part(part) {
+            return Some(index.clone());
+        }
+        match self.store.memory.cache.get(self.name(self.metadata.parts.get(part)?.index)) {
             Some(Content::Block(block)) => Some(block),
             _ => None,
         }
@@ -238,10 +252,34 @@ impl Table {
     /// A data block, if it is in memory.
     #[inline]
     pub fn cached_data(&self, handle: Handle) -> Option<Rc<Block>> {
-        match self.store.cache.get(self.name(handle)) {
+        if let Some(block) = self.resident.borrow().block(handle.offset) {
+            return Some(block);
+        }
+        match self.store.memory.cache.get(self.name(handle)) {
             Some(Content::Block(block)) => Some(block),
             _ => None,
         }
+    }
+
+    /// A part's filter and index block, from memory or from the file.
+    pub(super) async fn part(&self, part: usize) -> Result<(Rc<Filter>, Rc<Block>)> {
+        match self.cached_filter(part).zip(self.cached_index(part)) {
+            Some(cached) => Ok(cached),
+            None => self.load_part(part).await,
+        }
+    }
+
+    /// The data blocks that a part's index lists, each with a key at or after its last one.
+    pub(super) fn block_handles(&self, part: usize, index: &Rc<Block>) -> Result<Vec<(Vec<u8>, Handle)>> {
+        let place = &self.metadata.parts[part];
+        let (damage, mut cursor) = (self.damage(place.index.offset), BlockCursor::default());
+        cursor.enter(index.clone());
+        let mut handles = Vec::new();
+        while cursor.advance().map_err(&damage)? {
+            let handle = read_handle(cursor.value().unwrap_or_default(), &mut 0, place.filter.offset);
+            handles.push((cursor.key().to_vec(), handle.map_err(&damage)?));
+        }
+        Ok(handles)
     }
 
     /// Reads a part's filter and index block, which lie side by side.
@@ -255,13 +293,13 @@ impl Table {
         let index = Rc::new(Block::new(self.restore(&bytes, start, index_at)?).map_err(self.damage(index_at.offset))?);
         let size = filter.bytes() + index.bytes();
         let pinned = &self.pinned[part];
-        if pinned.filter.get().is_none() && self.store.cache.reserve(size) {
+        if pinned.filter.get().is_none() && self.store.memory.cache.reserve(size) {
             self.pinned_bytes.set(self.pinned_bytes.get() + size);
             // Both are empty: they are only ever set together.
             let _ = (pinned.filter.set(filter.clone()), pinned.index.set(index.clone()));
         } else if pinned.filter.get().is_none() {
-            self.store.cache.insert(self.name(filter_at), Content::Filter(filter.clone()));
-            self.store.cache.insert(self.name(index_at), Content::Block(index.clone()));
+            self.store.memory.cache.insert(self.name(filter_at), Content::Filter(filter.clone()));
+            self.store.memory.cache.insert(self.name(index_at), Content::Block(index.clone()));
         }
         Ok((filter, index))
     }
@@ -277,7 +315,7 @@ impl Table {
             let contents = self.restore(&bytes, start, handle)?;
             let block = Rc::new(Block::new(contents).map_err(self.damage(handle.offset))?);
             if keep {
-                self.store.cache.insert(self.name(handle), Content::Block(block.clone()));
+                self.store.memory.cache.insert(self.name(handle), Content::Block(block.clone()));
             }
             restored_bytes += block.bytes();
             blocks.push(block);

@@ -62,7 +62,8 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     let next_number = || engine.next_number();
     let cuts = Cuts { table_bytes: options.table_bytes * 2, prefix_bytes: options.table_bytes / 16 };
     let mut output = Output::new(&engine.store, Shape::from(options), cuts, &next_number);
-    let written = write(engine, &sealed.memtable, &mut output).await;
+    let horizon = options.retention.horizon.get();
+    let written = write(engine, &sealed.memtable, horizon, &mut output).await;
     let numbers = output.numbers();
     let tables = match written {
         Ok(()) => output.finish().await,
@@ -74,6 +75,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
                 flushed: Some(sealed.position),
                 attachment: Some(sealed.attachment.to_vec()),
                 added: tables.into_iter().map(|table| (0, table)).collect(),
+                horizon: Some(horizon),
                 deleted: sealed.memtable.deleted(),
                 ..Edit::default()
             };
@@ -93,8 +95,7 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
     Ok(())
 }
 
-async fn write(engine: &Engine, memtable: &Rc<Memtable>, output: &mut Output<'_>) -> Result<()> {
-    let options = &engine.options;
+async fn write(engine: &Engine, memtable: &Rc<Memtable>, horizon: Timestamp, output: &mut Output<'_>) -> Result<()> {
     let provisional = engine.provisional_for_flush(memtable);
     if let Some(at) = memtable.bulk() {
         // All of it is one version of keys that have no other here, so nothing need be decided key by key.
@@ -108,7 +109,7 @@ async fn write(engine: &Engine, memtable: &Rc<Memtable>, output: &mut Output<'_>
     let mut cursor = MemoryCursor::new(memtable.clone());
     cursor.seek(&[], Timestamp::MAX);
     let mut merge = Merge::new(vec![Source::Memory(MemorySource::new(cursor, true))], true);
-    let mut keeper = Keeper::new(options.retention.horizon.get(), provisional, engine.gone());
+    let mut keeper = Keeper::new(horizon, provisional, engine.gone());
     // Whether a tombstone is still needed is found out by compaction, which knows what lies deeper.
     output.write_all(&mut merge, &mut keeper, &|_| true).await
 }

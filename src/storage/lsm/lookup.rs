@@ -5,8 +5,7 @@
 //!
 //! Who looks at the tree as it is now may follow hints that lookups before have left in the cache.
 
-use super::cache::Cache;
-use super::file::Table;
+use super::file::{Store, Table};
 use super::table::block::{Block, BlockCursor, Span, Spot};
 use super::table::filter::{self, Filter};
 use super::table::format::Handle;
@@ -49,15 +48,15 @@ pub enum What {
 pub struct Held<'a> {
     parts: Vec<(u64, usize, Rc<Filter>, Rc<Block>)>,
     blocks: Vec<(u64, u64, Rc<Block>)>,
-    /// The cache, if its hints are about the tables that are searched.
-    hints: Option<&'a Cache>,
+    /// The tree's store, if the cache's hints are about the tables that are searched.
+    hints: Option<&'a Store>,
 }
 
 impl<'a> Held<'a> {
     /// Nothing. The snapshot searched is the tree's current one.
     #[inline]
-    pub fn in_cache(cache: &'a Cache) -> Held<'a> {
-        Held { hints: Some(cache), ..Held::default() }
+    pub fn in_cache(store: &'a Store) -> Held<'a> {
+        Held { hints: Some(store), ..Held::default() }
     }
 
     /// Reads what a lookup needs.
@@ -116,8 +115,8 @@ pub fn find(
             return Ok(Lookup::Found(Version { at, value }));
         }
     }
-    if let Some(cache) = held.hints
-        && let Some(version) = find_hinted(cache, scratch, hash, key, from, accept)
+    if let Some(store) = held.hints
+        && let Some(version) = find_hinted(store, scratch, hash, key, from, accept)
     {
         return Ok(Lookup::Found(version));
     }
@@ -139,14 +138,14 @@ pub fn find(
 /// The version that is wanted, if it is where a hint says. What is damaged there is left for the long way to report.
 #[inline]
 fn find_hinted(
-    cache: &Cache,
+    store: &Store,
     scratch: &mut Scratch,
     hash: u64,
     key: &[u8],
     from: Timestamp,
     accept: &dyn Fn(Timestamp) -> Option<Timestamp>,
 ) -> Option<Version> {
-    let (block, spot) = cache.get_hinted(hash)?;
+    let (block, spot) = store.memory.cache.get_hinted(store.tree, hash)?;
     let cursor = &mut scratch.data;
     cursor.enter(block.clone());
     let mut is_there = cursor.seek_from(spot.restart, key, Timestamp::MAX).unwrap_or(false)
@@ -221,11 +220,13 @@ impl TableSearch<'_> {
 
     /// Tells later lookups where the key's newest version is. Times in a table with a stamp are not what they seem.
     fn leave_hint(&self, handle: Handle, seen_from: Timestamp, spot: Spot) {
-        if let Some(cache) = self.held.hints
+        // A search from an earlier time may have passed over newer versions.
+        if let Some(store) = self.held.hints
+            && seen_from >= store.newest.get()
             && self.is_newest
             && self.table.meta.stamp.is_none()
         {
-            cache.hint(self.hash, seen_from, self.table.name(handle), spot);
+            store.memory.cache.hint(self.hash, self.table.name(handle), spot);
         }
     }
 

@@ -36,6 +36,22 @@ pub struct Entry<'a> {
     pub value: Option<&'a [u8]>,
 }
 
+/// An entry that stands for several neighbours.
+pub struct Sample<'a> {
+    pub entry: Entry<'a>,
+    /// The memtable has a newer version of the key.
+    pub is_superseded: bool,
+    /// How many entries it stands for, itself included.
+    pub weight: u64,
+}
+
+impl Sample<'_> {
+    /// The estimated bytes of the keys and values that it stands for.
+    pub fn bytes(&self) -> u64 {
+        (self.entry.key.len() + self.entry.value.map_or(0, <[u8]>::len)) as u64 * self.weight
+    }
+}
+
 /// See the module.
 #[derive(Default)]
 pub struct Memtable {
@@ -52,10 +68,12 @@ pub struct Memtable {
     deleted: RefCell<Vec<Rc<DeletedRange>>>,
     /// Set once if it was loaded at once.
     bulk: Cell<Option<Timestamp>>,
+    /// What its entries of resident storages will take once they are flushed.
+    pub resident_bytes: Cell<usize>,
 }
 
 impl Memtable {
-    /// An empty one that will be sealed when it has so many bytes.
+    /// An empty one that is expected to grow to so many bytes.
     pub fn new(bytes_max: usize) -> Memtable {
         Memtable { filter_bytes: bytes_max / FILTER_SHARE, ..Memtable::default() }
     }
@@ -113,6 +131,22 @@ impl Memtable {
     pub fn touches(&self, first: &[u8], last: &[u8]) -> bool {
         let tree = self.tree.borrow();
         tree.place(tree.seek(self, first, Timestamp::MAX)).is_some_and(|place| self.entry(place).key <= last)
+    }
+
+    /// At most `count` evenly spaced entries with keys in `start..end`. It visits the leaves of the range, but no other entries.
+    pub fn sample(&self, start: &[u8], end: &[u8], count: usize) -> Vec<Sample<'_>> {
+        if start >= end {
+            return Vec::new();
+        }
+        let tree = self.tree.borrow();
+        let (from, to) = (tree.seek(self, start, Timestamp::MAX), tree.seek(self, end, Timestamp::MAX));
+        let sample = |(position, weight)| {
+            let entry = self.entry(tree.place(position)?);
+            let previous = tree.previous(position).and_then(|previous| tree.place(previous));
+            let is_superseded = previous.is_some_and(|previous| self.entry(previous).key == entry.key);
+            Some(Sample { entry, is_superseded, weight })
+        };
+        tree.spread(from, to, count).into_iter().filter_map(sample).collect()
     }
 
     /// Where what is written next will lie.
@@ -262,6 +296,7 @@ impl MemoryCursor {
         (view, provisional): (&View, &Provisional),
         wanted: impl Fn(&[u8]) -> bool,
         values: &mut Vec<&'a [u8]>,
+        skipped: &mut u64,
     ) -> bool {
         let Some(place) = self.place else { return true };
         let tree = self.memtable.tree.borrow();
@@ -282,12 +317,14 @@ impl MemoryCursor {
             }
             (self.position, self.place) = (position, Some(place));
             if decided && entry.key == key {
+                *skipped += 1;
                 continue;
             }
             if entry.timestamp != known.0 {
                 known = (entry.timestamp, view.sees(entry.timestamp, provisional).is_some());
             }
             (key, decided) = (entry.key, known.1);
+            *skipped += u64::from(entry.value.is_none());
             values.extend(entry.value.filter(|_| decided));
         }
         decided

@@ -51,6 +51,15 @@ impl MemorySource {
         self.started = true;
         if self.cursor.place().is_some() { Walk::Entry } else { Walk::End }
     }
+
+    /// Goes to the first version of the current key at or before a time; if there is none, to the next key.
+    fn seek_version(&mut self, at: Timestamp) -> Walk {
+        let (memtable, Some(place)) = (self.cursor.memtable().clone(), self.cursor.place()) else { return Walk::End };
+        let key = memtable.entry(place).key;
+        self.cursor.seek(key, at);
+        self.same_key = self.cursor.entry().is_some_and(|entry| entry.key == key);
+        if self.cursor.place().is_some() { Walk::Entry } else { Walk::End }
+    }
 }
 
 impl Source {
@@ -60,6 +69,27 @@ impl Source {
             Source::Memory(source) => Ok(source.step()),
             Source::Run(run) => run.step(),
         }
+    }
+
+    /// See [`Merge::skip_key`].
+    fn skip_key(&mut self) -> Result<Walk> {
+        match self {
+            Source::Memory(source) => Ok(source.seek_version(Timestamp::MIN)),
+            Source::Run(run) => run.skip_key(),
+        }
+    }
+
+    /// See [`Merge::skip_back_to`]. In an SSTable it is a plain step: a flush leaves few old versions.
+    fn skip_back_to(&mut self, snapshot: Timestamp) -> Result<Walk> {
+        if let Source::Memory(source) = self
+            && let Some(place) = source.cursor.place()
+            && source.cursor.memtable().entry(place).timestamp <= snapshot
+            && source.seek_version(snapshot) == Walk::Entry
+            && source.cursor.place() != Some(place)
+        {
+            return Ok(Walk::Entry);
+        }
+        self.step()
     }
 
     /// Goes to the first entry, or to the one it waited for.
@@ -161,10 +191,25 @@ impl Merge {
     /// Goes to the next version.
     #[inline]
     pub fn step(&mut self) -> Result<Walk> {
+        self.step_by(Source::step)
+    }
+
+    /// Forward: like `step`, but passes all versions of the current key in the current source.
+    pub fn skip_key(&mut self) -> Result<Walk> {
+        self.step_by(Source::skip_key)
+    }
+
+    /// Backward: like `step`, but may pass versions of the current key that a newer one at or before `snapshot` hides.
+    pub fn skip_back_to(&mut self, snapshot: Timestamp) -> Result<Walk> {
+        self.step_by(|source| source.skip_back_to(snapshot))
+    }
+
+    #[inline]
+    fn step_by(&mut self, step: impl FnOnce(&mut Source) -> Result<Walk>) -> Result<Walk> {
         if self.waiting.is_empty()
             && let Some(&top) = self.order.first()
         {
-            match self.sources[top as usize].step()? {
+            match step(&mut self.sources[top as usize])? {
                 Walk::Entry => {
                     if self.order.len() > 1 {
                         self.sink();
@@ -232,13 +277,14 @@ impl Merge {
 
     /// Walks on, forward, over a piece of the current source that lies before the keys of all others, and gives the values
     /// that a view sees, about as many as `wanted`. The current version must have decided on its key; the answer is
-    /// whether the last one passed has. `is_within` says whether a key is within the limit.
+    /// whether the last one passed has. `is_within` says whether a key is within the limit. Dead entries add to `skipped`.
     pub fn drain<'a>(
         &'a mut self,
         seen_by: (&View, &Provisional),
         is_within: impl Fn(&[u8]) -> bool,
         wanted: usize,
         values: &mut Vec<&'a [u8]>,
+        skipped: &mut u64,
     ) -> Result<bool> {
         if !self.waiting.is_empty() {
             return Ok(true);
@@ -255,7 +301,7 @@ impl Merge {
             Source::Run(run) => run.drain(seen_by, others, wanted, values).map(|()| true),
             Source::Memory(source) => {
                 let wanted = |key: &[u8]| others.is_none_or(|others| key < others) && is_within(key);
-                Ok(source.cursor.drain(seen_by, wanted, values))
+                Ok(source.cursor.drain(seen_by, wanted, values, skipped))
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The LSM tree of one core: every version of every key that some snapshot may still need, sorted, on disk.
+//! The LSM tree of one tablet: every version of every key that some snapshot may still need, sorted, on disk.
 //!
 //! ```text
 //! write    apply → active memtable → (full) sealed → flush task → tables of level 0 → compaction task → levels 1 …
@@ -11,7 +11,7 @@
 //!
 //! Invariants: what a manifest edit says is durable before anybody relies on it; a reader's snapshot does not change;
 //! whatever fails a checksum is an error that names the file and the offset, never data; memory stays within `Options`
-//! (memtables, cache, what readers hold).
+//! (memtables, cache, what readers hold), which the trees of a core share (`memory`).
 //!
 //! Start at `engine`, then follow a write through `flush` and `output`, and a read through `lookup` or `cursor`. The bytes
 //! are drawn in `table::format`, `table::block` and `manifest::record`.
@@ -19,6 +19,7 @@
 pub mod arena;
 mod bulk;
 pub mod cache;
+mod cleanup;
 pub mod compaction;
 mod cursor;
 mod deleted;
@@ -31,13 +32,16 @@ mod image;
 mod latest;
 mod lookup;
 pub mod manifest;
+mod memory;
 pub mod memtable;
 mod merge;
 mod open;
 pub mod options;
 mod output;
+mod resident;
 pub mod retention;
 mod run;
+mod sample;
 mod statistics;
 mod stored;
 pub mod table;
@@ -56,8 +60,11 @@ pub use file::Table;
 pub use image::{Arriving, Image, Imaging, clear, is_tree};
 pub use latest::Latest;
 pub use manifest::reached::{Extent, Reached};
+pub use memory::SharedMemory;
 pub use options::{Compression, Options};
+pub use resident::storage_range;
 pub use retention::{Gone, Provisional, Resolution, Retention, View};
+pub use sample::KeySample;
 pub use statistics::Statistics;
 pub use stored::{Stored, StoredVersion, open_table};
 pub use throttle::Backlog;
@@ -78,7 +85,6 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
-use version::Snapshot;
 
 /// One core's tree. Cheap to clone; dropping the last one stops its tasks where they stand, which loses nothing.
 #[derive(Clone)]
@@ -87,6 +93,7 @@ pub struct Lsm(Rc<Inner>);
 struct Inner {
     engine: Rc<Engine>,
     tasks: RefCell<Vec<Task<()>>>,
+    cleanup: RefCell<Option<Task<()>>>,
 }
 
 /// The answer of a lookup that does no I/O.
@@ -125,7 +132,7 @@ impl Lsm {
     /// whole. What is applied meanwhile stays in memory, as it did when it was first written.
     pub async fn read(env: &Env, options: Options) -> Result<Lsm> {
         let engine = open::open(env, options).await?;
-        Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default() })))
+        Ok(Lsm(Rc::new(Inner { engine, tasks: RefCell::default(), cleanup: RefCell::default() })))
     }
 
     /// Makes the folder the tree's own, with nothing in it that it does not need, and starts its tasks. If the disk is full, that is
@@ -137,11 +144,23 @@ impl Lsm {
             engine.env.spawn(TaskClass::Flush, flush::run(engine.clone())),
             engine.env.spawn(TaskClass::Compaction, compaction::run::run(engine.clone())),
         ];
+        self.0.cleanup.replace(Some(engine.env.spawn(TaskClass::Compaction, cleanup::run(engine.clone()))));
         Ok(())
     }
 
     fn engine(&self) -> &Rc<Engine> {
         &self.0.engine
+    }
+
+    /// The cache and the budgets that it shares with the other trees of its core.
+    pub fn memory(&self) -> &Rc<SharedMemory> {
+        &self.engine().store.memory
+    }
+
+    /// The latest horizon that its files were written at, here or on the replica that they came from. A read below it could miss
+    /// versions.
+    pub fn stored_horizon(&self) -> Timestamp {
+        self.engine().state.borrow().horizon
     }
 
     /// Everything before it is in tables: replay the log from here.
@@ -212,9 +231,13 @@ impl Lsm {
     /// Call before a write: returns at once, or waits longer and longer as flush and compaction fall behind.
     pub async fn throttle(&self) {
         let engine = self.engine();
+        let delay = || throttle::delay(engine.debt(), &engine.options).max(engine.store.memory.delay());
+        if delay().is_zero() {
+            return;
+        }
         let start = engine.env.now();
         loop {
-            let wait = throttle::delay(engine.debt(), &engine.options);
+            let wait = delay();
             let waited = engine.env.now().saturating_sub(start);
             if wait <= waited {
                 if !waited.is_zero() && !wait.is_zero() {
@@ -230,7 +253,10 @@ impl Lsm {
 
     /// How far flush and compaction are behind.
     pub fn backlog(&self) -> Backlog {
-        throttle::backlog(self.engine().debt(), &self.engine().options)
+        let engine = self.engine();
+        // Only a tree with something to flush can relieve the shared budget.
+        let flush = if engine.account.get().sealed > 0 { engine.store.memory.flush_backlog() } else { 0.0 };
+        throttle::backlog(engine.debt(), &engine.options).max(Backlog { flush, compaction: 0.0 })
     }
 
     /// The newest version the view sees, without waiting or allocating.
@@ -238,7 +264,7 @@ impl Lsm {
     pub fn get_cached(&self, view: &View, key: &[u8]) -> Result<Cached> {
         let engine = self.engine();
         let snapshot = engine.snapshot.borrow();
-        Ok(match engine.find_visible(&snapshot, &Held::in_cache(&engine.store.cache), view, key)? {
+        Ok(match engine.find_visible(&snapshot, &Held::in_cache(&engine.store), view, key)? {
             Lookup::Found(version) => version.value.map_or(Cached::Absent, Cached::Found),
             Lookup::Absent => Cached::Absent,
             Lookup::Need(_) => Cached::Unknown,
@@ -262,7 +288,7 @@ impl Lsm {
     pub fn newest_cached(&self, key: &[u8]) -> Result<Newest> {
         let engine = self.engine();
         let snapshot = engine.snapshot.borrow();
-        Ok(match engine.find_newest(&snapshot, &Held::in_cache(&engine.store.cache), key)? {
+        Ok(match engine.find_newest(&snapshot, &Held::in_cache(&engine.store), key)? {
             Lookup::Found(version) => Newest::Version { at: version.at, live: version.value.is_some() },
             Lookup::Absent => Newest::Absent,
             Lookup::Need(_) => Newest::Unknown,
@@ -288,7 +314,8 @@ impl Lsm {
     pub fn cursor(&self, view: View, range: Range, direction: Direction) -> Cursor {
         let engine = self.engine();
         let reading = Reading { read_ahead_bytes: engine.options.read_ahead_bytes, keep: true, eager: false };
-        Cursor::new(engine.current(), engine.options.retention.clone(), view, range, direction, reading)
+        let shared = (engine.options.retention.clone(), engine.cleanup.clone());
+        Cursor::new(engine.current(), shared, view, range, direction, reading)
     }
 
     /// Walks over the newest versions from a key on, deleted ones too. Keys that were not written after `since` may be missing.
@@ -348,20 +375,13 @@ impl Lsm {
     /// Seals, and waits until everything written so far is in tables.
     pub async fn flush(&self) -> Result<()> {
         self.engine().seal();
-        self.sealed_flushed().await
+        self.engine().sealed_flushed().await
     }
 
     /// The same, and the attachment as it is now is on disk even if there is nothing else to write.
     pub async fn flush_attachment(&self) -> Result<()> {
         self.engine().seal_anyway();
-        self.sealed_flushed().await
-    }
-
-    async fn sealed_flushed(&self) -> Result<()> {
-        let engine = self.engine();
-        let Some(newest) = engine.current().sealed.first().cloned() else { return Ok(()) };
-        self.until(|snapshot| !snapshot.sealed.iter().any(|sealed| Rc::ptr_eq(&sealed.memtable, &newest.memtable)))
-            .await
+        self.engine().sealed_flushed().await
     }
 
     /// Begins to make an image of the tree as it is now, everything up to `position` being applied.
@@ -371,7 +391,7 @@ impl Lsm {
 
     /// Waits until an image is made.
     pub async fn imaged(&self, imaging: &Imaging) -> Result<Image> {
-        self.until(|_| imaging.is_made()).await?;
+        self.engine().until(|_| imaging.is_made()).await?;
         imaging.take().ok_or_else(|| Error::internal("an image was taken twice"))
     }
 
@@ -386,34 +406,30 @@ impl Lsm {
         Image::new(engine.state.borrow().clone(), engine.current().version.clone())
     }
 
-    /// Waits for flushes, as long as they get on.
-    async fn until(&self, is_done: impl Fn(&Snapshot) -> bool) -> Result<()> {
-        let engine = self.engine();
-        while !is_done(&engine.current()) {
-            if let Some(error) = self.failure() {
-                return Err(error);
-            }
-            self.check_open()?;
-            engine.changed.wait().await;
-        }
-        Ok(())
+    /// Compacts all tables that touch a range of user keys, both ends included, and waits for it.
+    pub async fn compact_range(&self, start: &[u8], end: &[u8]) -> Result<()> {
+        self.engine().compact_ranges(&[(start.to_vec(), end.to_vec())]).await
     }
 
-    /// Compacts all tables that touch a range of user keys down to the last level in use, and waits for it.
-    pub async fn compact_range(&self, start: &[u8], end: &[u8]) -> Result<()> {
+    /// Removes the versions of these storages that the horizon has passed, from memtables and tables. `None`: of all storages.
+    pub async fn vacuum(&self, storages: Option<&[StorageId]>) -> Result<()> {
+        let ranges = match storages {
+            Some(storages) => storages.iter().copied().map(storage_range).collect(),
+            None => vec![(Vec::new(), cleanup::KEY_MAX.to_vec())],
+        };
         let engine = self.engine();
-        let request = (start.to_vec(), end.to_vec());
-        engine.compaction_failure.take();
-        engine.compact_requests.borrow_mut().push(request.clone());
-        engine.compaction_wanted.set();
-        while engine.compact_requests.borrow().contains(&request) {
-            self.check_open()?;
-            engine.changed.wait().await;
+        let active = engine.current().active.clone();
+        if !active.deleted().is_empty() || ranges.iter().any(|(start, end)| active.touches(start, end)) {
+            engine.seal();
         }
-        match engine.compaction_failure.borrow().clone() {
-            Some(error) => Err(error),
-            None => Ok(()),
-        }
+        drop(active);
+        engine.sealed_flushed().await?;
+        engine.compact_ranges(&ranges).await
+    }
+
+    /// Whether [`Lsm::close`] was called.
+    pub fn is_closed(&self) -> bool {
+        self.engine().closing.get()
     }
 
     /// Brings the tree to the shape that it has after a while without writes.
@@ -421,18 +437,11 @@ impl Lsm {
         let engine = self.engine();
         engine.at_rest.set(true);
         while compaction::run::is_due(engine) {
-            self.check_open()?;
+            engine.check_open()?;
             engine.compaction_wanted.set();
             engine.changed.wait().await;
         }
         Ok(())
-    }
-
-    pub(super) fn check_open(&self) -> Result<()> {
-        match self.engine().closing.get() {
-            true => Err(Error::internal("the storage engine was closed")),
-            false => Ok(()),
-        }
     }
 
     /// Storages that tables have keys of.
@@ -455,6 +464,11 @@ impl Lsm {
         self.engine().statistics()
     }
 
+    /// Old versions and tombstones that finished cursors have stepped over.
+    pub fn skipped_entries(&self) -> u64 {
+        self.engine().cleanup.skipped_total.get()
+    }
+
     /// Why flushing does not get on, if it does not: writes should be refused with it.
     pub fn failure(&self) -> Option<Error> {
         self.engine().failure.borrow().clone()
@@ -474,9 +488,13 @@ impl Lsm {
     pub async fn close(&self) -> Result<()> {
         let engine = self.engine();
         engine.closing.set(true);
+        engine.update_usage();
         engine.flush_wanted.set();
         engine.compaction_wanted.set();
         engine.changed.set();
+        if let Some(cleanup) = self.0.cleanup.take() {
+            cleanup.cancel().await;
+        }
         let tasks = self.0.tasks.take();
         for task in tasks {
             task.await;

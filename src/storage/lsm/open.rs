@@ -39,7 +39,10 @@ pub async fn open(env: &Env, options: Options) -> Result<Rc<Engine>> {
         levels.push(tables);
     }
     let version = Version::new(levels, found.state.deleted.clone());
-    Ok(Rc::new(Engine::new(env, options, store, found, version)))
+    let engine = Rc::new(Engine::new(env, options, store, found, version));
+    engine.store.memory.register(&engine);
+    engine.load_resident().await;
+    Ok(engine)
 }
 
 /// Lets a tree begin: from now on it takes edits. If there is no room for that, one that was there before waits for it.

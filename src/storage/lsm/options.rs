@@ -1,6 +1,7 @@
 //! What the tree is told when it is opened. Nothing here is on disk but `block_bytes`' and `compression`'s effects, so all
 //! of it may change between two runs.
 
+use super::memory::SharedMemory;
 use super::retention::Retention;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -28,6 +29,10 @@ pub struct Options {
     pub memtables_max: usize,
     /// Uncompressed blocks, index parts and filters kept in memory.
     pub cache_bytes: usize,
+    /// The bound on the data of resident storages. Their blocks displace cached ones once both together take twice as much.
+    pub resident_bytes_max: usize,
+    /// The cache and the budgets that the tree shares with others. `None`: it has its own, of the sizes above.
+    pub shared: Option<Rc<SharedMemory>>,
     /// Size of a data block before compression.
     pub block_bytes: usize,
     /// Entries between two full keys in a block.
@@ -59,13 +64,16 @@ impl Options {
     pub fn new(dir: impl Into<PathBuf>, memory_bytes: usize) -> Options {
         let memtables_max = 3;
         let memtable_bytes = (memory_bytes * 3 / 8 / memtables_max).clamp(256 << 10, 64 << 20);
+        let cache_bytes = memory_bytes.saturating_sub(memtable_bytes * memtables_max).max(256 << 10);
         let table_bytes = 32 << 20;
         Options {
             dir: dir.into(),
             memtable_bytes,
             log_bytes_max: u64::MAX,
             memtables_max,
-            cache_bytes: memory_bytes.saturating_sub(memtable_bytes * memtables_max).max(256 << 10),
+            cache_bytes,
+            resident_bytes_max: cache_bytes / 2,
+            shared: None,
             block_bytes: 8 << 10,
             restart_interval: 4,
             filter_bits_per_key: 10,
@@ -79,6 +87,11 @@ impl Options {
             manifest_bytes_max: 1 << 20,
             retention: Rc::new(Retention::default()),
         }
+    }
+
+    /// Makes all trees that are opened with clones of the result share one cache and one budget, of the sizes set by now.
+    pub fn with_shared_memory(self) -> Options {
+        Options { shared: Some(SharedMemory::new(&self)), ..self }
     }
 
     /// How a level's target size grows: level 1 is `level_one_bytes`, each further one `level_ratio` times more.

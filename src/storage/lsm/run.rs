@@ -28,7 +28,7 @@ impl Ahead {
         self.clear();
         self.account = Some(store.clone());
         for (offset, block) in blocks {
-            store.ahead_bytes.set(store.ahead_bytes.get() + block.bytes());
+            store.memory.ahead_bytes.update(|bytes| bytes + block.bytes());
             self.blocks.push_back((offset, block));
         }
     }
@@ -37,7 +37,7 @@ impl Ahead {
     fn take(&mut self, wanted: u64) -> Option<Rc<Block>> {
         while let Some((offset, block)) = self.blocks.pop_front() {
             if let Some(store) = &self.account {
-                store.ahead_bytes.set(store.ahead_bytes.get() - block.bytes());
+                store.memory.ahead_bytes.update(|bytes| bytes - block.bytes());
             }
             if offset == wanted {
                 return Some(block);
@@ -178,6 +178,19 @@ impl RunCursor {
             Ok(false) => self.next_block(),
             Err(malformed) => Err(self.data_damage()(malformed)),
         }
+    }
+
+    /// Forward: goes to the first entry of the next key, without reading the blocks between.
+    pub fn skip_key(&mut self) -> Result<Walk> {
+        let key = self.data.key().to_vec();
+        // An index key bears a time only if its versions go on in the next block.
+        if self.index.timestamp() == Timestamp::MIN || self.index.key() != key {
+            let found = self.data.seek(&key, Timestamp::MIN).map_err(self.data_damage())?;
+            return if found { Ok(Walk::Entry) } else { self.next_block() };
+        }
+        self.loaded_index = self.index.block().map(|index| (self.table, self.part, index.clone()));
+        self.seek(Some((&key, Timestamp::MIN)));
+        self.resume()
     }
 
     /// Walks on over the current block where nothing needs to be decided: it lies within the limit and before every key of
@@ -333,8 +346,11 @@ impl RunCursor {
         let mut index = BlockCursor::default();
         index.enter(block.clone());
         index.seek(self.index.key(), self.index.timestamp()).map_err(self.index_damage())?;
-        let window_bytes =
-            if self.reading.eager || self.tables[self.table].store().may_read_ahead() { self.window_bytes } else { 1 };
+        let window_bytes = if self.reading.eager || self.tables[self.table].store().memory.may_read_ahead() {
+            self.window_bytes
+        } else {
+            1
+        };
         while bytes < window_bytes && self.is_within(index.key()) {
             let moved = if self.forward { index.advance() } else { index.retreat() };
             if !moved.map_err(self.index_damage())? {

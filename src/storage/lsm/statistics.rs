@@ -5,7 +5,8 @@ use super::engine::Engine;
 use super::throttle::Debt;
 use std::collections::BTreeSet;
 
-/// Figures for metrics and budgets; bytes are memory unless they say disk.
+/// Figures for metrics and budgets; bytes are memory unless they say disk. Limits, the cache and read-ahead are
+/// those of all trees that share their memory with this one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
     /// All memtables, sealed ones among them.
@@ -41,20 +42,14 @@ pub struct Statistics {
 }
 
 impl Statistics {
-    /// Adds those of another tree on the same core.
+    /// Adds those of another tree that shares its memory with this one.
     pub fn add(&mut self, other: &Statistics) {
         for (level, (tables, bytes)) in self.levels.iter_mut().zip(&other.levels) {
             *level = (level.0 + tables, level.1 + bytes);
         }
         self.level_zero_depth = self.level_zero_depth.max(other.level_zero_depth);
         self.memtable_bytes += other.memtable_bytes;
-        self.memtable_bytes_max += other.memtable_bytes_max;
         self.sealed_memtables += other.sealed_memtables;
-        self.cache_bytes += other.cache_bytes;
-        self.cache_bytes_max += other.cache_bytes_max;
-        self.cache_hits += other.cache_hits;
-        self.cache_misses += other.cache_misses;
-        self.ahead_bytes += other.ahead_bytes;
         self.metadata_bytes += other.metadata_bytes;
         self.entries += other.entries;
         self.tombstones += other.tombstones;
@@ -72,29 +67,27 @@ impl Statistics {
 impl Engine {
     /// What waits to be flushed and compacted.
     pub fn debt(&self) -> Debt {
-        let snapshot = self.snapshot.borrow();
-        Debt {
-            memtable_bytes: snapshot.memtables().map(|memtable| memtable.bytes()).sum(),
-            level_zero_depth: self.level_zero_depth.get(),
-        }
+        let usage = self.account.get();
+        Debt { memtable_bytes: usage.active + usage.sealed, level_zero_depth: self.level_zero_depth.get() }
     }
 
     /// See `Statistics`.
     pub fn statistics(&self) -> Statistics {
-        let (debt, state, cache) = (self.debt(), self.state.borrow(), self.store.cache.counts());
+        let memory = &self.store.memory;
+        let (debt, state, cache) = (self.debt(), self.state.borrow(), memory.cache.counts());
         let tables = || state.levels.iter().flatten();
         let level = |tables: &Vec<super::manifest::edit::TableMeta>| {
             (tables.len() as u64, tables.iter().map(|table| table.file_bytes).sum())
         };
         Statistics {
             memtable_bytes: debt.memtable_bytes as u64,
-            memtable_bytes_max: (self.options.memtable_bytes * self.options.memtables_max) as u64,
+            memtable_bytes_max: memory.memtable_bytes_max() as u64,
             sealed_memtables: self.snapshot.borrow().sealed.len() as u64,
             cache_bytes: (cache.bytes + cache.reserved_bytes) as u64,
-            cache_bytes_max: self.options.cache_bytes as u64,
+            cache_bytes_max: memory.cache_bytes_max() as u64,
             cache_hits: cache.hits,
             cache_misses: cache.misses,
-            ahead_bytes: self.store.ahead_bytes.get() as u64,
+            ahead_bytes: memory.ahead_bytes.get() as u64,
             metadata_bytes: self.store.metadata_bytes.get() as u64,
             levels: state.levels.iter().map(level).collect(),
             level_zero_depth: level_zero_depth(&state, &BTreeSet::new()) as u64,

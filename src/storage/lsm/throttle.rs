@@ -32,20 +32,32 @@ impl Backlog {
 
 /// How far behind the tasks are.
 pub fn backlog(debt: Debt, options: &Options) -> Backlog {
-    let full = options.memtable_bytes as f64;
     Backlog {
-        flush: share(debt.memtable_bytes as f64, full, full * 2.0),
+        flush: flush_backlog(debt.memtable_bytes, options.memtable_bytes),
         compaction: share(debt.level_zero_depth as f64, options.level_zero_depth as f64, slowing_depth(options)),
     }
 }
 
+/// How far behind flushes are with so many bytes in memtables, of which each is sealed at `full`.
+pub fn flush_backlog(bytes: usize, full: usize) -> f64 {
+    share(bytes as f64, full as f64, full as f64 * 2.0)
+}
+
 /// The wait before the next write.
 pub fn delay(debt: Debt, options: &Options) -> Duration {
-    let full = options.memtable_bytes as f64;
-    // One memtable may fill while another is flushed; beyond that the wait grows.
-    let memory = share(debt.memtable_bytes as f64, full * 2.0, full * options.memtables_max as f64);
     let depth = share(debt.level_zero_depth as f64, slowing_depth(options), options.level_zero_depth_max as f64);
-    DELAY_MAX.mul_f64(memory.max(depth).powi(3))
+    memtable_delay(debt.memtable_bytes, options.memtable_bytes, options.memtables_max).max(delay_at(depth))
+}
+
+/// The wait for memtables alone. One may fill while another is flushed; beyond that the wait grows.
+#[inline]
+pub fn memtable_delay(bytes: usize, full: usize, memtables_max: usize) -> Duration {
+    delay_at(share(bytes as f64, full as f64 * 2.0, full as f64 * memtables_max as f64))
+}
+
+#[inline]
+fn delay_at(share: f64) -> Duration {
+    if share > 0.0 { DELAY_MAX.mul_f64(share.powi(3)) } else { Duration::ZERO }
 }
 
 /// The depth of level 0 at which writers begin to wait.

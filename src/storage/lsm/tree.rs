@@ -279,6 +279,34 @@ impl Tree {
         *keys.places.get(keys.len.checked_sub(1)?)?
     }
 
+    /// Divides the entries in `from..to` into at most `count` equal runs, and gives a position in each with the run's length.
+    pub fn spread(&self, from: Position, to: Position, count: usize) -> Vec<(Position, u64)> {
+        let starts = std::iter::successors(Some(from), |at| {
+            let leaf = self.leaves.get(at.leaf as usize).filter(|_| at.leaf != to.leaf)?;
+            Some(Position { leaf: leaf.next, slot: 0, ..from })
+        });
+        let pieces = starts.map_while(|at| {
+            let end = if at.leaf == to.leaf { to.slot as usize } else { self.leaves.get(at.leaf as usize)?.keys.len };
+            Some((at, end.saturating_sub(at.slot as usize)))
+        });
+        let entries: usize = pieces.clone().map(|(_, len)| len).sum();
+        let count = count.min(entries);
+        let mut runs = (0..count).map(|run| {
+            let (first, len) = (entries * run / count, entries * (run + 1) / count - entries * run / count);
+            // A fixed place in each run could fall in step with a pattern in the entries.
+            (first + crate::base::random::splitmix64(&mut (run as u64)) as usize % len, len as u64)
+        });
+        let (mut positions, mut next, mut passed) = (Vec::with_capacity(count), runs.next(), 0);
+        for (at, len) in pieces {
+            while let Some((rank, weight)) = next.filter(|(rank, _)| *rank < passed + len) {
+                positions.push((Position { slot: at.slot + (rank - passed) as u32, ..at }, weight));
+                next = runs.next();
+            }
+            passed += len;
+        }
+        positions
+    }
+
     /// Whether nothing was inserted since the position was taken.
     #[inline]
     pub fn is_current(&self, position: Position) -> bool {

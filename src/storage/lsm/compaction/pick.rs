@@ -32,6 +32,9 @@ const GRANDPARENT_TABLES_MAX: u64 = 10;
 /// At rest, no more than one in so many versions of two levels is left to be garbage.
 const VERSIONS_PER_HIDDEN: u64 = 4;
 
+/// Fewer tombstones do not make a table worth merging while the tree is written to.
+const DENSE_TOMBSTONES_MIN: u64 = 4096;
+
 /// Why a compaction was chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
@@ -113,7 +116,7 @@ fn mergeable<'a>(state: &'a State, level: usize, damaged: &BTreeSet<u64>) -> Vec
     free
 }
 
-fn numbers<'a>(level: usize, tables: impl IntoIterator<Item = &'a TableMeta>) -> Vec<(usize, u64)> {
+pub(super) fn numbers<'a>(level: usize, tables: impl IntoIterator<Item = &'a TableMeta>) -> Vec<(usize, u64)> {
     tables.into_iter().map(|table| (level, table.number)).collect()
 }
 
@@ -202,7 +205,7 @@ fn resting_level(state: &State, table: &TableMeta, from: usize, options: &Option
 }
 
 /// Tables of a level from 1 on, which lie there in the order of their keys.
-fn overlapping<'a>(state: &'a State, level: usize, smallest: &[u8], largest: &[u8]) -> &'a [TableMeta] {
+pub(super) fn overlapping<'a>(state: &'a State, level: usize, smallest: &[u8], largest: &[u8]) -> &'a [TableMeta] {
     let tables = state.levels.get(level).map(Vec::as_slice).unwrap_or_default();
     let from = tables.partition_point(|table| table.largest() < smallest);
     let count = tables[from..].partition_point(|table| table.smallest() <= largest);
@@ -258,7 +261,7 @@ fn is_touching(taken: &[&TableMeta], table: &TableMeta) -> bool {
     taken.iter().any(|other| other.overlaps(table.smallest(), table.largest()))
 }
 
-fn close_over_older<'a>(zero: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
+pub(super) fn close_over_older<'a>(zero: &[&'a TableMeta], taken: &mut Vec<&'a TableMeta>) {
     loop {
         let is_missing = |table: &&TableMeta| {
             let is_taken = taken.iter().any(|other| other.number == table.number);
@@ -338,12 +341,11 @@ fn newest(table: &TableMeta) -> Timestamp {
     table.properties.newest.max(table.stamp.unwrap_or_default())
 }
 
-/// At rest, a table and the next tables below it, if much of both may go.
+/// A table and the next tables below it, if much of both may go. While the tree is written to, only a table full of tombstones.
 fn hidden(state: &State, situation: &Situation) -> Option<Choice> {
-    if !situation.at_rest {
-        return None;
-    }
-    let past = tables(state).filter(|(_, table)| is_past(table, situation));
+    let is_dense =
+        |table: &TableMeta| table.properties.tombstones >= DENSE_TOMBSTONES_MIN.max(table.properties.entries / 2);
+    let past = tables(state).filter(|(_, table)| (situation.at_rest || is_dense(table)) && is_past(table, situation));
     let mut free = past.filter(|(level, table)| *level > 0 || !lies_on_older(state, table));
     free.find_map(|(level, table)| {
         let below = |target| (target, overlapping(state, target, table.smallest(), table.largest()));

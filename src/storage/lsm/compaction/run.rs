@@ -7,7 +7,8 @@
 //! costs nothing until something happens to it: a core may have thousands.
 
 use super::keep::Keeper;
-use super::pick::{Choice, Reason, Situation, pick, tables};
+use super::manual::Request;
+use super::pick::{Choice, Situation, pick, tables};
 use super::settled::Settled;
 use crate::base::time::Timestamp;
 use crate::error::Result;
@@ -42,7 +43,9 @@ pub async fn run(engine: Rc<Engine>) {
     while !engine.has_begun() && !engine.closing.get() {
         engine.changed.wait().await;
     }
+    let mut was_requested = false;
     while !engine.closing.get() {
+        engine.load_resident().await;
         // Taken before looking, so that nothing that happens meanwhile is missed.
         let wanted = engine.compaction_wanted.wait();
         // Damage may have been found since.
@@ -55,10 +58,7 @@ pub async fn run(engine: Rc<Engine>) {
             }
             continue;
         }
-        let requested = next_request(&engine);
-        let is_requested = requested.is_some();
-        let choice = requested.or_else(|| choose(&engine));
-        let Some(choice) = choice else {
+        let Some((choice, request)) = next_choice(&engine, was_requested) else {
             engine.compaction_failure.take();
             engine.remove_garbage().await;
             engine.changed.set();
@@ -75,6 +75,7 @@ pub async fn run(engine: Rc<Engine>) {
             }
             continue;
         };
+        was_requested = request.is_some();
         tracing::debug!(%choice, "compaction");
         // Boxed: most trees have nothing to do, and their tasks need no room for this.
         match Box::pin(carry_out(&engine, &choice)).await {
@@ -83,8 +84,9 @@ pub async fn run(engine: Rc<Engine>) {
                 engine.compaction_failure.take();
             }
             Err(error) => {
-                if is_requested {
-                    engine.compact_requests.borrow_mut().clear();
+                if let Some(request) = request {
+                    request.outcome.replace(Some(Err(error.clone())));
+                    engine.compact_requests.borrow_mut().pop_front();
                 }
                 tracing::error!("compaction failed ({choice}): {error}");
                 engine.compaction_failure.replace(Some(error));
@@ -166,37 +168,32 @@ fn choose(engine: &Engine) -> Option<Choice> {
     })
 }
 
-/// The next step of a full compaction that was asked for: the uppermost level with tables in the range goes one down.
-fn next_request(engine: &Engine) -> Option<Choice> {
+/// What to do next, and for which request. Requests go first, but take turns with a deep level 0, for which writers would wait.
+fn next_choice(engine: &Engine, was_requested: bool) -> Option<(Choice, Option<Rc<Request>>)> {
+    let ordinary = || choose(engine).map(|choice| (choice, None));
+    let is_urgent = was_requested && engine.level_zero_depth.get() >= engine.options.level_zero_depth;
+    is_urgent.then(ordinary).flatten().or_else(|| next_requested(engine)).or_else(ordinary)
+}
+
+fn next_requested(engine: &Engine) -> Option<(Choice, Option<Rc<Request>>)> {
+    let mut requests = engine.compact_requests.borrow_mut();
     loop {
-        let (start, end) = engine.compact_requests.borrow().first().cloned()?;
-        let state = engine.state.borrow();
-        let levels = || state.levels.iter().enumerate();
-        let in_range = |tables: &[TableMeta]| tables.iter().any(|table| table.overlaps(&start, &end));
-        let deepest = levels().filter(|(_, tables)| !tables.is_empty()).map(|(level, _)| level).max().unwrap_or(0);
-        let upper = levels().find(|(_, tables)| in_range(tables)).map(|(level, _)| level);
-        let Some(level) = upper.filter(|&level| level < deepest.max(1)) else {
-            drop(state);
-            engine.compact_requests.borrow_mut().remove(0);
+        if let Some(request) = requests.front()?.upgrade() {
+            if let Some(choice) = request.next_step(&engine.state.borrow(), &engine.gone()) {
+                return Some((choice, Some(request)));
+            }
+            request.outcome.replace(Some(Ok(())));
             engine.changed.set();
-            continue;
-        };
-        // All of level 0 goes, so that nothing older stays behind; of the others what is in the range.
-        let taken = state.levels[level].iter().filter(|table| level == 0 || table.overlaps(&start, &end));
-        let taken: Vec<&TableMeta> = taken.collect();
-        let smallest = taken.iter().map(|table| table.smallest()).min()?;
-        let largest = taken.iter().map(|table| table.largest()).max()?;
-        let mut inputs: Vec<(usize, u64)> = taken.iter().map(|table| (level, table.number)).collect();
-        let below = state.levels[level + 1].iter().filter(|table| table.overlaps(smallest, largest));
-        inputs.extend(below.map(|table| (level + 1, table.number)));
-        return Some(Choice { reason: Reason::Size, inputs, target: Some(level + 1), is_move: false });
+        }
+        requests.pop_front();
     }
 }
 
 async fn carry_out(engine: &Rc<Engine>, choice: &Choice) -> Result<()> {
     let removed = choice.inputs.clone();
     if choice.target.is_none() {
-        return engine.commit(Edit { removed, ..Edit::default() }, None).await;
+        let horizon = Some(engine.options.retention.horizon.get());
+        return engine.commit(Edit { removed, horizon, ..Edit::default() }, None).await;
     }
     let version = engine.current().version.clone();
     let inputs = tables_of(&version, choice);
@@ -254,7 +251,7 @@ async fn merge(
             counters.compaction_bytes_read.set(counters.compaction_bytes_read.get() + bytes_read);
             counters.compaction_bytes_written.set(counters.compaction_bytes_written.get() + bytes_written);
             let added = tables.into_iter().map(|table| (target, table.written_without(&deleted))).collect();
-            engine.commit(Edit { removed, added, ..Edit::default() }, None).await
+            engine.commit(Edit { removed, added, horizon: Some(horizon), ..Edit::default() }, None).await
         }
         Err(error) => Err(error),
     };

@@ -11,6 +11,7 @@
 //! 6         time, length, start, length, end                    a range of keys was deleted
 //! 7         count, time*                                        the table of the last 4 has nothing left of what the ranges
 //!                                                               deleted at these times deletes
+//! 8         time                                                versions were dropped that only snapshots before it see
 //! ```
 //!
 //! A deleted range leaves the state by itself, with the edit after which no table may have anything that it deletes.
@@ -97,6 +98,8 @@ pub struct Edit {
     pub removed: Vec<(usize, u64)>,
     /// Ranges of keys that were deleted.
     pub deleted: Vec<Rc<DeletedRange>>,
+    /// The horizon at which the added tables were written, or the removed ones dropped.
+    pub horizon: Option<Timestamp>,
 }
 
 /// What all edits together say.
@@ -110,6 +113,8 @@ pub struct State {
     pub levels: Vec<Vec<TableMeta>>,
     /// Ranges of keys that were deleted and may still be in tables.
     pub deleted: Vec<Rc<DeletedRange>>,
+    /// The latest horizon of any edit: the tables are complete only for snapshots from here on.
+    pub horizon: Timestamp,
 }
 
 impl Default for State {
@@ -120,6 +125,7 @@ impl Default for State {
             attachment: Vec::new(),
             levels: vec![Vec::new(); LEVELS],
             deleted: Vec::new(),
+            horizon: Timestamp::MIN,
         }
     }
 }
@@ -156,6 +162,9 @@ impl Edit {
                 numbers(out, &[key.len() as u64]);
                 out.extend_from_slice(key);
             }
+        }
+        if let Some(horizon) = self.horizon {
+            numbers(out, &[8, horizon.0]);
         }
     }
 
@@ -199,6 +208,7 @@ impl Edit {
                     table.rid_of.push(Timestamp(number()?));
                 }
             }
+            8 => self.horizon = Some(Timestamp(number()?)),
             _ => return Err(Malformed("an edit of unknown kind")),
         }
         Ok(())
@@ -225,6 +235,7 @@ impl State {
     /// Carries out an edit; the state is unusable if it fails.
     pub fn apply(&mut self, edit: &Edit) -> Result<(), Malformed> {
         self.next_number = edit.next_number.unwrap_or(self.next_number).max(self.next_number);
+        self.horizon = self.horizon.max(edit.horizon.unwrap_or_default());
         if let Some(flushed) = edit.flushed {
             self.flushed = flushed;
         }
@@ -277,6 +288,7 @@ impl State {
             added: self.levels.iter().enumerate().flat_map(tables).collect(),
             removed: Vec::new(),
             deleted: self.deleted.clone(),
+            horizon: Some(self.horizon).filter(|horizon| *horizon != Timestamp::MIN),
         }
     }
 }

@@ -23,8 +23,8 @@ use xxhash_rust::xxh3;
 use zerocopy::little_endian::{U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-/// Written by this code; a newer one is refused. Version 1 had no deleted ranges.
-pub const VERSION: u32 = 2;
+/// Written by this code; a newer one is refused. Version 1 had no deleted ranges, and version 2 no horizon.
+pub const VERSION: u32 = 3;
 /// Records begin at multiples of this.
 pub const ALIGNMENT: usize = 4096;
 const RECORD_MAGIC: [u8; 4] = *b"dbMr";

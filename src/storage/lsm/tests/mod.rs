@@ -1,19 +1,27 @@
 //! What the tree promises, seen from outside.
 
+mod cleanup;
 mod crash;
 mod damage;
 mod deleted;
 mod golden;
 mod hints;
 mod long;
+mod memory;
 mod model;
+mod sample;
 mod seek;
 mod settle;
 
 use super::manifest::edit::TableMeta;
 use super::table::properties::Properties;
-use super::{Lsm, Options, Retention};
+use super::{Direction, Lsm, Options, Retention, View, storage_range};
+use crate::base::ids::{IndexId, PartitionId, StorageId};
+use crate::base::{key, time::Timestamp};
 use crate::env::Env;
+use crate::env::sim::{Disk, Simulation};
+use crate::storage::log::LogPosition;
+use std::ops::Bound;
 use std::path::Path;
 use std::rc::Rc;
 
@@ -57,6 +65,35 @@ pub fn tiny(dir: &Path, retention: Rc<Retention>, seed: u64) -> Options {
 
 pub async fn open(env: &Env, options: &Options) -> Lsm {
     Lsm::open(env, options.clone()).await.unwrap()
+}
+
+/// Runs a test on a simulated core.
+pub fn simulated<F: Future<Output = ()> + 'static>(test: impl FnOnce(Env) -> F) {
+    let simulation = Simulation::new(7);
+    let env = simulation.node(Disk::new()).env();
+    assert!(simulation.block_on(&env, 50_000_000, test(env.clone())).is_some());
+}
+
+pub fn row_key(storage: u32, row: u64) -> Vec<u8> {
+    [&key::prefix(StorageId(storage), IndexId::PRIMARY, PartitionId(0))[..], &row.to_be_bytes()].concat()
+}
+
+/// Writes one value, or tombstones, to rows of a storage.
+pub fn write_rows(lsm: &Lsm, storage: u32, rows: std::ops::Range<u64>, value: Option<&[u8]>, at: u64) {
+    for row in rows {
+        lsm.apply([(&row_key(storage, row)[..], value)], Timestamp(at), LogPosition(at));
+    }
+}
+
+/// The values of a storage at a snapshot, in the order of the scan.
+pub async fn scan(lsm: &Lsm, storage: u32, at: u64, direction: Direction) -> Vec<Vec<u8>> {
+    let (start, end) = storage_range(StorageId(storage));
+    let mut cursor = lsm.cursor(View::at(Timestamp(at)), (Bound::Included(start), Bound::Excluded(end)), direction);
+    let mut values = Vec::new();
+    while cursor.next().await.unwrap() {
+        values.push(cursor.value().to_vec());
+    }
+    values
 }
 
 /// A table that is only known by its properties.

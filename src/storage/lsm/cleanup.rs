@@ -1,0 +1,211 @@
+//! Early flushes and compactions that keep old versions and tombstones from slowing scans down.
+//!
+//! Ordinary compaction waits for writes. A cleanup starts without them, for one of three reasons:
+//! - Cursors have skipped so many dead entries that removing them is cheaper than skipping them again.
+//! - Writes have paused, and most of the memtable is dead.
+//! - Resident data is near its bound and may hold garbage.
+//!
+//! It waits until the horizon has passed all that was written by then, flushes the memtable, and compacts the affected key ranges.
+//! After each cleanup the task rests, so that cleanups take at most a tenth of the time.
+
+use super::{engine::Engine, head::head_of, resident::storage_range};
+use crate::{env::signal::Signal, error::Result};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    rc::Rc,
+    time::Duration,
+};
+
+/// Fewer dead entries than this are not worth a flush.
+const DEAD_ENTRIES_MIN: u64 = 4096;
+/// Key ranges that are tracked at once.
+const RANGES_MAX: usize = 64;
+/// A range is compacted only if it accounts for one in so many of the skipped entries.
+const MINOR_SHARE: u64 = 4 * RANGES_MAX as u64;
+/// Readers skip this many entries for each one that a cleanup would rewrite, before it starts.
+const SKIPS_PER_REWRITE: u64 = 2;
+/// Writes have paused if this time passes with less than a hundredth of a memtable written.
+const PAUSE: Duration = Duration::from_secs(5);
+/// Entries from which a memtable's share of dead ones is estimated.
+const MEMTABLE_SAMPLES: usize = 256;
+/// How often a waiting cleanup checks the horizon.
+const HORIZON_POLL: Duration = Duration::from_millis(500);
+/// The task rests this many times as long as a cleanup took.
+const REST_FACTOR: u32 = 9;
+/// After every key.
+pub const KEY_MAX: &[u8] = &[0xFF; 16];
+
+/// A key range, both ends included, and the dead entries that were met in it.
+struct DeadRange {
+    start: Vec<u8>,
+    end: Vec<u8>,
+    entries: u64,
+}
+
+/// Dead ranges by the prefix of their first key, which names an index and a bucket.
+#[derive(Default)]
+struct DeadRanges(BTreeMap<u64, DeadRange>);
+
+impl DeadRanges {
+    fn add(&mut self, start: &[u8], end: &[u8], entries: u64) {
+        let new = || DeadRange { start: start.to_vec(), end: end.to_vec(), entries: 0 };
+        let range = self.0.entry(head_of(start, 0)).or_insert_with(new);
+        range.entries += entries;
+        if start < range.start.as_slice() {
+            range.start = start.to_vec();
+        }
+        if end > range.end.as_slice() {
+            range.end = end.to_vec();
+        }
+        if self.0.len() > RANGES_MAX
+            && let Some((&least, _)) = self.0.iter().min_by_key(|(_, range)| range.entries)
+        {
+            self.0.remove(&least);
+        }
+    }
+}
+
+/// What readers and writers tell the cleanup task of one tree.
+#[derive(Default)]
+pub struct Cleanup {
+    /// Since the last cleanup.
+    ranges: RefCell<DeadRanges>,
+    skipped: Cell<u64>,
+    /// The estimated cost of a cleanup, in skipped entries.
+    skipped_max: Cell<u64>,
+    /// Dead entries that cursors have skipped since the tree was opened.
+    pub skipped_total: Cell<u64>,
+    /// Bytes written to resident storages since the last cleanup of them.
+    resident_written: Cell<usize>,
+    is_resident_due: Cell<bool>,
+    /// The task waits without a timer.
+    is_parked: Cell<bool>,
+    wanted: Signal,
+}
+
+impl Cleanup {
+    /// A cursor has skipped more dead entries than it found live ones, in `start..=end`.
+    pub fn note_skipped(&self, start: &[u8], end: &[u8], entries: u64) {
+        self.ranges.borrow_mut().add(start, end, entries);
+        self.skipped.update(|skipped| skipped + entries);
+        if self.is_worth_a_look() {
+            self.wanted.set();
+        }
+    }
+
+    fn is_worth_a_look(&self) -> bool {
+        self.skipped.get() >= self.skipped_max.get().max(DEAD_ENTRIES_MIN)
+    }
+
+    /// The active memtable has grown to this many entries.
+    pub fn note_growth(&self, entries: usize) {
+        if entries as u64 >= DEAD_ENTRIES_MIN && self.is_parked.replace(false) {
+            self.wanted.set();
+        }
+    }
+
+    /// Adds to the bytes written to resident storages since their last cleanup, and returns the sum.
+    pub fn note_resident_write(&self, bytes: usize) -> usize {
+        self.resident_written.update(|written| written + bytes);
+        self.resident_written.get()
+    }
+
+    /// Asks for a cleanup of the resident storages, unless they are unchanged since the last one.
+    pub fn reclaim_resident(&self) {
+        if self.resident_written.get() > 0 && !self.is_resident_due.replace(true) {
+            self.wanted.set();
+        }
+    }
+}
+
+type Ranges = Vec<(Vec<u8>, Vec<u8>)>;
+
+/// Runs until it is cancelled. It holds no files, so that may happen at any point.
+pub async fn run(engine: Rc<Engine>) {
+    let cleanup = &engine.cleanup;
+    let mut examined_at = 0;
+    loop {
+        let (wanted, written) = (cleanup.wanted.wait(), engine.applied_bytes.get());
+        let mut due = resident_ranges(&engine).or_else(|| skipped_ranges(&engine));
+        if due.is_none() {
+            if written == examined_at || (engine.current().active.len() as u64) < DEAD_ENTRIES_MIN {
+                cleanup.is_parked.set(true);
+                wanted.await;
+                cleanup.is_parked.set(false);
+            } else if engine.env.timeout(PAUSE, wanted).await.is_none()
+                && (engine.applied_bytes.get() - written) * 100 < engine.options.memtable_bytes
+            {
+                examined_at = engine.applied_bytes.get();
+                due = deleted_in_memtable(&engine);
+            }
+        }
+        // Boxed: a core may have thousands of trees whose tasks only wait.
+        if let Some(ranges) = due
+            && let Err(error) = Box::pin(clean(&engine, ranges)).await
+        {
+            tracing::debug!(%error, "dead entries stay for now");
+            engine.env.sleep(PAUSE).await;
+        }
+    }
+}
+
+fn resident_ranges(engine: &Engine) -> Option<Ranges> {
+    engine.cleanup.is_resident_due.take().then(|| {
+        engine.cleanup.resident_written.take();
+        engine.store.memory.resident().iter().copied().map(storage_range).collect()
+    })
+}
+
+/// The ranges in which cursors skip dead entries, if that has cost more by now than a cleanup would.
+fn skipped_ranges(engine: &Engine) -> Option<Ranges> {
+    let cleanup = &engine.cleanup;
+    if !cleanup.is_worth_a_look() {
+        return None;
+    }
+    let (all, skipped) = (cleanup.ranges.borrow(), cleanup.skipped.get());
+    let ranges: Vec<&DeadRange> = all.0.values().filter(|range| range.entries * MINOR_SHARE >= skipped).collect();
+    let mut rewritten = engine.current().active.len() as u64;
+    for (level, tables) in engine.state.borrow().levels.iter().enumerate() {
+        // A flushed memtable may span all keys, and drags the first two levels along.
+        let taken = tables.iter().filter(|table| level <= 1 || ranges.iter().any(|r| table.overlaps(&r.start, &r.end)));
+        rewritten += taken.map(|table| table.properties.entries).sum::<u64>();
+    }
+    cleanup.skipped_max.set(rewritten * SKIPS_PER_REWRITE);
+    cleanup.is_worth_a_look().then(|| ranges.iter().map(|range| (range.start.clone(), range.end.clone())).collect())
+}
+
+/// If two thirds of the active memtable are dead: the ranges of its tombstones. The flush alone drops its old versions.
+fn deleted_in_memtable(engine: &Engine) -> Option<Ranges> {
+    let memtable = engine.current().active.clone();
+    let samples = memtable.sample(&[], KEY_MAX, MEMTABLE_SAMPLES);
+    let dead = samples.iter().filter(|sample| sample.is_superseded || sample.entry.value.is_none());
+    if samples.is_empty() || dead.count() * 3 < samples.len() * 2 {
+        return None;
+    }
+    let mut ranges = DeadRanges::default();
+    for sample in samples.iter().filter(|sample| sample.entry.value.is_none()) {
+        ranges.add(sample.entry.key, sample.entry.key, 1);
+    }
+    Some(ranges.0.into_values().map(|range| (range.start, range.end)).collect())
+}
+
+async fn clean(engine: &Engine, ranges: Ranges) -> Result<()> {
+    let newest = engine.newest_applied.get().max(engine.current().version.newest());
+    while engine.options.retention.horizon.get() < newest {
+        engine.env.sleep(HORIZON_POLL).await;
+    }
+    let began = engine.env.now();
+    let outcome = async {
+        engine.seal();
+        engine.sealed_flushed().await?;
+        engine.compact_ranges(&ranges).await
+    };
+    let outcome = outcome.await;
+    let cleanup = &engine.cleanup;
+    cleanup.ranges.take();
+    cleanup.skipped.take();
+    cleanup.skipped_max.take();
+    engine.env.sleep(engine.env.now().saturating_sub(began) * REST_FACTOR).await;
+    outcome
+}

@@ -1,0 +1,138 @@
+//! Old versions and tombstones stop costing reads.
+
+use super::{open, row_key, scan, simulated, write_rows};
+use crate::{
+    base::{ids::StorageId, time::Timestamp},
+    storage::lsm::{Direction, Lsm, Options, View},
+};
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn options() -> Options {
+    let options = Options::new("/lsm", 256 << 20);
+    options.retention.horizon.set(Timestamp(1));
+    options
+}
+
+/// Rows of storage 1 at a snapshot, and the dead entries passed on the way.
+async fn rows_and_skips(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
+    let before = lsm.skipped_entries();
+    (scan(lsm, 1, at, direction).await.len(), lsm.skipped_entries() - before)
+}
+
+fn update_often(lsm: &Lsm, rows: u64, times: u64) {
+    (2..times + 2).for_each(|at| write_rows(lsm, 1, 0..rows, Some(&[at.to_be_bytes(); 8].concat()), at));
+}
+
+#[test]
+fn a_scan_seeks_past_long_version_chains() {
+    simulated(|env| async move {
+        let lsm = open(&env, &Options { cache_bytes: 0, read_ahead_bytes: 0, ..options() }).await;
+        update_often(&lsm, 10, 5000);
+        let at = |at: u64| vec![[at.to_be_bytes(); 8].concat(); 10];
+        for direction in [Direction::Forward, Direction::Backward] {
+            let (rows, skipped) = rows_and_skips(&lsm, 5001, direction).await;
+            assert!(rows == 10 && skipped <= 10 * 20, "{direction:?}: {rows} rows, {skipped} skipped");
+            for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
+                assert_eq!(scan(&lsm, 1, snapshot, direction).await, at(snapshot), "{direction:?}");
+            }
+        }
+        lsm.flush().await.unwrap();
+        assert_eq!(lsm.statistics().entries, 50_000, "the horizon keeps them all");
+        let (rows, skipped) = rows_and_skips(&lsm, 5001, Direction::Forward).await;
+        assert!(rows == 10 && skipped <= 10 * 30, "{rows} rows, {skipped} skipped");
+        for snapshot in [2, 9, 10, 11, 12, 2500, 5001] {
+            assert_eq!(scan(&lsm, 1, snapshot, Direction::Forward).await, at(snapshot));
+        }
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_memtable_of_old_versions_is_flushed_once_writes_pause_and_the_horizon_has_passed() {
+    simulated(|env| async move {
+        let options = options();
+        let lsm = open(&env, &options).await;
+        update_often(&lsm, 100, 1000);
+        env.sleep(MINUTE).await;
+        assert_eq!(lsm.statistics().flushes, 0, "a snapshot still needs the versions");
+        options.retention.horizon.set(Timestamp(1001));
+        env.sleep(Duration::from_secs(5)).await;
+        assert_eq!(lsm.statistics().entries, 100);
+        assert_eq!(rows_and_skips(&lsm, 1001, Direction::Forward).await, (100, 0));
+        lsm.close().await.unwrap();
+    });
+}
+
+#[test]
+fn a_memtable_of_live_rows_is_left_alone() {
+    simulated(|env| async move {
+        let options = options();
+        let lsm = open(&env, &options).await;
+        write_rows(&lsm, 1, 0..20_000, Some(b"row"), 2);
+        write_rows(&lsm, 1, 0..2000, None, 3);
+        options.retention.horizon.set(Timestamp(3));
+        for _ in 0..30 {
+            assert_eq!(rows_and_skips(&lsm, 3, Direction::Forward).await, (18_000, 4000));
+            env.sleep(Duration::from_secs(2)).await;
+        }
+        assert_eq!(lsm.statistics().flushes, 0);
+        lsm.close().await.unwrap();
+    });
+}
+
+/// The memtable is mostly live and the tombstones hide little of the tree, so only the readers can tell.
+#[test]
+fn readers_have_an_emptied_queue_compacted() {
+    for direction in [Direction::Forward, Direction::Backward] {
+        simulated(|env| async move {
+            let options = options();
+            let lsm = open(&env, &options).await;
+            write_rows(&lsm, 1, 0..3001, Some(b"job"), 2);
+            write_rows(&lsm, 2, 0..30_000, Some(b"other"), 2);
+            lsm.flush().await.unwrap();
+            write_rows(&lsm, 1, 0..3000, None, 3);
+            write_rows(&lsm, 3, 0..3000, Some(b"other"), 3);
+            options.retention.horizon.set(Timestamp(3));
+            env.sleep(MINUTE).await;
+            assert_eq!(rows_and_skips(&lsm, 3, direction).await, (1, 6000));
+            let mut scans = 1;
+            while rows_and_skips(&lsm, 3, direction).await != (1, 0) {
+                scans += 1;
+                assert!(scans < 20, "{:?}", lsm.statistics());
+                env.sleep(Duration::from_secs(1)).await;
+            }
+            let statistics = lsm.statistics();
+            assert!(scans > 5, "one slow scan is cheaper than a compaction");
+            assert_eq!((statistics.entries, statistics.tombstones), (33_001, 0));
+            lsm.close().await.unwrap();
+        });
+    }
+}
+
+#[test]
+fn vacuum_removes_what_the_horizon_has_passed_and_the_tree_remembers_that_horizon() {
+    simulated(|env| async move {
+        let options = options();
+        let lsm = open(&env, &options).await;
+        write_rows(&lsm, 1, 0..1000, Some(b"old"), 2);
+        write_rows(&lsm, 1, 0..100, Some(b"new"), 3);
+        write_rows(&lsm, 1, 100..200, None, 4);
+        lsm.vacuum(Some(&[StorageId(2)])).await.unwrap();
+        assert_eq!(lsm.statistics().flushes, 0, "the storage has nothing here");
+        for (horizon, entries) in [(2, 1200), (3, 1100), (4, 900)] {
+            options.retention.horizon.set(Timestamp(horizon));
+            lsm.vacuum(Some(&[StorageId(1)])).await.unwrap();
+            assert_eq!((lsm.statistics().entries, lsm.stored_horizon()), (entries, Timestamp(horizon)));
+            assert_eq!(lsm.get(&View::at(Timestamp(horizon)), &row_key(1, 150)).await.unwrap().is_some(), horizon < 4);
+        }
+        let compactions = lsm.statistics().compactions;
+        lsm.vacuum(None).await.unwrap();
+        assert_eq!(lsm.statistics().compactions, compactions, "nothing is left to remove");
+        lsm.close().await.unwrap();
+        let lsm = open(&env, &Options::new("/lsm", 1 << 20)).await;
+        assert_eq!(lsm.stored_horizon(), Timestamp(4));
+        lsm.close().await.unwrap();
+    });
+}
