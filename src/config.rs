@@ -16,6 +16,7 @@
 pub mod certificates;
 mod check;
 mod machine;
+mod memory;
 mod parse;
 #[cfg(test)]
 mod tests;
@@ -114,6 +115,13 @@ pub const SETTINGS: &[Setting] = &[
         value: "SIZE",
         help: "Memory budget of the node, such as 512MiB or 4GiB",
         default: "half of the machine's",
+    },
+    Setting {
+        key: "cache_size",
+        flag: "cache-size",
+        value: "SIZE",
+        help: "Block cache of the node, as a part of --memory; 0 turns it off",
+        default: "a third to a half of --memory",
     },
     Setting {
         key: "replication_factor",
@@ -230,6 +238,8 @@ pub struct NodeConfig {
     pub cores: usize,
     /// Budget of the whole node.
     pub memory_bytes: u64,
+    /// The block cache of the whole node, a part of `memory_bytes`; 0 turns it off. `None`: a third to a half of the budget.
+    pub cache_bytes: Option<u64>,
     /// Copies of each partition that are wanted; a node alone keeps one.
     pub replication_factor: u16,
     /// Of the cluster that this node begins; one that has begun keeps its own.
@@ -357,7 +367,7 @@ impl NodeConfig {
         Some(folder.join(format!(".s.PGSQL.{}", self.pg_port)))
     }
 
-    /// Memory of one core's tree, for memtables and cache: 55 % of the core's part.
+    /// Memory of one core's LSM trees, for memtables and cache: 55 % of the core's part.
     pub fn tree_bytes(&self) -> usize {
         self.memory_bytes as usize / self.cores / 20 * 11
     }
@@ -385,6 +395,7 @@ impl Default for NodeConfig {
             wal_dir: None,
             cores: machine.cores,
             memory_bytes: machine.memory_for(machine.cores),
+            cache_bytes: None,
             replication_factor: 3,
             reads: Reads::default(),
             max_transfer_rate: 64 << 20,

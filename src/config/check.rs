@@ -70,9 +70,10 @@ fn folders(config: &NodeConfig) -> [Rule; 2] {
     [folder("data_dir", &config.data_dir), folder("wal_dir", &config.wal_dir())]
 }
 
-fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
+fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 8] {
     let (cores, memory) = (config.cores, config.memory_bytes);
     let least = MEMORY_PER_CORE_BYTES_MIN.saturating_mul(cores as u64);
+    let (cache, cache_max) = (config.cache_bytes.unwrap_or(0), super::memory::cache_bytes_max(config));
     let copies = config.replication_factor;
     let seconds = config.replace_after.as_secs();
     let filter = &config.log;
@@ -96,6 +97,12 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 7] {
             memory <= machine.memory_bytes.max(least),
             format!("{}MiB is more than this machine has ({}MiB)", memory >> 20, machine.memory_bytes >> 20),
             "Leave room for the operating system: at most three quarters of the memory.",
+        ),
+        rule(
+            "cache_size",
+            cache <= cache_max,
+            format!("{}MiB does not fit into a memory budget of {}MiB", cache.div_ceil(1 << 20), memory >> 20),
+            format!("Give at most {}MiB, or raise --memory.", cache_max >> 20),
         ),
         rule(
             "replication_factor",

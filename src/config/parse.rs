@@ -99,6 +99,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         wal_dir: folder("wal_dir")?,
         cores,
         memory_bytes: values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), size)?,
+        cache_bytes: values.get("cache_size").map(size).transpose()?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
         reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,

@@ -35,6 +35,20 @@ fn later_layers_win() {
 }
 
 #[test]
+fn the_cache_size_is_a_flag_a_variable_and_a_key() {
+    let cache = |flags, variables, file| with(flags, variables, file).unwrap().0.cache_bytes;
+    assert_eq!(cache(&[], &[], ""), None);
+    assert_eq!(cache(&[], &[], "cache_size = 0"), Some(0));
+    assert_eq!(cache(&[], &[("DISTDB_CACHE_SIZE", "1GiB")], ""), Some(1 << 30));
+    assert_eq!(cache(&[("cache_size", "64MiB")], &[], ""), Some(64 << 20));
+    assert_eq!(
+        complaint("cache_size", "3GiB"),
+        "--cache-size: 3072MiB does not fit into a memory budget of 4096MiB | Give at most 2048MiB, or raise --memory."
+    );
+    assert!(complaint("cache_size", "-1").starts_with("--cache-size: \"-1\" is not a size"));
+}
+
+#[test]
 fn the_names_of_the_mission() {
     let variables = [
         ("DISTDB_NODE_ID", "a"),

@@ -21,7 +21,7 @@ use crate::{
     observe::metrics::Registry,
     server::{http, pg},
     shard::{self, Mailbox, Request, Response, Shard, nodes::Nodes},
-    storage::{log, lsm},
+    storage::log,
     txn::{self, Sequencer},
 };
 use std::{
@@ -144,7 +144,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     core.close(pg, at_work).await
 }
 
-/// What a shard is made of: its folders, and its part of the node's memory. Of that part the tree gets
+/// What a shard is made of: its folders, and its part of the node's memory. Of that part the trees get
 /// [`NodeConfig::tree_bytes`], buffered writes of open transactions an eighth, what statements are made of and the rows that they
 /// hold a fifth, and the rest is for connections and the allocator's waste.
 pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
@@ -153,7 +153,10 @@ pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
     let share = config.memory_bytes as usize / config.cores;
     let folder = super::folder::of_shard(id);
     let buffers_bytes_max = share / 8;
-    let mut lsm = lsm::Options::new(config.data_dir.join(&folder), config.tree_bytes());
+    // Replicas also keep Raft entries in memory.
+    let trees_bytes = if cluster.is_some() { share / 20 * 9 } else { config.tree_bytes() };
+    let mut lsm = config.lsm_options(config.data_dir.join(&folder), trees_bytes);
+    let replication = cluster.map(|cluster| cluster.replication(config, id, &lsm, trees_bytes));
     lsm.log_bytes_max = lsm.memtable_bytes as u64 * 4;
     let transactions = txn::Options {
         buffer_bytes_max: txn::Options::default().buffer_bytes_max.min(buffers_bytes_max / 4),
@@ -175,7 +178,7 @@ pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
         transactions,
         temporary_folder: config.data_dir.join("temporary").join(folder),
         statements_bytes_max: share / 5,
-        replication: cluster.map(|cluster| cluster.replication(config, id, share / 20 * 9)),
+        replication,
         catalog: Arc::new(cluster.map_or_else(Catalog::default, Cluster::first_catalog)),
         encode_all: config.encode_all,
     }

@@ -159,8 +159,14 @@ impl Cluster {
         Catalog::bootstrap_cluster(self.topology.founders())
     }
 
-    /// How a core keeps replicas; `memory_bytes` is what all their trees may use.
-    pub fn replication(&self, config: &NodeConfig, shard: ShardId, memory_bytes: usize) -> replicas::Options {
+    /// How a core keeps replicas; their trees share the memory of `lsm`, which is `memory_bytes`.
+    pub fn replication(
+        &self,
+        config: &NodeConfig,
+        shard: ShardId,
+        lsm: &lsm::Options,
+        memory_bytes: usize,
+    ) -> replicas::Options {
         let here = self.topology.places_at(Seat { node: self.own, core: shard }).count();
         // Others may come: as many as each core has when all have equally many.
         let all: usize = self.topology.tablets.values().map(|tablet| tablet.wanted.len()).sum();
@@ -181,7 +187,7 @@ impl Cluster {
                 ..raft::Options::default()
             }),
             tick: TICK,
-            lsm: lsm::Options::new(dir.clone(), tree_bytes),
+            lsm: lsm::Options { dir: dir.clone(), ..lsm.clone() },
             dir,
             keep_every: Duration::from_secs(5),
             kept_bytes_max: KEPT_LOG_BYTES_MAX,
