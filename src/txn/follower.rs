@@ -217,7 +217,11 @@ impl Follower {
             return;
         }
         match decision {
-            Decision::Abort => self.resolve(&found.versions, Resolution::Aborted),
+            Decision::Abort => {
+                self.resolve(&found.versions, Resolution::Aborted);
+                // The stored attachment may carry the prepare, so this record is needed until the next flush.
+                self.lsm.advance(end);
+            }
             Decision::Commit(at) => {
                 self.resolve(&found.versions, Resolution::Committed(at));
                 self.lsm.apply(pairs(&found.changes), at, end);
