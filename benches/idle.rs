@@ -12,8 +12,9 @@ use distdb::{
     catalog::Catalog,
     env::{Env, glommio},
     replication::raft::{self, ReplicaId},
-    shard::{self, Shard, replicas},
+    shard::{self, Shard},
     storage::{log, lsm},
+    tablet::raft as replicas,
     txn::{self, Sequencer},
 };
 use std::{
@@ -52,7 +53,7 @@ async fn measure(env: Env, folder: PathBuf, tablets: u32, time: Duration) -> ((f
     sequencer.observe(Timestamp::from_millis(1));
     let shard = Shard::open(env.clone(), options(&folder, tablets, sequencer)).await.expect("a shard");
     let without = used(&env, time).await;
-    let replicas = shard.replicas().expect("replicas").clone();
+    let replicas = shard.tablets().raft().expect("replicas").clone();
     let all: Vec<TabletId> = (0..tablets).map(|number| TabletId(TabletId::FIRST_REPLICATED.0 + number)).collect();
     for some in all.chunks(AT_ONCE) {
         let hosting = some.iter().map(|tablet| {
@@ -79,6 +80,7 @@ fn options(folder: &Path, tablets: u32, sequencer: Arc<Sequencer>) -> shard::Opt
     let dir = folder.join("tablets");
     shard::Options {
         id: ShardId(0),
+        node_name: "test".into(),
         mailbox: mailbox.remove(0),
         sequencer,
         log: log::Options::new(folder.join("log")),

@@ -14,25 +14,30 @@ use distdb::{
         write::{Write, WriteKind},
     },
     catalog::Catalog,
-    shard::{
-        FragmentRequest, ReadView, Request, TableUse,
-        wire::{self, Message},
+    rpc::{
+        FragmentRequest, Request, calls,
+        codec::{self, Message},
     },
-    sql::{self, expr::Context, plan::Body, plan::Node},
+    sql::{
+        self,
+        expr::Context,
+        plan::{Body, Node},
+    },
     testing::any_bytes,
+    txn::{ReadView, TableUse},
 };
 use std::{hint::black_box, sync::Arc, time::Instant};
 
 /// A single write of a transaction: 20 bytes of key, 200 of value.
 fn point_write() -> Request {
-    Request::Write {
+    Request::of(calls::BufferWrites {
         transaction: TransactionId(1 << 60),
         snapshot: Timestamp(1 << 60),
         statement: 3,
         writes: vec![Write { key: vec![7; 20], kind: WriteKind::Put(vec![9; 200]) }],
         tables: vec![TableUse { table: TableId(20_000), version: 4 }],
-        patience: None,
-    }
+        lock_timeout: None,
+    })
 }
 
 /// 1024 rows of six columns, some of them NULL.
@@ -89,23 +94,25 @@ fn measure<T: Message>(what: &str, message: &T, catalog: &Arc<Catalog>, rounds: 
     let begin = Instant::now();
     for _ in 0..rounds {
         bytes.clear();
-        wire::encode(black_box(message), Some(catalog), &mut bytes)?;
+        codec::encode(black_box(message), Some(catalog), &mut bytes)?;
     }
     let encoded = begin.elapsed().as_nanos() as f64 / f64::from(rounds);
     let begin = Instant::now();
     for _ in 0..rounds {
-        black_box(wire::decode::<T>(black_box(&bytes), Some(catalog))?);
+        black_box(codec::decode::<T>(black_box(&bytes), Some(catalog))?);
     }
     let decoded = begin.elapsed().as_nanos() as f64 / f64::from(rounds);
     println!("{what:<40} {:>7} bytes, {encoded:>9.1} ns to encode, {decoded:>9.1} ns to decode", bytes.len());
-    wire::decode(&bytes, Some(catalog))
+    codec::decode(&bytes, Some(catalog))
 }
 
 fn main() -> Result<()> {
     let measured = std::env::args().any(|argument| argument == "--bench");
     let rounds = if measured { 200_000 } else { 10 };
     let catalog = Arc::new(any_bytes::catalog());
-    let Request::Write { writes, .. } = measure("a write of 200 bytes", &point_write(), &catalog, rounds * 10)? else {
+    let Request::Tablet(calls::TabletRequest::BufferWrites(calls::BufferWrites { writes, .. })) =
+        measure("a write of 200 bytes", &point_write(), &catalog, rounds * 10)?
+    else {
         panic!("a write became something else");
     };
     assert_eq!(writes[0].value(), Some(&[9; 200][..]));

@@ -1,4 +1,4 @@
-//! Row 7: the configuration of a node, from flags, environment, file and defaults.
+//! Row 11: the configuration of a node, from flags, environment, file and defaults.
 //!
 //! This is the only place that reads any of them. Each setting is text with an origin until [`resolve`] turns all of them
 //! into a [`NodeConfig`], so that every value is checked once and every complaint says where the value came from and what

@@ -19,15 +19,23 @@ pub mod cli;
 pub mod cluster;
 pub mod config;
 #[doc(hidden)]
+pub mod control;
+#[doc(hidden)]
 pub mod coordinator;
 #[doc(hidden)]
 pub mod env;
 pub mod error;
+#[doc(hidden)]
+pub mod fragment;
+#[doc(hidden)]
+pub mod kv;
 pub mod node;
 #[doc(hidden)]
 pub mod observe;
 #[doc(hidden)]
 pub mod replication;
+#[doc(hidden)]
+pub mod rpc;
 #[doc(hidden)]
 pub mod server;
 #[doc(hidden)]
@@ -36,6 +44,8 @@ pub mod shard;
 pub mod sql;
 #[doc(hidden)]
 pub mod storage;
+#[doc(hidden)]
+pub mod tablet;
 #[doc(hidden)]
 pub mod testing;
 #[doc(hidden)]

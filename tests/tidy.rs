@@ -9,6 +9,8 @@
 
 #[path = "tidy/calls.rs"]
 mod calls;
+#[path = "tidy/impls.rs"]
+mod impls;
 #[path = "tidy/imports.rs"]
 mod imports;
 #[path = "tidy/length.rs"]
@@ -44,15 +46,26 @@ pub const ROWS: &[(&str, u8)] = &[
     ("catalog", 2),
     ("sql", 3),
     ("txn", 3),
-    ("shard", 4),
-    ("coordinator", 5),
-    ("server", 6),
-    ("client", 6),
-    ("node", 7),
-    ("config", 7),
-    ("cli", 8),
-    ("main", 8),
+    ("tablet", 4),
+    ("rpc", 5),
+    ("control", 6),
+    ("kv", 7),
+    ("fragment", 7),
+    ("shard", 8),
+    ("coordinator", 9),
+    ("server", 10),
+    ("client", 10),
+    ("node", 11),
+    ("config", 11),
+    ("cli", 12),
+    ("main", 12),
 ];
+
+/// Folders of the data layer, which serves SQL and the key-value calls alike and so never imports `sql`.
+pub const WITHOUT_SQL: &[&str] = &["tablet", "control", "kv"];
+
+/// Types that tend to collect every job, with the most files that may have `impl` blocks of them.
+pub const IMPL_FILES_MAX: &[(&str, usize)] = &[("Shard", 3), ("Session", 3)];
 
 /// Folders that are fed and answer: no time, disk, network, randomness or spawned task, so never `env`.
 pub const PURE: &[&str] = &["base", "error", "replication", "cluster", "catalog", "sql"];
@@ -93,6 +106,7 @@ fn the_tree_is_tidy() {
         findings.extend(marks::check(source));
         findings.extend(patterns::check(source));
     }
+    findings.extend(impls::check(&sources));
     findings.extend(words::check(&sources));
     findings.extend(ratchet::check(root, &measure(&sources)));
     findings.sort_by(|a, b| (&a.path, a.line).cmp(&(&b.path, b.line)));

@@ -11,6 +11,7 @@ pub(crate) mod generate;
 pub(crate) mod golden;
 pub mod hash;
 pub mod ids;
+pub mod join;
 pub mod json;
 pub mod key;
 pub mod limits;

@@ -1,4 +1,4 @@
-//! Row 8: the command line.
+//! Row 12: the command line.
 //!
 //! One command a file. A command starts a node, is a client of a running one, or makes what a node is given; none opens
 //! what a node stores.

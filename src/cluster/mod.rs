@@ -6,7 +6,7 @@
 //! it so, one step after the other ([`next_step`]), whoever leads the system tablet chooses what moves next ([`plan()`]); after
 //! a crash both go on from the picture alone.
 //!
-//! What it does not do: carry a choice out, or find out who lives (both are `shard::nodes`).
+//! What it does not do: carry a choice out, or find out who lives (both are `control`).
 //!
 //! Invariants: a replica that was taken away never comes back under the same name, since its node may have forgotten what it
 //! promised; a node's number is not given to another; a tablet never has fewer replicas than before a change, but for that of
@@ -19,7 +19,9 @@ pub mod detector;
 mod founding;
 mod jobs;
 mod plan;
+pub mod proto;
 mod settings;
+mod single;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -130,9 +132,27 @@ impl Place {
     }
 }
 
+/// How a tablet is replicated.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Mode {
+    #[default]
+    Raft,
+    /// Not at all: it is the own tree of a single node's core.
+    Local,
+}
+
+impl Mode {
+    fn is_raft(&self) -> bool {
+        *self == Mode::Raft
+    }
+}
+
 /// Where the replicas of a tablet are.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tablet {
+    #[serde(default, skip_serializing_if = "Mode::is_raft")]
+    pub mode: Mode,
     /// Where they shall be; the first should lead.
     pub wanted: Vec<Place>,
     /// Those that go once all wanted ones have what there is. As long as there are some, a move is under way.
@@ -157,6 +177,7 @@ impl Tablet {
     /// One that has no replicas but those that it begins with.
     fn new(wanted: Vec<Place>, partitions: u16) -> Tablet {
         Tablet {
+            mode: Mode::default(),
             wanted,
             going: Vec::new(),
             is_growing: false,
@@ -224,7 +245,7 @@ impl Topology {
 
     /// The tablets that the cluster began with.
     pub fn founders(&self) -> impl Iterator<Item = TabletId> + use<> {
-        let first = self.tablets.keys().next().map_or(0, |first| first.0);
+        let first = self.system_tablet().0;
         // One that began before this was noted has never got others.
         let count = if self.founded == 0 { self.tablets.len() as u32 } else { self.founded };
         (first..first + count).map(TabletId)

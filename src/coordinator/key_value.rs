@@ -14,10 +14,10 @@ use super::{
 };
 use crate::{
     base::{ids::TabletId, write::Write},
-    error::{Error, Result},
-    shard::{Request, Shard},
+    error::Result,
+    rpc::calls,
 };
-use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::mpsc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 /// How often changes are tried while others change the same keys, and how long they are left alone in between.
 const TRIES_MAX: u32 = 100;
@@ -64,16 +64,8 @@ impl Coordinator {
         let snapshot = shard.begin_snapshot();
         let at = snapshot.timestamp();
         let mut first = BTreeMap::new();
-        for home in shard.homes() {
-            let (found, finds) = mpsc::sync_channel(1);
-            let from = from.clone();
-            let look = move |shard: &Shard| -> Pin<Box<dyn Future<Output = ()>>> {
-                let shard = shard.clone();
-                // There is room for it, and who asked waits.
-                Box::pin(async move { drop(found.send(shard.local_first(&from, limit, at).await)) })
-            };
-            shard.call(home, Request::Run(Box::new(look))).await?;
-            first.extend(finds.try_recv().map_err(|_| Error::internal("a core did not say what it has"))??);
+        for core in shard.router().cores() {
+            first.extend(shard.router().call_core(core, calls::FirstKeys { from: from.clone(), limit, at }).await?);
             while first.len() > limit {
                 first.pop_last();
             }
@@ -84,19 +76,19 @@ impl Coordinator {
 
 async fn try_write(core: &Rc<Core>, writes: Writes) -> Result<()> {
     let shard = &core.shard;
-    let mut transaction = Transaction::new(shard.begin_transaction(), false, shard.env().wall_micros());
+    let mut transaction = Transaction::new(shard.kv().begin_transaction(), false, shard.env().wall_micros());
     let snapshot = shard.begin_snapshot();
     for (owner, writes) in writes {
         transaction.writers.insert(owner);
-        let request = Request::Write {
+        let request = calls::BufferWrites {
             transaction: transaction.id,
             snapshot: snapshot.timestamp(),
             statement: 1,
             writes,
             tables: Vec::new(),
-            patience: None,
+            lock_timeout: None,
         };
-        if let Err(error) = shard.call(owner, request).await {
+        if let Err(error) = shard.router().call(owner, request).await {
             roll_back(core, transaction).await;
             return Err(error);
         }

@@ -1,11 +1,11 @@
-//! Row 5: runs statements. A session on the core that took the connection binds and plans a statement, sends fragments and
+//! Row 9: runs statements. A session on the core that took the connection binds and plans a statement, sends fragments and
 //! writes to the shards that own the rows, gathers, and ends the transaction.
 //!
 //! What it does not do: speak a protocol (that is `server`), read storage (that is `shard`), or decide conflicts (`txn`).
 //!
 //! Invariants: nothing is acknowledged before the shards said it is durable; a failed statement of an implicit
 //! transaction leaves nothing; a change of the catalog reaches every core before it is acknowledged. Everything here runs
-//! on one core; another core is reached only through [`crate::shard::Shard::call`] and `fragment`.
+//! on one core; another core is reached only through [`crate::rpc::Router`] and [`crate::fragment::Fragments`].
 //!
 //! The folders form layers, each importing only those after it: `session` (one client: prepared statements, portals, cursors,
 //! retries); `dml`, `ddl` and `jobs` (the kinds of statements, and background work); `execution` (one statement: its plan, queries
@@ -19,10 +19,7 @@ mod key_value;
 mod session;
 mod state;
 
-use crate::{
-    error::Result,
-    shard::{Shard, Stop},
-};
+use crate::{error::Result, rpc::Stop, shard::Shard};
 use jobs::auto_analyze::start_auto_analyze;
 use state::{connection::Connection, shared::Core};
 use std::rc::Rc;

@@ -30,6 +30,7 @@ pub mod signal;
 pub mod sim;
 pub(crate) mod stderr;
 mod task;
+mod tasks;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -38,6 +39,7 @@ pub use file::{Buffer, BufferWriter, File, OpenOptions};
 pub use net::{HeldPort, Listener, Socket, Transport, UdpSocket, hold_port, port_is_free};
 pub use peer::{FramePort, PeerSocket, QuicOptions};
 pub use task::Task;
+pub use tasks::Tasks;
 
 use crate::base::fiber;
 use std::{future::Future, io, net::SocketAddr, path::Path, pin::pin, task::Poll, time::Duration};

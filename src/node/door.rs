@@ -10,8 +10,9 @@ use crate::{
     env::{Env, process_id},
     error::Error,
     observe::metrics::Registry,
+    rpc::Status,
     server::http::{Answers, LocalFuture},
-    shard::{Shard, Status},
+    shard::Shard,
 };
 use serde_json::{Value, json};
 use std::{cell::RefCell, rc::Rc};
@@ -65,7 +66,7 @@ impl Stage {
     async fn check(&self) -> Result<(), String> {
         match self {
             // Where one of a cluster has no room for writes, others lead.
-            Stage::Serving(shard) if shard.nodes().is_some() => {
+            Stage::Serving(shard) if shard.control().topology().is_replicated() => {
                 manage::check_majorities(shard, &self.statuses().await).await
             }
             Stage::Serving(_) => check_room(&self.statuses().await),

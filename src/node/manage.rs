@@ -5,21 +5,20 @@ use super::backup::Holds;
 use crate::{
     base::{
         ids::{NodeId, ShardId, TabletId},
+        join::join_all,
         sqlstate::SqlState,
     },
     cluster::{self, Change, Place, Seat, Topology},
     error::{Error, Result},
+    rpc::{Status, calls},
     server::http::{Command, LocalFuture},
-    shard::{
-        Request, Shard, Status,
-        fragment::join_all,
-        nodes::Nodes,
-        replicas::{Ailing, Ailment},
-    },
+    shard::Shard,
+    tablet::raft::{Ailing, Ailment},
 };
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -28,13 +27,17 @@ const TOKEN_VALID: Duration = Duration::from_secs(24 * 3600);
 /// How long a partition's leader may take to say that it is there.
 const CONFIRM_MAX: Duration = Duration::from_secs(2);
 
+/// The topology, if it has replicas to report on.
+fn replicated(shard: &Shard) -> Option<Arc<Topology>> {
+    Some(shard.control().topology()).filter(|topology| topology.is_replicated())
+}
+
 /// Nodes, replicas that do not do their part, and what is under way, for `/health`. `statuses` are those of this node's cores.
 pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
-    let Some(nodes) = shard.nodes() else { return json!({}) };
-    let topology = nodes.topology();
+    let Some(topology) = replicated(shard) else { return json!({}) };
     let members = topology.members.iter().map(|(node, member)| {
         let replicas = topology.tablets.values().flat_map(|tablet| tablet.places());
-        let pulse = nodes.pulse(*node, shard.env().now());
+        let pulse = shard.control().pulse(*node);
         let rounded = |figure: f64| (figure * 10.0).round() / 10.0;
         json!({
             "node": member.name,
@@ -43,7 +46,7 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
             "address": member.address().to_string(),
             "cores": member.cores,
             "replicas": replicas.filter(|place| place.seat.node == *node).count(),
-            "state": match (member.is_leaving, nodes.reaches(*node)) {
+            "state": match (member.is_leaving, shard.control().reaches(*node)) {
                 (true, _) => "leaving",
                 (false, true) if pulse.is_some_and(|pulse| pulse.is_suspected) => "suspected",
                 (false, true) => "up",
@@ -55,7 +58,7 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
         "nodes": members.collect::<Vec<_>>(),
         "ailing_replicas": ailing(&topology, statuses),
         "jobs": cluster::jobs(&topology),
-        "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !nodes.misses(node)).unwrap_or(0),
+        "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)).unwrap_or(0),
     })
 }
 
@@ -78,14 +81,13 @@ fn out_of_service(statuses: &[Status]) -> BTreeSet<(NodeId, TabletId)> {
 
 /// An entry for the `troubles` of `/health`, if some nodes are unreachable: which, and what further failures would mean.
 pub fn unreachable_nodes(shard: &Shard, statuses: &[Status]) -> Option<Value> {
-    let nodes = shard.nodes()?;
-    let topology = nodes.topology();
-    let subject = match &missing(&nodes, &topology)[..] {
+    let topology = replicated(shard)?;
+    let subject = match &missing(shard, &topology)[..] {
         [] => return None,
         [one] => format!("{one} is"),
         several => format!("{} are", several.join(", ")),
     };
-    let margin = match tolerated_failures(&topology, statuses, |node| !nodes.misses(node)) {
+    let margin = match tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)) {
         None => "some partitions have no majority".into(),
         Some(0) => "no further node may be lost".into(),
         Some(more) => format!("{more} more may be lost"),
@@ -115,18 +117,18 @@ fn ailing(topology: &Topology, statuses: &[Status]) -> Vec<Value> {
 /// Why statements would fail here, for `/ready`: partitions of which this node does not reach a majority that works, or no
 /// leader. `statuses` are those of its cores.
 pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result::Result<(), String> {
-    let Some(nodes) = shard.nodes() else { return Ok(()) };
-    let topology = nodes.topology();
+    let Some(topology) = replicated(shard) else { return Ok(()) };
     let ailing = || statuses.iter().flat_map(|status| &status.ailing);
     let out = out_of_service(statuses);
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {
-        let works = |place: &&Place| !nodes.misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
+        let works =
+            |place: &&Place| !shard.control().misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
         tablet.wanted.iter().filter(works).count() * 2 > tablet.wanted.len()
     };
     let all = topology.tablets.len();
     let lost = topology.tablets.iter().filter(|tablet| !has_majority(tablet)).count();
     if lost > 0 {
-        let missing = missing(&nodes, &topology);
+        let missing = missing(shard, &topology);
         let mut why = Vec::new();
         if !missing.is_empty() {
             why.push(format!("{} not reached", missing.join(", ")));
@@ -138,7 +140,7 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
     }
     // What a replica here does not hear of may be there, and be found by way of others.
     let leaderless = ailing().filter(|one| one.ailment == Ailment::Leaderless);
-    let confirm = |one: &Ailing| shard.env().timeout(CONFIRM_MAX, shard.call(one.tablet, Request::Confirm));
+    let confirm = |one: &Ailing| shard.env().timeout(CONFIRM_MAX, shard.router().call(one.tablet, calls::ReadBarrier));
     let confirmed = join_all(leaderless.map(|one| Box::pin(confirm(one))).collect()).await;
     match confirmed.iter().filter(|answer| !matches!(answer, Some(Ok(_)))).count() {
         0 => Ok(()),
@@ -148,9 +150,8 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
 
 /// What a node waits for that has started and does not know yet what tables there are, for `/ready`.
 pub fn awaited(shard: &Shard) -> String {
-    let Some(nodes) = shard.nodes() else { return "the node is loading its catalog".into() };
-    let topology = nodes.topology();
-    match &missing(&nodes, &topology)[..] {
+    let Some(topology) = replicated(shard) else { return "the node is loading its catalog".into() };
+    match &missing(shard, &topology)[..] {
         [] => "waiting for the leader of the partition that holds the catalog".into(),
         [one] => format!("waiting for a majority: {one} does not answer"),
         several => format!("waiting for a majority: {} do not answer", several.join(", ")),
@@ -158,15 +159,14 @@ pub fn awaited(shard: &Shard) -> String {
 }
 
 /// The names of nodes that this one tries to reach and does not.
-fn missing<'a>(nodes: &Nodes, topology: &'a Topology) -> Vec<&'a str> {
-    let missing = topology.members.iter().filter(|(node, _)| nodes.misses(**node));
+fn missing<'a>(shard: &Shard, topology: &'a Topology) -> Vec<&'a str> {
+    let missing = topology.members.iter().filter(|(node, _)| shard.control().misses(**node));
     missing.map(|(_, member)| member.name.as_str()).collect()
 }
 
 /// Where every replica is, for `/cluster`.
 pub fn places(shard: &Shard) -> Value {
-    let Some(nodes) = shard.nodes() else { return json!({}) };
-    let topology = nodes.topology();
+    let Some(topology) = replicated(shard) else { return json!({}) };
     let there = |place: &Place| {
         let name = topology.members.get(&place.seat.node).map_or("", |member| &member.name);
         format!("{name}/{}", place.seat.core)
@@ -188,17 +188,17 @@ pub fn places(shard: &Shard) -> Value {
 pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result<Value>> {
     let (shard, holds) = (shard.clone(), holds.clone());
     Box::pin(async move {
-        let topology = shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
+        let topology = replicated(&shard).unwrap_or_default();
         match command {
             Command::CreateToken => {
                 let token = format!("{:016x}{:016x}", shard.env().random_u64(), shard.env().random_u64());
                 let now = u64::try_from(shard.env().wall_micros() / 1_000_000).unwrap_or(0);
                 let until = now + TOKEN_VALID.as_secs();
-                shard.change_topology(Change::Invite { token: token.clone(), until }).await?;
+                shard.control().change_topology(Change::Invite { token: token.clone(), until }).await?;
                 Ok(json!({ "token": token }))
             }
             Command::RemoveNode { node } => {
-                let after = shard.change_topology(Change::Leave { name: node }).await?;
+                let after = shard.control().change_topology(Change::Leave { name: node }).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::MovePartition { partition, from, to } => {
@@ -207,21 +207,21 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
                     from: seat(&topology, &from)?,
                     to: seat(&topology, &to)?,
                 };
-                let after = shard.change_topology(change).await?;
+                let after = shard.control().change_topology(change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::MergePartition { partition, into } => {
                 let change = Change::Merge { tablet: TabletId(partition), into: TabletId(into) };
-                let after = shard.change_topology(change).await?;
+                let after = shard.control().change_topology(change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::SplitPartition { partition } => {
                 let change = Change::Split { tablet: TabletId(partition), to: Vec::new() };
-                let after = shard.change_topology(change).await?;
+                let after = shard.control().change_topology(change).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::Set { name, value } => {
-                let after = shard.change_topology(Change::Set { name, value }).await?;
+                let after = shard.control().change_topology(Change::Set { name, value }).await?;
                 Ok(json!({ "settings": after.settings }))
             }
             Command::HoldFiles => holds.begin(&shard).await,

@@ -4,13 +4,11 @@
 //! but a cell of their own.
 
 use crate::{
-    base::{
-        ids::{ShardId, TabletId},
-        sqlstate::SqlState,
-    },
+    base::{ids::ShardId, join::join_all, sqlstate::SqlState},
     error::{Error, Result},
     observe::metrics::{Registry, ShardRegistry},
-    shard::{Request, Response, Shard, Status, fragment::join_all},
+    rpc::{Status, calls},
+    shard::Shard,
 };
 use std::time::Duration;
 
@@ -73,9 +71,8 @@ const FIGURES: &[Figure] = &[
 ];
 
 async fn ask(shard: &Shard, core: ShardId) -> Result<Status> {
-    match shard.env().timeout(ANSWER_MAX, shard.call(TabletId::home(core), Request::Status)).await {
-        Some(Ok(Response::Status(status))) => Ok(*status),
-        Some(Ok(_)) => Err(Error::internal("a core answered something else than its status")),
+    match shard.env().timeout(ANSWER_MAX, shard.router().call_core(core, calls::GetStatus)).await {
+        Some(Ok(status)) => Ok(*status),
         Some(Err(error)) => Err(error),
         None => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the core does not respond")),
     }

@@ -1,4 +1,4 @@
-//! Row 7: a node: one shard per core, the doors on every core, and the order in which they start and stop.
+//! Row 11: a node: one shard per core, the doors on every core, and the order in which they start and stop.
 //!
 //! It owns threads and folders and nothing of the data. Starting: the data folder is locked and its identity checked; the door
 //! for HTTP opens, so that it can be asked how far the rest is; every core opens its shard (which replays its log); the first
@@ -85,7 +85,8 @@ use crate::{
     },
     error::{Error, Result},
     observe::metrics::Registry,
-    shard::{self, Mailbox},
+    rpc::Mailbox,
+    shard,
     txn::Sequencer,
 };
 use at_work::AtWork;
@@ -167,11 +168,13 @@ impl Node {
         if folder.is_migrating {
             folder::finish_migration(&node.config.data_dir)?;
         }
-        let catalog = node.run_on(ShardId(0), |coordinator| async move { coordinator.shard().catalog() })?;
+        let (catalog, topology) = node.run_on(ShardId(0), |coordinator| async move {
+            (coordinator.shard().catalog(), coordinator.shard().control().topology())
+        })?;
         let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE);
         let missing = || Error::corrupt("the catalog has no key-value namespace");
         let tablets = keyspace.ok_or_else(missing)?.partitions().iter().map(|partition| partition.tablet);
-        node.key_value_owners = tablets.filter_map(|tablet| tablet.home_shard()).collect();
+        node.key_value_owners = tablets.filter_map(|tablet| topology.local_core(tablet)).collect();
         Ok(node)
     }
 

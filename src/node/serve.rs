@@ -9,9 +9,10 @@ use super::{
     ports,
 };
 use crate::{
-    base::{ids::ShardId, limits, sqlstate::SqlState},
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    base::{ids::ShardId, limits},
+    catalog::Catalog,
     config::NodeConfig,
+    control::unless_shut_down,
     coordinator::{Coordinator, Metrics},
     env::{
         Env, LocalPart, TaskClass,
@@ -19,8 +20,9 @@ use crate::{
     },
     error::{Error, Result},
     observe::metrics::Registry,
+    rpc::Mailbox,
     server::{http, pg},
-    shard::{self, Mailbox, Request, Response, Shard, nodes::Nodes},
+    shard::{self, Shard},
     storage::log,
     txn::{self, Sequencer},
 };
@@ -168,6 +170,7 @@ pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
     };
     shard::Options {
         id,
+        node_name: config.node_id.clone(),
         mailbox,
         sequencer: sequencer.clone(),
         log: log::Options {
@@ -192,23 +195,11 @@ fn segment_bytes(memtable_bytes: usize) -> u64 {
 
 /// A node that the cluster has let go has nothing to serve.
 async fn stop_when_removed(shard: Shard, commands: Vec<Sender<Command>>) {
-    let Some(nodes) = shard.nodes() else { return };
-    while let Ok(()) = nodes.check_own() {
-        nodes.news().await;
-    }
+    shard.control().removed().await;
     tracing::warn!("this node was removed from the cluster: it stops; its data directory cannot be used again");
     for core in commands {
         let _ = core.send(Command::Stop).await;
     }
-}
-
-/// Waits for other nodes, until somebody has no patience.
-pub(super) async fn unless_shut_down<T>(env: &Env, waiting: impl Future<Output = Result<T>>) -> Result<T> {
-    let stopped = async {
-        env.shutdown_requested().await;
-        Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node was stopped while it waited for others of its cluster"))
-    };
-    futures_lite::future::or(waiting, stopped).await
 }
 
 fn report_failure(reports: &mpsc::Sender<Report>, error: Error) -> Result<()> {
@@ -268,49 +259,14 @@ struct Core {
 impl Core {
     /// The first core's part of the start: when every shard has recovered, the catalog goes to all, and then they serve.
     async fn lead_start(&self, commands: &[Sender<Command>]) -> Result<()> {
-        for home in self.shard.homes() {
-            self.shard.call(home, Request::Recovered).await?;
-        }
-        let catalog = match self.shard.nodes() {
-            Some(nodes) => unless_shut_down(&self.env, self.await_catalog(&nodes)).await?,
-            None => match self.shard.load_catalog().await? {
-                Some(catalog) => Arc::new(catalog),
-                None => {
-                    let catalog = Catalog::bootstrap(self.shard.count());
-                    self.shard.store_catalog(&catalog).await?;
-                    Arc::new(catalog)
-                }
-            },
-        };
-        for home in self.shard.homes() {
-            self.shard.call(home, Request::InstallCatalog(catalog.clone())).await?;
-        }
+        self.shard.control().start_node().await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.
             let _ = core.send(Command::Serve).await;
         }
         let leaving = stop_when_removed(self.shard.clone(), commands.to_vec());
-        self.env.spawn(TaskClass::Background, leaving).detach();
+        self.shard.tasks().spawn(TaskClass::Background, leaving);
         Ok(())
-    }
-
-    /// Waits until the cluster says what time it is, and what there is. Transactions are named by timestamps: in the epoch that
-    /// its log ends with, the node would name new ones as those from before it stopped, which may still await their decision.
-    async fn await_catalog(&self, nodes: &Nodes) -> Result<Arc<Catalog>> {
-        loop {
-            nodes.check_own()?;
-            nodes.check_company()?;
-            let asking = async {
-                self.shard.catch_up().await?;
-                self.shard.call(CLUSTER_SYSTEM_TABLET, Request::LoadCatalog).await
-            };
-            match asking.await {
-                Ok(Response::Catalog(catalog)) => return Ok(catalog),
-                Ok(_) => tracing::error!("the catalog was asked for, and something else was answered"),
-                Err(error) => tracing::info!(%error, "waiting for other nodes of the cluster"),
-            }
-            self.env.sleep(Duration::from_millis(200)).await;
-        }
     }
 
     async fn open_pg(&self, local: Option<LocalPart>) -> Result<Option<pg::Server>> {
@@ -366,9 +322,7 @@ impl Core {
             http.stop().await;
         }
         // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
-        if let Some(nodes) = self.shard.nodes() {
-            nodes.close().await;
-        }
+        self.shard.router().disconnect().await;
         self.shard.close().await
     }
 }

@@ -1,4 +1,4 @@
-//! Row 6: the doors of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics.
+//! Row 10: the doors of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics.
 //!
 //! A door turns bytes into calls of a session and results into bytes. It decides nothing about data: transactions,
 //! settings, names of statements and portals live in the coordinator. Everything that comes in is outside bytes: it is

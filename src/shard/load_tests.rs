@@ -1,14 +1,18 @@
 //! Bulk loads through a shard: what they check, who sees them, and what they leave behind.
 
-use super::tests::{alone, commit_one, count_rows, get, insert, now, put, user_key};
-use super::*;
+use super::{
+    tests::{alone, commit_one, count_rows, get, insert, now, put, user_key},
+    *,
+};
 use crate::{
     base::{
         ids::TransactionId,
         pack::Pack,
         write::{Write, WriteKind},
     },
-    env::TaskClass,
+    env::{Task, TaskClass},
+    rpc::{ToTablet, calls},
+    tablet::Call,
 };
 
 /// A transaction that loads.
@@ -39,8 +43,8 @@ impl Loading {
         task
     }
 
-    async fn request(&self, request: Request) -> crate::Result<Response> {
-        self.shard.call(TabletId(0), request).await
+    async fn request<C: Call<Family: ToTablet>>(&self, request: C) -> crate::Result<C::Reply> {
+        self.shard.router().call(TabletId(0), request).await
     }
 
     /// One statement's load of these rows, in packs of a hundred.
@@ -53,14 +57,14 @@ impl Loading {
             let step = if (number + 1) * 100 >= rows.len() { LoadStep::Keep } else { LoadStep::More };
             let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
             let tables = Vec::new();
-            self.request(Request::Load {
+            self.request(calls::Load {
                 transaction,
                 snapshot,
                 statement,
                 writes: pack,
                 tables,
                 step,
-                patience: None,
+                lock_timeout: None,
             })
             .await?;
         }
@@ -70,17 +74,17 @@ impl Loading {
     async fn write(&self, statement: u32, writes: Vec<Write>) -> crate::Result<()> {
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
         let tables = Vec::new();
-        let request = Request::Write { transaction, snapshot, statement, writes, tables, patience: None };
+        let request = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None };
         self.request(request).await.map(|_| ())
     }
 
     async fn roll_back(&self, statement: u32) {
         let (transaction, statements) = (self.transaction, statement..=statement);
-        self.request(Request::Rollback { transaction, statements, keep_locks: false }).await.unwrap();
+        self.request(calls::Rollback { transaction, statements, keep_locks: false }).await.unwrap();
     }
 
     async fn commit(self) -> crate::Result<()> {
-        self.request(Request::CommitTransaction { transaction: self.transaction }).await.map(|_| ())
+        self.request(calls::CommitTransaction { transaction: self.transaction }).await.map(|_| ())
     }
 
     fn view(&self, statement: u32) -> ReadView {
@@ -142,8 +146,8 @@ fn a_sorted_load_is_settled_without_rewriting() {
         aborted.load(1, 10_000..12_000).await.unwrap();
         loading.commit().await.unwrap();
         let (transaction, decision) = (aborted.transaction, Decision::Abort);
-        aborted.request(Request::Decide { transaction, decision, hurry: true }).await.unwrap();
-        aborted.request(Request::Flush).await.unwrap();
+        aborted.request(calls::Decide { transaction, decision, flush: true }).await.unwrap();
+        aborted.request(calls::Flush).await.unwrap();
         let before = shard.status().lsm;
         let lsm = shard.transactions().lsm();
         while !lsm.provisionals().is_empty() {
@@ -238,12 +242,16 @@ fn loads_and_writes_of_the_same_keys_wait_for_each_other() {
         let writes =
             third.until_it_waits(|third| async move { third.write(1, vec![insert(&name(5500), "")]).await }).await;
         let snapshot = shard.sequencer().now();
-        let alone = Request::CommitOne { snapshot, writes: vec![insert(&name(5999), "")], tables: Vec::new() };
-        assert!(matches!(first.request(alone).await.unwrap(), Response::Locked(writes) if writes.len() == 1));
+        let alone = calls::CommitOne { snapshot, writes: vec![insert(&name(5999), "")], tables: Vec::new() };
+        assert!(
+            matches!(first.request(alone).await.unwrap(), calls::CommitResult::Locked(writes) if writes.len() == 1)
+        );
         // More than is checked one by one.
         let many = (5990..6010).map(|row| insert(&name(row), "")).collect();
-        let alone = Request::CommitOne { snapshot, writes: many, tables: Vec::new() };
-        assert!(matches!(first.request(alone).await.unwrap(), Response::Locked(writes) if writes.len() == 20));
+        let alone = calls::CommitOne { snapshot, writes: many, tables: Vec::new() };
+        assert!(
+            matches!(first.request(alone).await.unwrap(), calls::CommitResult::Locked(writes) if writes.len() == 20)
+        );
         first.commit().await.unwrap();
         let error = loads.await.unwrap().unwrap_err();
         // The row is the one of the load, not of the table.
@@ -309,7 +317,7 @@ fn statements_build_on_loads(is_flushed: bool) {
         assert_eq!(get(&shard, 0, now(&shard), &name(1001)).await, None);
     };
     let flush = move |shard: Shard| async move {
-        shard.call(TabletId(0), Request::Flush).await.unwrap();
+        shard.router().call(TabletId(0), calls::Flush).await.unwrap();
         shard.transactions().tick();
         shard.transactions().lsm().compact_range(&[], &[0xFF; 40]).await.unwrap();
         check(shard).await;

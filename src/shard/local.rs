@@ -86,12 +86,12 @@ impl Shard {
 
     /// The longest row or value that this node stores.
     pub(crate) fn row_bytes_max(&self) -> usize {
-        self.0.transactions.row_bytes_max()
+        self.transactions().row_bytes_max()
     }
 
     /// Whether this core owns a key of the namespace.
     pub fn owns(&self, key: &[u8]) -> bool {
-        self.place_of(key).is_ok_and(|(owner, _)| owner == self.home())
+        self.place_of(key).is_ok_and(|(owner, _)| self.is_own(owner))
     }
 
     /// The user key of a key of the namespace, if this core owns it.
@@ -103,14 +103,16 @@ impl Shard {
 
     /// Fails in a cluster, where keys and values without a table cannot be had.
     pub fn check_alone(&self) -> Result<()> {
-        match self.nodes() {
-            Some(_) => Err(Error::unsupported("the key-value namespace in a cluster")),
-            None => Ok(()),
-        }
+        self.tablets().local_id().map(drop).ok_or_else(|| Error::unsupported("the key-value namespace in a cluster"))
+    }
+
+    /// Whether a tablet is this core's own tree.
+    fn is_own(&self, tablet: TabletId) -> bool {
+        self.tablets().local_id() == Some(tablet)
     }
 
     fn check_own(&self, what: &str, owner: TabletId) -> Result<()> {
-        if owner == self.home() {
+        if self.is_own(owner) {
             return Ok(());
         }
         self.check_alone()?;
@@ -121,7 +123,7 @@ impl Shard {
 
     /// Fails if this core does not own a partition.
     fn check_partition(&self, partition: PartitionId) -> Result<()> {
-        let owner = self.0.transactions.with_catalog(|catalog| catalog.tablet_of(KEY_VALUE_KEYSPACE, partition));
+        let owner = self.transactions().with_catalog(|catalog| catalog.tablet_of(KEY_VALUE_KEYSPACE, partition));
         let missing = || {
             let message = format!("the key-value namespace has no partition {partition}");
             Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
@@ -138,7 +140,7 @@ impl Shard {
     /// Who owns a key, and its user key.
     fn place_of(&self, key: &[u8]) -> Result<(TabletId, UserKey)> {
         check_length(key)?;
-        let partition = self.0.transactions.with_catalog(|catalog| {
+        let partition = self.transactions().with_catalog(|catalog| {
             let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE)?;
             let position = keyspace.partitioner().position(key);
             Some((position.bucket(), keyspace.tablet_at(&position)))
@@ -161,19 +163,22 @@ impl Shard {
     /// Gives the value of a key to `read` where it lies, without copying it.
     pub async fn local_get_with<R>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
         let user_key = self.own_key(key)?;
-        let view = ReadView::at(self.0.clock.now());
+        let view = ReadView::at(self.sequencer().now());
         let mut read = Some(read);
         let once = |value: &[u8]| read.take().map(|read| read(value));
-        match self.0.transactions.look_with(&view, user_key.bytes(), once) {
+        match self.transactions().look_with(&view, user_key.bytes(), once) {
             Ok(Look::Value(value) | Look::Own(value)) => return Ok(value.flatten()),
             Ok(Look::Wait(_) | Look::Read) => {}
-            Err(failure) => return Err(self.error(failure)),
+            Err(failure) => return Err(self.tablets().error(failure)),
         }
         let Some(read) = read else { return Ok(None) };
         // It takes longer, so what the snapshot needs must be kept.
         let snapshot = self.begin_snapshot();
         let view = ReadView::at(snapshot.timestamp());
-        self.0.transactions.get_with(&view, user_key.bytes(), read).await.map_err(|failure| self.error(failure))
+        self.transactions()
+            .get_with(&view, user_key.bytes(), read)
+            .await
+            .map_err(|failure| self.tablets().error(failure))
     }
 
     /// A copy of a key's value.
@@ -211,8 +216,8 @@ impl Shard {
     ) -> Result<()> {
         let changes = self.own_changes(changes)?;
         let keys_and_values = changes.iter().map(|(key, value)| (key.bytes(), *value));
-        let written = self.0.transactions.write_ahead(keys_and_values).await;
-        match written.map_err(|failure| self.error(failure))? {
+        let written = self.transactions().write_ahead(keys_and_values).await;
+        match written.map_err(|failure| self.tablets().error(failure))? {
             true => Ok(()),
             false => self.write_synced(changes).await,
         }
@@ -254,12 +259,12 @@ impl Shard {
             return self.write_synced(changes).await;
         }
         let writes = changes.into_iter().map(|(key, value)| key.into_write(value));
-        self.0.transactions.delete_range(keys, writes.collect()).await.map_err(|failure| self.error(failure))
+        self.transactions().delete_range(keys, writes.collect()).await.map_err(|failure| self.tablets().error(failure))
     }
 
     async fn write_synced(&self, changes: Vec<(UserKey, Option<&[u8]>)>) -> Result<()> {
         let writes = changes.into_iter().map(|(key, value)| key.into_write(value));
-        self.0.transactions.commit_blind(writes.collect()).await.map_err(|failure| self.error(failure))
+        self.transactions().commit_blind(writes.collect()).await.map_err(|failure| self.tablets().error(failure))
     }
 
     /// Calls `visit` for each key of one partition from `from` on, in key order, until it gives false. The partition must be
@@ -281,7 +286,7 @@ impl Shard {
         let catalog = self.catalog();
         let owners =
             (0..).map(PartitionId).map_while(|bucket| Some((bucket, catalog.tablet_of(KEY_VALUE_KEYSPACE, bucket)?)));
-        let own = owners.filter(|(_, owner)| *owner == self.home());
+        let own = owners.filter(|(_, owner)| self.is_own(*owner));
         let mut first = BTreeMap::new();
         for (partition, _) in own {
             let visit = |key: &[u8], value: &[u8]| {
@@ -311,9 +316,9 @@ impl Shard {
         let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
         let view = ReadView::at(at);
         let range = (Bound::Included([&prefix, from].concat()), end);
-        let mut scan = self.0.transactions.scan(view, range, Direction::Forward).await;
+        let mut scan = self.transactions().scan(view, range, Direction::Forward).await;
         let mut rows = 0usize;
-        while scan.next().await.map_err(|failure| self.error(failure))? {
+        while scan.next().await.map_err(|failure| self.tablets().error(failure))? {
             let user_key = scan.key().get(PREFIX_BYTES..).unwrap_or_default();
             if !visit(user_key, scan.value()) {
                 return Ok(());
@@ -321,7 +326,7 @@ impl Shard {
             rows += 1;
             // It looks at the clock, which costs as much as a row.
             if rows.is_multiple_of(ROWS_BETWEEN_YIELDS) {
-                self.0.env.yield_if_needed().await;
+                self.env().yield_if_needed().await;
             }
         }
         Ok(())

@@ -6,7 +6,8 @@ use super::{
 };
 use crate::{
     base::{ids::TransactionId, limits, write::Write},
-    env::TaskClass,
+    env::{Task, TaskClass},
+    rpc::calls,
 };
 use std::time::Duration;
 
@@ -25,20 +26,20 @@ impl Client {
         Client { shard: shard.clone(), id, snapshot: Rc::new(shard.begin_snapshot()), patience: None }
     }
 
-    async fn write(&self, target: u16, statement: u32, writes: Vec<Write>) -> crate::Result<Response> {
-        let request = Request::Write {
+    async fn write(&self, target: u16, statement: u32, writes: Vec<Write>) -> crate::Result<()> {
+        let request = calls::BufferWrites {
             transaction: self.id,
             snapshot: self.snapshot.timestamp(),
             statement,
             writes,
             tables: Vec::new(),
-            patience: self.patience,
+            lock_timeout: self.patience,
         };
-        self.shard.call(TabletId(target.into()), request).await
+        self.shard.router().call(TabletId(target.into()), request).await
     }
 
     /// Writes in a task of its own, until it waits.
-    async fn begin_to_write(&self, target: u16, statement: u32, write: Write) -> Task<crate::Result<Response>> {
+    async fn begin_to_write(&self, target: u16, statement: u32, write: Write) -> Task<crate::Result<()>> {
         let before = self.waiters(target).await;
         let client = self.clone();
         let task =
@@ -53,24 +54,21 @@ impl Client {
         status(&self.shard, target).await.transactions.lock_waiters
     }
 
-    async fn commit(&self, target: u16) -> crate::Result<Response> {
-        self.shard.call(TabletId(target.into()), Request::CommitTransaction { transaction: self.id }).await
+    async fn commit(&self, target: u16) -> crate::Result<Timestamp> {
+        self.shard.router().call(TabletId(target.into()), calls::CommitTransaction { transaction: self.id }).await
     }
 
     async fn roll_back(&self, target: u16) {
-        let request = Request::Decide { transaction: self.id, decision: Decision::Abort, hurry: true };
-        self.shard.call(TabletId(target.into()), request).await.unwrap();
+        let request = calls::Decide { transaction: self.id, decision: Decision::Abort, flush: true };
+        self.shard.router().call(TabletId(target.into()), request).await.unwrap();
     }
 }
 
 async fn status(shard: &Shard, target: u16) -> Status {
-    match shard.call(TabletId(target.into()), Request::Status).await.unwrap() {
-        Response::Status(status) => *status,
-        other => panic!("{other:?}"),
-    }
+    *shard.router().call_core(ShardId(target), calls::GetStatus).await.unwrap()
 }
 
-fn state(result: crate::Result<Response>) -> String {
+fn state(result: crate::Result<()>) -> String {
     result.unwrap_err().state().as_str().to_string()
 }
 
@@ -107,10 +105,10 @@ fn who_takes_no_locks_is_told_of_them_or_dooms_their_holder() {
     alone(dir.path().into(), |shard| async move {
         let holder = Client::begin(&shard);
         holder.write(0, 1, vec![put("a", "1")]).await.unwrap();
-        let whole = |snapshot| Request::CommitOne { snapshot, writes: vec![put("a", "2")], tables: Vec::new() };
-        let answer = shard.call(TabletId(0), whole(shard.sequencer().now())).await.unwrap();
-        assert!(matches!(answer, Response::Locked(writes) if writes.len() == 1));
-        shard.call(TabletId(0), whole(Timestamp::MAX)).await.unwrap();
+        let whole = |snapshot| calls::CommitOne { snapshot, writes: vec![put("a", "2")], tables: Vec::new() };
+        let answer = shard.router().call(TabletId(0), whole(shard.sequencer().now())).await.unwrap();
+        assert!(matches!(answer, calls::CommitResult::Locked(writes) if writes.len() == 1));
+        shard.router().call(TabletId(0), whole(Timestamp::MAX)).await.unwrap();
         let error = holder.commit(0).await.unwrap_err();
         assert!(error.state().as_str() == "40001" && !error.is_stale_snapshot());
         assert_eq!(get(&shard, 0, now(&shard), "a").await.as_deref(), Some("2"));
@@ -193,15 +191,16 @@ fn a_wait_can_be_made_to_give_way_and_no_later_one_is() {
         holder.roll_back(0).await;
         waits.await.unwrap().unwrap();
         // Those who change a table, too.
-        let fence = |transaction| Request::Fence { table: crate::base::ids::TableId(7), transaction };
-        shard.call(TabletId(0), fence(holder.id)).await.unwrap();
+        let fence = |transaction| calls::LockTable { table: crate::base::ids::TableId(7), transaction };
+        shard.router().call(TabletId(0), fence(holder.id)).await.unwrap();
         let (asking, request) = (shard.clone(), fence(other.id));
-        let waits = shard.env().spawn(TaskClass::Query, async move { asking.call(TabletId(0), request).await });
+        let waits =
+            shard.env().spawn(TaskClass::Query, async move { asking.router().call(TabletId(0), request).await });
         while other.waiters(0).await == 0 {
             futures_lite::future::yield_now().await;
         }
         give_way();
-        assert_eq!(state(waits.await.unwrap()), "40P01");
+        assert_eq!(state(waits.await.unwrap().map(drop)), "40P01");
         let figures = status(&shard, 0).await.transactions;
         assert_eq!((figures.lock_waiters, figures.deadlocks), (0, 2));
         assert!(give_way().is_empty());
@@ -218,8 +217,8 @@ fn a_wait_ends_with_its_patience_its_statement_or_its_transaction() {
         assert_eq!(state(hasty.write(1, 1, vec![put("a", "2")]).await), "55P03");
         let undone = Client::begin(&shard);
         let waits = undone.begin_to_write(1, 1, put("a", "3")).await;
-        let request = Request::Rollback { transaction: undone.id, statements: 1..=1, keep_locks: false };
-        shard.call(TabletId(1), request).await.unwrap();
+        let request = calls::Rollback { transaction: undone.id, statements: 1..=1, keep_locks: false };
+        shard.router().call(TabletId(1), request).await.unwrap();
         assert_eq!(state(waits.await.unwrap()), "40001");
         let aborted = Client::begin(&shard);
         let waits = aborted.begin_to_write(1, 1, put("a", "4")).await;
@@ -241,7 +240,7 @@ fn a_write_that_comes_after_the_end_of_its_transaction_holds_nothing() {
         assert_eq!(state(late.write(0, 1, vec![put("a", "1")]).await), "40001");
         let asked = Client::begin(&shard);
         asked.write(0, 1, vec![put("a", "1")]).await.unwrap();
-        shard.call(TabletId(0), Request::Outcome { transaction: asked.id }).await.unwrap();
+        shard.router().call(TabletId(0), calls::GetOutcome { transaction: asked.id }).await.unwrap();
         assert_eq!(state(asked.write(0, 2, vec![put("a", "2")]).await), "40001");
         let figures = status(&shard, 0).await.transactions;
         assert_eq!((figures.locks, figures.open), (0, 0));
@@ -253,8 +252,8 @@ fn a_first_write_that_was_overtaken_by_its_rollback_is_not_committed() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {
         let client = Client::begin(&shard);
-        let rollback = Request::Rollback { transaction: client.id, statements: 1..=2, keep_locks: false };
-        shard.call(TabletId(0), rollback).await.unwrap();
+        let rollback = calls::Rollback { transaction: client.id, statements: 1..=2, keep_locks: false };
+        shard.router().call(TabletId(0), rollback).await.unwrap();
         assert_eq!(state(client.write(0, 1, vec![put("late", "1")]).await), "40001");
         client.write(0, 3, vec![put("kept", "3")]).await.unwrap();
         assert_eq!(state(client.write(0, 2, vec![put("late", "2")]).await), "40001");
@@ -272,10 +271,10 @@ fn a_rollback_to_a_savepoint_gives_back_what_was_locked_since() {
         holder.write(0, 1, vec![put("kept", "1")]).await.unwrap();
         holder.write(0, 2, vec![put("given back", "1"), put("kept", "2")]).await.unwrap();
         let waits = other.begin_to_write(0, 1, put("given back", "2")).await;
-        let rollback = |statements, keep_locks| Request::Rollback { transaction: holder.id, statements, keep_locks };
-        shard.call(TabletId(0), rollback(2..=2, true)).await.unwrap();
+        let rollback = |statements, keep_locks| calls::Rollback { transaction: holder.id, statements, keep_locks };
+        shard.router().call(TabletId(0), rollback(2..=2, true)).await.unwrap();
         assert_eq!(other.waiters(0).await, 1);
-        shard.call(TabletId(0), rollback(2..=2, false)).await.unwrap();
+        shard.router().call(TabletId(0), rollback(2..=2, false)).await.unwrap();
         waits.await.unwrap().unwrap();
         let waits = other.begin_to_write(0, 2, put("kept", "3")).await;
         holder.commit(0).await.unwrap();

@@ -1,285 +1,303 @@
-//! Row 4: one core of a node: its log and tree, its transactions, and its dealings with the other cores.
+//! Row 8: one core of a node, assembled from the layers below.
 //!
-//! What it is: [`Shard`], the handle of a core. Everything above asks a shard for keys, scans and commits through
-//! [`Shard::call`] and [`Shard::fragment`], naming the shard that owns the data; on its own core that is a direct call, to
-//! another core it goes through bounded queues (`mailbox.rs`). Fragments of plans run here, where the rows are.
+//! [`Shard`] holds the core's [`TabletSet`], [`Router`], [`Control`], [`Kv`] and [`Fragments`], and opens and closes them. None of
+//! them refers back to it. `dispatch.rs` hands the requests of other cores to the right part, `server.rs` those of other nodes, and
+//! `local.rs` has the library's key-value calls.
 //!
-//! What it does not do: it does not know which shard owns what (the catalog does), does not plan, and does not decide when
-//! transactions begin and end (the coordinator does).
+//! Invariant: a shard and all its parts stay on one thread. Only calls and replies cross.
 //!
-//! Invariants:
-//! - A shard and all that hangs on it stay on one thread; only requests and answers cross.
-//! - Requests of one core to another take effect in the order they were sent: what a request changes before its first
-//!   wait is changed when it is taken from the queue.
-//! - No answer to a write before the log is durable.
-//!
-//! Start with [`Shard::open`] and [`Shard::call`]; then `handle.rs`, `fragment/`, `local.rs` (calls without a hop), `wire/`
-//! (all that cores ask of each other, in bytes).
+//! Start with [`Shard::open`].
 
-mod call;
-mod catalog_sync;
-mod doubt;
-pub mod fragment;
-mod gone;
-mod handle;
-mod heard;
-mod local;
-mod mailbox;
-pub mod nodes;
-mod open;
-mod oracle;
-mod recovery;
-pub mod replicas;
-mod request;
-pub mod scratch;
-mod sessions;
-mod slots;
-mod succession;
-mod tablet;
-mod upkeep;
-mod values;
-pub mod wire;
-
-pub(crate) use catalog_sync::{refresh_catalog, try_refresh_catalog};
-pub use fragment::{FragmentRequest, FragmentStream, Modify, ModifyKind, Summary};
-pub use mailbox::{Mailbox, connect};
-pub use open::Options;
-pub use oracle::OVERDUE;
-pub use recovery::tree_missing;
-pub use request::{Closure, Decision, LoadStep, Outcome, ReadView, Request, Reread, Response, Status, Stop, TableUse};
-pub use sessions::Begun;
-pub use txn::{Scan, SchemaVersion, Sequencer, Snapshot, Step};
-
-use crate::{
-    base::{
-        ids::{NodeId, ShardId, TabletId},
-        time::Timestamp,
-    },
-    catalog::Catalog,
-    env::{Env, Task, signal::Signal},
-    error::Error,
-    storage::log::Log,
-    txn::{self, Failure, Transactions},
-};
+mod dispatch;
 #[cfg(test)]
 mod load_tests;
+mod local;
 #[cfg(test)]
 mod lock_tests;
+mod server;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use call::Peer;
-use scratch::Scratch;
-use std::{
-    any::Any,
-    cell::{Cell, RefCell},
-    rc::Rc,
-    sync::Arc,
+pub use dispatch::RowCountsHandler;
+pub use server::Server;
+
+// The former paths of items that have moved to lower layers.
+#[doc(hidden)]
+pub use crate::{
+    control::OVERDUE,
+    fragment::{FragmentStream, scratch},
+    kv::Registration as Begun,
+    rpc::{
+        FragmentRequest, Mailbox, Modify, ModifyKind, Request, Reread, Response, Status, Stop, Summary, codec as wire,
+        connect,
+    },
+    tablet::{Clock, raft as replicas, tree_missing},
+    txn::{Decision, LoadStep, Outcome, ReadView, Scan, SchemaVersion, Sequencer, Snapshot, Step, TableUse},
 };
+
+#[doc(hidden)]
+pub mod fragment {
+    pub use crate::{
+        base::join::{join_all, try_join_all},
+        fragment::FragmentStream,
+        rpc::{FragmentRequest, Modify, ModifyKind, Summary},
+    };
+}
+
+#[doc(hidden)]
+pub mod nodes {
+    pub use crate::{
+        control::{Pulse, join as newcomer, topology_file as kept},
+        rpc::{Heartbeat as SignOfLife, Network as Nodes, NodeOptions as Options},
+        shard::Server,
+    };
+}
+
+use self::dispatch::Dispatch;
+use crate::{
+    base::{
+        ids::{ShardId, TabletId},
+        time::Timestamp,
+    },
+    catalog::Catalog,
+    cluster::Topology,
+    control::Control,
+    env::{Env, TaskClass, Tasks},
+    error::Result,
+    fragment::{Fragments, scratch::Scratch},
+    kv::Kv,
+    rpc::{Dispatcher, NodeOptions, Router, calls},
+    sql::execute::memory::Budget,
+    storage::{
+        log::{self, Log},
+        lsm,
+    },
+    tablet::{self, TabletSet, Upkeep},
+    transport::Transport,
+    txn::{self, Transactions},
+};
+use std::{
+    path::PathBuf,
+    rc::{Rc, Weak},
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// How often a core does its periodic maintenance.
+const TICK: Duration = Duration::from_millis(500);
+
+/// The settings of a core.
+pub struct Options {
+    pub id: ShardId,
+    /// The node's name in the topology of a single node.
+    pub node_name: String,
+    /// Its ends of the queues that [`connect`] made for all cores.
+    pub mailbox: Mailbox,
+    /// One for all cores of the node.
+    pub sequencer: Arc<Sequencer>,
+    pub log: log::Options,
+    pub lsm: lsm::Options,
+    pub transactions: txn::Options,
+    /// Where its temporary files go; emptied when the shard is opened.
+    pub temporary_folder: PathBuf,
+    /// Memory of all statements, beside the buffers of the transactions.
+    pub statements_bytes_max: usize,
+    /// `None` on a node that is alone.
+    pub replication: Option<replicas::Options>,
+    /// The catalog until a stored one is installed.
+    pub catalog: Arc<Catalog>,
+    /// Other cores are asked and answered in the wire form, as if they were other nodes: shows that nothing is missing in it.
+    #[doc(hidden)]
+    pub encode_all: bool,
+}
 
 /// A core. Cheap to clone; never leaves its thread.
 #[derive(Clone)]
-pub struct Shard(Rc<Inner>);
+pub struct Shard(Rc<Parts>);
 
-struct Inner {
-    id: ShardId,
-    env: Env,
-    log: Log,
-    transactions: Transactions,
-    scratch: Scratch,
-    /// On a node of a cluster.
-    replicas: Option<replicas::Replicas>,
-    nodes: RefCell<Option<nodes::Nodes>>,
-    heard: heard::Heard,
-    sessions: sessions::Sessions,
-    oracle: oracle::Oracle,
-    catching_up: oracle::CatchingUp,
-    clock: Clock,
-    /// By shard; its own place is never used.
-    peers: Vec<Peer>,
-    /// Fragments that run here for other cores.
-    producers: RefCell<fragment::Producers>,
-    /// True once recovery has decided everything.
-    recovered: Cell<bool>,
-    on_recovered: Signal,
-    extension: RefCell<Option<Rc<dyn Any>>>,
-    on_cancel: RefCell<Option<Rc<dyn Fn(u32, Stop) -> bool>>>,
-    /// Names the next fragment on another core.
-    next_serial: Cell<u64>,
-    /// Run until the shard is closed.
-    tasks: RefCell<Vec<Task<()>>>,
-    requests: Cell<u64>,
-    running: Cell<u64>,
-    fragments: Cell<u64>,
-}
-
-/// The node's sequencer with this core's clock.
-pub struct Clock {
-    sequencer: Arc<Sequencer>,
-    env: Env,
-}
-
-impl Clock {
-    /// Draws a new timestamp, for example as a transaction's id.
-    pub fn next(&self) -> Timestamp {
-        self.sequencer.draw(self.env.wall_micros())
-    }
-
-    /// The last timestamp drawn: what a snapshot taken now would see.
-    pub fn now(&self) -> Timestamp {
-        self.sequencer.last()
-    }
-
-    /// What all cores share.
-    pub fn shared(&self) -> &Arc<Sequencer> {
-        &self.sequencer
-    }
+struct Parts {
+    tablets: TabletSet,
+    router: Router,
+    control: Control,
+    kv: Kv,
+    fragments: Fragments,
+    dispatch: Dispatch,
+    /// Cancelled when the shard is closed.
+    tasks: Tasks,
 }
 
 impl Shard {
+    /// Opens the core's log and trees, and recovers. All cores of a node must be opened concurrently: they resolve in-doubt
+    /// transactions together, and this returns when all have.
+    pub async fn open(env: Env, options: Options) -> Result<Shard> {
+        let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } = options;
+        let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
+        let storage = tablet::Options { core: id, sequencer, log, lsm, transactions, raft: replication, catalog };
+        let tablets = TabletSet::open(env.clone(), storage).await?;
+        let budget = Budget::new(options.statements_bytes_max);
+        let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;
+        // A member gets its topology in `join`.
+        let topology =
+            tablets.local_id().map(|_| Topology::single(&node_name, requests_to.len() as u16)).unwrap_or_default();
+        let shard = Shard(Rc::new_cyclic(|parts: &Weak<Parts>| {
+            let (queues, dispatcher) = (requests_to.into_iter().zip(answers_to), parts.clone() as Weak<dyn Dispatcher>);
+            let router = Router::new(tablets.clone(), queues, options.encode_all, topology, dispatcher);
+            let control = Control::new(router.clone());
+            let (kv, fragments) = (Kv::new(router.clone(), control.clone()), Fragments::new(router.clone(), scratch));
+            Parts { tablets, router, control, kv, fragments, dispatch: Dispatch::default(), tasks: Tasks::new(env) }
+        }));
+        shard.tasks().spawn(TaskClass::Query, shard.clone().take_requests(requests));
+        shard.tasks().spawn(TaskClass::Query, shard.clone().take_answers(answers));
+        shard.recover().await?;
+        shard.tasks().spawn(TaskClass::Background, shard.clone().tick());
+        shard.tasks().spawn(TaskClass::Background, shard.tablets().clone().collect_dropped_data());
+        Ok(shard)
+    }
+
+    /// Resolves what the log has left in doubt, and waits for the other cores to do the same.
+    async fn recover(&self) -> Result<()> {
+        self.log().set_starting(true);
+        self.kv().recover().await?;
+        self.0.dispatch.set_recovered();
+        for core in self.router().cores().filter(|core| *core != self.id()) {
+            self.router().call_core(core, calls::AwaitRecovery).await?;
+        }
+        self.transactions().forget_all();
+        self.log().set_starting(false);
+        Ok(())
+    }
+
+    async fn tick(self) {
+        let mut upkeep = Upkeep::default();
+        loop {
+            self.env().sleep(TICK).await;
+            self.fragments().tick();
+            upkeep.tick(self.tablets()).await.iter().for_each(|transactions| self.kv().clean_up(transactions));
+        }
+    }
+
+    /// Makes this core part of a cluster. The transport's handler is a [`Server`]; for `first` see [`Control::join`].
+    pub async fn join(
+        &self,
+        transport: Transport,
+        topology: Arc<Topology>,
+        options: NodeOptions,
+        first: &OnceLock<Arc<Topology>>,
+    ) -> Result<()> {
+        let network = self.router().open_network(transport, topology, options);
+        self.control().join(network.clone(), first, self.tasks()).await?;
+        self.kv().watch_cluster(network, self.tasks());
+        Ok(())
+    }
+
+    /// Stops taking requests, and closes the trees and the log. Everything acknowledged is durable, and the next start rolls back
+    /// what is open. All sessions must have ended.
+    pub async fn close(&self) -> Result<()> {
+        self.tasks().cancel().await;
+        self.tablets().close().await
+    }
+
+    /// The tablets of this core.
+    pub fn tablets(&self) -> &TabletSet {
+        &self.0.tablets
+    }
+
+    /// Calls tablets and cores.
+    pub fn router(&self) -> &Router {
+        &self.0.router
+    }
+
+    /// The topology, timestamps and the distribution of the catalog.
+    pub fn control(&self) -> &Control {
+        &self.0.control
+    }
+
+    /// Distributed transactions.
+    pub fn kv(&self) -> &Kv {
+        &self.0.kv
+    }
+
+    /// Runs plans on tablets.
+    pub fn fragments(&self) -> &Fragments {
+        &self.0.fragments
+    }
+
+    /// The background tasks that end when the shard is closed.
+    pub fn tasks(&self) -> &Tasks {
+        &self.0.tasks
+    }
+
     /// Which core it is.
     pub fn id(&self) -> ShardId {
-        self.0.id
+        self.tablets().core()
     }
 
-    /// The node's number in its cluster; 0 if it is alone.
-    pub fn node(&self) -> NodeId {
-        self.nodes().map_or(NodeId::default(), |nodes| nodes.own())
-    }
-
-    /// Its own tablet, which is not replicated.
-    pub fn home(&self) -> TabletId {
-        TabletId::home(self.0.id)
-    }
-
-    /// Lets this core reach other nodes, and be reached.
-    pub fn join(&self, nodes: nodes::Nodes) {
-        if let Some(replicas) = &self.0.replicas {
-            replicas.connect(Rc::new(nodes.clone()));
-            let shard = Rc::downgrade(&self.0);
-            replicas.before_leading(Rc::new(move |tablet| {
-                let shard = shard.upgrade().map(Shard);
-                Box::pin(async move {
-                    let Some(shard) = shard else { return Ok(replicas::Tables::Known) };
-                    shard.before_leading(tablet).await
-                })
-            }));
-        }
-        *self.0.nodes.borrow_mut() = Some(nodes);
-    }
-
-    /// Other nodes, if the node is one of a cluster.
-    pub fn nodes(&self) -> Option<nodes::Nodes> {
-        self.0.nodes.borrow().clone()
-    }
-
-    /// The home tablets of all cores of the node.
-    pub fn homes(&self) -> impl Iterator<Item = TabletId> + use<> {
-        (0..self.count()).map(|shard| TabletId::home(ShardId(shard)))
-    }
-
-    /// Replicas of tablets on this core, if the node is one of a cluster.
-    pub fn replicas(&self) -> Option<&replicas::Replicas> {
-        self.0.replicas.as_ref()
-    }
-
-    /// Replicated tablets that are led on this core.
-    pub fn led(&self) -> Vec<TabletId> {
-        let all = self.0.replicas.iter().flat_map(|replicas| replicas.all());
-        all.filter(|replica| replica.transactions().is_some()).map(|replica| replica.tablet).collect()
-    }
-
-    /// What a tablet holds that is led here, as far as that has ever changed, and is known without asking anybody.
-    pub fn holdings_here(&self, tablet: TabletId) -> Option<Rc<txn::Holdings>> {
-        self.0.replicas.as_ref()?.transactions(tablet).ok()?.ownership_now()
-    }
-
-    /// How many the node has.
+    /// How many cores the node has.
     pub fn count(&self) -> u16 {
-        self.0.peers.len() as u16
+        self.router().cores().len() as u16
     }
 
-    /// The core's door to the outside.
+    /// The id of this core's tablet on a single node.
+    #[doc(hidden)]
+    pub fn home(&self) -> TabletId {
+        TabletId::home(self.id())
+    }
+
+    /// The core's environment.
     pub fn env(&self) -> &Env {
-        &self.0.env
+        self.tablets().env()
     }
 
     /// The node's clock for transactions.
     pub fn sequencer(&self) -> &Clock {
-        &self.0.clock
+        self.tablets().clock()
     }
 
     /// The newest catalog this core knows.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.0.transactions.catalog()
+        self.tablets().catalog()
     }
 
     /// Opens a snapshot of now; it sees all that was acknowledged before, on any core.
     pub fn begin_snapshot(&self) -> Snapshot {
-        self.0.transactions.begin_snapshot()
+        self.transactions().begin_snapshot()
     }
 
     /// Moves a transaction's snapshot to a later time that one of its statements has read at.
     pub fn move_snapshot(&self, snapshot: &Snapshot, to: Timestamp) -> Snapshot {
-        self.0.transactions.move_snapshot(snapshot, to)
+        self.transactions().move_snapshot(snapshot, to)
     }
 
-    /// The transactions of this core.
+    /// The transactions of the core's own tree.
     pub fn transactions(&self) -> &Transactions {
-        &self.0.transactions
+        self.tablets().own()
     }
 
-    /// Its log, which its home tablet and all replicas share.
+    /// The log that all tablets of the core share.
     pub fn log(&self) -> &Log {
-        &self.0.log
+        self.tablets().log()
     }
 
-    /// The temporary files of this core's statements, and the memory they may hold.
+    /// The temporary files of this core's statements, and their memory budget.
     pub fn scratch(&self) -> &Scratch {
-        &self.0.scratch
+        self.fragments().scratch()
     }
 
-    /// Hangs something of a row above on this core, so that closures sent here by [`Request::Run`] find it.
-    pub fn set_extension(&self, extension: Rc<dyn Any>) {
-        *self.0.extension.borrow_mut() = Some(extension);
-    }
-
-    /// What [`Shard::set_extension`] put here, if it is a `T`.
-    pub fn extension<T: 'static>(&self) -> Option<Rc<T>> {
-        self.0.extension.borrow().clone()?.downcast().ok()
-    }
-
-    /// Who carries out [`Request::Cancel`].
-    pub fn on_cancel(&self, handler: Rc<dyn Fn(u32, Stop) -> bool>) {
-        *self.0.on_cancel.borrow_mut() = Some(handler);
-    }
-
-    /// Figures as of now.
+    /// The current statistics.
     pub fn status(&self) -> Status {
+        let Parts { tablets, fragments, dispatch, .. } = &*self.0;
         Status {
             shard: self.id(),
             catalog_version: self.catalog().version(),
-            transactions: self.0.transactions.statistics(),
-            requests: self.0.requests.get(),
-            requests_running: self.0.running.get(),
-            fragments: self.0.fragments.get(),
-            scratch: self.0.scratch.statistics(),
-            ailing: self.replicas().map(replicas::Replicas::ailing).unwrap_or_default(),
-            log: self.0.log.statistics(),
-            lsm: self.tree_statistics(),
-            troubles: self.troubles(),
-        }
-    }
-
-    /// A failure of the transaction layer as clients see it: a duplicate key is named by its constraint.
-    fn error(&self, failure: Failure) -> Error {
-        match failure {
-            Failure::Duplicate { key, is_newer } => {
-                let duplicate = crate::catalog::duplicate_key(&self.catalog(), &key);
-                if is_newer { duplicate.with_stale_snapshot() } else { duplicate }
-            }
-            Failure::Error(error) => error,
-            Failure::OfRow(row, failure) => self.error(*failure).with_row(row),
+            transactions: tablets.own().statistics(),
+            requests: dispatch.requests.get(),
+            requests_running: dispatch.running.get(),
+            fragments: fragments.started(),
+            scratch: fragments.scratch().statistics(),
+            ailing: tablets.unhealthy_replicas(),
+            log: tablets.log().statistics(),
+            lsm: tablets.tree_statistics(),
+            troubles: tablets.troubles(),
         }
     }
 }

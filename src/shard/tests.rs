@@ -8,21 +8,26 @@ use crate::{
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
-    env::glommio::{block_on, start_shard},
+    env::{
+        Task,
+        glommio::{block_on, start_shard},
+    },
+    rpc::{ToTablet, calls},
     storage::{log, lsm},
+    tablet::Call,
 };
 use std::path::PathBuf;
 
 /// A user key in a storage that the tests use.
-pub(super) fn user_key(name: &str) -> Vec<u8> {
+pub(crate) fn user_key(name: &str) -> Vec<u8> {
     [&key::prefix(StorageId(100), IndexId::PRIMARY, PartitionId(0)), name.as_bytes()].concat()
 }
 
-pub(super) fn put(name: &str, value: &str) -> Write {
+pub(crate) fn put(name: &str, value: &str) -> Write {
     Write { key: user_key(name), kind: WriteKind::Put(value.into()) }
 }
 
-pub(super) fn insert(name: &str, value: &str) -> Write {
+pub(crate) fn insert(name: &str, value: &str) -> Write {
     Write { key: user_key(name), kind: WriteKind::Insert(value.into()) }
 }
 
@@ -41,6 +46,7 @@ async fn open(env: &Env, id: u16, mailbox: Mailbox, node: &Node) -> Shard {
     log.segment_bytes = 1 << 20;
     let options = Options {
         id: ShardId(id),
+        node_name: "test".into(),
         mailbox,
         sequencer: node.sequencer.clone(),
         log,
@@ -62,14 +68,14 @@ async fn open(env: &Env, id: u16, mailbox: Mailbox, node: &Node) -> Shard {
 }
 
 /// The only shard of a node.
-pub(super) async fn open_alone(env: &Env, dir: PathBuf) -> Shard {
+pub(crate) async fn open_alone(env: &Env, dir: PathBuf) -> Shard {
     let mailbox = connect(1).pop().unwrap();
     let node = Node { dir, sequencer: Arc::new(Sequencer::new(1)), count: 1, encode_all: false };
     open(env, 0, mailbox, &node).await
 }
 
 /// Runs a test on the only shard of a node.
-pub(super) fn alone<F: Future<Output = ()> + 'static>(dir: PathBuf, test: impl FnOnce(Shard) -> F + Send + 'static) {
+pub(crate) fn alone<F: Future<Output = ()> + 'static>(dir: PathBuf, test: impl FnOnce(Shard) -> F + Send + 'static) {
     block_on(move |env| async move {
         let shard = open_alone(&env, dir).await;
         test(shard.clone()).await;
@@ -89,7 +95,7 @@ pub(crate) fn together<F: Future<Output = ()> + 'static>(
 }
 
 /// One of the two.
-pub(super) fn together_as<F: Future<Output = ()> + 'static>(
+pub(crate) fn together_as<F: Future<Output = ()> + 'static>(
     dir: PathBuf,
     count: u16,
     encode_all: bool,
@@ -126,23 +132,26 @@ pub(super) fn together_as<F: Future<Output = ()> + 'static>(
     }
 }
 
-pub(super) async fn get(shard: &Shard, target: u16, view: ReadView, name: &str) -> Option<String> {
-    match shard.call(TabletId(target.into()), Request::Get { view, key: user_key(name) }).await.unwrap() {
-        Response::Value(value) | Response::OwnValue(value) => value.map(|value| String::from_utf8(value).unwrap()),
-        other => panic!("{other:?}"),
-    }
+pub(crate) async fn get(shard: &Shard, target: u16, view: ReadView, name: &str) -> Option<String> {
+    shard
+        .router()
+        .call(TabletId(target.into()), calls::Get { view, key: user_key(name) })
+        .await
+        .unwrap()
+        .into_value()
+        .map(|value| String::from_utf8(value).unwrap())
 }
 
-pub(super) async fn commit_one(shard: &Shard, target: u16, writes: Vec<Write>) -> crate::Result<Timestamp> {
+pub(crate) async fn commit_one(shard: &Shard, target: u16, writes: Vec<Write>) -> crate::Result<Timestamp> {
     let snapshot = shard.begin_snapshot();
-    let request = Request::CommitOne { snapshot: snapshot.timestamp(), writes, tables: Vec::new() };
-    match shard.call(TabletId(target.into()), request).await? {
-        Response::Committed(at) => Ok(at),
+    let request = calls::CommitOne { snapshot: snapshot.timestamp(), writes, tables: Vec::new() };
+    match shard.router().call(TabletId(target.into()), request).await? {
+        calls::CommitResult::Committed(at) => Ok(at),
         other => panic!("{other:?}"),
     }
 }
 
-pub(super) fn now(shard: &Shard) -> ReadView {
+pub(crate) fn now(shard: &Shard) -> ReadView {
     ReadView::at(shard.sequencer().now())
 }
 
@@ -163,7 +172,7 @@ fn what_was_committed_is_there_after_a_restart() {
         assert_eq!(get(&shard, 0, now(&shard), "b").await.as_deref(), Some("2"));
         commit_one(&shard, 0, vec![Write { key: user_key("a"), kind: WriteKind::Delete }]).await.unwrap();
         commit_one(&shard, 0, vec![insert("a", "5")]).await.unwrap();
-        shard.call(TabletId(0), Request::Flush).await.unwrap();
+        shard.router().call(TabletId(0), calls::Flush).await.unwrap();
     });
     alone(dir.path().into(), |shard| async move {
         assert_eq!(get(&shard, 0, now(&shard), "a").await.as_deref(), Some("5"));
@@ -178,15 +187,15 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
         let value = "x".repeat(1000);
         for statement in 1..=3 {
             let writes = (0..40).map(|row| insert(&format!("{statement}-{row:02}"), &value)).collect();
-            let request = Request::Write {
+            let request = calls::BufferWrites {
                 transaction,
                 snapshot: snapshot.timestamp(),
                 statement,
                 writes,
                 tables: Vec::new(),
-                patience: None,
+                lock_timeout: None,
             };
-            shard.call(TabletId(0), request).await.unwrap();
+            shard.router().call(TabletId(0), request).await.unwrap();
         }
         assert!(shard.status().transactions.spills > 2);
         let view = |statement| ReadView {
@@ -198,23 +207,29 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
         assert_eq!(count_rows(&shard, view(4)).await, 120);
         assert_eq!(count_rows(&shard, view(2)).await, 40);
         assert_eq!(count_rows(&shard, now(&shard)).await, 0);
-        shard.call(TabletId(0), Request::Rollback { transaction, statements: 3..=3, keep_locks: false }).await.unwrap();
+        shard
+            .router()
+            .call(TabletId(0), calls::Rollback { transaction, statements: 3..=3, keep_locks: false })
+            .await
+            .unwrap();
         assert_eq!(count_rows(&shard, view(4)).await, 80);
         // Others keep off what was spilled: they have to wait.
         let snapshot_of_other = shard.begin_snapshot();
         let writes = vec![put("1-00", "other")];
-        let other = Request::CommitOne { snapshot: snapshot_of_other.timestamp(), writes, tables: Vec::new() };
-        assert!(matches!(shard.call(TabletId(0), other).await, Ok(Response::Locked(writes)) if writes.len() == 1));
-        let request = Request::Write {
+        let other = calls::CommitOne { snapshot: snapshot_of_other.timestamp(), writes, tables: Vec::new() };
+        assert!(
+            matches!(shard.router().call(TabletId(0), other).await, Ok(calls::CommitResult::Locked(writes)) if writes.len() == 1)
+        );
+        let request = calls::BufferWrites {
             transaction,
             snapshot: snapshot.timestamp(),
             statement: 4,
             writes: vec![Write { key: user_key("1-00"), kind: WriteKind::Delete }, put("2-00", "new")],
             tables: Vec::new(),
-            patience: None,
+            lock_timeout: None,
         };
-        shard.call(TabletId(0), request).await.unwrap();
-        shard.call(TabletId(0), Request::CommitTransaction { transaction }).await.unwrap();
+        shard.router().call(TabletId(0), request).await.unwrap();
+        shard.router().call(TabletId(0), calls::CommitTransaction { transaction }).await.unwrap();
         assert_eq!(count_rows(&shard, now(&shard)).await, 79);
         assert_eq!(get(&shard, 0, now(&shard), "2-00").await.as_deref(), Some("new"));
     });
@@ -223,7 +238,7 @@ fn large_transactions_spill_and_can_be_taken_back_by_statement() {
     });
 }
 
-pub(super) async fn count_rows(shard: &Shard, view: ReadView) -> usize {
+pub(crate) async fn count_rows(shard: &Shard, view: ReadView) -> usize {
     let prefix = key::prefix(StorageId(100), IndexId::PRIMARY, PartitionId(0));
     let range =
         (std::ops::Bound::Included(prefix.to_vec()), std::ops::Bound::Excluded(key::prefix_end(&prefix).unwrap()));
@@ -250,21 +265,21 @@ fn a_transaction_over_two_cores_is_there_as_a_whole() {
     together(dir.path().into(), 2, |shard| async move {
         let (snapshot, transaction) = (shard.begin_snapshot(), TransactionId(shard.sequencer().next().0));
         for target in [0, 1] {
-            let request = Request::Write {
+            let request = calls::BufferWrites {
                 transaction,
                 snapshot: snapshot.timestamp(),
                 statement: 1,
                 writes: vec![insert("a", "1")],
                 tables: Vec::new(),
-                patience: None,
+                lock_timeout: None,
             };
-            shard.call(TabletId(target), request).await.unwrap();
+            shard.router().call(TabletId(target), request).await.unwrap();
         }
         let participants = vec![TabletId(0), TabletId(1)];
         let mut at = Timestamp::MIN;
         for target in &participants {
-            let request = Request::Prepare { transaction, participants: participants.clone() };
-            let Response::Prepared(proposed) = shard.call(*target, request).await.unwrap() else { panic!() };
+            let request = calls::Prepare { transaction, participants: participants.clone() };
+            let proposed = shard.router().call(*target, request).await.unwrap();
             at = at.max(proposed);
         }
         let view = now(&shard);
@@ -273,12 +288,12 @@ fn a_transaction_over_two_cores_is_there_as_a_whole() {
         let read = shard.env().spawn(crate::env::TaskClass::Query, async move { get(&reader, 1, view, "a").await });
         shard.env().sleep(std::time::Duration::from_millis(5)).await;
         for target in &participants {
-            let request = Request::Decide { transaction, decision: Decision::Commit(at), hurry: true };
-            shard.call(*target, request).await.unwrap();
+            let request = calls::Decide { transaction, decision: Decision::Commit(at), flush: true };
+            shard.router().call(*target, request).await.unwrap();
         }
         assert_eq!(read.await.unwrap().as_deref(), Some("1"));
         for target in &participants {
-            shard.call(*target, Request::Forget { transactions: vec![transaction] }).await.unwrap();
+            shard.router().call(*target, calls::Forget { transactions: vec![transaction] }).await.unwrap();
             assert_eq!(get(&shard, target.0 as u16, now(&shard), "a").await.as_deref(), Some("1"));
         }
     });
@@ -296,19 +311,19 @@ fn undecided_prepares_are_decided_by_a_restart() {
         together(dir.path().into(), 2, move |shard| async move {
             let (snapshot, transaction) = (shard.begin_snapshot(), TransactionId(shard.sequencer().next().0));
             for target in [0, 1] {
-                let request = Request::Write {
+                let request = calls::BufferWrites {
                     transaction,
                     snapshot: snapshot.timestamp(),
                     statement: 1,
                     writes: vec![insert("a", "1")],
                     tables: Vec::new(),
-                    patience: None,
+                    lock_timeout: None,
                 };
-                shard.call(TabletId(target), request).await.unwrap();
+                shard.router().call(TabletId(target), request).await.unwrap();
             }
             for target in 0..prepared_on {
                 let participants = vec![TabletId(0), TabletId(1)];
-                shard.call(TabletId(target), Request::Prepare { transaction, participants }).await.unwrap();
+                shard.router().call(TabletId(target), calls::Prepare { transaction, participants }).await.unwrap();
             }
         });
         together(dir.path().into(), 2, move |shard| async move {
@@ -331,8 +346,8 @@ fn many_calls_at_once_all_get_their_answers() {
                     let name = format!("{}", number % 100);
                     let target = number % 2;
                     let writes = vec![put(&name, &number.to_string())];
-                    let request = Request::CommitOne { snapshot: Timestamp::MAX, writes, tables: Vec::new() };
-                    shard.call(TabletId(target.into()), request).await.unwrap();
+                    let request = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: Vec::new() };
+                    shard.router().call(TabletId(target.into()), request).await.unwrap();
                     get(&shard, target, now(&shard), &name).await.unwrap()
                 };
                 env.spawn(crate::env::TaskClass::Query, write)
@@ -341,7 +356,7 @@ fn many_calls_at_once_all_get_their_answers() {
         for task in tasks {
             task.await.unwrap();
         }
-        let Response::Status(status) = shard.call(TabletId(1), Request::Status).await.unwrap() else { panic!() };
+        let status = shard.router().call_core(crate::base::ids::ShardId(1), calls::GetStatus).await.unwrap();
         assert_eq!(status.transactions.committed, 1000);
         assert_eq!(status.transactions.pending, 0);
     });
@@ -436,57 +451,62 @@ fn a_bank_on_three_cores_keeps_its_books() {
 
 #[test]
 fn a_fence_keeps_new_writers_out_and_lets_others_finish() {
-    use crate::shard::fragment::tests::table;
+    use crate::fragment::tests::table;
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {
         let mut catalog = Catalog::bootstrap(1);
         catalog.put_table(table());
         catalog.advance();
-        shard.call(TabletId(0), Request::InstallCatalog(Arc::new(catalog.clone()))).await.unwrap();
+        shard
+            .router()
+            .call_core(shard.id(), calls::InstallCatalog { catalog: Arc::new(catalog.clone()) })
+            .await
+            .unwrap();
         let (table, ours, theirs, late) = (table().id, TransactionId(1), TransactionId(2), TransactionId(3));
-        let write = |transaction, key: &str, version| Request::Write {
+        let write = |transaction, key: &str, version| calls::BufferWrites {
             transaction,
             snapshot: Timestamp::MAX,
             statement: 1,
             writes: vec![put(key, "1")],
             tables: vec![TableUse { table, version }],
-            patience: None,
+            lock_timeout: None,
         };
-        let begin = |request| {
+        fn begin<C: Call<Family: ToTablet> + 'static>(shard: &Shard, request: C) -> Task<crate::Result<C::Reply>> {
             let shard = shard.clone();
             shard
                 .env()
                 .clone()
-                .spawn(crate::env::TaskClass::Query, async move { shard.call(TabletId(0), request).await })
-        };
+                .spawn(crate::env::TaskClass::Query, async move { shard.router().call(TabletId(0), request).await })
+        }
         let waiting = || shard.transactions().statistics().lock_waiters;
-        shard.call(TabletId(0), write(theirs, "a", 1)).await.unwrap();
-        let fenced = shard.call(TabletId(0), Request::Fence { table, transaction: ours }).await.unwrap();
-        assert!(matches!(&fenced, Response::Holders(holders) if *holders == [theirs]), "{fenced:?}");
-        let new = begin(write(late, "b", 1));
-        let drained = begin(Request::Drain { table, transaction: ours });
+        shard.router().call(TabletId(0), write(theirs, "a", 1)).await.unwrap();
+        let fenced = shard.router().call(TabletId(0), calls::LockTable { table, transaction: ours }).await.unwrap();
+        assert_eq!(fenced, [theirs]);
+        let new = begin(&shard, write(late, "b", 1));
+        let drained = begin(&shard, calls::DrainWriters { table, transaction: ours });
         while waiting() < 2 {
             futures_lite::future::yield_now().await;
         }
         // Who has begun goes on, also with what it waits for; who waits for it would never be through.
-        shard.call(TabletId(0), write(theirs, "c", 1)).await.unwrap();
-        let circle = shard.call(TabletId(0), Request::Fence { table, transaction: theirs }).await.unwrap_err();
+        shard.router().call(TabletId(0), write(theirs, "c", 1)).await.unwrap();
+        let circle =
+            shard.router().call(TabletId(0), calls::LockTable { table, transaction: theirs }).await.unwrap_err();
         assert_eq!(circle.state(), SqlState::DEADLOCK_DETECTED);
-        shard.call(TabletId(0), Request::CommitTransaction { transaction: theirs }).await.unwrap();
+        shard.router().call(TabletId(0), calls::CommitTransaction { transaction: theirs }).await.unwrap();
         drained.await.unwrap().unwrap();
         assert_eq!(waiting(), 1);
-        shard.call(TabletId(0), write(ours, "d", 2)).await.unwrap();
+        shard.router().call(TabletId(0), write(ours, "d", 2)).await.unwrap();
         let mut changed = catalog.table(table).unwrap().as_ref().clone();
         changed.version = 2;
         catalog.put_table(changed);
         catalog.advance();
-        shard.call(TabletId(0), Request::InstallCatalog(Arc::new(catalog))).await.unwrap();
-        shard.call(TabletId(0), Request::CommitTransaction { transaction: ours }).await.unwrap();
-        shard.call(TabletId(0), Request::Unfence { transaction: ours, only: None }).await.unwrap();
+        shard.router().call_core(shard.id(), calls::InstallCatalog { catalog: Arc::new(catalog) }).await.unwrap();
+        shard.router().call(TabletId(0), calls::CommitTransaction { transaction: ours }).await.unwrap();
+        shard.router().call(TabletId(0), calls::UnlockTable { transaction: ours, only: None }).await.unwrap();
         let error = new.await.unwrap().unwrap_err();
         assert_eq!(error.message(), "table was changed by another session");
         assert!(error.is_stale_snapshot());
-        shard.call(TabletId(0), Request::Unfence { transaction: theirs, only: None }).await.unwrap();
+        shard.router().call(TabletId(0), calls::UnlockTable { transaction: theirs, only: None }).await.unwrap();
         assert_eq!(waiting(), 0);
     });
 }
@@ -496,19 +516,20 @@ fn a_request_for_a_fence_that_is_taken_back_takes_none() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path().into(), |shard| async move {
         let (table, first, second) = (TableId(7), TransactionId(1), TransactionId(2));
-        let fence = |transaction| Request::Fence { table, transaction };
-        shard.call(TabletId(0), fence(first)).await.unwrap();
+        let fence = |transaction| calls::LockTable { table, transaction };
+        shard.router().call(TabletId(0), fence(first)).await.unwrap();
         let other = shard.clone();
         let request = fence(second);
-        let waits =
-            shard.env().spawn(crate::env::TaskClass::Query, async move { other.call(TabletId(0), request).await });
+        let waits = shard
+            .env()
+            .spawn(crate::env::TaskClass::Query, async move { other.router().call(TabletId(0), request).await });
         while shard.transactions().statistics().lock_waiters == 0 {
             futures_lite::future::yield_now().await;
         }
-        shard.call(TabletId(0), Request::Unfence { transaction: second, only: Some(table) }).await.unwrap();
+        shard.router().call(TabletId(0), calls::UnlockTable { transaction: second, only: Some(table) }).await.unwrap();
         assert!(waits.await.unwrap().is_err());
-        shard.call(TabletId(0), Request::Unfence { transaction: first, only: Some(table) }).await.unwrap();
-        shard.call(TabletId(0), fence(TransactionId(3))).await.unwrap();
+        shard.router().call(TabletId(0), calls::UnlockTable { transaction: first, only: Some(table) }).await.unwrap();
+        shard.router().call(TabletId(0), fence(TransactionId(3))).await.unwrap();
         assert_eq!(shard.transactions().statistics().lock_waiters, 0);
     });
 }

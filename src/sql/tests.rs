@@ -17,7 +17,7 @@ use crate::{
         Placement, PrimaryKey, SQL_KEYSPACE, Table, TableStatistics,
     },
     error::{Error, Result},
-    shard::wire::testing::travels,
+    rpc::codec::testing::travels,
 };
 use std::{collections::BTreeMap, fmt::Write, path::Path};
 

@@ -18,13 +18,13 @@ use crate::{
     catalog::{Catalog, Column, PrimaryKey, SQL_KEYSPACE, Table},
     env::sim::{Disk, Simulation},
     replication::raft as consensus,
+    rpc::{
+        FragmentRequest, Request, Response, Summary,
+        codec::{self, Message},
+    },
     server::pg::{
         input::{Budget, Input},
         message, startup, values,
-    },
-    shard::{
-        FragmentRequest, Request, Response, Summary,
-        wire::{self, Message},
     },
     sql::{
         self,
@@ -401,10 +401,10 @@ pub fn frames(bytes: &[u8]) {
 /// A message from another node: what can be read can be written, and read again.
 pub fn message(bytes: &[u8]) {
     fn read<T: Message>(bytes: &[u8], catalog: &Arc<Catalog>) -> Option<T> {
-        let message = wire::decode::<T>(bytes, Some(catalog)).ok()?;
+        let message = codec::decode::<T>(bytes, Some(catalog)).ok()?;
         let mut again = Vec::new();
-        wire::encode(&message, Some(catalog), &mut again).expect("what was read can be written");
-        wire::decode::<T>(&again, Some(catalog)).expect("what was written can be read");
+        codec::encode(&message, Some(catalog), &mut again).expect("what was read can be written");
+        codec::decode::<T>(&again, Some(catalog)).expect("what was written can be read");
         Some(message)
     }
     thread_local! { static CATALOG: Arc<Catalog> = Arc::new(catalog()) }

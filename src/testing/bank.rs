@@ -24,14 +24,13 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::{Effect, Error, Result},
-    shard::{Decision, LoadStep, ReadView, Request, Response, Shard, Snapshot},
-    storage::lsm::Direction,
-    txn::Failure,
+    rpc::calls,
+    shard::Shard,
+    txn::{Decision, LoadStep, ReadView, Snapshot},
 };
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
-    ops::Bound,
     rc::Rc,
 };
 
@@ -95,16 +94,15 @@ pub type Ledger = Rc<RefCell<Told>>;
 
 /// The accounts' first rows. Call once, on a new node, and wait for it before anything is crashed.
 pub async fn open_accounts(shard: &Shard, options: Options) -> Result<()> {
-    for target in shard.homes() {
+    for target in shard.router().topology().local_tablets() {
         let accounts = (0..options.accounts).filter(|account| owner(shard.count(), *account) == target);
         let writes = accounts.map(|account| Write {
             key: row_key(target, b'a', &account.to_be_bytes()),
             kind: WriteKind::Insert(OPENING_BALANCE.to_be_bytes().to_vec()),
         });
         let snapshot = shard.begin_snapshot();
-        let request =
-            Request::CommitOne { snapshot: snapshot.timestamp(), writes: writes.collect(), tables: Vec::new() };
-        shard.call(target, request).await?;
+        let request = calls::CommitOne { snapshot: snapshot.timestamp(), writes: writes.collect(), tables: Vec::new() };
+        shard.router().call(target, request).await?;
     }
     Ok(())
 }
@@ -130,7 +128,7 @@ pub async fn client(shard: Shard, options: Options, mut random: Random, ledger: 
             3 if random.one_in(4) => {
                 let target = TabletId(random.below(u64::from(shard.count())) as u32);
                 // It fails when the disk does; that is no concern of the bank.
-                let _ = shard.call(target, Request::Flush).await;
+                let _ = shard.router().call(target, calls::Flush).await;
             }
             _ => {
                 let (from, to) = (random.below(options.accounts), random.below(options.accounts));
@@ -207,9 +205,9 @@ impl<'a> Teller<'a> {
 
     async fn abort(&mut self) {
         for target in std::mem::take(&mut self.writers) {
-            let request = Request::Decide { transaction: self.transaction, decision: Decision::Abort, hurry: false };
+            let request = calls::Decide { transaction: self.transaction, decision: Decision::Abort, flush: false };
             // Nobody is told; if it fails, the node is stopping.
-            let _ = self.shard.call(target, request).await;
+            let _ = self.shard.router().call(target, request).await;
         }
     }
 
@@ -228,8 +226,8 @@ impl<'a> Teller<'a> {
             self.write(owner(count, from), b'a', &from.to_be_bytes(), WriteKind::Put(vec![0; 8])).await?;
             for target in self.writers.clone() {
                 let statements = 1..=self.statement;
-                let request = Request::Rollback { transaction: self.transaction, statements, keep_locks: false };
-                self.shard.call(target, request).await?;
+                let request = calls::Rollback { transaction: self.transaction, statements, keep_locks: false };
+                self.shard.router().call(target, request).await?;
             }
         }
         if from != to {
@@ -248,9 +246,9 @@ impl<'a> Teller<'a> {
     async fn balance(&self, account: u64) -> Result<i64> {
         let target = owner(self.shard.count(), account);
         let key = row_key(target, b'a', &account.to_be_bytes());
-        match self.shard.call(target, Request::Get { view: self.view(), key }).await? {
-            Response::Value(Some(value)) | Response::OwnValue(Some(value)) => Ok(number(&value)),
-            _ => Err(Error::internal(format!("account {account} is gone"))),
+        match self.shard.router().call(target, calls::Get { view: self.view(), key }).await?.into_value() {
+            Some(value) => Ok(number(&value)),
+            None => Err(Error::internal(format!("account {account} is gone"))),
         }
     }
 
@@ -274,8 +272,8 @@ impl<'a> Teller<'a> {
             }
             for target in self.writers.clone() {
                 let statements = 1..=self.statement;
-                let request = Request::Rollback { transaction: self.transaction, statements, keep_locks: false };
-                self.shard.call(target, request).await?;
+                let request = calls::Rollback { transaction: self.transaction, statements, keep_locks: false };
+                self.shard.router().call(target, request).await?;
             }
         }
         for target in (0..u32::from(shards)).map(TabletId) {
@@ -305,16 +303,16 @@ impl<'a> Teller<'a> {
     }
 
     async fn load_pack(&self, target: TabletId, writes: Pack, step: LoadStep) -> Result<()> {
-        let request = Request::Load {
+        let request = calls::Load {
             transaction: self.transaction,
             snapshot: self.snapshot.timestamp(),
             statement: self.statement,
             writes,
             tables: Vec::new(),
             step,
-            patience: None,
+            lock_timeout: None,
         };
-        self.shard.call(target, request).await.map(|_| ())
+        self.shard.router().call(target, request).await.map(|_| ())
     }
 
     async fn try_large(&mut self, shards: u16) -> Result<()> {
@@ -333,9 +331,9 @@ impl<'a> Teller<'a> {
         let target = owner(self.shard.count(), row);
         let kind = WriteKind::Insert(self.transaction.0.to_be_bytes().to_vec());
         let writes = vec![Write { key: row_key(target, b'u', &row.to_be_bytes()), kind }];
-        let request = Request::CommitOne { snapshot: self.snapshot.timestamp(), writes, tables: Vec::new() };
-        let done = match self.shard.call(target, request).await {
-            Ok(Response::Locked(writes)) => self.write_locked(target, writes).await,
+        let request = calls::CommitOne { snapshot: self.snapshot.timestamp(), writes, tables: Vec::new() };
+        let done = match self.shard.router().call(target, request).await {
+            Ok(calls::CommitResult::Locked(writes)) => self.write_locked(target, writes).await,
             done => done.map(|_| ()),
         };
         self.tell(done).await;
@@ -347,15 +345,15 @@ impl<'a> Teller<'a> {
         self.writers.insert(target);
         let (transaction, snapshot) = (self.transaction, self.snapshot.timestamp());
         let (statement, tables) = (self.statement, Vec::new());
-        let request = Request::Write { transaction, snapshot, statement, writes, tables, patience: None };
-        self.shard.call(target, request).await?;
+        let request = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None };
+        self.shard.router().call(target, request).await?;
         self.commit().await
     }
 
     /// Reads all accounts at one snapshot, across the shards.
     async fn check_sum(self) {
         let mut sum = 0;
-        for target in self.shard.homes() {
+        for target in self.shard.router().topology().local_tablets() {
             match read_rows(self.shard, target, b'a', self.view()).await {
                 Ok(rows) => sum += rows.iter().map(|(_, value)| number(value)).sum::<i64>(),
                 Err(error) if is_expected(&error) => return,
@@ -372,15 +370,15 @@ impl<'a> Teller<'a> {
     async fn write(&mut self, target: TabletId, kind: u8, name: &[u8], change: WriteKind) -> Result<()> {
         self.statement += 1;
         self.writers.insert(target);
-        let request = Request::Write {
+        let request = calls::BufferWrites {
             transaction: self.transaction,
             snapshot: self.snapshot.timestamp(),
             statement: self.statement,
             writes: vec![Write { key: row_key(target, kind, name), kind: change }],
             tables: Vec::new(),
-            patience: None,
+            lock_timeout: None,
         };
-        self.shard.call(target, request).await.map(|_| ())
+        self.shard.router().call(target, request).await.map(|_| ())
     }
 
     /// As the coordinator does it.
@@ -388,7 +386,7 @@ impl<'a> Teller<'a> {
         let participants: Vec<TabletId> = self.writers.iter().copied().collect();
         let transaction = self.transaction;
         if let [only] = participants[..] {
-            self.shard.call(only, Request::CommitTransaction { transaction }).await?;
+            self.shard.router().call(only, calls::CommitTransaction { transaction }).await?;
             self.writers.clear();
             return Ok(());
         }
@@ -401,10 +399,8 @@ impl<'a> Teller<'a> {
                 }
                 return Err(Error::internal("the client died").with_effect(Effect::Unknown));
             }
-            let request = Request::Prepare { transaction, participants: participants.clone() };
-            let Response::Prepared(proposed) = self.shard.call(*target, request).await? else {
-                return Err(Error::internal("a prepare was answered with something else"));
-            };
+            let request = calls::Prepare { transaction, participants: participants.clone() };
+            let proposed = self.shard.router().call(*target, request).await?;
             at = proposed.max(at);
         }
         if self.abandon_at.is_some() {
@@ -415,13 +411,13 @@ impl<'a> Teller<'a> {
         let shard = self.shard.clone();
         let telling = async move {
             for target in &participants {
-                let request = Request::Decide { transaction, decision: Decision::Commit(at), hurry: false };
-                if shard.call(*target, request).await.is_err() {
+                let request = calls::Decide { transaction, decision: Decision::Commit(at), flush: false };
+                if shard.router().call(*target, request).await.is_err() {
                     return;
                 }
             }
             for target in &participants {
-                let _ = shard.call(*target, Request::Forget { transactions: vec![transaction] }).await;
+                let _ = shard.router().call(*target, calls::Forget { transactions: vec![transaction] }).await;
             }
         };
         self.shard.env().spawn(crate::env::TaskClass::Query, telling).detach();
@@ -434,7 +430,7 @@ pub async fn check(shard: &Shard, options: Options, ledger: &Ledger) -> Result<V
     let snapshot = shard.begin_snapshot();
     let view = ReadView::at(snapshot.timestamp());
     let mut rows: BTreeMap<u8, Vec<(Vec<u8>, Vec<u8>)>> = BTreeMap::new();
-    for target in shard.homes() {
+    for target in shard.router().topology().local_tablets() {
         for kind in [b'a', b'r', b'u', b'l', b'j'] {
             rows.entry(kind).or_default().extend(read_rows(shard, target, kind, view).await?);
         }
@@ -502,31 +498,17 @@ impl Told {
 
 /// Rows of one kind on a shard: name and value.
 async fn read_rows(shard: &Shard, target: TabletId, kind: u8, view: ReadView) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
-    let (sender, mut receiver) = crate::env::queue::bounded(1);
-    let closure = move |shard: &Shard| {
-        let transactions = shard.transactions().clone();
-        let scanning = async move {
-            let prefix = row_key(target, kind, &[]);
-            let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
-            let mut scan = transactions.scan(view, (Bound::Included(prefix.clone()), end), Direction::Forward).await;
-            let mut rows = Vec::new();
-            let done = loop {
-                match scan.next().await {
-                    Ok(true) => rows.push((scan.key()[prefix.len()..].to_vec(), scan.value().to_vec())),
-                    Ok(false) => break Ok(rows),
-                    Err(Failure::Error(error)) => break Err(error),
-                    Err(failure) => break Err(Error::internal(format!("scan failed: {failure:?}"))),
-                }
-            };
-            // The asker may be gone.
-            let _ = sender.try_send(done);
-        };
-        Box::pin(scanning) as std::pin::Pin<Box<dyn Future<Output = ()>>>
-    };
-    shard.call(target, Request::Run(Box::new(closure))).await?;
-    let mut rows = Vec::new();
-    receiver.try_recv_many(&mut rows);
-    rows.pop().unwrap_or_else(|| Err(Error::internal("a scan gave no answer")))
+    let prefix = row_key(target, kind, &[]);
+    let (mut rows, mut start) = (Vec::new(), prefix.clone());
+    loop {
+        let page = shard
+            .router()
+            .call(target, calls::ScanRange { view, start, end: key::prefix_end(&prefix), limit: u32::MAX })
+            .await?;
+        let Some((last, _)) = page.last() else { return Ok(rows) };
+        start = [last, &[0][..]].concat();
+        rows.extend(page.into_iter().map(|(key, value)| (key[prefix.len()..].to_vec(), value)));
+    }
 }
 
 /// The tablet of an account or contended row.

@@ -15,7 +15,8 @@ use crate::{
         sim::{Disk, Faults, Node, Simulation},
     },
     error::Error,
-    shard::{self, Request, Response, Shard, connect},
+    rpc::{calls, connect},
+    shard::{self, Shard},
     storage::{log, lsm},
     txn::{self, Sequencer},
 };
@@ -144,6 +145,7 @@ pub fn boot(simulation: &Simulation, node: &Node, plan: &Plan, folder: &str) -> 
         let opening = async move {
             let options = shard::Options {
                 id: ShardId(id as u16),
+                node_name: "test".into(),
                 mailbox,
                 sequencer,
                 log: log::Options { segment_bytes: 64 << 10, ..log::Options::new(dir.join("log")) },
@@ -241,8 +243,8 @@ pub fn check(simulation: &Simulation, shards: &[Shard], plan: &Plan, ledger: &ba
         // Transactions whose client died are settled by then.
         shard.env().sleep(3 * IN_DOUBT_AFTER).await;
         let mut violations = bank::check(&shard, options, &told).await?;
-        for target in shard.homes() {
-            let Response::Status(status) = shard.call(target, Request::Status).await? else { continue };
+        for target in shard.router().cores() {
+            let status = shard.router().call_core(target, calls::GetStatus).await?;
             let txn::Statistics { pending, locks, lock_waiters, .. } = status.transactions;
             if (pending, locks, lock_waiters) != (0, 0, 0) {
                 violations.push(format!(

@@ -31,7 +31,7 @@ pub struct Sequencer {
     last: Padded,
     /// The lower bits of every timestamp that is drawn.
     node: u64,
-    /// Times beyond the millisecond of the last one are drawn by somebody else, who tells of them (see `shard::oracle`).
+    /// Times beyond the millisecond of the last one are drawn by somebody else, who tells of them (see `control::oracle`).
     follows: bool,
     /// The last epoch that this node was handed, and when, in milliseconds of the monotonic clock. The time is written first and
     /// read last, so it is never older than the epoch.

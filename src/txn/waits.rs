@@ -9,7 +9,7 @@
 //! circle is seen where none is.
 //!
 //! What it does not do: a circle that runs over several nodes has only some of its edges here. It is found by comparing the
-//! graphs of all (`shard::nodes`), for which every edge has a serial number: one that is seen twice with the same number was
+//! graphs of all (`kv::deadlocks`), for which every edge has a serial number: one that is seen twice with the same number was
 //! there all the time between.
 
 use crate::base::{ids::TransactionId, limits::WAITS_TOLD_MAX};

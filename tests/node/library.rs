@@ -4,7 +4,7 @@ use distdb::{
     Client, Config, Node, Row,
     base::ids::{PartitionId, ShardId, TabletId},
     coordinator::Coordinator,
-    shard::Request,
+    rpc::calls,
 };
 use std::path::Path;
 use tempfile::TempDir;
@@ -83,7 +83,7 @@ fn a_table_outlives_the_end_of_one_that_never_was() {
     client.execute("INSERT INTO t SELECT a FROM generate_series(1, 100) AS a", &[]).unwrap();
     for shard in (0..node.shards()).map(ShardId) {
         let flush = move |coordinator: Coordinator| async move {
-            coordinator.shard().call(TabletId::home(shard), Request::Flush).await.map(drop)
+            coordinator.shard().router().call(TabletId::home(shard), calls::Flush).await.map(drop)
         };
         node.run_on(shard, flush).unwrap().unwrap();
     }

@@ -1,7 +1,7 @@
 //! Rows: a folder imports from lower rows only, and some from fewer still.
 
 use crate::{
-    ONLY, PURE, ROWS,
+    ONLY, PURE, ROWS, WITHOUT_SQL,
     paths::{area_named, named},
     source::{Finding, Source},
 };
@@ -47,6 +47,9 @@ fn refusal(from: &str, to: &str) -> Option<String> {
     if PURE.contains(&from) && to == "env" {
         return Some(format!("`{from}` is pure: it is fed and answers; whoever drives it holds the env"));
     }
+    if WITHOUT_SQL.contains(&from) && to == "sql" {
+        return Some(format!("`{from}` is below SQL: it deals in keys and values"));
+    }
     (row_to >= row_from).then(|| format!("row {row_from} may import from lower rows only, `{to}` is on row {row_to}"))
 }
 
@@ -57,6 +60,12 @@ fn canaries() {
     assert!(breaks("src/storage/lsm.rs", "use crate::{base::ids, error::Error, sql};"), "upward, in a group");
     assert!(breaks("src/storage/mod.rs", "use super::coordinator::Session;"), "upward, by super");
     assert!(breaks("src/storage/lsm.rs", "fn a() { crate::transport::connect() }"), "a neighbour, in an expression");
+    for folder in WITHOUT_SQL {
+        assert!(breaks(&format!("src/{folder}/mod.rs"), "use crate::sql::plan::Node;"), "SQL in the data layer");
+    }
+    assert!(breaks("src/tablet/set.rs", "use crate::rpc::Router;"), "a tablet that routes");
+    assert!(breaks("src/kv/mod.rs", "use crate::shard::Shard;"), "a part that refers to the whole");
+    assert!(breaks("src/kv/mod.rs", "use crate::fragment::Fragments;"), "a neighbour on row 7");
     assert!(breaks("src/sql/parse.rs", "use crate::env::Env;"), "env in a pure folder");
     assert!(breaks("src/server/pg.rs", "use crate::shard::Shard;"), "a door past the coordinator");
     assert!(breaks("src/client/mod.rs", "use crate::catalog::Table;"), "the driver inside the server");

@@ -13,13 +13,13 @@ use crate::{
         write::{ROWS_BETWEEN_YIELDS, layout},
     },
     error::{Error, Result},
-    shard::ReadView,
     sql::{
         self,
         expr::Expr,
         modify::Layout,
         plan::{Gather, Node, Scan, Targets},
     },
+    txn::ReadView,
 };
 use std::{rc::Rc, sync::Arc};
 

@@ -71,7 +71,7 @@ pub async fn drop_indexes(execution: &mut Execution<'_>, indexes: &[(TableId, u3
     Ok(())
 }
 
-/// Takes an index out of a table's description. Each tree lets its entries go by itself (`shard/gone.rs`).
+/// Takes an index out of a table's description. Each tree lets its entries go by itself (`tablet/gc.rs`).
 pub async fn remove_index(execution: &mut Execution<'_>, table: &Table, oid: u32) -> Result<()> {
     let mut changed = table.clone();
     changed.indexes.retain(|index| index.oid != oid);

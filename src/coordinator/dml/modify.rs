@@ -3,10 +3,10 @@
 //!
 //! Each fragment scans, filters, computes new rows and puts the writes of its own shard straight into the transaction's
 //! buffer there. Writes for other shards (entries of unique indexes, rows whose primary key changes) come back and are
-//! routed here. A row that is named by its whole primary key is changed by a request of its own (`shard/fragment/row.rs`).
+//! routed here. A row that is named by its whole primary key is changed by a request of its own (`fragment/row.rs`).
 
 use crate::{
-    base::ids::TabletId,
+    base::{batch::Batch, ids::TabletId, join::try_join_all},
     catalog::Table,
     coordinator::{
         execution::{
@@ -18,15 +18,14 @@ use crate::{
         },
         state::transaction::commit::every_tablet,
     },
-    error::{Error, Result},
-    shard::{
-        FragmentRequest, FragmentStream, Modify, ModifyKind, Request, Response, Summary, TableUse,
-        fragment::try_join_all,
-    },
+    error::Result,
+    fragment::FragmentStream,
+    rpc::{FragmentRequest, Modify, ModifyKind, Summary, calls},
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Targets, Update},
     },
+    txn::TableUse,
 };
 use std::sync::Arc;
 
@@ -91,8 +90,8 @@ async fn change_rows(
         execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
     {
         execution.connection.open_transaction().touched.insert(tablet);
-        let change = Request::ChangeRow { key, change: Box::new(request(Default::default())) };
-        let changing = core.shard.call(tablet, change);
+        let change = calls::ChangeRow { key, change: Box::new(request(Default::default())) };
+        let changing = core.shard.router().call(tablet, change);
         let changed =
             execution.connection.cancel.race(changing).await.map_err(|error| execution.connection.named(error))?;
         return end_row(execution, tablet, changed, table, input, context).await;
@@ -101,7 +100,8 @@ async fn change_rows(
     for Target { tablet, positions } in targets_of(input, &catalog, context)? {
         execution.connection.open_transaction().touched.insert(tablet);
         let (at, request) = (&core.shard, request(positions));
-        starting.push(Box::pin(async move { at.fragment(tablet, request).await.map(|stream| (tablet, stream)) }));
+        starting
+            .push(Box::pin(async move { at.fragments().start(tablet, request).await.map(|stream| (tablet, stream)) }));
     }
     let streams = execution
         .connection
@@ -148,14 +148,11 @@ async fn end_rows(
 async fn end_row(
     execution: &mut Execution<'_>,
     tablet: TabletId,
-    changed: Response,
+    (mut summary, batch): (Box<Summary>, Option<Batch>),
     table: &Arc<Table>,
     input: &Gather,
     context: &Arc<Context>,
 ) -> Result<(u64, Kept)> {
-    let Response::Changed { mut summary, returned: batch } = changed else {
-        return Err(Error::internal("a change of a row was answered with something else"));
-    };
     context.add_setting_changes(std::mem::take(&mut summary.setting_changes));
     note_change(execution, tablet, &summary, input, context);
     let mut returned = Kept::counted(execution.connection.core.shard.scratch().budget());

@@ -24,13 +24,13 @@ use crate::{
         write::{deliver_writes, layout, route_writes, router_for},
     },
     error::{Error, Result},
-    shard::ReadView,
     sql::{
         execute::memory::{Budget, Held},
         expr::{self, Context},
         modify::Layout,
         plan::{ConflictUpdate, Insert, OnConflict},
     },
+    txn::ReadView,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -163,7 +163,9 @@ async fn look_for(execution: &mut Execution<'_>, keys: Vec<Vec<u8>>, view: ReadV
         execution.connection.open_transaction().reads.key(tablet, key.clone());
         placed.push((tablet, key));
     }
-    let (values, held) = execution.connection.cancel.clone().race(core.shard.get_many(view, &placed)).await?;
+    let mut held = core.shard.scratch().budget().hold(0);
+    let reading = core.shard.kv().get_many(view, &placed, |bytes| held.grow(bytes));
+    let values = execution.connection.cancel.clone().race(reading).await?;
     let keys = placed.into_iter().map(|(_, key)| key);
     let values = keys.zip(values).filter_map(|(key, value)| Some((key, value?))).collect();
     Ok(There { values, _held: Some(held) })

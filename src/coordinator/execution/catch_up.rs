@@ -1,7 +1,7 @@
 //! In a cluster: bringing this node's clock up to date, so that a statement's snapshot has all that was acknowledged before it,
 //! on any node.
 //!
-//! As a rule the leader of the system tablet is asked (`shard::oracle`), once for all statements that wait on a core. While it does
+//! As a rule the leader of the system tablet is asked (`control::oracle`), once for all statements that wait on a core. While it does
 //! not answer, those are asked that the statement will read: the leader of its only row, or those of all tablets. A snapshot for which
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
 //! if it has changed the snapshot moves (`refresh.rs`), or the statement fails (40001).
@@ -14,13 +14,14 @@ use super::{
 use crate::{
     base::{fiber, ids::TabletId, sqlstate::SqlState, value::Value},
     catalog::{Table, system_tablet},
+    control::OVERDUE,
     coordinator::state::{
         connection::Connection,
         refresh::{ask_for_times, move_snapshot_to_now, read_mark, refresh_snapshot},
         visibility::Newer,
     },
     error::{Error, Result},
-    shard::{OVERDUE, Request, Reread, Response},
+    rpc::{Reread, calls},
     sql::plan::{Body, Insert, Node, Statement, table_of},
     txn::stale_snapshot,
 };
@@ -47,7 +48,7 @@ pub async fn current_plan(
     for _ in 0..PLAN_TRIES_MAX {
         catch_up(execution, &statement, values).await?;
         // Without an epoch there was no word of the catalog either, and no tablet checks what a system view shows.
-        if execution.connection.core.shard.has_missed_catalog()
+        if execution.connection.core.shard.control().has_missed_catalog()
             || execution.connection.lags && reads_system_view(&statement)
         {
             execution.connection.refresh_catalog().await?;
@@ -76,7 +77,10 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         Body::Utility(utility) => utility.is_brief(),
         _ => false,
     };
-    if has_snapshot && !execution.connection.lags || needs_none || execution.connection.core.shard.nodes().is_none() {
+    if has_snapshot && !execution.connection.lags
+        || needs_none
+        || !execution.connection.core.shard.control().clock_may_lag()
+    {
         return Ok(());
     }
     let cancel = execution.connection.cancel.clone();
@@ -85,12 +89,12 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
     }
     let core = execution.connection.core.clone();
-    let by_system = async { core.shard.catch_up().await.map(|()| false) };
+    let by_system = async { core.shard.control().catch_up().await.map(|()| false) };
     let by_tablets = async {
-        core.shard.without_epoch_for(if execution.is_autocommit() { OVERDUE } else { LONG_OVERDUE }).await;
+        core.shard.control().without_epoch_for(if execution.is_autocommit() { OVERDUE } else { LONG_OVERDUE }).await;
         let reach = reach_of(execution, statement, values);
         if matches!(reach, Reach::Anything) {
-            core.shard.without_epoch_for(LONG_OVERDUE).await;
+            core.shard.control().without_epoch_for(LONG_OVERDUE).await;
         }
         match Box::pin(ask_tablets(execution.connection, &reach)).await {
             Ok(()) => Ok(!matches!(reach, Reach::Anything)),
@@ -110,8 +114,8 @@ async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, va
     let lags = match reach {
         Reach::Nothing => return Ok(()),
         Reach::Row(tablet, key) => {
-            let reread = Request::Reread { reads: vec![Reread::Key(key)], from, to };
-            if let Response::Unchanged(true) = execution.connection.core.shard.call(tablet, reread).await? {
+            let reread = calls::ValidateReads { reads: vec![Reread::Key(key)], from, to };
+            if execution.connection.core.shard.router().call(tablet, reread).await? {
                 return Ok(());
             }
             true

@@ -10,17 +10,19 @@ use crate::{
     base::{
         batch::Batch,
         ids::{DatabaseId, TabletId},
+        join::try_join_all,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
         position::Intervals,
     },
     catalog::Catalog,
     coordinator::state::{connection::Connection, refresh::Reads, shared::Core},
     error::{Error, Result},
-    shard::{
-        FragmentRequest, FragmentStream, ReadView, Shard, Snapshot,
-        fragment::try_join_all,
+    fragment::{
+        FragmentStream,
         scratch::{Scratch, ScratchFile},
     },
+    rpc::FragmentRequest,
+    shard::Shard,
     sql::{
         self,
         execute::{
@@ -31,6 +33,7 @@ use crate::{
         expr::Context,
         plan::{Gather, Node, Targets},
     },
+    txn::{ReadView, Snapshot},
 };
 use std::{collections::VecDeque, ops::Range, rc::Rc, sync::Arc, time::Duration};
 
@@ -262,11 +265,11 @@ impl Query {
             if is_unbounded && targets.len() > 1 && core.shard.scratch().budget().has_many_results() {
                 let mut later: Vec<_> = requests.collect();
                 // This core's own rows come first: they need no window.
-                later.sort_by_key(|(tablet, _)| *tablet == core.shard.home());
+                later.sort_by_key(|(tablet, _)| core.shard.router().local_core(*tablet) == Some(core.shard.id()));
                 *feed = Feed::Serial { stream: None, later };
                 continue;
             }
-            let starting = requests.map(|(tablet, request)| Box::pin(core.shard.fragment(tablet, request)));
+            let starting = requests.map(|(tablet, request)| Box::pin(core.shard.fragments().start(tablet, request)));
             let streams = try_join_all(starting.collect()).await?;
             *feed = match merge.take() {
                 Some(keys) if streams.len() > 1 => {
@@ -309,7 +312,7 @@ impl Feed {
                     return Ok(Some(batch));
                 }
                 let Some((tablet, request)) = later.pop() else { return Ok(None) };
-                *stream = Some(Box::pin(shard.fragment(tablet, request)).await?);
+                *stream = Some(Box::pin(shard.fragments().start(tablet, request)).await?);
             },
             Feed::Streams(streams) => {
                 let batch = FragmentStream::next_of(streams).await?;

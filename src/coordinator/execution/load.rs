@@ -17,7 +17,8 @@ use crate::{
     coordinator::state::{connection::Connection, shared::all},
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
-    shard::{LoadStep, Request, TableUse},
+    rpc::calls,
+    txn::{LoadStep, TableUse},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -150,12 +151,12 @@ fn launch(execution: &mut Execution<'_>, loader: &Loader, shard: TabletId, write
     transaction.writers.insert(shard);
     let (id, statement) = (transaction.id, transaction.statement);
     let (tables, bytes) = (loader.tables.clone(), writes.bytes());
-    let request = Request::Load { transaction: id, snapshot, statement, writes, tables, step, patience };
+    let request = calls::Load { transaction: id, snapshot, statement, writes, tables, step, lock_timeout: patience };
     let (core, flight) = (execution.connection.core.clone(), loader.flight.clone());
     flight.packs.set(flight.packs.get() + 1);
     flight.bytes.set(flight.bytes.get() + bytes);
     let sending = async move {
-        let answer = core.shard.call(shard, request).await;
+        let answer = core.shard.router().call(shard, request).await;
         flight.packs.set(flight.packs.get() - 1);
         flight.bytes.set(flight.bytes.get() - bytes);
         if let Err(error) = answer {
@@ -179,9 +180,11 @@ pub async fn fail_load(execution: &mut Execution<'_>, flight: &Flight, error: Er
 async fn give_up_load(execution: &mut Execution<'_>, flight: &Flight) {
     if let Some(transaction) = &execution.connection.transaction {
         let (id, statement) = (transaction.id, transaction.statement);
-        let roll_back = || Request::Rollback { transaction: id, statements: statement..=statement, keep_locks: false };
-        let calls =
-            transaction.known_at().into_iter().map(|shard| execution.connection.core.shard.call(shard, roll_back()));
+        let roll_back = || calls::Rollback { transaction: id, statements: statement..=statement, keep_locks: false };
+        let calls = transaction
+            .known_at()
+            .into_iter()
+            .map(|shard| execution.connection.core.shard.router().call(shard, roll_back()));
         if let Err(error) = all(calls.collect()).await {
             tracing::warn!(%error, "a load that was given up is waited for");
         }
@@ -202,10 +205,12 @@ async fn after_deadlock(execution: &mut Execution<'_>, deadlock: Error, key: Vec
     transaction.writers.insert(shard);
     let (transaction, statement) = (transaction.id, transaction.statement);
     let writes = vec![Write { key, kind: WriteKind::Insert(Vec::new()) }];
-    let request = Request::Write { transaction, snapshot, statement, writes, tables: Vec::new(), patience };
+    let request =
+        calls::BufferWrites { transaction, snapshot, statement, writes, tables: Vec::new(), lock_timeout: patience };
     let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
     // If it can be written, that is taken back with all else of the statement.
-    match cancel.race(core.shard.call(shard, request)).await.map_err(|error| execution.connection.named(error)) {
+    match cancel.race(core.shard.router().call(shard, request)).await.map_err(|error| execution.connection.named(error))
+    {
         Err(error) if error.state() == SqlState::UNIQUE_VIOLATION => match deadlock.row() {
             Some(row) => error.with_row(row),
             None => error,

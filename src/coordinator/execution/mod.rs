@@ -19,12 +19,12 @@ use crate::{
     base::value::Value,
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
-    shard::{ReadView, SchemaVersion},
     sql::{
         execute::Clock,
         expr::Context,
         plan::{Body, ChangeFound, Node},
     },
+    txn::{ReadView, SchemaVersion},
 };
 use explain::Watch;
 use gather::{Place, Query};

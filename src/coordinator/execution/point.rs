@@ -2,15 +2,16 @@
 
 use super::Execution;
 use crate::{
-    base::{batch::Batch, ids::TabletId, row, time::Timestamp},
+    base::{batch::Batch, ids::TabletId, row},
     catalog::{Catalog, Table},
     error::{Error, Result},
-    shard::{ReadView, Request, Response, Snapshot},
+    rpc::calls,
     sql::{
         self,
         expr::{Context, Expr},
         plan::{Gather, Node, PointRead, Targets},
     },
+    txn::{ReadView, Snapshot},
 };
 use std::sync::Arc;
 
@@ -25,8 +26,7 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
         // Outside a transaction the snapshot lasts as long as the read.
         None => {
             let snapshot = execution.connection.core.shard.begin_snapshot();
-            let latest = execution.connection.core.shard.nodes().is_some();
-            let at = if latest { Timestamp::MAX } else { snapshot.timestamp() };
+            let at = execution.connection.core.shard.control().read_timestamp_for_latest(snapshot.timestamp());
             guard = Some(snapshot);
             ReadView { schema: execution.schema_version(), ..ReadView::at(at) }
         }
@@ -39,17 +39,16 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
     let cancel = execution.connection.cancel.clone();
     let core = execution.connection.core.clone();
     let remembered = execution.connection.transaction.is_some().then(|| user_key.clone());
-    let answer = cancel.race(core.shard.call(shard, Request::Get { view, key: user_key })).await?;
+    let answer = cancel.race(core.shard.router().call(shard, calls::Get { view, key: user_key })).await?;
     drop(guard);
     let bytes = match answer {
-        Response::OwnValue(bytes) => bytes,
-        Response::Value(bytes) => {
+        calls::Lookup::Own(bytes) => bytes,
+        calls::Lookup::Committed(bytes) => {
             if let (Some(transaction), Some(key)) = (&mut execution.connection.transaction, remembered) {
                 transaction.reads.key(shard, key);
             }
             bytes
         }
-        _ => return Err(Error::internal("a read was answered with something else")),
     };
     let Some(bytes) = bytes else { return Ok(read.no_rows()) };
     let mut batch = Batch { rows: 1, columns: read.empty_columns() };

@@ -29,7 +29,7 @@ pub async fn catalog_with_sizes(execution: &mut Execution<'_>) -> Result<Catalog
     let current = execution.connection.catalog();
     let mut sized = Catalog::clone(&current);
     // A node of a cluster counts only the writes to the tablets that it leads.
-    let counts_all = execution.connection.core.shard.nodes().is_none()
+    let counts_all = !execution.connection.core.shard.router().has_other_nodes()
         && execution.connection.transaction.as_ref().is_none_or(|it| it.writers.is_empty());
     let mut unknown = Vec::new();
     for table in current.tables() {

@@ -17,11 +17,12 @@ use crate::{
     },
     coordinator::state::shared::Core,
     error::{Error, Result},
-    shard::{ReadView, Stop},
+    rpc::Stop,
     sql::{
         expr::Context,
         plan::{Statement, Subplan, SubplanKind, SubplanRuns},
     },
+    txn::ReadView,
 };
 use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 
@@ -113,9 +114,9 @@ async fn stop(process_id: i32, ends: bool, core: &Rc<Core>, context: &Context) -
     if !found {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
         let warning = Error::new(SqlState::WARNING, message);
-        context.warn(match core.shard.nodes() {
-            None => warning,
-            Some(_) => warning.with_hint("Each node knows its own sessions only: connect to the one that has it."),
+        context.warn(match core.shard.router().has_other_nodes() {
+            false => warning,
+            true => warning.with_hint("Each node knows its own sessions only: connect to the one that has it."),
         });
     }
     Ok(found)

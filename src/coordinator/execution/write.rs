@@ -16,8 +16,9 @@ use crate::{
         },
     },
     error::{Error, Result},
-    shard::{Request, Response, TableUse},
+    rpc::calls,
     sql::modify::Layout,
+    txn::TableUse,
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -101,11 +102,11 @@ pub async fn deliver_writes(execution: &mut Execution<'_>, router: &mut Router) 
     if whole && let Some(shard) = router.only_tablet() {
         let snapshot = execution.read_view().snapshot;
         let writes = router.pending.remove(&shard).unwrap_or_default().writes;
-        let request = Request::CommitOne { snapshot, writes, tables: router.tables.clone() };
+        let request = calls::CommitOne { snapshot, writes, tables: router.tables.clone() };
         // Not raced against a cancel: once it is sent its outcome must be known.
-        match execution.connection.core.shard.call(shard, request).await.map_err(end_unknown)? {
+        match execution.connection.core.shard.router().call(shard, request).await.map_err(end_unknown)? {
             // Somebody has to be waited for, and that can be cancelled.
-            Response::Locked(writes) => router.pending.entry(shard).or_default().writes = writes,
+            calls::CommitResult::Locked(writes) => router.pending.entry(shard).or_default().writes = writes,
             _ => {
                 // Statements before this one may have locked rows that they then did not change.
                 if let Some(open) = execution.connection.transaction.take() {
@@ -133,15 +134,15 @@ pub async fn send_writes(execution: &mut Execution<'_>, router: &mut Router, onl
         let patience = execution.connection.lock_timeout();
         let transaction = execution.connection.open_transaction();
         transaction.writers.insert(shard);
-        let request = Request::Write {
+        let request = calls::BufferWrites {
             transaction: transaction.id,
             snapshot: view.snapshot,
             statement: transaction.statement,
             writes: pending.writes,
             tables: router.tables.clone(),
-            patience,
+            lock_timeout: patience,
         };
-        calls.push(core.shard.call(shard, request));
+        calls.push(core.shard.router().call(shard, request));
     }
     router.sent = true;
     let cancel = execution.connection.cancel.clone();

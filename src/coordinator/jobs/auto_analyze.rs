@@ -32,7 +32,8 @@ use std::{
 pub fn start_auto_analyze(core: &Rc<Core>) {
     let catalog = core.shard.catalog();
     core.live.start(&catalog);
-    core.shard.set_extension(core.live.clone());
+    let live = core.live.clone();
+    core.shard.on_row_counts(Rc::new(move |counts| live.add(counts)));
     let env = core.shard.env();
     env.spawn(TaskClass::Background, report_row_counts(Rc::downgrade(core))).detach();
     if core.shard.id() == ShardId(0) {

@@ -14,7 +14,7 @@ use crate::{
         },
     },
     error::{Error, Result},
-    shard::Request,
+    rpc::calls,
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -32,7 +32,7 @@ impl CatalogTransaction {
     pub async fn begin(core: &Rc<Core>, lock_timeout: Duration) -> Result<CatalogTransaction> {
         let cancel = Rc::new(Cancel::default());
         let process_id = core.register(core.shard.env().random_u64() as i32, &cancel);
-        let transaction = Transaction::new(core.shard.begin_transaction(), false, core.shard.env().wall_micros());
+        let transaction = Transaction::new(core.shard.kv().begin_transaction(), false, core.shard.env().wall_micros());
         let mut this = CatalogTransaction { core: core.clone(), transaction: Some(transaction), process_id };
         this.open()?.begin_definition(core, LockWait { cancel: &cancel, timeout: Some(lock_timeout) }).await?;
         Ok(this)
@@ -53,15 +53,15 @@ impl CatalogTransaction {
     pub async fn write(&mut self, tablet: TabletId, read_at: Timestamp, writes: Vec<Write>) -> Result<()> {
         let open = self.open()?;
         open.writers.insert(tablet);
-        let request = Request::Write {
+        let request = calls::BufferWrites {
             transaction: open.id,
             snapshot: read_at,
             statement: open.statement,
             writes,
             tables: Vec::new(),
-            patience: Some(Duration::ZERO),
+            lock_timeout: Some(Duration::ZERO),
         };
-        self.core.shard.call(tablet, request).await.map(drop)
+        self.core.shard.router().call(tablet, request).await.map(drop)
     }
 
     /// Commits, and installs the new catalog on every core.

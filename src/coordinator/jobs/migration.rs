@@ -11,13 +11,13 @@
 use super::{
     CATALOG_LOCK_TIMEOUT,
     catalog_transaction::CatalogTransaction,
-    tablet::{TabletClient, changed, unexpected_reply},
+    tablet::{TabletClient, changed},
 };
 use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
     coordinator::state::shared::Core,
     error::{Error, Result},
-    shard::{Request, Response},
+    rpc::calls,
     txn::{MigrationToken, Span, Transactions, Wanted, Writers},
 };
 use std::{rc::Rc, time::Duration};
@@ -167,18 +167,16 @@ impl Migration<'_> {
         let began = env.now();
         let mut pass = Pass { at: Timestamp::MAX, bytes: 0, next: None };
         loop {
-            let Response::Page(page) = self.source.ask(Request::Page(wanted.clone())).await? else {
-                return Err(unexpected_reply());
-            };
+            let page = self.source.ask(calls::ReadPage { wanted: wanted.clone() }).await?;
             // That of the first page: later changes of its keys were not seen.
             pass.at = pass.at.min(page.at);
             let bytes = page.writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
             pass.bytes += bytes;
             if !page.writes.is_empty() {
-                if let Some(replicas) = self.core.shard.replicas().filter(|_| pace != Pace::Unlimited) {
-                    replicas.pace(bytes).await;
+                if pace != Pace::Unlimited {
+                    self.core.shard.tablets().pace_transfer(bytes).await;
                 }
-                self.target.ask(Request::Fill { courier: token, writes: page.writes }).await?;
+                self.target.ask(calls::Fill { token: token, writes: page.writes }).await?;
             }
             match page.next {
                 Some(next) if pace == Pace::Round && env.now() >= began + ROUND => {

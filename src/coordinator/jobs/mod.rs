@@ -16,7 +16,7 @@ use crate::{
     cluster::Change,
     env::TaskClass,
     error::{Error, Result},
-    shard::{refresh_catalog, replicas::Turn},
+    tablet::raft::Turn,
     txn::{Span, Transactions},
 };
 use catalog_transaction::CatalogTransaction;
@@ -50,21 +50,14 @@ fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
 
 /// The transactions of a tablet that this core leads.
 fn led_here(core: &Core, tablet: TabletId) -> Option<Transactions> {
-    match core.shard.replicas() {
-        Some(replicas) => replicas.replica(tablet)?.transactions(),
-        None => (tablet == core.shard.home()).then(|| core.shard.transactions().clone()),
-    }
+    core.shard.tablets().peek(tablet)
 }
 
 /// A task of its own, so that a long copy does not keep the writers of another tablet waiting.
 async fn clean_tablets(core: Weak<Core>) {
     let mut turn = Turn::default();
     while let Some(core) = running(&core) {
-        let tablets = match core.shard.replicas() {
-            Some(replicas) => replicas.due(&mut turn).iter().map(|replica| replica.tablet).collect(),
-            None => vec![core.shard.home()],
-        };
-        for tablet in tablets {
+        for tablet in core.shard.tablets().due(&mut turn) {
             let Some(cached) = led_here(&core, tablet).and_then(|led| led.ownership_now()) else { continue };
             if let Err(error) = cleanup::clean(TabletClient { core: &core, tablet }, &cached).await {
                 tracing::debug!(%tablet, %error, "the remains of a partition move stay for now");
@@ -105,7 +98,7 @@ fn retry_after(core: &Core, error: &Error) -> Duration {
 /// Moves the partitions of a keyspace that are to go from one tablet to another, if this core leads the first.
 async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target: TabletId) -> Result<()> {
     let Some(transactions) = led_here(core, source) else { return Ok(()) };
-    refresh_catalog(&core.shard).await?;
+    core.shard.control().refresh_catalog().await?;
     let moving = core.shard.catalog().keyspace(keyspace).map(|keyspace| keyspace.moving(source, target));
     let Some(positions) = moving.filter(|positions| !positions.is_empty()) else { return Ok(()) };
     let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
@@ -116,7 +109,7 @@ async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target
 
 /// Turns the topology's splits and merges of whole tablets into partition moves, and reports their end.
 async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
-    let Some(topology) = core.shard.nodes().map(|nodes| nodes.topology()) else { return Ok(()) };
+    let topology = core.shard.control().topology();
     for (&id, tablet) in &topology.tablets {
         let (source, target, other) = match (tablet.filled_from, tablet.emptied_into) {
             (Some(from), _) => (from, id, from),
@@ -127,7 +120,7 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
             continue;
         }
         let plan = if source == id { repartition::empty_tablet } else { repartition::halve_tablet };
-        refresh_catalog(&core.shard).await?;
+        core.shard.control().refresh_catalog().await?;
         if !plan(&core.shard.catalog(), source, target).is_empty() {
             change_catalog(core, |catalog| {
                 plan(catalog, source, target).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
@@ -135,7 +128,7 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
             })
             .await?;
         } else if !repartition::pending_moves(&core.shard.catalog()).iter().any(|(_, from, _)| *from == source) {
-            core.shard.change_topology(Change::Reshaped { tablet: id, other }).await?;
+            core.shard.control().change_topology(Change::Reshaped { tablet: id, other }).await?;
         }
     }
     Ok(())

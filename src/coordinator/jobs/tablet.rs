@@ -8,7 +8,11 @@ use crate::{
     },
     coordinator::state::shared::Core,
     error::{Error, Result},
-    shard::{Request, Response},
+    rpc::{
+        ToTablet,
+        calls::{self, CommitResult},
+    },
+    tablet::Call,
     txn::{Ownership, Span},
 };
 
@@ -27,10 +31,10 @@ pub(super) struct OwnershipRow {
 }
 
 impl TabletClient<'_> {
-    pub async fn ask(&self, request: Request) -> Result<Response> {
+    pub async fn ask<C: Call<Family: ToTablet>>(&self, request: C) -> Result<C::Reply> {
         match self.core.stopping.get() {
             true => Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping")),
-            false => self.core.shard.call(self.tablet, request).await,
+            false => self.core.shard.router().call(self.tablet, request).await,
         }
     }
 
@@ -43,21 +47,17 @@ impl TabletClient<'_> {
     }
 
     async fn read_row(&self) -> Result<OwnershipRow> {
-        match self.ask(Request::Holdings).await? {
-            Response::Holdings { holdings, at } => {
-                Ok(OwnershipRow { ownership: holdings.unwrap_or_default(), read_at: at })
-            }
-            _ => Err(unexpected_reply()),
-        }
+        let (ownership, read_at) = self.ask(calls::GetOwnership).await?;
+        Ok(OwnershipRow { ownership: ownership.unwrap_or_default(), read_at })
     }
 
     /// Changes the row, unless it was changed since it was read.
     pub async fn commit(&self, mut row: OwnershipRow, change: impl FnOnce(&mut Ownership)) -> Result<()> {
         change(&mut row.ownership);
         let writes = vec![row.ownership.to_write()?];
-        match self.ask(Request::CommitOne { snapshot: row.read_at, writes, tables: Vec::new() }).await? {
-            Response::Committed(_) => Ok(()),
-            _ => Err(changed()),
+        match self.ask(calls::CommitOne { snapshot: row.read_at, writes, tables: Vec::new() }).await? {
+            CommitResult::Committed(_) => Ok(()),
+            CommitResult::Locked(_) => Err(changed()),
         }
     }
 
@@ -73,10 +73,7 @@ impl TabletClient<'_> {
     pub async fn sweep(&self, span: &Span) -> Result<()> {
         let mut next = Some(Vec::new());
         while let Some(from) = next {
-            let Response::Value(found) = self.ask(Request::Sweep { span: span.clone(), from }).await? else {
-                return Err(unexpected_reply());
-            };
-            next = found;
+            next = self.ask(calls::Sweep { span: span.clone(), from }).await?;
         }
         Ok(())
     }
@@ -84,8 +81,4 @@ impl TabletClient<'_> {
 
 pub(super) fn changed() -> Error {
     Error::new(SqlState::SERIALIZATION_FAILURE, "another job has changed the partition").with_hint("It is tried again.")
-}
-
-pub(super) fn unexpected_reply() -> Error {
-    Error::internal("a request about a partition got a reply of another kind")
 }

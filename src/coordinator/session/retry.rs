@@ -32,7 +32,7 @@ pub(super) struct Retry {
 
 impl Retry {
     pub fn of_read(execution: &Execution<'_>) -> Retry {
-        let tries = if execution.connection.core.shard.nodes().is_some() { READ_TRIES_MAX } else { 1 };
+        let tries = if execution.connection.core.shard.router().leaders_can_change() { READ_TRIES_MAX } else { 1 };
         Retry { is_read: true, is_autocommit: execution.is_autocommit(), tries_left: tries - 1, mark: Mark::default() }
     }
 

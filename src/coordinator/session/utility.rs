@@ -282,7 +282,7 @@ fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Resul
             .map(|(name, value)| vec![name, value, String::new()])
             .collect(),
         Some("jobs") => {
-            let topology = session.connection.core.shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
+            let topology = session.connection.core.shard.control().topology();
             cluster::jobs(&topology).into_iter().map(|job| vec![job.job, job.state]).collect()
         }
         Some(name) => vec![vec![session.connection.settings.show(name)?]],

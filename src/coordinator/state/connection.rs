@@ -20,7 +20,6 @@ use crate::{
     },
     catalog::Catalog,
     error::{Error, Result},
-    shard::try_refresh_catalog,
     sql::{
         self,
         expr::{Expr, SessionFacts},
@@ -108,7 +107,7 @@ impl Connection {
     pub fn open_transaction(&mut self) -> &mut Transaction {
         let core = &self.core;
         self.transaction.get_or_insert_with(|| {
-            Transaction::new(core.shard.begin_transaction(), false, core.shard.env().wall_micros())
+            Transaction::new(core.shard.kv().begin_transaction(), false, core.shard.env().wall_micros())
         })
     }
 
@@ -199,7 +198,7 @@ impl Connection {
     /// Fetches the catalog if it has changed, as far as the system tablet answers. Fails only if the statement is cancelled.
     pub async fn refresh_catalog(&self) -> Result<()> {
         let refreshing = async {
-            try_refresh_catalog(&self.core.shard).await;
+            self.core.shard.control().try_refresh_catalog().await;
             Ok(())
         };
         // Boxed: every statement would have to have room for it.

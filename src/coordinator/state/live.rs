@@ -5,21 +5,16 @@
 
 use super::shared::Core;
 use crate::{
-    base::{
-        hash::HashMap,
-        ids::{ShardId, StorageId, TabletId},
-    },
+    base::{hash::HashMap, ids::StorageId},
     catalog::{Catalog, Table},
     env::signal::Signal,
     error::Result,
-    shard::{Request, Shard},
+    rpc::calls,
     txn::Counts,
 };
 use std::{
     cell::{Cell, RefCell},
-    pin::Pin,
     rc::Weak,
-    sync::Arc,
     time::Duration,
 };
 
@@ -50,7 +45,7 @@ impl Live {
         self.started_with.set(catalog.version());
     }
 
-    fn add(&self, counts: &[(StorageId, Counts)]) {
+    pub fn add(&self, counts: &[(StorageId, Counts)]) {
         let mut totals = self.totals.borrow_mut();
         for (storage, of_storage) in counts {
             totals.entry(*storage).or_default().add(*of_storage);
@@ -103,35 +98,16 @@ pub async fn report_row_counts(core: Weak<Core>) {
         if core.upgrade().is_none_or(|core| core.stopping.get()) {
             return;
         }
-        tell(shard).await;
-    }
-}
-
-/// Tells all cores what was written on this one since the last time.
-async fn tell(shard: Shard) {
-    let counts: Arc<[(StorageId, Counts)]> = shard.transactions().changed().take().into();
-    if counts.is_empty() {
-        return;
-    }
-    for target in (0..shard.count()).map(ShardId) {
-        let counts = counts.clone();
-        let hear = move |shard: &Shard| -> Pin<Box<dyn Future<Output = ()>>> {
-            if let Some(live) = shard.extension::<Live>() {
-                live.add(&counts);
-            }
-            Box::pin(std::future::ready(()))
-        };
-        if let Err(error) = shard.call(TabletId::home(target), Request::Run(Box::new(hear))).await {
-            tracing::debug!(%error, %target, "a core did not hear how many rows were written");
+        if let Err(error) = shard.router().call_core(shard.id(), calls::ReportRowCounts).await {
+            tracing::debug!(%error, "the row counts were not reported");
         }
     }
 }
 
 /// Has every core tell the others now, so that what is counted later was written later.
 pub async fn tell_now(core: &Core) -> Result<()> {
-    for target in (0..core.shard.count()).map(ShardId) {
-        let telling = |shard: &Shard| -> Pin<Box<dyn Future<Output = ()>>> { Box::pin(tell(shard.clone())) };
-        core.shard.call(TabletId::home(target), Request::Run(Box::new(telling))).await?;
+    for target in core.shard.router().cores() {
+        core.shard.router().call_core(target, calls::ReportRowCounts).await?;
     }
     Ok(())
 }

@@ -25,8 +25,9 @@
 use super::{connection::Connection, shared::all, transaction::Transaction, visibility::Made};
 use crate::{
     base::{ids::TabletId, limits::READS_REMEMBERED_MAX, time::Timestamp},
+    control::OVERDUE,
     error::Result,
-    shard::{OVERDUE, Request, Reread, Response},
+    rpc::{Reread, calls},
     sql::{expr::Context, plan::Node},
 };
 use futures_lite::future;
@@ -130,9 +131,11 @@ pub async fn move_snapshot_to_now(connection: &mut Connection, made: Made) -> Re
         by_tablet.entry(*shard).or_default().push(read.clone());
     }
     let rereads = by_tablet.into_iter();
-    let rereads = rereads.map(|(shard, reads)| core.shard.call(shard, Request::Reread { reads, from, to })).collect();
+    let rereads = rereads
+        .map(|(shard, reads)| core.shard.router().call(shard, calls::ValidateReads { reads, from, to }))
+        .collect();
     let answers = cancel.race(all(rereads)).await?;
-    let same = answers.iter().all(|answer| matches!(answer, Response::Unchanged(true)));
+    let same = answers.iter().all(|unchanged| *unchanged);
     if same {
         (transaction.snapshot, transaction.made) = (Some(Rc::new(new)), made);
     }
@@ -161,7 +164,7 @@ impl Transaction {
 pub async fn catch_up_with_writes(connection: &Connection) -> Result<()> {
     let shard = &connection.core.shard;
     let by_tablets = async {
-        shard.without_epoch_for(OVERDUE).await;
+        shard.control().without_epoch_for(OVERDUE).await;
         // Tables that were made since must be seen, too.
         if let Some(open) = connection.transaction.as_ref().filter(|open| open.made == connection.made_by_now())
             && ask_for_times(connection, open.known_at().into_iter().map(|tablet| (tablet, None))).await.is_ok()
@@ -170,7 +173,7 @@ pub async fn catch_up_with_writes(connection: &Connection) -> Result<()> {
         }
         future::pending().await
     };
-    connection.cancel.race(Box::pin(future::or(shard.catch_up(), by_tablets))).await
+    connection.cancel.race(Box::pin(future::or(shard.control().catch_up(), by_tablets))).await
 }
 
 pub async fn ask_for_times(
@@ -178,11 +181,9 @@ pub async fn ask_for_times(
     asked: impl IntoIterator<Item = (TabletId, Option<Vec<u8>>)>,
 ) -> Result<()> {
     let shard = &connection.core.shard;
-    let calls = asked.into_iter().map(|(tablet, key)| shard.call(tablet, Request::TimeOf { key }));
-    for answer in all(calls.collect()).await? {
-        if let Response::Drawn(at) = answer {
-            shard.sequencer().shared().observe(at);
-        }
+    let calls = asked.into_iter().map(|(tablet, key)| shard.router().call(tablet, calls::LatestTimestamp { key }));
+    for at in all(calls.collect()).await? {
+        shard.sequencer().shared().observe(at);
     }
     Ok(())
 }

@@ -5,11 +5,15 @@ use super::{
     live::Live,
 };
 use crate::{
-    base::ids::{ShardId, TabletId, TransactionId},
+    base::{
+        ids::{ShardId, TabletId, TransactionId},
+        join::join_all,
+    },
     catalog::Table,
-    error::{Error, Result},
+    error::Result,
     observe::metrics::{Gauge, Histogram, ShardRegistry},
-    shard::{Request, Response, Shard, Stop, fragment::join_all},
+    rpc::{Stop, calls},
+    shard::Shard,
 };
 use std::{
     cell::{Cell, RefCell},
@@ -111,10 +115,7 @@ impl Core {
         if ShardId(core) == self.shard.id() {
             return Ok(self.stop_here(number, how));
         }
-        match self.shard.call(TabletId::home(ShardId(core)), Request::Cancel { session: number, how }).await? {
-            Response::Found(found) => Ok(found),
-            _ => Err(Error::internal("a cancel request was answered with something else")),
-        }
+        self.shard.router().call_core(ShardId(core), calls::CancelSession { session: number, how }).await
     }
 
     fn stop_here(&self, number: u32, how: Stop) -> bool {
@@ -154,11 +155,11 @@ impl Core {
 }
 
 /// Awaits all calls at the same time; the first error, after all have answered.
-pub async fn all<F: Future<Output = Result<Response>>>(calls: Vec<F>) -> Result<Vec<Response>> {
+pub async fn all<T, F: Future<Output = Result<T>>>(calls: Vec<F>) -> Result<Vec<T>> {
     all_answers(calls).await.into_iter().collect()
 }
 
 /// Awaits all calls at the same time; gives what each came to.
-pub async fn all_answers<F: Future<Output = Result<Response>>>(calls: Vec<F>) -> Vec<Result<Response>> {
+pub async fn all_answers<T, F: Future<Output = Result<T>>>(calls: Vec<F>) -> Vec<Result<T>> {
     join_all(calls.into_iter().map(Box::pin).collect()).await
 }

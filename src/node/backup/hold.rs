@@ -6,16 +6,17 @@
 
 use super::LogRange;
 use crate::{
-    base::{ids::TabletId, sqlstate::SqlState},
+    base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
     env::{
         self, TaskClass,
         queue::{self, Receiver, Sender},
     },
     error::{Error, Result},
-    shard::{Request, Shard},
+    rpc::calls::{self, NodeLocal},
+    shard::Shard,
     storage::log::Piece,
-    txn,
+    tablet::backup::{HeldFiles, HoldReport},
 };
 use base64::{Engine, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Serialize};
@@ -82,12 +83,6 @@ struct Hold {
     _cores: Vec<Sender<()>>,
 }
 
-/// What a core reports.
-enum Report {
-    Halted,
-    Took(Result<Core>),
-}
-
 impl Holds {
     /// Nobody yet.
     pub fn new(config: &NodeConfig) -> Holds {
@@ -97,13 +92,13 @@ impl Holds {
     /// Holds the files as they are now, and says which.
     pub async fn begin(&self, shard: &Shard) -> Result<Value> {
         self.check(shard)?;
-        for home in shard.homes() {
-            let flush = shard.call(home, Request::Flush);
+        for tablet in shard.control().topology().local_tablets() {
+            let flush = shard.router().call(tablet, calls::Flush);
             if let Some(flushed) = shard.env().timeout(FLUSH_MAX, flush).await {
                 flushed?;
             }
         }
-        let (cores, orders) = at_once(shard, shard.homes()).await?;
+        let (cores, orders) = at_once(shard, shard.router().cores()).await?;
         let hold = format!("{:016x}", shard.env().random_u64());
         let taken_at = u64::try_from(shard.env().wall_micros() / 1_000_000).unwrap_or(0);
         let until = shard.env().now() + KEPT_FOR;
@@ -124,7 +119,7 @@ impl Holds {
     }
 
     fn check(&self, shard: &Shard) -> Result<()> {
-        if shard.nodes().is_some() {
+        if shard.control().topology().is_replicated() {
             let error = Error::unsupported("a backup of a node of a cluster");
             return Err(error
                 .with_detail("One node's files are not a consistent copy of the cluster.")
@@ -166,13 +161,16 @@ fn gone() -> Error {
 /// Has cores note what they have at one moment. They keep it until the senders are dropped.
 pub(super) async fn at_once(
     shard: &Shard,
-    homes: impl Iterator<Item = TabletId>,
+    cores: impl Iterator<Item = ShardId>,
 ) -> Result<(Vec<Core>, Vec<Sender<()>>)> {
     let (mut orders, mut reports) = (Vec::new(), Vec::new());
-    for home in homes {
+    for core in cores {
         let (order, ordered) = queue::bounded(1);
         let (report, reported) = queue::bounded(2);
-        start(shard, home, ordered, report).await?;
+        shard
+            .router()
+            .call_core(core, calls::HoldFiles { orders: NodeLocal(ordered), reports: NodeLocal(report) })
+            .await?;
         orders.push(order);
         reports.push(reported);
     }
@@ -180,7 +178,7 @@ pub(super) async fn at_once(
     let halted = async {
         for reported in &mut reports {
             match next(reported).await {
-                Some(Report::Halted) => {}
+                Some(HoldReport::Halted) => {}
                 _ => return Err(lost()),
             }
         }
@@ -196,48 +194,21 @@ pub(super) async fn at_once(
     let mut cores = Vec::new();
     for reported in &mut reports {
         match next(reported).await {
-            Some(Report::Took(core)) => cores.push(core?),
+            Some(HoldReport::Held(files)) => cores.push(files?.into()),
             _ => return Err(lost()),
         }
     }
     Ok((cores, orders))
 }
 
-async fn start(shard: &Shard, home: TabletId, orders: Receiver<()>, reports: Sender<Report>) -> Result<()> {
-    let hold = Request::Run(Box::new(move |shard: &Shard| {
-        let shard = shard.clone();
-        // Everybody waits for it, as for the log.
-        shard.env().clone().spawn(TaskClass::Log, async move { hold(shard, orders, reports).await }).detach();
-        Box::pin(async {})
-    }));
-    shard.call(home, hold).await.map(drop)
-}
-
-/// The part of one core.
-async fn hold(shard: Shard, mut orders: Receiver<()>, reports: Sender<Report>) {
-    let halt = shard.log().halt().await;
-    if reports.send(Report::Halted).await.is_err() || next(&mut orders).await.is_none() {
-        return;
-    }
-    let (lsm, log) = (shard.transactions().lsm(), shard.log());
-    let (tables, end) = (lsm.tables(), log.durable_end());
-    let from = txn::needed_from(&lsm.attachment(), lsm.flushed());
-    let kept = from.map(|from| (from, log.keep(from), log.pieces(from, end)));
-    drop(halt);
-    let (core, _kept) = match kept {
-        Err(error) => (Err(error), None),
-        Ok((from, kept, pieces)) => {
-            let core = Core {
-                tree: env::folder::absolute(lsm.dir()),
-                manifest: STANDARD.encode(tables.manifest()),
-                log: LogRange { from: from.0, end: end.0 },
-                pieces: pieces.into_iter().map(PieceOfLog::from).collect(),
-            };
-            (Ok(core), Some(kept))
+impl From<HeldFiles> for Core {
+    fn from(files: HeldFiles) -> Core {
+        Core {
+            tree: env::folder::absolute(&files.tree),
+            manifest: STANDARD.encode(files.manifest),
+            log: LogRange { from: files.log.start.0, end: files.log.end.0 },
+            pieces: files.pieces.into_iter().map(PieceOfLog::from).collect(),
         }
-    };
-    if reports.send(Report::Took(core)).await.is_ok() {
-        next(&mut orders).await;
     }
 }
 

@@ -50,7 +50,7 @@ async fn copy(shard: &Shard, number: usize, core: &Core) -> Result<()> {
 
 /// Takes the copy at some time in the clients' work: of one moment, or of one for each core.
 async fn back_up(shard: Shard, at_once: bool, pause: Duration) -> Result<()> {
-    let homes: Vec<_> = shard.homes().collect();
+    let homes: Vec<_> = shard.router().cores().collect();
     let groups = if at_once { vec![homes] } else { homes.into_iter().map(|home| vec![home]).collect() };
     let (mut cores, mut orders) = (Vec::new(), Vec::new());
     for group in groups {

@@ -11,21 +11,18 @@
 
 use super::Identity;
 use crate::{
-    base::{ids::ShardId, limits::SHARDS_MAX, sqlstate::SqlState},
+    base::{ids::ShardId, join::join_all, limits::SHARDS_MAX, sqlstate::SqlState},
     catalog::Catalog,
     cluster::{Member, Newcomer, Seat, Settings, Topology},
     config::{NodeAddress, NodeConfig},
+    control::{
+        join::{self, Contact, Nobody},
+        topology_file,
+    },
     env::{self, Env},
     error::{Error, Result},
     node::{door::Stage, ports, serve},
     observe::metrics::Registry,
-    shard::{
-        fragment::join_all,
-        nodes::{
-            kept,
-            newcomer::{self, Contact, Nobody},
-        },
-    },
     transport::{self, ANYBODY, Transport},
 };
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, time::Duration};
@@ -46,7 +43,7 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result
         let stage = Rc::new(RefCell::new(stage(nodes.join(","))));
         let http = serve::open_http(&env, &config, Some(&identity), &Registry::new(), &stage).await?;
         let refusing = serve::refuse_clients(&env, &config, &stage).await?;
-        let topology = serve::unless_shut_down(&env, by_addresses(&env, &config, &identity, settings)).await?;
+        let topology = crate::control::unless_shut_down(&env, by_addresses(&env, &config, &identity, settings)).await?;
         ports::until_released(&env, &config).await;
         serve::stop_refusing(refusing).await;
         if let Some(http) = http {
@@ -86,7 +83,7 @@ pub async fn by_addresses(env: &Env, config: &NodeConfig, identity: &Identity, s
     let topology = if is_founder {
         // The others ask who is here.
         transports.push(open(env, config, identity, config.port).await?);
-        let others = newcomer::discover(env, &contacts, &member).await;
+        let others = join::discover(env, &contacts, &member).await;
         others.and_then(|others| plan(config, [others, vec![member]].concat(), settings))
     } else {
         join(env, config, &contacts, member).await
@@ -102,8 +99,8 @@ async fn join(env: &Env, config: &NodeConfig, contacts: &[Contact], member: Memb
         ));
     }
     tracing::info!("asking to join the cluster");
-    let joined = newcomer::join(env, contacts, &Newcomer { token: config.token.clone(), member }).await?;
-    kept::write(env, &config.data_dir, &joined).await?;
+    let joined = join::join(env, contacts, &Newcomer { token: config.token.clone(), member }).await?;
+    topology_file::write(env, &config.data_dir, &joined).await?;
     Ok(joined)
 }
 

@@ -14,16 +14,15 @@ use crate::{
     catalog::Catalog,
     cluster::{Member, Reads, Seat, Topology},
     config::{NodeConfig, certificates},
+    control::topology_file,
     env::{self, Env, TaskClass},
     error::{Error, Result},
     observe::metrics::Registry,
     replication::raft,
-    shard::{
-        Shard,
-        nodes::{self, Nodes, Server, kept},
-        replicas,
-    },
+    rpc::NodeOptions,
+    shard::{Server, Shard},
     storage::lsm,
+    tablet::raft as replicas,
     transport::{self, Credentials, Transport},
 };
 use std::{
@@ -200,7 +199,7 @@ impl Cluster {
         let seat = Seat { node: self.own, core: shard.id() };
         let options = self.identity.transport_options(config, seat, config.port + shard.id().0, registry);
         let transport = Transport::open(env.clone(), options, Rc::new(Server(shard.clone()))).await?;
-        let options = nodes::Options {
+        let options = NodeOptions {
             own: self.own,
             name: config.node_id.clone(),
             identity: self.identity.folder,
@@ -209,12 +208,7 @@ impl Cluster {
             folder: config.data_dir.clone(),
             replace_after: config.replace_after,
         };
-        let nodes = Nodes::new(transport, self.topology.clone(), options);
-        nodes.until_begun(env, shard.id(), &self.begun).await?;
-        // Before anything newer is heard of: what a cluster begins with is known from its first topology alone.
-        nodes.place(shard).await?;
-        shard.join(nodes.clone());
-        nodes.begin(shard);
+        shard.join(transport, self.topology.clone(), options, &self.begun).await?;
         // The clock is the node's: what one core hears of, all know.
         if shard.id() == ShardId(0) {
             let follower = shard.clone();
@@ -243,7 +237,7 @@ fn warn_of_other_nodes(config: &NodeConfig, topology: &Topology) {
 /// The cluster as the node's data folder has it, if it was a member before.
 fn known(config: &NodeConfig) -> Result<Option<Topology>> {
     let dir = config.data_dir.clone();
-    env::glommio::block_on(move |env| async move { kept::read(&env, &dir).await })
+    env::glommio::block_on(move |env| async move { topology_file::read(&env, &dir).await })
 }
 
 /// Keeps the node's clock near the cluster's while it draws timestamps.
@@ -255,7 +249,7 @@ async fn follow(shard: Shard) {
         // An epoch that another node was handed, and has told of, is no reason to ask for one.
         if now != last
             && now.counter() > 0
-            && let Err(error) = shard.catch_up().await
+            && let Err(error) = shard.control().catch_up().await
         {
             tracing::debug!(%error, "the system partition does not say what time it is");
         }

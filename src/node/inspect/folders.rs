@@ -8,8 +8,8 @@ use crate::{
         backup,
         folder::{self, SHARD_PREFIX, of_shard},
     },
-    shard::replicas,
     storage::{log::LogPosition, lsm::Stored},
+    tablet::raft as replicas,
     txn,
 };
 use std::path::{Path, PathBuf};

@@ -3,7 +3,7 @@
 use super::{Listing, Report, folders::Core, looker::Looker, names::Names, stored_key, when};
 use crate::{
     error::Result,
-    shard::replicas,
+    tablet::raft as replicas,
     txn::{Decision, Record},
 };
 use serde_json::Value;

@@ -10,11 +10,11 @@ use crate::{
     env::{self, Env},
     error::{Error, Result},
     node::{Progress, Watch},
-    shard::{self, replicas},
     storage::{
         log::{self, LogPosition},
         lsm::{Extent, Stored, manifest::edit::TableMeta},
     },
+    tablet::{raft as replicas, tree_missing},
     txn::Record,
 };
 use std::{path::Path, time::Duration};
@@ -189,7 +189,7 @@ async fn read_log(env: &Env, core: &Core) -> Result<(u64, u64)> {
     // As it is by now: beside a running node it has grown with the log.
     let tree = Stored::read(env, &core.home).await?;
     if tree.is_none() && (contents.is_err() || records > 0) {
-        return Err(shard::tree_missing(&core.home, &core.log));
+        return Err(tree_missing(&core.home, &core.log));
     }
     let contents = contents?;
     tree.map_or(Ok(()), |tree| tree.check_extent(loaded))?;

@@ -8,8 +8,8 @@ use crate::{
     base::ids::TabletId,
     error::Result,
     replication::raft::{self, Payload},
-    shard::replicas::{self, Recovered},
     storage::log::LogPosition,
+    tablet::{raft as replicas, raft::Recovered},
 };
 use std::path::PathBuf;
 
@@ -26,7 +26,7 @@ pub struct Tablet<'a> {
 impl<'a> Tablet<'a> {
     /// The tablet that every core has.
     pub fn home(core: &'a Core) -> Tablet<'a> {
-        Tablet { id: TabletId::home(core.shard), tree: core.home.clone(), core, raft: None }
+        Tablet { id: TabletId(core.shard.0.into()), tree: core.home.clone(), core, raft: None }
     }
 
     /// The home tablet, then the replicas or why they cannot be read. Like a starting node, it holds their entries in memory.

@@ -13,7 +13,8 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::{Effect, Result},
-    shard::{Decision, Request, Response},
+    rpc::calls,
+    txn::Decision,
 };
 use futures_lite::future::zip;
 
@@ -39,7 +40,7 @@ fn with_deposed<F: Future<Output = ()> + 'static>(test: impl FnOnce(Scenario, Ta
 }
 
 #[track_caller]
-fn assert_sends_elsewhere(answer: Result<Response>) {
+fn assert_sends_elsewhere(answer: Result<impl std::fmt::Debug>) {
     let error = answer.expect_err("it speaks for a tablet that others lead");
     assert_eq!((error.state(), error.effect()), (SqlState::CANNOT_CONNECT_NOW, Effect::NotDone), "{error:?}");
 }
@@ -49,8 +50,8 @@ fn assert_sends_elsewhere(answer: Result<Response>) {
 fn it_does_not_take_a_commit_that_it_never_heard_of_for_forgotten() {
     with_deposed(|Scenario { machines, .. }, tablet| async move {
         let (shard, decision) = (shard(&machines.all[0]), Decision::Commit(Timestamp(1)));
-        let transaction = shard.begin_transaction().id();
-        assert_sends_elsewhere(shard.call(tablet, Request::Decide { transaction, decision, hurry: true }).await);
+        let transaction = shard.kv().begin_transaction().id();
+        assert_sends_elsewhere(shard.router().call(tablet, calls::Decide { transaction, decision, flush: true }).await);
     });
 }
 
@@ -59,20 +60,23 @@ fn it_does_not_take_a_commit_that_it_never_heard_of_for_forgotten() {
 fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
     with_deposed(|Scenario { machines, .. }, tablet| async move {
         let shard = shard(&machines.all[0]);
-        let (begun, snapshot, catalog) = (shard.begin_transaction(), shard.begin_snapshot(), shard.catalog());
+        let (begun, snapshot, catalog) = (shard.kv().begin_transaction(), shard.begin_snapshot(), shard.catalog());
         let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
         let (transaction, snapshot) = (begun.id(), snapshot.timestamp());
         let write = |last: u8| {
             let key = super::tests::key_in(&catalog, table, tablet, &[last]);
             let (statement, writes, tables) = (1, vec![Write { key, kind: WriteKind::Delete }], Vec::new());
-            shard.call(tablet, Request::Write { transaction, snapshot, statement, writes, tables, patience: None })
+            shard.router().call(
+                tablet,
+                calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: None },
+            )
         };
         let (first, second) = zip(write(1), write(2)).await;
         assert_sends_elsewhere(first);
         assert_sends_elsewhere(second);
-        let rollback = Request::Rollback { transaction, statements: 1..=1, keep_locks: false };
-        assert_sends_elsewhere(shard.call(tablet, rollback).await);
-        assert_sends_elsewhere(shard.call(tablet, Request::CommitTransaction { transaction }).await);
+        let rollback = calls::Rollback { transaction, statements: 1..=1, keep_locks: false };
+        assert_sends_elsewhere(shard.router().call(tablet, rollback).await);
+        assert_sends_elsewhere(shard.router().call(tablet, calls::CommitTransaction { transaction }).await);
     });
 }
 
@@ -81,10 +85,10 @@ fn it_takes_no_write_that_comes_beside_the_first_and_ends_nothing() {
 fn it_does_not_say_that_a_fence_stands() {
     with_deposed(|Scenario { machines, .. }, tablet| async move {
         let shard = shard(&machines.all[0]);
-        let (begun, catalog) = (shard.begin_transaction(), shard.catalog());
+        let (begun, catalog) = (shard.kv().begin_transaction(), shard.catalog());
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
-        assert_sends_elsewhere(shard.call(tablet, Request::Fence { table, transaction }).await);
-        assert_sends_elsewhere(shard.call(tablet, Request::Drain { table, transaction }).await);
+        assert_sends_elsewhere(shard.router().call(tablet, calls::LockTable { table, transaction }).await);
+        assert_sends_elsewhere(shard.router().call(tablet, calls::DrainWriters { table, transaction }).await);
     });
 }
 

@@ -104,7 +104,7 @@ pub async fn reshape(env: Env, machines: Rc<Machines>, mut random: Random) {
             continue;
         }
         let shard = doors[random.below(doors.len() as u64) as usize].coordinator.shard().clone();
-        let topology = shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
+        let topology = shard.control().topology();
         let Some(tablet) = topology.tablets.keys().nth(random.below(topology.tablets.len() as u64) as usize) else {
             continue;
         };
@@ -113,7 +113,7 @@ pub async fn reshape(env: Env, machines: Rc<Machines>, mut random: Random) {
             Some(into) => ("merges", Change::Merge { tablet: *tablet, into: *into }),
             None => ("splits", Change::Split { tablet: *tablet, to: Vec::new() }),
         };
-        let begun = shard.change_topology(change.clone()).await;
+        let begun = shard.control().change_topology(change.clone()).await;
         machines.trace.count(what, u64::from(begun.is_ok()));
         let outcome = begun.map_or_else(|error| error.message().to_string(), |_| "begun".into());
         machines.trace.note(format!("{change:?}: {outcome}"));
@@ -252,7 +252,7 @@ impl Nemesis<'_> {
     fn move_replica(&mut self, victim: &Machine) {
         let Some(door) = self.machines.all.iter().find_map(|machine| machine.door(0)) else { return };
         let shard = door.coordinator.shard().clone();
-        let topology = shard.nodes().map(|nodes| nodes.topology()).unwrap_or_default();
+        let topology = shard.control().topology();
         let there =
             topology.tablets.iter().flat_map(|(id, tablet)| tablet.wanted.iter().map(|place| (*id, place.seat)));
         let there: Vec<(TabletId, Seat)> = there.filter(|(_, seat)| seat.node == victim.id).collect();
@@ -264,7 +264,7 @@ impl Nemesis<'_> {
         let to = Seat { node, core: ShardId(self.random.below(self.machines.cores.into()) as u16) };
         let trace = self.machines.trace.clone();
         let moving = async move {
-            let begun = shard.change_topology(Change::Move { tablet, from, to }).await;
+            let begun = shard.control().change_topology(Change::Move { tablet, from, to }).await;
             let outcome = begun.map_or_else(|error| error.message().to_string(), |_| "begun".into());
             trace.note(format!("move {tablet} from {from:?} to {to:?}: {outcome}"));
         };

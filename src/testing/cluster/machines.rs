@@ -12,6 +12,7 @@ use crate::{
     base::ids::NodeId,
     cluster::Settings,
     config::{ClusterNode, NodeConfig},
+    control::topology_file,
     coordinator::Coordinator,
     env::{
         Env, TaskClass,
@@ -20,7 +21,7 @@ use crate::{
     },
     error::{Error, Result},
     node::{call::Command, cluster::entry},
-    shard::{self, nodes::kept},
+    shard,
     testing::random::Random,
 };
 use std::{
@@ -152,10 +153,12 @@ impl Machines {
             State::Off(disk) if machine.takes_part() => disk.clone(),
             _ => return Ok(()),
         };
-        let kept = disk.read(&Path::new("/data").join(kept::FILE));
+        let kept = disk.read(&Path::new("/data").join(topology_file::FILE));
         let (config, folder) = (self.config(machine), u64::from(machine.id.0));
         let topology = match kept {
-            Some(bytes) => Some(kept::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged"))?),
+            Some(bytes) => {
+                Some(topology_file::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged"))?)
+            }
             None if config.join.is_empty() => Some(entry::listed(&config, folder, self.settings)?),
             None => None,
         };

@@ -89,12 +89,12 @@ impl Operator {
     async fn change(&mut self, change: Change) -> Option<Result<Arc<Topology>>> {
         let door = self.door()?;
         let shard = door.coordinator.shard().clone();
-        self.ask(&door, async move { shard.change_topology(change).await }).await
+        self.ask(&door, async move { shard.control().change_topology(change).await }).await
     }
 
     /// Nodes and replicas as they are now, and not as some node remembers them; `None` if nobody says.
     async fn topology(&mut self) -> Option<Arc<Topology>> {
-        let id = self.door()?.coordinator.shard().nodes()?.topology().id;
+        let id = self.door()?.coordinator.shard().control().topology().id;
         // That is its name already, so nothing changes, and who would change it says how things are.
         self.change(Change::Name(id)).await?.ok()
     }
@@ -224,7 +224,7 @@ pub fn unfinished(topology: &Topology, machines: &Machines) -> Vec<String> {
 
 /// Replicas of a core that should be elsewhere, and groups led there that have members they should not have.
 fn strays(topology: &Topology, door: &Door) -> Vec<String> {
-    let replicas = door.coordinator.shard().replicas().map(|replicas| replicas.all()).unwrap_or_default();
+    let replicas = door.coordinator.shard().tablets().raft().map(|replicas| replicas.all()).unwrap_or_default();
     let strays = replicas.iter().filter_map(|replica| {
         let (tablet, own) = (replica.tablet, replica.id);
         let is_wanted = |(node, incarnation)| topology.places(tablet).any(|place| place.id() == (node, incarnation));

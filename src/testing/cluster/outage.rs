@@ -8,10 +8,8 @@ use crate::{
     env::Env,
     error::Result,
     replication::raft::ReplicaId,
-    shard::{
-        nodes::Nodes,
-        replicas::{Kind, Link},
-    },
+    rpc::Network,
+    tablet::raft::{Kind, Link},
 };
 use bytes::Bytes;
 use std::{pin::Pin, rc::Rc, time::Duration};
@@ -20,7 +18,7 @@ use std::{pin::Pin, rc::Rc, time::Duration};
 const AGAIN: Duration = Duration::from_millis(50);
 
 /// Does not know where the replicas of the system tablet are, so that they hear nothing of each other.
-struct Silencer(Nodes);
+struct Silencer(Network);
 
 impl Link for Silencer {
     fn name_of(&self, node: NodeId) -> String {
@@ -53,7 +51,7 @@ pub fn set(machines: &Machines, is_out: bool) {
     let doors = machines.all.iter().flat_map(|machine| (0..machines.cores).filter_map(|core| machine.door(core)));
     for door in doors {
         let shard = door.coordinator.shard();
-        if let Some((replicas, nodes)) = shard.replicas().zip(shard.nodes()) {
+        if let Some((replicas, nodes)) = shard.tablets().raft().zip(shard.router().network().cloned()) {
             replicas.connect(if is_out { Rc::new(Silencer(nodes)) } else { Rc::new(nodes) });
         }
     }

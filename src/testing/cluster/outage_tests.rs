@@ -10,7 +10,8 @@ use crate::{
     catalog::CLUSTER_SYSTEM_TABLET,
     coordinator::Session,
     replication::raft::ReplicaId,
-    shard::{ReadView, Request, Response},
+    rpc::calls,
+    txn::ReadView,
 };
 use futures_lite::future::zip;
 
@@ -43,7 +44,7 @@ fn tablet_led_by(machine: &Machine) -> TabletId {
 }
 
 fn hand_over(tablet: TabletId, from: &Machine, to: &Machine) {
-    shard(from).replicas().expect("it has some").hand_over(tablet, ReplicaId::first(to.id.0)).unwrap();
+    shard(from).tablets().raft().expect("it has some").hand_over(tablet, ReplicaId::first(to.id.0)).unwrap();
 }
 
 fn leads(machine: &Machine, tablet: TabletId) -> bool {
@@ -76,7 +77,7 @@ fn all_but_changes_of_tables_goes_on_also_when_a_node_dies() {
 fn partitions_that_have_a_majority_get_new_leaders() {
     with_accounts(Plan { nodes: 5, ..plan(1) }, |Scenario { env, machines, .. }| async move {
         let (left, lost) = machines.all.split_at(2);
-        let topology = shard(&left[0]).nodes().expect("it is of a cluster").topology();
+        let topology = shard(&left[0]).control().topology();
         let is_kept = |tablet: &TabletId| topology.places(*tablet).filter(|place| place.seat.node.0 <= 2).count() == 2;
         let orphans = lost.iter().flat_map(led).map(|(tablet, _)| tablet);
         let orphans: Vec<TabletId> =
@@ -119,11 +120,11 @@ fn a_new_leader_begins_after_the_last_snapshot_that_was_served() {
         let (tablet, there) = (tablet_led_by(old), shard(old));
         let snapshot = Timestamp::from_millis(there.sequencer().now().millis() + 10);
         there.sequencer().shared().observe(snapshot);
-        there.call(tablet, Request::Get { view: ReadView::at(snapshot), key: vec![0] }).await.unwrap();
+        there.router().call(tablet, calls::Get { view: ReadView::at(snapshot), key: vec![0] }).await.unwrap();
         machines.stop(old, false);
         env.sleep(ELECTED).await;
-        let time = heir.call(tablet, Request::TimeOf { key: None }).await;
-        assert!(matches!(time, Ok(Response::Drawn(at)) if at >= snapshot), "{time:?}");
+        let time = heir.router().call(tablet, calls::LatestTimestamp { key: None }).await;
+        assert!(matches!(time, Ok(at) if at >= snapshot), "{time:?}");
     });
 }
 
@@ -158,9 +159,9 @@ fn who_has_led_before_and_after_another_does_not_say_that_its_fence_stands() {
     with_accounts(plan(1), |Scenario { env, machines, .. }| async move {
         let (there, other) = (&machines.all[0], &machines.all[1]);
         let (tablet, shard) = (tablet_led_by(there), shard(there));
-        let (begun, catalog) = (shard.begin_transaction(), shard.catalog());
+        let (begun, catalog) = (shard.kv().begin_transaction(), shard.catalog());
         let (transaction, table) = (begun.id(), catalog.tables().find(|table| table.name == "late").expect("made").id);
-        shard.call(tablet, Request::Fence { table, transaction }).await.unwrap();
+        shard.router().call(tablet, calls::LockTable { table, transaction }).await.unwrap();
         outage::set(&machines, true);
         let there_and_back = async {
             env.sleep(Duration::from_secs(1)).await;
@@ -173,7 +174,8 @@ fn who_has_led_before_and_after_another_does_not_say_that_its_fence_stands() {
             }
             outage::set(&machines, false);
         };
-        let (drained, ()) = zip(shard.call(tablet, Request::Drain { table, transaction }), there_and_back).await;
+        let (drained, ()) =
+            zip(shard.router().call(tablet, calls::DrainWriters { table, transaction }), there_and_back).await;
         assert!(drained.is_err(), "{drained:?}");
     });
 }

@@ -5,12 +5,13 @@ use super::{
     *,
 };
 use crate::{
-    base::{time::Timestamp, value::Value},
+    base::{join::join_all, time::Timestamp, value::Value},
     cluster::Change,
     coordinator::{Session, Startup},
     error::Result,
     node::client::run_script,
-    shard::{Response, Shard, fragment::join_all, wire},
+    rpc::{Response, codec},
+    shard::Shard,
 };
 use futures_lite::future::zip;
 
@@ -231,12 +232,12 @@ fn who_does_not_lead_tells_another_node_who_does() {
     with_table(|Scenario { env, machines, .. }| async move {
         env.sleep(BALANCED).await;
         let [leader, other] = [0, 1].map(|at| shard(&machines.all[at]));
-        let refusal = other.replicas().expect("it has some").led_elsewhere(leader.led()[0]);
+        let refusal = other.tablets().raft().expect("it has some").led_elsewhere(leader.tablets().led()[0].id);
         let mut bytes = Vec::new();
-        wire::encode(&Err::<Response, _>(refusal), None, &mut bytes).unwrap();
-        let refusal = wire::decode::<Result<Response>>(&bytes, None).unwrap().unwrap_err();
+        codec::encode(&Err::<Response, _>(refusal), None, &mut bytes).unwrap();
+        let refusal = codec::decode::<Result<Response>>(&bytes, None).unwrap().unwrap_err();
         let entry = refusal.not_owner().expect("it names them");
-        assert_eq!((entry.leader.map(|seat| seat.node), entry.replicas.len()), (Some(leader.node()), 3));
+        assert_eq!((entry.leader.map(|seat| seat.node), entry.replicas.len()), (Some(leader.router().node()), 3));
     });
 }
 
@@ -244,8 +245,7 @@ fn who_does_not_lead_tells_another_node_who_does() {
 fn who_answers_no_pings_is_suspected_until_it_does() {
     with_table(|Scenario { env, machines, .. }| async move {
         let (watcher, other) = (shard(&machines.all[0]), &machines.all[1]);
-        let pulse =
-            || watcher.nodes().and_then(|nodes| nodes.pulse(other.id, watcher.env().now())).expect("it has one");
+        let pulse = || watcher.control().pulse(other.id).expect("it has one");
         for _ in 0..2 {
             env.sleep(BALANCED).await;
             assert!(!pulse().is_suspected && pulse().phi < 1.0 && !pulse().round_trip.is_zero(), "{:?}", pulse());
@@ -344,9 +344,9 @@ fn a_node_is_not_removed_while_another_that_is_needed_is_dead() {
         machines.stop(&machines.all[0], false);
         env.sleep(Duration::from_secs(2)).await;
         let (shard, leave) = (shard(&machines.all[3]), |name: &str| Change::Leave { name: name.into() });
-        let refused = shard.change_topology(leave("n2")).await.unwrap_err();
+        let refused = shard.control().change_topology(leave("n2")).await.unwrap_err();
         assert_eq!(refused.detail(), Some("Not counted, as they do not answer: n1."), "{refused:?}");
-        shard.change_topology(leave("n1")).await.unwrap();
+        shard.control().change_topology(leave("n1")).await.unwrap();
     });
 }
 

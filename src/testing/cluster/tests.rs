@@ -11,7 +11,8 @@ use crate::{
     cluster::{Change, Topology},
     node,
     replication::raft::{self, Broken},
-    shard::{self, Request, Shard},
+    rpc::calls,
+    shard::{self, Shard},
     txn::Transactions,
 };
 use std::sync::Arc;
@@ -68,7 +69,7 @@ fn nodes_that_know_only_addresses_begin_one_cluster() {
             scenario.begin_with_table().await;
             let count = ["SELECT count(*) FROM late".to_string()];
             assert!(scenario.within(START_MAX, &count, "every partition").await, "seed {seed}");
-            let cluster = |machine: &Machine| Some(machine.door(0)?.coordinator.shard().nodes()?.topology().id);
+            let cluster = |machine: &Machine| Some(machine.door(0)?.coordinator.shard().control().topology().id);
             assert!(machines.all.iter().all(|machine| cluster(machine) == cluster(&machines.all[0])), "seed {seed}");
         });
     }
@@ -169,7 +170,7 @@ fn who_never_comes_to_rest_is_caught() {
 fn left_by_transactions(machines: &Machines) -> Vec<TransactionId> {
     let shards = machines.all.iter().filter_map(|machine| Some(machine.door(0)?.coordinator.shard().clone()));
     let left = shards.flat_map(|shard| {
-        let replicas = shard.replicas().map(|replicas| replicas.all()).unwrap_or_default();
+        let replicas = shard.tablets().raft().map(|replicas| replicas.all()).unwrap_or_default();
         let led = replicas.into_iter().filter_map(|replica| replica.transactions());
         led.flat_map(|transactions| transactions.still_since(shard.env().now())).collect::<Vec<_>>()
     });
@@ -197,7 +198,13 @@ async fn write_late(shard: &Shard, transaction: TransactionId) -> crate::Result<
             Write { key: key_in(&catalog, table, tablet, &transaction.0.to_be_bytes()), kind: WriteKind::Delete };
         let snapshot = shard.begin_snapshot().timestamp();
         let (statement, writes, tables, patience) = (1, vec![write], Vec::new(), None);
-        shard.call(tablet, Request::Write { transaction, snapshot, statement, writes, tables, patience }).await?;
+        shard
+            .router()
+            .call(
+                tablet,
+                calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout: patience },
+            )
+            .await?;
     }
     Ok(())
 }
@@ -239,7 +246,7 @@ fn what_comes_too_late_from_a_transaction_is_ended() {
         let machines = scenario.machines.clone();
         let shard = machines.all[0].door(0).expect("it serves").coordinator.shard().clone();
         let (open, over) = loop {
-            let (open, over) = (shard.begin_transaction(), shard.begin_transaction().id());
+            let (open, over) = (shard.kv().begin_transaction(), shard.kv().begin_transaction().id());
             // Partitions of a new cluster may still change their leaders, and what was locked there is lost.
             if write_late(&shard, open.id()).await.is_ok() && write_late(&shard, over).await.is_ok() {
                 break (open, over);
@@ -262,7 +269,7 @@ fn what_comes_too_late_from_a_transaction_is_ended() {
 fn a_node_that_has_restarted_gives_no_transaction_an_old_name() {
     with_table(|Scenario { env, machines, .. }| async move {
         for machine in &machines.all {
-            let name = || Some(machine.door(0)?.coordinator.shard().begin_transaction().id());
+            let name = || Some(machine.door(0)?.coordinator.shard().kv().begin_transaction().id());
             env.sleep(Duration::from_secs(10)).await;
             let last = (0..100).map(|_| name()).max().flatten();
             machines.stop(machine, false);
@@ -297,7 +304,7 @@ fn who_is_not_served_for_now_is_to_try_again() {
 /// The transactions of the tablets that a machine leads, each with its tablet.
 pub(super) fn led(machine: &Machine) -> Vec<(TabletId, Transactions)> {
     let shard = machine.door(0).map(|door| door.coordinator.shard().clone());
-    let replicas = shard.iter().filter_map(|shard| shard.replicas()).flat_map(|replicas| replicas.all());
+    let replicas = shard.iter().filter_map(|shard| shard.tablets().raft()).flat_map(|replicas| replicas.all());
     replicas.filter_map(|replica| Some((replica.tablet, replica.transactions()?))).collect()
 }
 
@@ -376,7 +383,7 @@ async fn keep_handing_over(env: Env, machines: Rc<Machines>) {
     loop {
         for machine in &machines.all {
             let Some(door) = machine.door(0) else { continue };
-            let Some(replicas) = door.coordinator.shard().replicas() else { continue };
+            let Some(replicas) = door.coordinator.shard().tablets().raft() else { continue };
             for replica in replicas.all() {
                 let next = replica.group.borrow().complete_replicas().next();
                 if next.is_some_and(|next| replicas.hand_over(replica.tablet, next).is_ok()) {

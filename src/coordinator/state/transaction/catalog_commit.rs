@@ -18,8 +18,9 @@ use crate::{
     catalog::{self, Catalog, system_tablet},
     coordinator::state::shared::Core,
     env::TaskClass,
-    error::{Effect, Error, Result},
-    shard::{Decision, ReadView, Request, Response},
+    error::{Effect, Result},
+    rpc::calls,
+    txn::{Decision, ReadView},
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
 
@@ -69,8 +70,8 @@ async fn prepare_catalog(
     let writes: Vec<Write> = rows.into_iter().map(|(key, value)| Write { key, kind: kind(value) }).collect();
     let system = system_tablet(catalog);
     transaction.writers.insert(system);
-    core.shard.call(system, write(transaction, definition.read_at, writes)).await?;
-    if core.shard.nodes().is_some() {
+    core.shard.router().call(system, write(transaction, definition.read_at, writes)).await?;
+    if core.shard.router().leaders_can_change() {
         return prepare_guarded(core, transaction, definition, system).await;
     }
     let participants: Vec<TabletId> = transaction.writers.iter().copied().collect();
@@ -78,9 +79,16 @@ async fn prepare_catalog(
 }
 
 /// Of the catalog's rows; also tells a tablet of the transaction.
-fn write(transaction: &Transaction, snapshot: Timestamp, writes: Vec<Write>) -> Request {
+fn write(transaction: &Transaction, snapshot: Timestamp, writes: Vec<Write>) -> calls::BufferWrites {
     let statement = transaction.statement + 1;
-    Request::Write { transaction: transaction.id, snapshot, statement, writes, tables: Vec::new(), patience: None }
+    calls::BufferWrites {
+        transaction: transaction.id,
+        snapshot,
+        statement,
+        writes,
+        tables: Vec::new(),
+        lock_timeout: None,
+    }
 }
 
 /// Prepares such that nobody has written to a table by the old catalog, though leaders lose their fences when others take over.
@@ -97,7 +105,7 @@ async fn prepare_guarded(
     let has_rows = transaction.writers.len() > 1;
     if !has_rows && let Some(witness) = every_tablet(core).into_iter().find(|tablet| *tablet != system) {
         transaction.writers.insert(witness);
-        core.shard.call(witness, write(transaction, definition.read_at, Vec::new())).await?;
+        core.shard.router().call(witness, write(transaction, definition.read_at, Vec::new())).await?;
     }
     let participants: Vec<TabletId> = transaction.writers.iter().copied().collect();
     let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
@@ -106,15 +114,15 @@ async fn prepare_guarded(
     if let Some(&other) = others.first().filter(|_| has_rows) {
         // It proposes a later time than it was read at: who cannot ask the system tablet must find the commit's time elsewhere.
         core.shard.sequencer().shared().observe(first);
-        let read = Request::GetMany { view: ReadView::at(first), keys: Vec::new() };
-        core.shard.call(other, read).await.map_err(|error| error.with_effect(Effect::NotDone))?;
+        let read = calls::GetMany { view: ReadView::at(first), keys: Vec::new() };
+        core.shard.router().call(other, read).await.map_err(|error| error.with_effect(Effect::NotDone))?;
     }
     Ok(first.max(prepare_some(core, transaction.id, &others, &participants).await?))
 }
 
 /// Every core goes on with this catalog.
 async fn install(core: &Core, catalog: &Arc<Catalog>) -> Result<()> {
-    core.shard.install_catalog(catalog).await
+    core.shard.control().install_catalog(catalog).await
 }
 
 /// Finds out whether a change that leads to this version of the catalog was committed, and goes on from there.
@@ -139,11 +147,8 @@ async fn settle(core: &Rc<Core>, id: TransactionId, version: u64) {
 async fn decided_catalog(core: &Core, id: TransactionId) -> Result<Arc<Catalog>> {
     let system = system_tablet(&core.shard.catalog());
     // If it has not prepared there, it never will.
-    core.shard.call(system, Request::Outcome { transaction: id }).await?;
-    match core.shard.call(system, Request::LoadCatalog).await? {
-        Response::Catalog(catalog) => Ok(catalog),
-        _ => Err(Error::internal("the question for the catalog was answered with something else")),
-    }
+    core.shard.router().call(system, calls::GetOutcome { transaction: id }).await?;
+    core.shard.router().call(system, calls::LoadCatalog).await
 }
 
 #[cfg(test)]
@@ -153,27 +158,25 @@ mod tests {
         base::ids::{DatabaseId, TableId},
         catalog::Database,
         coordinator::{Coordinator, Metrics},
+        kv::Registration,
         observe::metrics::Registry,
-        shard::{Begun, Shard, tests::together},
+        shard::{Shard, tests::together},
     };
 
     /// The version of the catalog on each of two cores.
     async fn versions(shard: &Shard) -> [u64; 2] {
         let mut versions = [0; 2];
-        for (tablet, version) in shard.homes().zip(&mut versions) {
-            match shard.call(tablet, Request::Status).await.unwrap() {
-                Response::Status(status) => *version = status.catalog_version,
-                other => panic!("{other:?}"),
-            }
+        for (core, version) in shard.router().cores().zip(&mut versions) {
+            *version = shard.router().call_core(core, calls::GetStatus).await.unwrap().catalog_version;
         }
         versions
     }
 
     /// A change of the catalog that has begun, with the fence that keeps others out.
-    async fn begin(shard: &Shard, name: &str) -> (Begun, Definition, Catalog) {
-        let begun = shard.begin_transaction();
-        let fence = Request::Fence { table: TableId(0), transaction: begun.id() };
-        shard.call(system_tablet(&shard.catalog()), fence).await.unwrap();
+    async fn begin(shard: &Shard, name: &str) -> (Registration, Definition, Catalog) {
+        let begun = shard.kv().begin_transaction();
+        let fence = calls::LockTable { table: TableId(0), transaction: begun.id() };
+        shard.router().call(system_tablet(&shard.catalog()), fence).await.unwrap();
         let base = shard.catalog();
         let mut catalog = Catalog::clone(&base);
         catalog.put_database(Database { id: DatabaseId(77), name: name.into() });
@@ -187,7 +190,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         together(dir.path().into(), 2, |shard| async move {
             let Coordinator(core) = Coordinator::new(shard.clone(), Metrics::new(&Registry::new().shard(0)));
-            shard.store_catalog(&shard.catalog()).await.unwrap();
+            shard.control().start_node().await.unwrap();
             for (prepares, name) in [(true, "new"), (false, "never")] {
                 let (begun, definition, catalog) = begin(&shard, name).await;
                 let (id, base) = (begun.id(), definition.base.clone());
@@ -213,7 +216,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         together(dir.path().into(), 2, |shard| async move {
             let Coordinator(core) = Coordinator::new(shard.clone(), Metrics::new(&Registry::new().shard(0)));
-            shard.store_catalog(&shard.catalog()).await.unwrap();
+            shard.control().start_node().await.unwrap();
             let (begun, definition, catalog) = begin(&shard, "new").await;
             let (id, participants) = (begun.id(), [system_tablet(&catalog)]);
             let mut transaction = Transaction::new(begun, false, 0);

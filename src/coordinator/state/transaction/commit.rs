@@ -23,9 +23,10 @@ use crate::{
     coordinator::state::shared::{Core, all, all_answers},
     env::TaskClass,
     error::{Effect, Error, Result},
-    shard::{Decision, Request, Response},
+    rpc::calls,
+    txn::Decision,
 };
-use std::{fmt, rc::Rc, time::Duration};
+use std::{collections::BTreeSet, fmt, rc::Rc, time::Duration};
 
 /// How long ended transactions are collected before the shards are told to forget them.
 const FORGET_DELAY: Duration = Duration::from_millis(100);
@@ -59,7 +60,7 @@ pub async fn commit_writes(core: &Rc<Core>, transaction: Transaction) -> Result<
         0 => Ok(()),
         1 => {
             let shard = transaction.writers.first().copied().unwrap_or_default();
-            let committed = core.shard.call(shard, Request::CommitTransaction { transaction: id }).await;
+            let committed = core.shard.router().call(shard, calls::CommitTransaction { transaction: id }).await;
             if committed.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
                 find_out(core, id, vec![shard]);
             }
@@ -108,7 +109,7 @@ pub fn find_out(core: &Rc<Core>, id: TransactionId, participants: Vec<TabletId>)
         async move {
             // One that cannot be reached for longer than this takes the session for dead, and sees to it by itself.
             for _ in 0..SETTLE_TRIES {
-                match core.shard.settle(id, &participants).await {
+                match core.shard.kv().resolve(id, &participants).await {
                     Ok(()) => return,
                     Err(error) => tracing::debug!(%error, transaction = %id, "a transaction is not settled yet"),
                 }
@@ -140,18 +141,14 @@ pub async fn prepare_some(
     some: &[TabletId],
     participants: &[TabletId],
 ) -> Result<Timestamp> {
-    let request = || Request::Prepare { transaction: id, participants: participants.to_vec() };
-    let calls = some.iter().map(|&shard| core.shard.call(shard, request())).collect();
+    let request = || calls::Prepare { transaction: id, participants: participants.to_vec() };
+    let calls = some.iter().map(|&shard| core.shard.router().call(shard, request())).collect();
     let (mut latest, mut unknown) = (Timestamp::default(), None);
     for answer in all_answers(calls).await {
         match answer {
-            Ok(Response::Prepared(at)) => latest = latest.max(at),
+            Ok(at) => latest = latest.max(at),
             Err(refused) if refused.effect() == Effect::NotDone => return Err(refused),
             Err(error) => unknown = Some(error),
-            Ok(_) => {
-                let error = Error::internal("a prepare was answered with something else");
-                unknown = Some(error.with_effect(Effect::Unknown));
-            }
         }
     }
     unknown.map_or(Ok(latest), Err)
@@ -168,8 +165,8 @@ fn pass_on(core: &Rc<Core>, id: TransactionId, participants: Vec<TabletId>, deci
 
 /// Tells participants the outcome. A commit is forgotten once every one of them has it on disk.
 pub async fn decide(core: &Rc<Core>, id: TransactionId, participants: &[TabletId], decision: Decision, hurry: bool) {
-    let request = || Request::Decide { transaction: id, decision, hurry };
-    let told = all(participants.iter().map(|&target| core.shard.call(target, request())).collect()).await;
+    let request = || calls::Decide { transaction: id, decision, flush: hurry };
+    let told = all(participants.iter().map(|&target| core.shard.router().call(target, request())).collect()).await;
     match (told, decision) {
         (Ok(_), Decision::Commit(_)) => forget(core, id, participants),
         (Ok(_), Decision::Abort) => {}
@@ -202,8 +199,9 @@ fn forget(core: &Rc<Core>, id: TransactionId, participants: &[TabletId]) {
         collector.shard.env().sleep(FORGET_DELAY).await;
         let over = std::mem::take(&mut *collector.over.borrow_mut());
         let calls = over.into_iter();
-        let calls =
-            calls.map(|(shard, transactions)| collector.shard.call(shard, Request::Forget { transactions })).collect();
+        let calls = calls
+            .map(|(shard, transactions)| collector.shard.router().call(shard, calls::Forget { transactions }))
+            .collect();
         if let Err(error) = all(calls).await {
             untold(&error, format_args!("ended transactions are remembered until the next start"));
         }
@@ -213,10 +211,8 @@ fn forget(core: &Rc<Core>, id: TransactionId, participants: &[TabletId]) {
 
 /// Every tablet there is.
 pub fn every_tablet(core: &Core) -> Vec<TabletId> {
-    match core.shard.nodes() {
-        None => core.shard.homes().collect(),
-        Some(_) => core.shard.catalog().tablets().into_iter().collect(),
-    }
+    let local = core.shard.router().topology().local_tablets();
+    local.into_iter().chain(core.shard.catalog().tablets()).collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Takes a transaction's writes and fences back.

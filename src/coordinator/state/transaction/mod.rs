@@ -21,7 +21,9 @@ use crate::{
     },
     catalog::Catalog,
     error::Result,
-    shard::{Begun, Request, Snapshot},
+    kv::Registration,
+    rpc::calls,
+    txn::Snapshot,
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,7 +36,7 @@ use std::{
 pub struct Transaction {
     pub id: TransactionId,
     /// As long as it is there, nobody takes the transaction for one that is over.
-    _begun: Begun,
+    _begun: Registration,
     /// What it reads; drawn by the first statement that needs one.
     pub snapshot: Option<Rc<Snapshot>>,
     /// What the snapshot shows; see [`Made`].
@@ -86,7 +88,7 @@ pub struct Definition {
 
 impl Transaction {
     /// A transaction that has done nothing yet.
-    pub fn new(begun: Begun, explicit: bool, started_micros: i64) -> Transaction {
+    pub fn new(begun: Registration, explicit: bool, started_micros: i64) -> Transaction {
         Transaction {
             id: begun.id(),
             _begun: begun,
@@ -130,7 +132,7 @@ impl Transaction {
     pub async fn take_back(&self, core: &Core, statements: RangeInclusive<u32>, keep_locks: bool) -> Result<()> {
         let take_back = |shard| {
             let statements = statements.clone();
-            core.shard.call(shard, Request::Rollback { transaction: self.id, statements, keep_locks })
+            core.shard.router().call(shard, calls::Rollback { transaction: self.id, statements, keep_locks })
         };
         all(self.known_at().into_iter().map(take_back).collect()).await.map(drop)
     }

@@ -19,7 +19,7 @@ use crate::{
         shared::{Core, all},
     },
     error::{Effect, Error, Result},
-    shard::{Request, Response},
+    rpc::calls,
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -45,12 +45,12 @@ impl Transaction {
         self.statement += 1;
         self.lock_on(core, wait, CATALOG_FENCE, &[system_tablet(&core.shard.catalog())]).await?;
         // Each time: what is read of a table must have all that was written before it was locked.
-        wait.cancel.race(core.shard.catch_up()).await?;
+        wait.cancel.race(core.shard.control().catch_up()).await?;
         if self.definition.is_none() {
             let read_at = core.shard.sequencer().now();
             // A new leader may have lost the lock of a change that is not decided yet, so this core's catalog may be old.
             // This waits for the decision.
-            wait.cancel.race(crate::shard::refresh_catalog(&core.shard)).await?;
+            wait.cancel.race(core.shard.control().refresh_catalog()).await?;
             let base = core.shard.catalog();
             self.definition = Some(Definition { current: base.clone(), base, read_at });
         }
@@ -87,18 +87,14 @@ impl Transaction {
 async fn take(core: &Core, table: TableId, transaction: TransactionId, tablets: &[TabletId]) -> Result<()> {
     let mut holders = BTreeSet::new();
     let ask = |tablets: &[TabletId]| {
-        let calls = tablets.iter().map(|&shard| core.shard.call(shard, Request::Fence { table, transaction }));
+        let calls =
+            tablets.iter().map(|&shard| core.shard.router().call(shard, calls::LockTable { table, transaction }));
         all(calls.collect())
     };
     // The first tablet decides who comes first, so that no two have half of them each.
     let (first, others) = tablets.split_at(1);
     for some in [first, others] {
-        for answer in ask(some).await? {
-            let Response::Holders(found) = answer else {
-                return Err(Error::internal("a fence was answered with something else"));
-            };
-            holders.extend(found);
-        }
+        holders.extend(ask(some).await?.into_iter().flatten());
     }
     if !holders.is_empty() {
         let_finish(core, table, transaction, tablets, &holders).await?;
@@ -119,14 +115,14 @@ async fn let_finish(
     tablets: &[TabletId],
     holders: &BTreeSet<TransactionId>,
 ) -> Result<()> {
-    let request = || Request::LetFinish { table, transaction, holders: holders.iter().copied().collect() };
-    all(tablets.iter().map(|&tablet| core.shard.call(tablet, request())).collect()).await.map(drop)
+    let request = || calls::AdmitWriters { table, transaction, holders: holders.iter().copied().collect() };
+    all(tablets.iter().map(|&tablet| core.shard.router().call(tablet, request())).collect()).await.map(drop)
 }
 
 /// Waits until nobody else writes to the table on these tablets. Fails if the fence does not stand on one.
 async fn drain(core: &Core, table: TableId, transaction: TransactionId, tablets: &[TabletId]) -> Result<()> {
-    let request = || Request::Drain { table, transaction };
-    all(tablets.iter().map(|&tablet| core.shard.call(tablet, request())).collect()).await.map(drop)
+    let request = || calls::DrainWriters { table, transaction };
+    all(tablets.iter().map(|&tablet| core.shard.router().call(tablet, request())).collect()).await.map(drop)
 }
 
 /// Makes sure that nobody has written to the tables that a transaction changes since it fenced them. A tablet that has
@@ -141,8 +137,8 @@ pub async fn check_fences(core: &Core, transaction: &Transaction, before: &Catal
 
 /// Gives fences of a transaction back, that of one table or all.
 pub async fn unfence(core: &Core, transaction: TransactionId, only: Option<TableId>) {
-    let request = || Request::Unfence { transaction, only };
-    let calls = every_tablet(core).into_iter().map(|tablet| core.shard.call(tablet, request())).collect();
+    let request = || calls::UnlockTable { transaction, only };
+    let calls = every_tablet(core).into_iter().map(|tablet| core.shard.router().call(tablet, request())).collect();
     if let Err(error) = all(calls).await {
         untold(&error, format_args!("a fence of transaction {transaction} could not be taken away"));
     }

@@ -49,7 +49,7 @@ async fn retire_ids(core: &Rc<Core>, definition: Definition) {
     if core.stopping.get() {
         return;
     }
-    let transaction = Transaction::new(core.shard.begin_transaction(), false, 0);
+    let transaction = Transaction::new(core.shard.kv().begin_transaction(), false, 0);
     let counters = Definition { current: Arc::new(current), ..definition };
     if let Err(error) = commit_definition(core, transaction, counters).await {
         // Nothing stored or cached refers to them: see `CatalogStamp`.

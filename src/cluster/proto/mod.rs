@@ -1,0 +1,32 @@
+//! The protobuf messages of `proto/cluster.proto`.
+//!
+//! To add one, describe it there, run this module's test with `DISTDB_REWRITE=1`, and export it below.
+//! A call carries it as [`Proto`].
+
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "generated")]
+mod generated;
+
+pub use generated::{RowCounts, StorageRowCounts};
+
+/// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Proto<T>(pub T);
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_generated_code_is_current() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let described = protox::compile([root.join("proto/cluster.proto")], [root.join("proto")]).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
+        let code = std::fs::read_to_string(out.path().join("distdb.cluster.rs")).unwrap();
+        let code = format!("//! Generated from `proto/cluster.proto`. Do not edit; see `mod.rs`.\n\n{code}");
+        let path = root.join("src/cluster/proto/generated.rs");
+        if std::env::var_os("DISTDB_REWRITE").is_some() {
+            std::fs::write(&path, &code).unwrap();
+        }
+        assert!(std::fs::read_to_string(&path).unwrap() == code, "run this test with DISTDB_REWRITE=1");
+    }
+}

@@ -1,0 +1,183 @@
+//! Stores the catalog in the system tablet and keeps every core's copy up to date.
+//!
+//! The node that commits a change pushes the new catalog to every node that answers. A node that was paused or cut off learns of it
+//! in one of three ways: with its next epoch, from a tablet that rejects its plan, or by asking when a name does not resolve.
+
+use crate::{
+    base::{
+        ids::{NodeId, Seat, ShardId, TabletId},
+        key,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    catalog::{self, Catalog},
+    env::TaskClass,
+    error::{Error, Result},
+    rpc::{Router, calls},
+    storage::lsm::Direction,
+    tablet::Tablet,
+    txn::{ReadView, Whole},
+};
+use std::{ops::Bound, sync::Arc, time::Duration};
+
+/// How long a statement waits for the current catalog before it goes on with the one it has. Rows are served without the system
+/// tablet, and tablets reject an outdated plan in any case.
+const REFRESH_WAIT_MAX: Duration = Duration::from_secs(2);
+/// The pause before a failed push is repeated.
+const PUSH_PAUSE: Duration = Duration::from_millis(200);
+
+/// Moves catalogs between the system tablet and the cores.
+#[derive(Clone)]
+pub(super) struct CatalogSync {
+    router: Router,
+}
+
+impl CatalogSync {
+    pub fn new(router: Router) -> CatalogSync {
+        CatalogSync { router }
+    }
+
+    fn system_tablet(&self) -> TabletId {
+        catalog::system_tablet(&self.router.catalog())
+    }
+
+    /// The catalog of a single node, which stores its first one here.
+    pub async fn load_or_create(&self) -> Result<Arc<Catalog>> {
+        let system = self.router.tablets().require(self.system_tablet())?;
+        if let Some(stored) = stored(&system).await? {
+            return Ok(Arc::new(stored));
+        }
+        let first = Catalog::bootstrap(self.router.cores().len() as u16);
+        store_first(&system, &first).await.map(|()| Arc::new(first))
+    }
+
+    pub async fn fetch(&self) -> Result<()> {
+        let catalog = self.router.call(self.system_tablet(), calls::LoadCatalog).await?;
+        self.router.tablets().own().install_catalog(catalog);
+        Ok(())
+    }
+
+    /// The catalog itself travels only if it has changed.
+    pub async fn refresh(&self) -> Result<()> {
+        // Within one node, no core can miss a push.
+        if self.router.network().is_none() {
+            return Ok(());
+        }
+        let was_first = self.router.catalog().is_first();
+        match self.router.call(self.system_tablet(), calls::GetCatalogVersion).await? {
+            stored if stored <= self.router.catalog().version() && !was_first => Ok(()),
+            _ => self.fetch().await,
+        }
+    }
+
+    pub async fn try_refresh(&self) {
+        if let Some(Err(error)) = self.router.env().timeout(REFRESH_WAIT_MAX, self.refresh()).await {
+            tracing::debug!(%error, "the catalog could not be refreshed");
+        }
+    }
+
+    pub async fn install_on_node(&self, catalog: &Arc<Catalog>) -> Result<()> {
+        for core in self.router.cores() {
+            self.router.call_core(core, calls::InstallCatalog { catalog: catalog.clone() }).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn install(&self, catalog: &Arc<Catalog>) -> Result<()> {
+        self.install_on_node(catalog).await?;
+        if !self.push_to_others(catalog).await {
+            // Leaders admit writers by the catalog that they have.
+            for tablet in catalog.tablets() {
+                self.router.call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// False if some nodes do not answer. A task repeats the push to each of those until a newer catalog exists.
+    async fn push_to_others(&self, catalog: &Arc<Catalog>) -> bool {
+        let Some(network) = self.router.network() else { return true };
+        let topology = network.topology();
+        let mut all_have_it = true;
+        for node in topology.members.keys().copied().filter(|node| *node != network.own()) {
+            if !network.has_lost(node) && self.push(node, catalog).await.is_ok() {
+                continue;
+            }
+            tracing::warn!(node = topology.name_of(node), "a node has not heard of a change of the catalog yet");
+            all_have_it = false;
+            let (sync, catalog) = (self.clone(), catalog.clone());
+            let retrying = async move {
+                while sync.router.catalog().version() <= catalog.version()
+                    && sync.router.topology().members.contains_key(&node)
+                    && sync.push(node, &catalog).await.is_err()
+                {
+                    sync.router.env().sleep(PUSH_PAUSE).await;
+                }
+            };
+            self.router.env().spawn(TaskClass::Background, retrying).detach();
+        }
+        all_have_it
+    }
+
+    /// Installs a catalog on all cores of a node.
+    pub async fn push(&self, node: NodeId, catalog: &Arc<Catalog>) -> Result<()> {
+        let cores = self.router.topology().members.get(&node).map_or(0, |member| member.cores);
+        for core in (0..cores).map(ShardId) {
+            self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The stored catalog. In a new cluster the first caller stores the one that all nodes have started with.
+pub(super) async fn load(system: &Tablet) -> Result<Arc<Catalog>> {
+    system.read_barrier().await?;
+    match stored(system).await? {
+        Some(stored) => Ok(Arc::new(stored)),
+        None if system.is_replicated() => {
+            let first = system.transactions.catalog();
+            store_first(system, &first).await.map(|()| first)
+        }
+        None => Err(Error::internal("the catalog has no rows here")),
+    }
+}
+
+/// The version of the stored catalog, once a change that is being committed is decided. 0 if none is stored.
+pub(super) async fn stored_version(system: &Tablet) -> Result<u64> {
+    system.read_barrier().await?;
+    let key = catalog::header_key();
+    let header = system.transactions.get(&ReadView::at(Timestamp::MAX), &key).await;
+    match header.map_err(|failure| system.error(failure))? {
+        Some(header) => catalog::from_rows([(key, header)]).map(|stored| stored.version()),
+        None => Ok(0),
+    }
+}
+
+/// The stored catalog, once a change that is being committed is decided. `None` if none is stored.
+async fn stored(system: &Tablet) -> Result<Option<Catalog>> {
+    // A commit may get a later timestamp than a snapshot taken while it was in flight, so wait for it first.
+    let (latest, header) = (ReadView::at(Timestamp::MAX), catalog::header_key());
+    system.transactions.get_with(&latest, &header, |_| ()).await.map_err(|failure| system.error(failure))?;
+    let snapshot = system.transactions.begin_snapshot();
+    let view = ReadView::at(snapshot.timestamp());
+    let prefix = catalog::SYSTEM_PREFIX.to_vec();
+    let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
+    let mut scan = system.transactions.scan(view, (Bound::Included(prefix), end), Direction::Forward).await;
+    let mut rows = Vec::new();
+    while scan.next().await.map_err(|failure| system.error(failure))? {
+        rows.push((scan.key().to_vec(), scan.value().to_vec()));
+    }
+    if rows.is_empty() { Ok(None) } else { catalog::from_rows(rows).map(Some) }
+}
+
+async fn store_first(system: &Tablet, first: &Catalog) -> Result<()> {
+    let rows = catalog::differences(None, first)?.into_iter().map(|(key, value)| {
+        // Inserts, so that only one of two concurrent callers succeeds.
+        Write { key, kind: value.map_or(WriteKind::Delete, WriteKind::Insert) }
+    });
+    match system.transactions.commit_one(Timestamp::MAX, rows.collect(), &[]).await {
+        Ok(Whole::Committed(_)) => Ok(()),
+        Ok(Whole::Locked(_)) => Err(Error::internal("the first catalog is being written already")),
+        Err(failure) => Err(system.error(failure)),
+    }
+}

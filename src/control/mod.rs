@@ -1,0 +1,247 @@
+//! Row 6: the control plane: membership, replica placement, the timestamp oracle and the distribution of the catalog.
+//!
+//! [`Control`] composes the parts below. Its methods work on a single node and in a cluster alike.
+//!
+//! | File | Mechanism |
+//! |---|---|
+//! | `bootstrap.rs`, [`join`] | how a new cluster's nodes meet, and how a node joins a running cluster |
+//! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
+//! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
+//! | `placement.rs` | moves replicas to where the topology wants them |
+//! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
+//! | `takeover.rs` | what an elected replica learns before it serves |
+//! | `catalog_sync.rs` | stores, distributes and refreshes the catalog |
+//!
+//! It does not know SQL, and does not touch user transactions.
+
+mod bootstrap;
+mod catalog_sync;
+mod epochs;
+mod heartbeat;
+pub mod join;
+mod oracle;
+mod ping;
+mod placement;
+mod takeover;
+mod topology;
+pub mod topology_file;
+
+pub use bootstrap::unless_shut_down;
+pub use epochs::OVERDUE;
+pub use ping::Pulse;
+
+use self::{
+    catalog_sync::CatalogSync, epochs::Epochs, oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
+};
+use crate::{
+    base::{
+        ids::{NodeId, ShardId},
+        time::Timestamp,
+    },
+    catalog::Catalog,
+    cluster::{Change, Reads, Topology},
+    env::{TaskClass, Tasks},
+    error::{Error, Result},
+    rpc::{
+        Handling, Network, Response, Router,
+        calls::{self, ControlReply, ControlRequest, Epoch},
+    },
+    tablet::Tablet,
+    txn::Waiting,
+};
+use std::{
+    rc::Rc,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+/// One core's part of the control plane. Cheap to clone.
+#[derive(Clone)]
+pub struct Control(Rc<Inner>);
+
+struct Inner {
+    router: Router,
+    catalogs: CatalogSync,
+    oracle: Oracle,
+    epochs: Rc<Epochs>,
+    takeover: Rc<Takeover>,
+    topology: Rc<TopologyStore>,
+    pings: Rc<Pings>,
+}
+
+impl Control {
+    /// Starts nothing yet: see [`Control::join`] and [`Control::start_node`].
+    pub fn new(router: Router) -> Control {
+        let (catalogs, epochs) = (CatalogSync::new(router.clone()), Rc::new(Epochs::new(router.clone())));
+        let takeover = Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone()));
+        let topology = Rc::new(TopologyStore::new(router.clone(), catalogs.clone()));
+        let (oracle, pings) = Default::default();
+        Control(Rc::new(Inner { router, catalogs, oracle, epochs, takeover, topology, pings }))
+    }
+
+    /// Makes this core part of a cluster: waits for its bootstrap, hosts the core's replicas and starts the background tasks. The
+    /// first core publishes a new cluster's topology to the others through `first`.
+    pub async fn join(&self, network: Network, first: &OnceLock<Arc<Topology>>, tasks: &Tasks) -> Result<()> {
+        let Inner { router, takeover, topology, pings, .. } = &*self.0;
+        bootstrap::wait(router, &network, first).await?;
+        // Before a newer topology can arrive: only the first one tells which replicas a cluster starts with.
+        placement::host_initial(router, &network).await?;
+        router.attach(network.clone());
+        takeover.register();
+        tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone()));
+        if router.topology().settings.reads != Reads::Lease {
+            tasks.spawn(TaskClass::Background, takeover.clone().stay_informed());
+        }
+        if router.core() == ShardId(0) {
+            tasks.spawn(TaskClass::Background, heartbeat::run(topology.clone(), network.clone()));
+            tasks.spawn(TaskClass::Replication, pings.clone().run(topology.clone(), network));
+        }
+        Ok(())
+    }
+
+    /// The first core's part of a node's start: once all cores have recovered, it gives them the stored catalog and topology.
+    pub async fn start_node(&self) -> Result<()> {
+        let Inner { router, catalogs, epochs, topology, .. } = &*self.0;
+        for core in router.cores() {
+            router.call_core(core, calls::AwaitRecovery).await?;
+        }
+        let catalog = match router.network() {
+            Some(network) => {
+                unless_shut_down(router.env(), bootstrap::wait_for_catalog(router, network, epochs)).await?
+            }
+            None => {
+                topology.restore().await?;
+                catalogs.load_or_create().await?
+            }
+        };
+        catalogs.install_on_node(&catalog).await
+    }
+
+    /// Starts a control call at a tablet that is led here.
+    pub fn handle(&self, tablet: Tablet, request: ControlRequest) -> Handling<Response> {
+        let control = self.clone();
+        match request {
+            ControlRequest::DrainWriters(call) => match tablet.transactions.ask(call.table, call.transaction) {
+                Err(failure) => Handling::Done(Err(tablet.error(failure))),
+                Ok(waiting) => {
+                    let draining = async move { control.drain_writers(&tablet, waiting).await };
+                    Handling::pending(draining, |()| Response::Control(ControlReply::DrainWriters(())))
+                }
+            },
+            request => Handling::pending(async move { control.execute(&tablet, request).await }, Response::Control),
+        }
+    }
+
+    /// Placement and heartbeats are rare and their futures large, so they are boxed: epochs are frequent.
+    async fn execute(&self, system: &Tablet, request: ControlRequest) -> Result<ControlReply> {
+        let Inner { router, oracle, topology, .. } = &*self.0;
+        match request {
+            ControlRequest::AllocateEpoch(_) => {
+                let at = oracle.allocate(system).await?;
+                Ok(ControlReply::AllocateEpoch(Epoch { at, catalog: router.catalog().version() }))
+            }
+            ControlRequest::GetCatalogVersion(_) => {
+                catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)
+            }
+            ControlRequest::LoadCatalog(_) => Box::pin(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
+            ControlRequest::Announce(call) => {
+                Box::pin(topology.take_heartbeat(system, call.heartbeat)).await.map(ControlReply::Announce)
+            }
+            ControlRequest::ChangeTopology(call) => {
+                Box::pin(topology.apply(system, &call.change)).await.map(ControlReply::ChangeTopology)
+            }
+            ControlRequest::DrainWriters(_) => Err(Error::internal("a control call has no handler")),
+        }
+    }
+
+    async fn drain_writers(&self, tablet: &Tablet, waiting: Waiting) -> Result<()> {
+        // This comes first: it may take so long that the leadership moves away and back, and the lock is lost.
+        self.0.takeover.record_table_lock(tablet.id).await?;
+        let drained = tablet.transactions.drain(waiting).await;
+        tablet.read_barrier().await?;
+        drained.map_err(|failure| tablet.error(failure))
+    }
+
+    /// The newest topology that this core has seen.
+    pub fn topology(&self) -> Arc<Topology> {
+        self.0.router.topology()
+    }
+
+    /// Changes the members, the replica placement or a setting, and returns the new topology. A single node has settings only.
+    pub async fn change_topology(&self, change: Change) -> Result<Arc<Topology>> {
+        self.0.topology.request(change).await
+    }
+
+    /// Adopts a topology if it is newer than this core's.
+    pub async fn install_topology(&self, topology: Arc<Topology>) -> Result<()> {
+        self.0.topology.install(topology).await
+    }
+
+    /// Resolves when this node has been removed from its cluster.
+    pub async fn removed(&self) {
+        while !self.0.router.network().is_some_and(Network::has_left) {
+            self.0.router.topology_changed().await;
+        }
+    }
+
+    /// Whether this core is connected to a node, or runs on it.
+    pub fn reaches(&self, node: NodeId) -> bool {
+        self.0.router.network().map_or(node == self.0.router.node(), |network| network.reaches(node))
+    }
+
+    /// Whether this core tries to reach a node and fails.
+    pub fn misses(&self, node: NodeId) -> bool {
+        self.0.router.network().is_some_and(|network| network.misses(node))
+    }
+
+    /// How a node answers pings, if it ever has. Only the first core knows.
+    pub fn pulse(&self, node: NodeId) -> Option<Pulse> {
+        self.0.pings.pulse(node, self.0.router.env().now())
+    }
+
+    /// Makes snapshots that begin from now on see everything that any node acknowledged before the call.
+    pub async fn catch_up(&self) -> Result<()> {
+        self.0.epochs.catch_up().await
+    }
+
+    /// Whether a snapshot may miss acknowledged writes unless [`Control::catch_up`] precedes it.
+    pub fn clock_may_lag(&self) -> bool {
+        self.0.epochs.are_needed()
+    }
+
+    /// The timestamp at which a read of one key sees its latest acknowledged value without [`Control::catch_up`]. `snapshot` is
+    /// that of a snapshot just opened.
+    pub fn read_timestamp_for_latest(&self, snapshot: Timestamp) -> Timestamp {
+        if self.clock_may_lag() { Timestamp::MAX } else { snapshot }
+    }
+
+    /// Resolves when epochs have been requested in vain for so long. To be raced against [`Control::catch_up`].
+    pub async fn without_epoch_for(&self, time: Duration) {
+        self.0.epochs.missing_for(time).await;
+    }
+
+    /// Whether the last epoch named a newer catalog than this core's, and the system tablet has not been overdue since.
+    pub fn has_missed_catalog(&self) -> bool {
+        self.0.epochs.has_missed_catalog()
+    }
+
+    /// Installs a catalog on every core that can be reached; the others get it later. Every tablet's leader has it on return.
+    pub async fn install_catalog(&self, catalog: &Arc<Catalog>) -> Result<()> {
+        self.0.catalogs.install(catalog).await
+    }
+
+    /// Installs the stored catalog on this core. Waits for a change that is being committed.
+    pub async fn fetch_catalog(&self) -> Result<()> {
+        self.0.catalogs.fetch().await
+    }
+
+    /// Makes this core's catalog at least as new as every change that was acknowledged before the call.
+    pub async fn refresh_catalog(&self) -> Result<()> {
+        self.0.catalogs.refresh().await
+    }
+
+    /// The same, as far as the system tablet replies in time.
+    pub async fn try_refresh_catalog(&self) {
+        self.0.catalogs.try_refresh().await;
+    }
+}

@@ -1,0 +1,243 @@
+//! Replica placement: moves the replicas of a core to where the topology wants them.
+//!
+//! One task a core: it begins replicas that shall be here and are not, removes those that have gone elsewhere, and for each
+//! tablet that is led here takes the next step (`cluster::next_step`). The core that leads the system tablet also chooses
+//! what moves next (`cluster::plan`). Nothing of this is remembered anywhere but in the topology and in the groups' logs.
+
+use super::topology::TopologyStore;
+use crate::{
+    base::{
+        ids::{ClusterId, NodeId, TabletId},
+        sqlstate::SqlState,
+    },
+    catalog::CLUSTER_SYSTEM_TABLET,
+    cluster::{self, Change, Seat, Standing, Step, Topology},
+    error::{Error, Result},
+    replication::raft::{self, ReplicaId},
+    rpc::{Network, Router},
+    tablet::raft::{Replica, Replicas},
+};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
+
+/// How often a core looks around while replicas are on their way, and while none are.
+const BUSY: Duration = Duration::from_millis(50);
+const IDLE: Duration = Duration::from_millis(500);
+/// How long the system tablet may take to hear that a move is through, before others get their turn.
+const TELL_MAX: Duration = Duration::from_secs(2);
+/// How long a leader that is to go waits for a moment in which no transaction is open: those that are then must be run again.
+const QUIET_MAX: Duration = Duration::from_secs(10);
+/// How often a core asks another node to lead in its place: each time is felt by those who write there.
+const HAND_OVER_EVERY: Duration = Duration::from_secs(2);
+/// How soon it asks again for the same tablet: the other one may not want to.
+const HAND_OVER_AGAIN: Duration = Duration::from_secs(30);
+
+/// What a core remembers of the leaders here that shall lead no more.
+#[derive(Default)]
+struct Handovers {
+    /// Since when they wait for a quiet moment to go.
+    going: BTreeMap<TabletId, Duration>,
+    /// Those that were asked to hand over, and when.
+    asked: BTreeMap<TabletId, Duration>,
+}
+
+/// Runs for as long as the core is there.
+pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
+    let router = &store.router;
+    let Some(replicas) = router.tablets().raft().cloned() else { return };
+    let mut handovers = Handovers::default();
+    // Replicas come and go by the topology alone.
+    let mut placed = None;
+    while !network.has_left() {
+        let topology = network.topology();
+        if placed != Some(topology.version) {
+            match place(&replicas, &network, &topology, Seat { node: network.own(), core: router.core() }).await {
+                Ok(()) => placed = Some(topology.version),
+                Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
+            }
+        }
+        let is_busy = lead(&store, &replicas, &topology, &mut handovers).await;
+        if let Err(error) = plan(&store, &network).await {
+            tracing::debug!(%error, "nothing is moved for now");
+        }
+        if network.topology().version == topology.version {
+            let pause = if is_busy { BUSY } else { IDLE };
+            router.env().timeout(pause, router.topology_changed()).await;
+        }
+    }
+}
+
+/// Hosts the replicas that belong on a core when it starts.
+pub(super) async fn host_initial(router: &Router, network: &Network) -> Result<()> {
+    let Some(replicas) = router.tablets().raft() else { return Ok(()) };
+    let (topology, seat) = (network.topology(), Seat { node: network.own(), core: router.core() });
+    match place(replicas, network, &topology, seat).await {
+        // A full disk does not keep the other replicas from serving, and `run` tries again.
+        Err(error) if error.state() == SqlState::DISK_FULL && !lacks_initial_replicas(replicas, &topology, seat) => {
+            tracing::warn!(%error, "replicas of this core are not where they shall be");
+            Ok(())
+        }
+        placed => placed,
+    }
+}
+
+fn id_of((node, incarnation): (NodeId, u32)) -> ReplicaId {
+    ReplicaId { node, incarnation }
+}
+
+/// Begins the replicas that shall be on a core, and removes those that are there no more.
+async fn place(replicas: &Replicas, network: &Network, topology: &Topology, seat: Seat) -> Result<()> {
+    let well = replicas.all().into_iter().map(|replica| (replica.tablet, Some(replica.id.incarnation)));
+    let others = replicas.out_of_service().into_iter().map(|(tablet, out)| (tablet, out.incarnation));
+    for (tablet, incarnation) in well.chain(others) {
+        let mut here = topology.places(tablet).filter(|place| place.seat == seat);
+        // Of one that is so damaged that it has forgotten its name, any may be it.
+        let is_wanted = here.any(|place| incarnation.is_none_or(|incarnation| incarnation == place.incarnation));
+        if topology.tablets.contains_key(&tablet) && !is_wanted {
+            tracing::info!(%tablet, "the replica has moved away and is removed");
+            replicas.remove(tablet).await?;
+        }
+    }
+    for (id, tablet, place) in topology.places_at(seat) {
+        if replicas.replica(id).is_some() || network.has_left() {
+            continue;
+        }
+        let all: Vec<ReplicaId> = tablet.places().map(|place| id_of(place.id())).collect();
+        if tablet.is_as_founded() {
+            replicas.host(id, &all).await?;
+            // Else who started first would lead nearly all, and handing over is slow on purpose.
+            if let Some(replica) = replicas.replica(id).filter(|_| tablet.wanted.first() != Some(place)) {
+                replica.group.borrow_mut().hold_back();
+            }
+            continue;
+        }
+        // Who comes later must not take itself for a voter before the group says so.
+        let others: Vec<ReplicaId> = all.into_iter().filter(|member| *member != id_of(place.id())).collect();
+        replicas.host_learner(id, place.incarnation, &others).await?;
+    }
+    Ok(())
+}
+
+/// Whether a replica is not there that a cluster began with: if it is not made while its first topology is known, it has no part
+/// in what its group decides.
+fn lacks_initial_replicas(replicas: &Replicas, topology: &Topology, seat: Seat) -> bool {
+    let out_of_service = replicas.out_of_service();
+    let is_here = |id: &TabletId| replicas.replica(*id).is_some() || out_of_service.contains_key(id);
+    topology.places_at(seat).any(|(id, tablet, _)| tablet.is_as_founded() && !is_here(&id))
+}
+
+/// Takes a step for each tablet that is led here; tells whether some are on their way.
+async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, handovers: &mut Handovers) -> bool {
+    let mut is_busy = false;
+    for replica in replicas.all() {
+        let Some(tablet) = topology.tablets.get(&replica.tablet).filter(|_| replica.leads().is_some()) else {
+            continue;
+        };
+        is_busy |= !tablet.going.is_empty();
+        let own = (replica.id.node, replica.id.incarnation);
+        if !tablet.is_moving() && tablet.wanted.first().is_some_and(|first| first.id() == own) {
+            // That is nearly always so, and there may be thousands.
+            handovers.going.remove(&replica.tablet);
+            continue;
+        }
+        let Some(standing) = standing(&replica) else { continue };
+        let step = cluster::next_step(tablet, &standing, own);
+        if !handovers.allows(&replica, &step, store.router.env().now()) {
+            continue;
+        }
+        if let Err(error) = take(store, replicas, replica.tablet, step, standing).await {
+            tracing::debug!(%error, tablet = %replica.tablet, "a replica does not move on yet");
+        }
+    }
+    is_busy
+}
+
+impl Handovers {
+    /// Whether now is the moment for a step.
+    fn allows(&mut self, replica: &Replica, step: &Step, now: Duration) -> bool {
+        let is_quiet = || replica.transactions().is_some_and(|transactions| transactions.is_quiet());
+        let own = (replica.id.node, replica.id.incarnation);
+        match step {
+            Step::HandOver(to) => {
+                self.asked.retain(|_, at| now < *at + HAND_OVER_AGAIN);
+                let is_time = self.asked.values().all(|at| now >= *at + HAND_OVER_EVERY);
+                let is_able = !self.asked.contains_key(&replica.tablet)
+                    && replica.group.borrow().has_everything(id_of(to.id()))
+                    && is_quiet();
+                if is_time && is_able {
+                    self.asked.insert(replica.tablet, now);
+                }
+                return is_time && is_able;
+            }
+            Step::Switch { go, .. }
+                if go.contains(&own)
+                    && !is_quiet()
+                    && now < *self.going.entry(replica.tablet).or_insert(now) + QUIET_MAX =>
+            {
+                return false;
+            }
+            _ => {}
+        }
+        self.going.remove(&replica.tablet);
+        true
+    }
+}
+
+fn standing(replica: &Replica) -> Option<Standing> {
+    let group = replica.group.borrow();
+    let members = group.settled_membership()?;
+    let plain = |id: &ReplicaId| (id.node, id.incarnation);
+    Some(Standing {
+        voters: members.voters.iter().map(plain).collect(),
+        learners: members.learners.iter().map(plain).collect(),
+        complete: group.complete_replicas().map(|id| plain(&id)).collect(),
+    })
+}
+
+async fn take(
+    store: &TopologyStore,
+    replicas: &Replicas,
+    tablet: TabletId,
+    step: Step,
+    standing: Standing,
+) -> Result<()> {
+    match step {
+        Step::Wait => Ok(()),
+        Step::Learn(place) => replicas.change_members(tablet, &[raft::Change::AddLearner(id_of(place.id()))]),
+        Step::Switch { come, go } => {
+            let come = come.into_iter().map(|id| raft::Change::AddVoter(id_of(id)));
+            let go = go.into_iter().map(|id| raft::Change::Remove(id_of(id)));
+            replicas.change_members(tablet, &come.chain(go).collect::<Vec<_>>())
+        }
+        Step::Settle => {
+            let telling = store.request(Change::Settle { tablet, voters: standing.voters });
+            let told = store.router.env().timeout(TELL_MAX, telling).await;
+            told.unwrap_or_else(|| Err(Error::internal("the system partition does not answer"))).map(drop)
+        }
+        Step::HandOver(place) => replicas.hand_over(tablet, id_of(place.id())),
+    }
+}
+
+/// If the system tablet is led here: makes the next change that is due.
+async fn plan(store: &TopologyStore, network: &Network) -> Result<()> {
+    let Some(system) = store.router.tablets().get(CLUSTER_SYSTEM_TABLET) else {
+        store.heartbeats.clear();
+        return Ok(());
+    };
+    let now = store.router.env().now();
+    let topology = store.stored(&system, system.transactions.sequencer().last()).await?;
+    if topology.id == ClusterId::default() {
+        return store.apply(&system, &Change::Name(ClusterId(store.router.env().random_u64()))).await.map(drop);
+    }
+    let silent = store.heartbeats.silent(&topology, network.own(), now);
+    let replace_after =
+        network.topology().settings.replace_after.map_or(network.options.replace_after, Duration::from_secs);
+    let others = topology.members.keys().copied().filter(|node| *node != network.own());
+    let gone = others.filter(|node| store.heartbeats.silence_of(*node, now) >= replace_after).collect();
+    match cluster::plan(&topology, &gone, &silent) {
+        Some(change) => {
+            tracing::info!("replicas are spread anew: {}", topology.describe_change(&change));
+            store.apply(&system, &change).await.map(drop)
+        }
+        None => Ok(()),
+    }
+}

@@ -1,0 +1,212 @@
+//! Changes of the topology, and their distribution.
+//!
+//! The topology is one row of the system tablet, so of two concurrent changes the second is applied again on top of the first. The
+//! leader sends each new version to the first core of every node. In a cluster that core writes it to disk before any core of its
+//! node acts on it. A node that misses it gets it with the reply to its next heartbeat.
+
+use super::{
+    catalog_sync::CatalogSync,
+    heartbeat::{self, Heartbeats},
+    topology_file,
+};
+use crate::{
+    base::{
+        ids::{IndexId, PartitionId, Seat, ShardId},
+        key,
+        sqlstate::SqlState,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    catalog::SYSTEM_STORAGE,
+    cluster::{Change, Topology},
+    env::{TaskClass, signal::Signal},
+    error::{Error, Result},
+    rpc::{Heartbeat, Router, calls},
+    tablet::Tablet,
+    txn::{ReadView, Whole},
+};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    sync::Arc,
+};
+
+/// How many concurrent changes a change may lose against.
+const TRIES_MAX: usize = 50;
+
+fn row_key() -> Vec<u8> {
+    // The catalog's rows and the reservation of epochs have other index numbers.
+    [&key::prefix(SYSTEM_STORAGE, IndexId(2), PartitionId(0)), &b"topology"[..]].concat()
+}
+
+/// A core's access to the stored topology.
+pub(super) struct TopologyStore {
+    pub router: Router,
+    catalogs: CatalogSync,
+    /// Filled only on the core that leads the system tablet.
+    pub heartbeats: Heartbeats,
+    /// The row that was decoded last, which is read far more often than it changes.
+    decoded: RefCell<(Vec<u8>, Arc<Topology>)>,
+    is_installing: Cell<bool>,
+    installed: Signal,
+}
+
+/// The exclusive right to install a topology on the node.
+struct InstallGuard<'a>(&'a TopologyStore);
+
+impl Drop for InstallGuard<'_> {
+    fn drop(&mut self) {
+        self.0.is_installing.set(false);
+        self.0.installed.set();
+    }
+}
+
+impl TopologyStore {
+    pub fn new(router: Router, catalogs: CatalogSync) -> TopologyStore {
+        let (heartbeats, decoded, is_installing, installed) = Default::default();
+        TopologyStore { router, catalogs, heartbeats, decoded, is_installing, installed }
+    }
+
+    /// The stored topology. Before the first change, that is the one the node started with.
+    pub async fn stored(&self, system: &Tablet, at: Timestamp) -> Result<Arc<Topology>> {
+        let row =
+            system.transactions.get(&ReadView::at(at), &row_key()).await.map_err(|failure| system.error(failure))?;
+        let Some(row) = row else { return Ok(self.router.topology()) };
+        let mut decoded = self.decoded.borrow_mut();
+        if decoded.0 != row {
+            let stored = rmp_serde::from_slice(&row);
+            let stored = stored.map_err(|cause| Error::corrupt(format!("the topology cannot be decoded: {cause}")))?;
+            *decoded = (row, Arc::new(self.router.topology().restored(stored)));
+        }
+        Ok(decoded.1.clone())
+    }
+
+    /// Installs a single node's stored topology at its start.
+    pub async fn restore(&self) -> Result<()> {
+        let system = self.router.tablets().require(self.router.topology().system_tablet())?;
+        self.install(self.stored(&system, Timestamp::MAX).await?).await
+    }
+
+    /// Asks the system tablet's leader for a change.
+    pub async fn request(&self, change: Change) -> Result<Arc<Topology>> {
+        let topology = self.router.topology();
+        if !topology.is_replicated() && !matches!(change, Change::Set { .. }) {
+            let message = "this node is not in a cluster";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Bootstrap a cluster with --join and empty data directories; see `distdb start --help`."));
+        }
+        self.router.call(topology.system_tablet(), calls::ChangeTopology { change }).await
+    }
+
+    /// Makes a change at the system tablet's leader, and publishes the result.
+    pub async fn apply(&self, system: &Tablet, change: &Change) -> Result<Arc<Topology>> {
+        if system.id != self.router.topology().system_tablet() {
+            return Err(Error::internal("a change of the nodes was sent to another tablet than the system's"));
+        }
+        system.read_barrier().await?;
+        let (env, own) = (self.router.env(), self.router.node());
+        let now = u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0);
+        for _ in 0..TRIES_MAX {
+            let at = system.transactions.sequencer().last();
+            let before = self.stored(system, at).await?;
+            let Some(after) = before.changed(change, now)? else { return Ok(before) };
+            match after.check_reach(change, &self.heartbeats.silent(&before, own, env.now())) {
+                Err(_) if self.heartbeats.expects_some(&before, own, env.now()) => {
+                    env.sleep(heartbeat::INTERVAL / 4).await;
+                    continue;
+                }
+                checked => checked?,
+            }
+            let row = rmp_serde::to_vec_named(&after)
+                .map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
+            let write = Write { key: row_key(), kind: WriteKind::Put(row) };
+            match system.transactions.commit_one(at, vec![write], &[]).await.map_err(|failure| system.error(failure)) {
+                Ok(Whole::Committed(_)) => {
+                    let after = Arc::new(after);
+                    return self.publish(&before, &after).await.map(|()| after);
+                }
+                Ok(Whole::Locked(_)) => return Err(Error::internal("the topology is locked")),
+                Err(error) if error.state() == SqlState::SERIALIZATION_FAILURE => {}
+                Err(error) => return Err(error),
+            }
+        }
+        let message = "the nodes of the cluster are being changed by others all the time";
+        Err(Error::new(SqlState::OBJECT_IN_USE, message).with_hint("Nothing was done: try again."))
+    }
+
+    /// Records that a node is alive, and sends it what it has missed.
+    pub async fn take_heartbeat(&self, system: &Tablet, heartbeat: Heartbeat) -> Result<Arc<Topology>> {
+        system.read_barrier().await?;
+        let Heartbeat { node, host, port, folder, catalog, .. } = heartbeat;
+        let topology = self.stored(system, system.transactions.sequencer().last()).await?;
+        let known = topology.members.get(&node).filter(|member| member.has(folder));
+        let Some(member) = known else { return Ok(topology) };
+        self.heartbeats.record(node, self.router.env().now());
+        let current = self.router.catalog();
+        if catalog < current.version() && node != self.router.node() {
+            let catalogs = self.catalogs.clone();
+            self.router.env().spawn(TaskClass::Background, async move { catalogs.push(node, &current).await }).detach();
+        }
+        if (member.host, member.port, member.folder) == (host, port, folder) {
+            return Ok(topology);
+        }
+        self.apply(system, &Change::Relocate { node, host, port, folder }).await
+    }
+
+    /// Sends a new topology to its members and to those that have just left, without waiting for them.
+    async fn publish(&self, before: &Topology, after: &Arc<Topology>) -> Result<()> {
+        // No heartbeat would repair a failure on a single node.
+        if !after.is_replicated() {
+            return self.router.call_core(ShardId(0), calls::InstallTopology { topology: after.clone() }).await;
+        }
+        for node in before.members.keys().chain(after.members.keys()).copied().collect::<BTreeSet<_>>() {
+            let (router, topology) = (self.router.clone(), after.clone());
+            let sending = async move {
+                if let Err(error) =
+                    router.call_seat(Seat { node, core: ShardId(0) }, calls::InstallTopology { topology }).await
+                {
+                    let node = router.topology().name_of(node);
+                    tracing::debug!(%error, node, "a node did not hear of a change of the nodes; it will ask");
+                }
+            };
+            self.router.env().spawn(TaskClass::Replication, sending).detach();
+        }
+        Ok(())
+    }
+
+    /// Adopts a topology if it is newer than this core's. The first core does so for the whole node.
+    pub async fn install(&self, topology: Arc<Topology>) -> Result<()> {
+        let router = &self.router;
+        while self.is_installing.replace(true) {
+            self.installed.wait().await;
+        }
+        let _guard = InstallGuard(self);
+        if topology.version <= router.topology().version {
+            return Ok(());
+        }
+        if router.core() == ShardId(0) {
+            if let Some(network) = router.network() {
+                topology_file::write(router.env(), &network.options.folder, &topology).await?;
+            } else if topology.is_replicated() {
+                return Err(not_connected());
+            }
+            for core in router.cores().skip(1) {
+                router.call_core(core, calls::InstallTopology { topology: topology.clone() }).await?;
+            }
+        } else if topology.is_replicated() && router.network().is_none() {
+            // The core must first host its replicas by the topology that it started with.
+            return Err(not_connected());
+        }
+        router.install_topology(topology);
+        Ok(())
+    }
+
+    /// Whether a topology is being installed right now.
+    pub fn is_installing(&self) -> bool {
+        self.is_installing.get()
+    }
+}
+
+fn not_connected() -> Error {
+    Error::internal("a core has not joined its cluster yet")
+}

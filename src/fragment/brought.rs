@@ -1,0 +1,94 @@
+//! The small side of a join, brought to a core that holds a part of the large side.
+//!
+//! The fragment reads it from all cores by itself, one after the other, before it reads anything else. These streams depend
+//! on no others (what is brought holds nothing that is brought) and have places of their own, so cores never wait for each
+//! other.
+
+use super::{FragmentStream, owner::TabletContext, source::keyspace_of};
+use crate::{
+    base::{batch::Batch, ids::TabletId},
+    catalog::Keyspace,
+    error::{Error, Result},
+    rpc::FragmentRequest,
+    sql::{
+        execute::Measurements,
+        expr::Context,
+        plan::{Gather, Node, Targets, table_of},
+    },
+    txn::ReadView,
+};
+use std::sync::Arc;
+
+/// See the module.
+pub struct Brought {
+    tablet: TabletContext,
+    plan: Arc<Node>,
+    context: Arc<Context>,
+    view: ReadView,
+    keyspace: Arc<Keyspace>,
+    /// Those that were not asked yet.
+    tablets: Vec<TabletId>,
+    stream: Option<FragmentStream>,
+    watched: bool,
+    measured: Measurements,
+}
+
+impl Brought {
+    /// Nothing is asked for yet.
+    pub fn new(
+        tablet: TabletContext,
+        gather: &Gather,
+        context: Arc<Context>,
+        view: ReadView,
+        watched: bool,
+    ) -> Result<Brought> {
+        if gather.merge.is_some() || !matches!(gather.targets, Targets::All) {
+            return Err(Error::internal("rows that cannot be brought to a core"));
+        }
+        let table = table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
+        let keyspace = keyspace_of(&tablet, table, &context)?;
+        let tablets = keyspace.tablets().map(|(tablet, _)| tablet);
+        // Each begins with itself, so that not all of them ask the same one.
+        let (before, after): (Vec<TabletId>, Vec<TabletId>) = tablets.partition(|other| *other < tablet.id);
+        let mut tablets = [after, before].concat();
+        tablets.reverse();
+        let (plan, measured) = (gather.input.clone(), Measurements::default());
+        Ok(Brought { tablet, plan, context, view, keyspace, tablets, stream: None, watched, measured })
+    }
+
+    /// What the fragments did, after the end.
+    pub fn measured(self) -> Measurements {
+        self.measured
+    }
+
+    /// The next rows; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Batch>> {
+        loop {
+            if self.stream.is_none() {
+                let Some(target) = self.tablets.pop() else { return Ok(None) };
+                let (plan, context) = (self.plan.clone(), self.context.clone());
+                let request = FragmentRequest {
+                    plan,
+                    context,
+                    view: self.view,
+                    positions: self.keyspace.owned_by(target),
+                    modify: None,
+                    watched: self.watched,
+                    in_background: false,
+                    // It ends with the fragment that reads it.
+                    time_left: None,
+                };
+                // A stream of this core holds a driver, and so, in turn, could hold one of these.
+                self.stream = Some(Box::pin(self.tablet.fragments.start_nested(target, request)).await?);
+            }
+            let Some(stream) = &mut self.stream else { continue };
+            match Box::pin(stream.next()).await? {
+                Some(batch) => return Ok(Some(batch)),
+                None => {
+                    self.measured.add(stream.summary().measured);
+                    self.stream = None;
+                }
+            }
+        }
+    }
+}

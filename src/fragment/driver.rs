@@ -1,0 +1,186 @@
+//! Runs one fragment: feeds the operators with what the scans read, and hands on, or changes, what they put out.
+
+use super::{brought::Brought, modify::Modifier, owner::TabletContext, source::Source};
+use crate::{
+    base::batch::Batch,
+    error::{Error, Result},
+    fragment::scratch::ScratchFile,
+    rpc::{FragmentRequest, Modify, Summary},
+    sql::{
+        execute::{self, Executor, Step},
+        expr::Context,
+    },
+    txn::{ReadView, TableUse},
+};
+use std::{rc::Rc, sync::Arc};
+
+/// Where the batches of one of the executor's sources come from.
+enum Feed {
+    /// Rows of this core.
+    Own(Box<Source>),
+    /// Rows of all cores, which each of them reads for itself.
+    Brought(Box<Brought>),
+}
+
+/// A fragment that runs on this core.
+pub struct Driver {
+    tablet: TabletContext,
+    executor: Executor,
+    /// By the executor's numbers; `None` where one has ended.
+    sources: Vec<Option<Feed>>,
+    modifier: Option<Modifier>,
+    has_started: bool,
+    view: ReadView,
+    /// The versions of the tables that it only reads. A writer's table is checked when the writer is admitted.
+    scanned: Vec<TableUse>,
+    /// Rows that there is no memory for.
+    scratch: ScratchFile,
+    /// What the reader got, if the fragment is watched.
+    sent: Option<execute::Sent>,
+    /// What was done for sources that have ended.
+    brought: Vec<(usize, execute::Measurements)>,
+    context: Arc<Context>,
+}
+
+impl Driver {
+    /// Makes the transaction it writes for known; nothing is read yet. The tablet was confirmed to be led here.
+    pub fn new(tablet: TabletContext, request: FragmentRequest) -> Result<Driver> {
+        let FragmentRequest { plan, context, view, positions, modify, watched, .. } = request;
+        let clock = watched.then(|| {
+            let env = tablet.fragments.env().clone();
+            Rc::new(move || env.now()) as execute::Clock
+        });
+        let executor = Executor::within(&plan, context.clone(), tablet.fragments.scratch().budget().clone(), clock)?;
+        let scratch = tablet.fragments.scratch().file(context.temporary_bytes_max);
+        let (mut sources, mut scanned) = (Vec::new(), Vec::new());
+        for source in executor.sources() {
+            sources.push(Some(match source {
+                execute::Source::Scan(scan) => {
+                    scanned.extend(modify.is_none().then(|| TableUse::of(&scan.table)));
+                    Feed::Own(Box::new(Source::new(tablet.clone(), scan.clone(), &positions, &context, view)?))
+                }
+                execute::Source::Gather(gather) => {
+                    Feed::Brought(Box::new(Brought::new(tablet.clone(), gather, context.clone(), view, watched)?))
+                }
+                execute::Source::Virtual { .. } | execute::Source::Subquery { .. } => {
+                    return Err(Error::internal("a fragment holds something that is not on a core"));
+                }
+            }));
+        }
+        let modifier = match modify {
+            None => None,
+            Some(modify) => {
+                let Modify { transaction, statement, patience, .. } = modify;
+                let writer = tablet.transactions.begin(transaction, statement, view.snapshot, patience);
+                let writer = writer.map_err(|failure| tablet.error(failure))?;
+                tablet.transactions.note_confirmed(transaction);
+                let Some(execute::Source::Scan(scan)) = executor.sources().first() else {
+                    return Err(Error::internal("a change of rows without a scan"));
+                };
+                Some(Modifier::new(tablet.clone(), modify, writer, scan, context.clone(), view)?)
+            }
+        };
+        let sent = watched.then(|| execute::Sent {
+            node: tablet.fragments.router().node(),
+            shard: tablet.fragments.core(),
+            fragments: 1,
+            ..execute::Sent::default()
+        });
+        let brought = Vec::new();
+        let has_started = false;
+        Ok(Driver { tablet, executor, sources, modifier, has_started, view, scanned, scratch, sent, brought, context })
+    }
+
+    /// Locks the only row there is to change, so that what is read of it is what will be changed.
+    async fn lock_first(&mut self) -> Result<()> {
+        let (Some(modifier), [Some(Feed::Own(source))]) = (&mut self.modifier, &mut self.sources[..]) else {
+            return Ok(());
+        };
+        source.evaluate_bounds().await?;
+        let Some(key) = source.only_key() else { return Ok(()) };
+        let snapshot = modifier.lock(key).await?;
+        source.move_to(snapshot);
+        Ok(())
+    }
+
+    /// The next batch; `None` at the end.
+    pub async fn next(&mut self) -> Result<Option<Batch>> {
+        let batch = self.run().await;
+        if !self.scanned.is_empty() {
+            // Also after an error, which an outdated plan may have caused.
+            let checked = self.tablet.transactions.check_schema(&self.view, &self.scanned).await;
+            checked.map_err(|failure| self.tablet.error(failure))?;
+        }
+        let batch = batch?;
+        self.tablet.recheck_lease().await?;
+        if let (Some(sent), Some(batch)) = (&mut self.sent, &batch) {
+            sent.rows += batch.rows as u64;
+            sent.bytes += batch.bytes() as u64;
+        }
+        Ok(batch)
+    }
+
+    async fn run(&mut self) -> Result<Option<Batch>> {
+        if !std::mem::replace(&mut self.has_started, true) {
+            self.lock_first().await?;
+        }
+        loop {
+            if let Some(modifier) = &mut self.modifier
+                && let Some(returned) = modifier.change_more().await?
+            {
+                return Ok(Some(returned));
+            }
+            match self.tablet.fragments.env().run_preemptible(|| self.executor.next()).await? {
+                Step::Need(number) => {
+                    let began = self.executor.is_watched().then(|| self.tablet.fragments.env().now());
+                    let batch = match self.sources.get_mut(number).and_then(Option::as_mut) {
+                        Some(Feed::Own(source)) => source.next().await?,
+                        Some(Feed::Brought(brought)) => brought.next().await?,
+                        None => None,
+                    };
+                    if batch.is_none()
+                        && let Some(source) = self.sources.get_mut(number)
+                        && let Some(Feed::Brought(brought)) = source.take()
+                    {
+                        self.brought.push((number, brought.measured()));
+                    }
+                    if let Some(began) = began {
+                        self.executor.add_time(number, self.tablet.fragments.env().now().saturating_sub(began));
+                    }
+                    self.executor.feed(number, batch)?;
+                    self.tablet.fragments.env().yield_if_needed().await;
+                }
+                Step::Spill => {
+                    self.scratch.carry_out(&mut self.executor).await?;
+                    self.tablet.fragments.env().yield_if_needed().await;
+                }
+                // Work without rows: others get their turn, and a cancel request is seen.
+                Step::Batch(batch) if batch.rows == 0 => self.tablet.fragments.env().yield_if_needed().await,
+                Step::Batch(batch) => match &mut self.modifier {
+                    None => return Ok(Some(batch)),
+                    Some(modifier) => modifier.take(batch),
+                },
+                Step::Done => return Ok(None),
+            }
+        }
+    }
+
+    /// What was changed, and measured, after the end.
+    pub fn take_summary(&mut self) -> Summary {
+        let mut summary = self.modifier.as_mut().map_or_else(Summary::default, Modifier::take_summary);
+        if self.context.is_copy() {
+            summary.setting_changes = self.context.take_setting_changes();
+        }
+        summary.measured.operators = self.executor.measured().to_vec();
+        if let (Some(sent), Some(first)) = (self.sent, summary.measured.operators.first()) {
+            summary.measured.sent.push(execute::Sent { busy_nanos: first.busy_nanos, ..sent });
+        }
+        if !summary.measured.operators.is_empty() {
+            summary.measured.sources.resize(self.sources.len(), execute::Measurements::default());
+            for (number, measured) in self.brought.drain(..) {
+                summary.measured.sources[number] = measured;
+            }
+        }
+        summary
+    }
+}

@@ -1,0 +1,24 @@
+//! Row 7: fragments, the part of a plan that runs where the rows are.
+//!
+//! The reader holds a [`FragmentStream`]; the fragment's driver runs in the reader's own task when the rows are on its core,
+//! and in a task of the owning core otherwise, at most a window of batches ahead. Dropping the stream stops the driver.
+
+mod brought;
+mod covered;
+mod driver;
+mod modify;
+mod owner;
+mod position;
+mod producer;
+mod ranges;
+mod reread;
+mod row;
+mod scans;
+pub mod scratch;
+mod source;
+mod stream;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use owner::Fragments;
+pub use stream::FragmentStream;

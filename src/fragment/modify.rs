@@ -1,0 +1,286 @@
+//! UPDATE and DELETE where the rows are.
+//!
+//! Each batch of rows becomes writes. Those for keys of this core go into the transaction's buffer; the few for other
+//! cores (entries of unique indexes, rows that get another primary key) are returned with the summary, or sent there from
+//! here when they are many. The scan does not see any of them: they belong to the statement that reads.
+
+use super::owner::TabletContext;
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        fiber,
+        ids::TabletId,
+        join::join_all,
+        time::Timestamp,
+        value::Value,
+        write::Write,
+    },
+    catalog::Keyspace,
+    error::{Error, Result},
+    rpc::{Modify, ModifyKind, Summary, calls},
+    sql::{
+        expr::{self, Context},
+        modify::Layout,
+        plan::Scan,
+    },
+    txn::{ReadView, Writer},
+};
+use std::{collections::BTreeMap, future::poll_fn, sync::Arc, task::Poll};
+
+/// Bytes of writes for other cores that are kept for the summary; beyond it they are sent.
+const REMOTE_BYTES_MAX: usize = 1 << 20;
+
+/// Work of turning a row into writes, in the units of [`fiber::charge`].
+const ROW_UNITS: usize = 500;
+
+/// A batch whose rows are being changed.
+#[derive(Default)]
+struct Pending {
+    batch: Batch,
+    done: usize,
+    /// Rows that are changed at once.
+    portion_rows: usize,
+}
+
+/// Turns rows into writes.
+pub struct Modifier {
+    tablet: TabletContext,
+    modify: Modify,
+    writer: Writer,
+    keyspace: Arc<Keyspace>,
+    context: Arc<Context>,
+    view: ReadView,
+    /// Stored position of each column that the scan puts out, before the key.
+    positions: Vec<usize>,
+    pending: Pending,
+    summary: Summary,
+    remote_bytes: usize,
+    /// The key that was locked before its row was read.
+    locked: Option<Vec<u8>>,
+    /// The summary was taken: the coordinator knows of everything.
+    told: bool,
+}
+
+impl Modifier {
+    /// Nothing is changed yet.
+    pub fn new(
+        tablet: TabletContext,
+        modify: Modify,
+        writer: Writer,
+        scan: &Scan,
+        context: Arc<Context>,
+        view: ReadView,
+    ) -> Result<Modifier> {
+        if !scan.with_key {
+            return Err(Error::internal("a change of rows whose keys are not read"));
+        }
+        let keyspace = super::source::keyspace_of(&tablet, &modify.table, &context)?;
+        let (positions, summary) = (scan.columns.clone(), Summary::default());
+        Ok(Modifier {
+            tablet,
+            modify,
+            writer,
+            keyspace,
+            context,
+            view,
+            positions,
+            pending: Pending::default(),
+            summary,
+            remote_bytes: 0,
+            locked: None,
+            told: false,
+        })
+    }
+
+    /// Locks the only row that is going to be changed; gives the snapshot to read it at.
+    pub async fn lock(&mut self, key: &[u8]) -> Result<Timestamp> {
+        let transactions = &self.tablet.transactions;
+        transactions.admit(&self.writer, &self.modify.tables).await.map_err(|failure| self.tablet.error(failure))?;
+        let locked = transactions.lock(&self.writer, key, self.view.snapshot, self.modify.may_move).await;
+        let snapshot = locked.map_err(|failure| self.tablet.error(failure))?;
+        self.summary.locked = true;
+        self.locked = Some(key.to_vec());
+        if snapshot != self.view.snapshot {
+            self.summary.moved = Some(snapshot);
+            self.view.snapshot = snapshot;
+        }
+        Ok(snapshot)
+    }
+
+    /// Evaluates expressions of the statement. The work stops when the statement is rolled back: a request for a single row
+    /// is not dropped with its caller, so that is how it learns of a timeout or a cancel request.
+    pub async fn evaluate<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        // It needs no waker: the work is ready again after each slice.
+        let rolled_back = poll_fn(|_| match self.tablet.transactions.check_open(&self.writer) {
+            Ok(()) => Poll::Pending,
+            Err(failure) => Poll::Ready(Err(self.tablet.error(failure))),
+        });
+        futures_lite::future::or(self.tablet.fragments.env().run_preemptible(work), rolled_back).await
+    }
+
+    /// Takes rows for [`Modifier::change_more`], which has changed all earlier ones.
+    pub fn take(&mut self, batch: Batch) {
+        self.pending = Pending { done: 0, portion_rows: batch.rows, batch };
+    }
+
+    /// Changes the rows that were taken until RETURNING has some to show; `None` when all are changed. Long new values are
+    /// made of fewer rows at once.
+    pub async fn change_more(&mut self) -> Result<Option<Batch>> {
+        while self.pending.done < self.pending.batch.rows {
+            let Pending { batch, done, portion_rows } = &self.pending;
+            let rows = (*portion_rows).min(batch.rows - done);
+            let made = self.evaluate(|| match rows == batch.rows {
+                true => self.writes(batch),
+                false => self.writes(&batch.slice(*done, rows)),
+            });
+            let made = made.await;
+            let (writes, returned) = match made {
+                Err(error) if rows > 1 && expr::is_too_much(&error) => {
+                    self.pending.portion_rows = rows / 2;
+                    continue;
+                }
+                made => made?,
+            };
+            self.pending.done += rows;
+            if self.pending.done == self.pending.batch.rows {
+                self.pending = Pending::default();
+            }
+            self.write(writes).await?;
+            self.summary.rows += rows as u64;
+            if returned.is_some() {
+                return Ok(returned);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn write(&mut self, writes: Vec<Write>) -> Result<()> {
+        let mut local = Vec::with_capacity(writes.len());
+        for write in writes {
+            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
+            if owner == Some(self.tablet.id) {
+                local.push(write);
+            } else {
+                self.remote_bytes += write.key.len() + write.value().map_or(0, <[u8]>::len) + size_of::<Write>();
+                self.summary.remote.push(write);
+            }
+        }
+        self.summary.wrote |= !local.is_empty();
+        let written = self.tablet.transactions.write(&self.writer, local, &self.modify.tables).await;
+        written.map_err(|failure| self.tablet.error(failure))?;
+        if self.remote_bytes > REMOTE_BYTES_MAX {
+            self.send_remote().await?;
+        }
+        Ok(())
+    }
+
+    /// The writes for a batch of rows, and what RETURNING makes of their new values (of the old ones of deleted rows).
+    fn writes(&self, batch: &Batch) -> Result<(Vec<Write>, Option<Batch>)> {
+        let table = self.modify.table.clone();
+        let layout = Layout::new(&table, &self.keyspace);
+        let assigned: Vec<(usize, Column)> = match &self.modify.kind {
+            ModifyKind::Delete => Vec::new(),
+            ModifyKind::Update { assignments } => {
+                let values = assignments.iter().map(|(_, value)| value);
+                let columns = expr::project_at_once(values, batch, &self.context)?.columns;
+                assignments.iter().map(|(position, _)| *position).zip(columns).collect()
+            }
+        };
+        let shown = self.modify.returning.iter().flat_map(|_| table.live_columns());
+        let mut changed = Batch::new(shown.map(|(_, column)| column.data_type));
+        let Some((keys, columns)) = batch.columns.split_last() else {
+            return Err(Error::internal("a change of rows without columns"));
+        };
+        let mut writes = Vec::with_capacity(batch.rows);
+        for row in 0..batch.rows {
+            fiber::charge(ROW_UNITS);
+            let Value::Bytea(key) = keys.value(row) else {
+                return Err(Error::internal("a change of rows without their keys"));
+            };
+            let mut old = vec![Value::Null; table.columns.len()];
+            for (position, column) in self.positions.iter().zip(columns) {
+                old[*position] = column.value(row);
+            }
+            let after = match &self.modify.kind {
+                ModifyKind::Delete => {
+                    writes.extend(layout.delete(&key, &old)?);
+                    old
+                }
+                ModifyKind::Update { .. } => {
+                    let mut new = old.clone();
+                    for (position, column) in &assigned {
+                        new[*position] = column.value(row);
+                    }
+                    writes.extend(layout.update(&key, &old, &new)?);
+                    new
+                }
+            };
+            if self.modify.returning.is_some() {
+                changed.push_row(table.live_columns().map(|(position, _)| after[position].clone()));
+            }
+        }
+        let project = |expressions| expr::project_at_once(expressions, &changed, &self.context);
+        Ok((writes, self.modify.returning.as_ref().map(project).transpose()?))
+    }
+
+    /// Sends the writes for other cores there.
+    async fn send_remote(&mut self) -> Result<()> {
+        let mut by_tablet: BTreeMap<TabletId, Vec<Write>> = BTreeMap::new();
+        for write in std::mem::take(&mut self.summary.remote) {
+            let owner = self.keyspace.tablet_of_key(&self.modify.table, &write.key);
+            let owner = owner.ok_or_else(|| Error::internal("a write for a key without a tablet"))?;
+            by_tablet.entry(owner).or_default().push(write);
+        }
+        self.remote_bytes = 0;
+        let mut calls = Vec::with_capacity(by_tablet.len());
+        for (owner, writes) in by_tablet {
+            if !self.summary.writers.contains(&owner) {
+                self.summary.writers.push(owner);
+            }
+            let request = calls::BufferWrites {
+                transaction: self.modify.transaction,
+                snapshot: self.view.snapshot,
+                statement: self.modify.statement,
+                writes,
+                tables: self.modify.tables.clone(),
+                lock_timeout: self.modify.patience,
+            };
+            calls.push(Box::pin(self.tablet.fragments.router().call(owner, request)));
+        }
+        for answer in join_all(calls).await {
+            answer?;
+        }
+        Ok(())
+    }
+
+    /// What was changed, after the end. A row that was locked and then left alone is released.
+    pub fn take_summary(&mut self) -> Summary {
+        if let Some(key) = self.locked.take().filter(|_| self.summary.rows == 0) {
+            self.tablet.transactions.unlock(&self.writer, &key);
+        }
+        self.told = true;
+        std::mem::take(&mut self.summary)
+    }
+}
+
+impl Drop for Modifier {
+    /// The coordinator will not hear of the cores that were written to from here, so the writes are taken back.
+    fn drop(&mut self) {
+        if self.told || self.summary.writers.is_empty() {
+            return;
+        }
+        let (fragments, writers) = (self.tablet.fragments.clone(), std::mem::take(&mut self.summary.writers));
+        let (transaction, statement) = (self.modify.transaction, self.modify.statement);
+        let taking_back = async move {
+            for writer in writers {
+                // It may be run again as another statement by now: only this one is taken back.
+                let statements = statement..=statement;
+                let request = calls::Rollback { transaction, statements, keep_locks: false };
+                if let Err(error) = fragments.router().call(writer, request).await {
+                    tracing::warn!(%error, "writes of a failed statement stay until their transaction ends");
+                }
+            }
+        };
+        self.tablet.fragments.env().spawn(crate::env::TaskClass::Query, taking_back).detach();
+    }
+}

@@ -1,0 +1,110 @@
+//! Whether what a transaction has read would be the same at a later snapshot.
+//!
+//! Both snapshots are read and compared, row by row and only in the columns that were read. That is dearer than a look at
+//! versions and right in more cases: a row that was changed in other columns, or changed and changed back, is the same.
+//! The transaction's own writes are left aside: they lie over both snapshots alike.
+
+use super::{owner::TabletContext, source::Source};
+use crate::{
+    base::{batch::Batch, ids::KeyspaceId, limits::REREAD_ROWS_MAX, position::Intervals, row, time::Timestamp},
+    error::Result,
+    rpc::Reread,
+    sql::execute::{self, Executor},
+    txn::ReadView,
+};
+
+impl TabletContext {
+    /// Whether the reads give the same at both snapshots; `false` also when there is too much to compare.
+    pub(super) async fn reread(&self, reads: &[Reread], from: Timestamp, to: Timestamp) -> Result<bool> {
+        let (before, after) = (ReadView::at(from), ReadView::at(to));
+        let (mut rows_left, catalog) = (REREAD_ROWS_MAX, self.fragments.catalog());
+        for read in reads {
+            let same = match read {
+                Reread::Key(key) => {
+                    rows_left = rows_left.saturating_sub(1);
+                    // Of a table that was emptied, dropped or written anew nothing is left to compare.
+                    let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
+                    if !self
+                        .owned_throughout(keyspace.id, from, to)
+                        .await?
+                        .is_some_and(|owned| owned.contains(&position))
+                    {
+                        return Ok(false);
+                    }
+                    let (before, after) = (self.value_at(&before, key).await?, self.value_at(&after, key).await?);
+                    before == after
+                }
+                Reread::Scans { plan, context } => {
+                    let executor = Executor::new(plan, context.clone())?;
+                    let mut same = true;
+                    for source in executor.sources() {
+                        // Rows that were brought from other cores are not compared.
+                        let execute::Source::Scan(scan) = source else { return Ok(false) };
+                        if catalog.table_of_storage(scan.table.storage).is_none() {
+                            return Ok(false);
+                        }
+                        let Some(positions) = self.owned_throughout(scan.table.keyspace, from, to).await? else {
+                            return Ok(false);
+                        };
+                        let open = |view| Source::new(self.clone(), scan.clone(), &positions, context, view);
+                        same = same && self.same_rows(open(before)?, open(after)?, &mut rows_left).await?;
+                    }
+                    same
+                }
+            };
+            if !same || rows_left == 0 {
+                return Ok(false);
+            }
+            self.fragments.env().yield_if_needed().await;
+        }
+        self.recheck_lease().await?;
+        Ok(true)
+    }
+
+    /// The tablet's positions in a keyspace, if they are the same at both times.
+    async fn owned_throughout(
+        &self,
+        keyspace: KeyspaceId,
+        from: Timestamp,
+        to: Timestamp,
+    ) -> Result<Option<Intervals>> {
+        let ownership = self.transactions.ownership(&ReadView::at(Timestamp::MAX)).await;
+        let ownership = ownership.map_err(|failure| self.error(failure))?;
+        let periods = |at| ownership.as_ref()?.since(keyspace, at);
+        Ok(match periods(from).zip(periods(to)) {
+            Some(([before, ..], [after, ..])) if before.owned == after.owned => Some(after.owned.clone()),
+            Some(_) => None,
+            // They have never changed, so any catalog knows them.
+            None => self.fragments.catalog().keyspace(keyspace).map(|keyspace| keyspace.owned_by(self.id)),
+        })
+    }
+
+    async fn value_at(&self, view: &ReadView, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        self.transactions.get(view, key).await.map_err(|failure| self.error(failure))
+    }
+
+    async fn same_rows(&self, mut before: Source, mut after: Source, rows_left: &mut usize) -> Result<bool> {
+        loop {
+            match (before.next().await?, after.next().await?) {
+                (None, None) => return Ok(true),
+                (Some(before), Some(after)) if before.rows == after.rows && before.rows < *rows_left => {
+                    *rows_left -= before.rows;
+                    if encoded(&before) != encoded(&after) {
+                        return Ok(false);
+                    }
+                }
+                _ => return Ok(false),
+            }
+            self.fragments.env().yield_if_needed().await;
+        }
+    }
+}
+
+/// The rows of a batch as bytes; the same for the same values only.
+fn encoded(batch: &Batch) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for number in 0..batch.rows {
+        row::encode_batch_row(0, &batch.columns, number, &mut bytes);
+    }
+    bytes
+}

@@ -1,0 +1,54 @@
+//! The short path of UPDATE and DELETE: a row by its whole primary key. No operators and no stream: one key, one answer.
+
+use super::{modify::Modifier, owner::TabletContext, source};
+use crate::{
+    base::batch::Batch,
+    error::{Error, Result},
+    rpc::{FragmentRequest, Summary},
+    sql::{expr::predicate, plan::Node},
+    txn::{ReadView, Writer},
+};
+
+impl TabletContext {
+    /// Locks the row with this user key, and changes it if it is there and the scan's filter lets it through.
+    pub(super) async fn change_row(
+        &self,
+        writer: Writer,
+        key: Vec<u8>,
+        request: FragmentRequest,
+    ) -> Result<(Box<Summary>, Option<Batch>)> {
+        let FragmentRequest { plan, context, view, modify: Some(modify), .. } = request else {
+            return Err(Error::internal("a row is to be changed, and nobody says how"));
+        };
+        let Node::Scan(scan) = &*plan else {
+            return Err(Error::internal("a row is to be changed that is not read by its key"));
+        };
+        self.read_barrier().await?;
+        self.transactions.note_confirmed(writer.transaction);
+        let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
+        let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
+        let wanted = source::wanted(scan)?;
+        let mut batch = source::empty(scan, &wanted, 1);
+        let read = |row: &[u8]| source::push_row(&mut batch, scan, &wanted, &key, row);
+        let read = self.transactions.get_with(&view, &key, read).await;
+        read.map_err(|failure| self.error(failure))?.unwrap_or(Ok(()))?;
+        let checked = self.transactions.check_read(&view, std::slice::from_ref(&key)).await;
+        checked.map_err(|failure| self.error(failure))?;
+        self.recheck_lease().await?;
+        let is_wanted = match &scan.filter {
+            Some(filter) if batch.rows > 0 => {
+                modifier.evaluate(|| predicate(filter, &batch, &context)).await? == [true]
+            }
+            _ => batch.rows > 0,
+        };
+        if is_wanted {
+            modifier.take(batch);
+        }
+        let returned = modifier.change_more().await?;
+        let mut summary = modifier.take_summary();
+        if context.is_copy() {
+            summary.setting_changes = context.take_setting_changes();
+        }
+        Ok((Box::new(summary), returned))
+    }
+}

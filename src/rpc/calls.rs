@@ -1,0 +1,150 @@
+//! Every call, in four families. `tablet/call.rs` explains the tables.
+//!
+//! | Family | Addressed to | Table | Handlers |
+//! |---|---|---|---|
+//! | tablet | a tablet | `tablet/calls.rs` | `tablet/execute.rs` |
+//! | fragment | a tablet | below | `fragment/owner.rs` |
+//! | control | a tablet, usually the system tablet | below | `control/mod.rs` |
+//! | core | a core | below | `shard/dispatch.rs` |
+
+pub use crate::tablet::calls::{CommitResult, KeyValue, Lookup};
+
+use super::codec::calls::encode_calls;
+use crate::{
+    base::{
+        batch::Batch,
+        ids::{NodeId, TableId, TransactionId},
+        time::Timestamp,
+    },
+    catalog::Catalog,
+    cluster::{
+        Change, Topology,
+        proto::{Proto, RowCounts},
+    },
+    env::queue::{Receiver, Sender},
+    rpc::{FragmentRequest, Reread, Status, Summary},
+    tablet::{backup::HoldReport, call::define_calls, calls::tablet_calls},
+    txn::WaitsFor,
+};
+use serde::{Deserialize, Serialize};
+use std::{net::IpAddr, sync::Arc};
+
+/// Declares a family with its encoding.
+macro_rules! family {
+    ($($table:tt)*) => {
+        define_calls! { $($table)* }
+        encode_calls! { $($table)* }
+    };
+}
+
+/// Exports the types of the tablet family beside those of the others.
+macro_rules! export_calls {
+    (
+        $request:ident => $replies:ident;
+        $($(#[$doc:meta])* $number:literal $name:ident $({ $($fields:tt)* })? -> $reply:ty, $retry:ident;)*
+    ) => {
+        pub use crate::tablet::calls::{$request, $replies};
+        $(pub use crate::tablet::calls::$name;)*
+    };
+}
+
+tablet_calls!(export_calls);
+tablet_calls!(encode_calls);
+
+// The calls that evaluate SQL on a tablet and have a single reply. A fragment that streams batches is no call.
+family! {
+    FragmentCall => FragmentReply;
+
+    /// Whether these reads give the same result at both snapshots, ignoring the transaction's own writes.
+    7 ValidateReads { reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, idempotent;
+    /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
+    /// the row of RETURNING.
+    36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
+}
+
+// The calls that the control plane executes at a tablet's leader. Unless stated otherwise, that is the system tablet.
+family! {
+    ControlRequest => ControlReply;
+
+    /// Waits until no other transaction that has written to a locked table is open. Sent to any tablet. It is a control call
+    /// because the leader first records the lock for its successors.
+    22 DrainWriters { table: TableId, transaction: TransactionId } -> (), repeatable;
+    /// The stored catalog. A new cluster stores its first one.
+    23 LoadCatalog -> Arc<Catalog>, repeatable;
+    /// Starts an epoch after all earlier ones.
+    25 AllocateEpoch -> Epoch, repeatable;
+    /// Records that a node is alive, and where. Replies with the current topology.
+    27 Announce { heartbeat: Heartbeat } -> Arc<Topology>, idempotent;
+    /// Changes the members, the replica placement or a setting.
+    28 ChangeTopology { change: Change } -> Arc<Topology>, once;
+    /// The version of the stored catalog.
+    39 GetCatalogVersion -> u64, repeatable;
+}
+
+/// The reply to [`AllocateEpoch`].
+#[derive(Clone, Copy, Debug)]
+pub struct Epoch {
+    /// The epoch's first timestamp.
+    pub at: Timestamp,
+    /// The version of the catalog at the system tablet's leader.
+    pub catalog: u64,
+}
+
+/// What a node reports to the system tablet once a second.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Heartbeat {
+    pub node: NodeId,
+    pub host: IpAddr,
+    pub port: u16,
+    /// Names its data folder.
+    pub folder: u64,
+    /// The versions of the catalog and of the topology that it knows.
+    pub catalog: u64,
+    pub topology: u64,
+}
+
+// The calls that are addressed to a core, whichever tablets it serves.
+family! {
+    CoreRequest => CoreReply;
+
+    /// Waits until the core has resolved the in-doubt transactions of its log.
+    13 AwaitRecovery -> (), once;
+    /// Makes a newer catalog the core's current one.
+    16 InstallCatalog { catalog: Arc<Catalog> } -> (), idempotent;
+    /// The core's statistics.
+    19 GetStatus -> Box<Status>, idempotent;
+    /// Cancels a session's statement or ends the session. Replies whether the session exists.
+    20 CancelSession { session: u32, how: Stop } -> bool, once;
+    /// Delivers a part of a tablet snapshot.
+    26 InstallSnapshotPart { part: Vec<u8> } -> Vec<u8>, once;
+    /// Makes a newer topology the current one. The first core stores it and passes it on to the others.
+    29 InstallTopology { topology: Arc<Topology> } -> (), idempotent;
+    /// The wait-for graph of the whole node, longest waits first.
+    30 GetWaits -> Vec<WaitsFor>, idempotent;
+    /// Those of the transactions that no session of the core has open.
+    35 FindEnded { transactions: Vec<TransactionId> } -> Vec<TransactionId>, idempotent;
+    /// A ping from a node with this topology version. The first core replies with its topology if that is newer.
+    38 Ping { topology: u64 } -> Option<Arc<Topology>>, idempotent;
+    /// Fails these lock waits with 40P01.
+    42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
+    /// Delivers the rows that a core has written, for the planner's estimates.
+    43 AddRowCounts { counts: Proto<RowCounts> } -> (), once;
+    /// Makes the core send [`AddRowCounts`] to all cores now.
+    44 ReportRowCounts -> (), once;
+    /// The core's first keys of the key-value namespace, at the timestamp of an open snapshot.
+    45 FirstKeys { from: Vec<u8>, limit: usize, at: Timestamp } -> Vec<KeyValue>, idempotent;
+    /// Starts [`TabletSet::hold_files`](crate::tablet::TabletSet::hold_files).
+    46 HoldFiles { orders: NodeLocal<Receiver<()>>, reports: NodeLocal<Sender<HoldReport>> } -> (), once;
+}
+
+/// A field that has no encoding, so that its call cannot leave the node.
+pub struct NodeLocal<T>(pub T);
+
+/// How a session is stopped.
+#[derive(Clone, Copy, Debug)]
+pub struct Stop {
+    /// That of the session; `None` from somebody who needs no proof.
+    pub secret: Option<i32>,
+    /// Its connection ends, and not only the statement that runs.
+    pub ends: bool,
+}

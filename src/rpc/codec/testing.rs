@@ -1,0 +1,456 @@
+//! Messages of every kind, for tests of the wire form and of what can be planned.
+
+use super::*;
+use crate::{
+    base::{
+        batch::Column,
+        datetime::{DateOrder, IntervalStyle, Zone},
+        generate::{Generator, column_types},
+        ids::{DatabaseId, NodeId, PartitionId, ShardId, TableId, TabletId, TransactionId},
+        pack::Pack,
+        sqlstate::SqlState,
+        text::{ByteaOutput, Style},
+        time::Timestamp,
+        types::{DataType, TypeKind},
+        value::Value,
+        write::{Write, WriteKind},
+    },
+    cluster::{
+        Change, Member, Topology,
+        proto::{Proto, RowCounts, StorageRowCounts},
+    },
+    error::Error,
+    rpc::{
+        Heartbeat, Modify, ModifyKind, Reread, Status, Stop,
+        calls::{self, CommitResult, ControlReply, CoreReply, Epoch, FragmentReply, Lookup, TabletReply},
+    },
+    sql::{
+        execute::{Measured, Measurements, Sent, spill::Usage},
+        expr::{Context, Expr, SessionFacts, SettingChange, function::Function},
+        plan::{Body, Node, Scan, Statement},
+    },
+    tablet::raft::{Ailing, Ailment},
+    testing::any_bytes,
+    txn::{Decision, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, TableUse, WaitsFor, Wanted},
+};
+use std::{collections::BTreeMap, time::Duration};
+
+/// A message as it arrives.
+pub(super) fn through<T: Message>(message: &T, catalog: &Arc<Catalog>) -> Result<T> {
+    let mut bytes = Vec::new();
+    encode(message, Some(catalog), &mut bytes)?;
+    decode(&bytes, Some(catalog))
+}
+
+pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
+    format!("{value:?}")
+}
+
+pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
+    let view = ReadView { snapshot: Timestamp(77), transaction: Some(TransactionId(5)), statement: 3, schema: None };
+    let positions = span().positions;
+    FragmentRequest {
+        plan,
+        context: Arc::default(),
+        view,
+        positions,
+        modify,
+        watched: true,
+        in_background: false,
+        time_left: None,
+    }
+}
+
+/// Fails unless the plans of a statement arrive as they are sent, both where the tables are known and where they are not.
+pub(crate) fn travels(statement: &Statement, catalog: &Catalog) {
+    let (known, other) = (Arc::new(catalog.clone()), Arc::new(Catalog::bootstrap(2)));
+    for request in fragments(statement) {
+        for catalog in [&known, &other] {
+            let arrived = through(&request, catalog).unwrap();
+            assert_eq!(shown(&arrived.plan), shown(&request.plan));
+            assert_eq!(shown(&arrived.modify), shown(&request.modify));
+            assert_eq!((arrived.view, arrived.watched), (request.view, request.watched));
+        }
+    }
+}
+
+/// All plans and expressions of a statement, as fragments.
+pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
+    let computed = |expressions: &[Expr]| {
+        let input = Box::new(Node::Values { rows: vec![Vec::new()], types: Vec::new() });
+        Node::Project { input, expressions: expressions.to_vec() }
+    };
+    let modify = |table: &Arc<_>, kind, returning: &Option<Vec<Expr>>| Modify {
+        table: Arc::clone(table),
+        kind,
+        transaction: TransactionId(9),
+        statement: 4,
+        tables: vec![TableUse { table: TableId(1), version: 2 }],
+        patience: Some(Duration::from_millis(1500)),
+        may_move: true,
+        returning: returning.clone(),
+    };
+    let mut all = match &statement.body {
+        Body::Query(node) => vec![fragment(Arc::new(node.clone()), None)],
+        Body::PointRead(read) => {
+            let expressions = [&read.key[..], read.project.as_deref().unwrap_or_default()].concat();
+            vec![fragment(Arc::new(computed(&expressions)), None)]
+        }
+        Body::Insert(insert) => vec![
+            fragment(Arc::new(insert.input.clone()), None),
+            fragment(Arc::new(computed(insert.returning.as_deref().unwrap_or_default())), None),
+        ],
+        Body::Update(update) => {
+            let kind = ModifyKind::Update { assignments: update.assignments.clone() };
+            vec![fragment(update.input.input.clone(), Some(modify(&update.table, kind, &update.returning)))]
+        }
+        Body::Delete(delete) => {
+            let modify = modify(&delete.table, ModifyKind::Delete, &delete.returning);
+            vec![fragment(delete.input.input.clone(), Some(modify))]
+        }
+        Body::ChangeFound(change) => vec![fragment(Arc::new(change.input.clone()), None)],
+        Body::Explain(explain) => fragments(&explain.statement),
+        Body::Define(_) | Body::Utility(_) => Vec::new(),
+    };
+    all.extend(statement.subplans.iter().map(|subplan| fragment(Arc::new(subplan.plan.clone()), None)));
+    all
+}
+
+pub(super) fn write(random: &mut Generator) -> Write {
+    let key = random.bytes(40);
+    let kind = match random.below(3) {
+        0 => WriteKind::Delete,
+        1 => WriteKind::Insert(random.bytes(300)),
+        _ => WriteKind::Put(random.bytes(300)),
+    };
+    Write { key, kind }
+}
+
+pub(super) fn list<T>(random: &mut Generator, one: impl Fn(&mut Generator) -> T) -> Vec<T> {
+    (0..random.below(5)).map(|_| one(random)).collect()
+}
+
+/// A random batch of all types, and of columns with and without NULL.
+pub(super) fn batch(random: &mut Generator, rows: usize) -> Batch {
+    let mut types = column_types();
+    types.truncate(1 + random.below(types.len()));
+    let columns = types.into_iter().map(|data_type| {
+        let (mut column, nulls) = (Column::new(data_type), random.below(2) == 0);
+        for _ in 0..rows {
+            let value = if nulls && random.below(4) == 0 { Value::Null } else { random.value(data_type) };
+            column.push(value);
+        }
+        column
+    });
+    Batch { rows, columns: columns.collect() }
+}
+
+pub(super) fn facts(catalog: &Arc<Catalog>) -> SessionFacts {
+    SessionFacts {
+        style: Style {
+            bytea: ByteaOutput::Escaped,
+            extra_float_digits: -3,
+            date_order: DateOrder::YearMonthDay,
+            interval: IntervalStyle::Iso8601,
+            array_nulls: false,
+            zone: Zone::named("Europe/Berlin").unwrap(),
+            now_micros: -5,
+        },
+        user: "somebody".into(),
+        database: "distdb".into(),
+        search_path: vec!["public".into(), "ö".into()],
+        settings: BTreeMap::from([("a".into(), "1".into()), ("b".into(), String::new())]),
+        initial_settings: BTreeMap::new(),
+        process_id: -7,
+        catalog: catalog.clone(),
+        database_id: DatabaseId(6),
+    }
+}
+
+pub(super) fn context(catalog: &Arc<Catalog>) -> Arc<Context> {
+    let long: Arc<str> = "long ".repeat(100).into();
+    Arc::new(Context {
+        session: Arc::new(facts(catalog)),
+        parameters: vec![Value::Text(long.clone()), Value::Text(long), Value::Null],
+        subplans: vec![Value::array(vec![Value::Int4(1), Value::Null])],
+        transaction_micros: 1,
+        statement_micros: i64::MAX,
+        clock_micros: i64::MIN,
+        transaction_id: 99,
+        memory_bytes_max: 1 << 30,
+        work_memory_bytes: 1 << 20,
+        temporary_bytes_max: u64::MAX,
+        ..Context::default()
+    })
+}
+
+/// Calls a function of nothing.
+pub(super) fn calling(function: Function) -> Arc<Node> {
+    let data_type = DataType::of(TypeKind::Text);
+    let call = Expr::Call { function, arguments: Vec::new(), data_type };
+    Arc::new(Node::Values { rows: vec![vec![call]], types: vec![data_type] })
+}
+
+/// A request of every kind that can leave its node.
+pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
+    let (transaction, snapshot) = (TransactionId(random.next()), Timestamp(random.next()));
+    let schema =
+        Some(crate::txn::SchemaVersion { catalog: 5, table: Some(TableUse { table: TableId(3), version: 2 }) });
+    let view = ReadView { snapshot, transaction: Some(transaction), statement: u32::MAX, schema };
+    let patience = [None, Some(Duration::new(3, 999_999_999))][random.below(2)];
+    let tables = vec![TableUse { table: TableId(7), version: 8 }];
+    let writes = list(random, write);
+    let mut pack = Pack::default();
+    (1..).zip(&writes).for_each(|(row, write)| pack.push_write(write, row));
+    let catalog = Arc::new(Catalog::bootstrap(3));
+    let (plan, scans) = (calling(Function::CurrentSetting), context(&catalog));
+    let mut reads =
+        vec![Reread::Key(random.bytes(9)), Reread::Scans { plan: calling(Function::Pi), context: scans.clone() }];
+    reads.extend((0..3).map(|_| Reread::Scans { plan: plan.clone(), context: scans.clone() }));
+    vec![
+        Request::of(calls::Get { view: ReadView::at(snapshot), key: random.bytes(100) }),
+        Request::of(calls::GetMany { view, keys: list(random, |random| random.bytes(20)) }),
+        Request::of(calls::CommitOne { snapshot: Timestamp::MAX, writes: writes.clone(), tables: tables.clone() }),
+        Request::of(calls::BufferWrites {
+            transaction,
+            snapshot,
+            statement: 1,
+            writes,
+            tables: tables.clone(),
+            lock_timeout: patience,
+        }),
+        Request::of(calls::ChangeRow {
+            key: random.bytes(9),
+            change: Box::new(FragmentRequest { context: scans, ..fragment(plan, None) }),
+        }),
+        Request::of(calls::Load {
+            transaction,
+            snapshot,
+            statement: 2,
+            writes: pack,
+            tables,
+            step: LoadStep::Ready,
+            lock_timeout: patience,
+        }),
+        Request::of(calls::Rollback { transaction, statements: 3..=900, keep_locks: true }),
+        Request::of(calls::ValidateReads { reads, from: snapshot, to: Timestamp::MAX }),
+        Request::of(calls::CommitTransaction { transaction }),
+        Request::of(calls::Prepare { transaction, participants: vec![TabletId(0), TabletId(70_000)] }),
+        Request::of(calls::Decide { transaction, decision: Decision::Commit(snapshot), flush: false }),
+        Request::of(calls::Decide { transaction, decision: Decision::Abort, flush: true }),
+        Request::of(calls::Forget { transactions: vec![transaction, TransactionId(1)] }),
+        Request::of(calls::GetOutcome { transaction }),
+        Request::of(calls::AwaitRecovery),
+        Request::of(calls::LockTable { table: TableId(3), transaction }),
+        Request::of(calls::AdmitWriters {
+            table: TableId(3),
+            transaction,
+            holders: vec![transaction, TransactionId(1)],
+        }),
+        Request::of(calls::DrainWriters { table: TableId(3), transaction }),
+        Request::of(calls::UnlockTable { transaction, only: None }),
+        Request::of(calls::UnlockTable { transaction, only: Some(TableId(3)) }),
+        Request::of(calls::LoadCatalog),
+        Request::of(calls::InstallCatalog { catalog }),
+        Request::of(calls::Announce {
+            heartbeat: Heartbeat {
+                node: NodeId(3),
+                host: [10, 0, 0, 1].into(),
+                port: 1,
+                folder: 4,
+                catalog: 2,
+                topology: 3,
+            },
+        }),
+        Request::of(calls::ChangeTopology { change: Change::Leave { name: "node1".into() } }),
+        Request::of(calls::InstallTopology { topology: topology() }),
+        Request::of(calls::GetOwnership),
+        Request::of(calls::Ping { topology: 7 }),
+        Request::of(calls::GetCatalogVersion),
+        Request::of(calls::LatestTimestamp { key: Some(vec![1, 2]) }),
+        Request::of(calls::ReadPage {
+            wanted: Wanted { span: span(), since: snapshot, from: random.bytes(9), until: Some(random.bytes(9)) },
+        }),
+        Request::of(calls::Fill { token: MigrationToken(random.next()), writes: list(random, write) }),
+        Request::of(calls::Sweep { span: span(), from: random.bytes(9) }),
+        Request::of(calls::Flush),
+        Request::of(calls::FindEnded { transactions: vec![TransactionId(random.next())] }),
+        Request::of(calls::GetWaits),
+        Request::of(calls::GetStatus),
+        Request::of(calls::CancelSession { session: 1, how: Stop { secret: Some(-1), ends: false } }),
+        Request::of(calls::InstallLeaderCatalog { catalog: Arc::new(Catalog::bootstrap(1)) }),
+        Request::of(calls::ScanRange { view, start: random.bytes(9), end: Some(random.bytes(9)), limit: 7 }),
+        Request::of(calls::AbortWaits {
+            waits: vec![WaitsFor { serial: 1, waiter: transaction, holder: TransactionId(1) }],
+        }),
+        Request::of(calls::AddRowCounts {
+            counts: Proto(RowCounts {
+                storages: vec![StorageRowCounts { storage: 1, inserted: 2, updated: 0, deleted: u64::MAX }],
+            }),
+        }),
+        Request::of(calls::ReportRowCounts),
+        Request::of(calls::FirstKeys { from: random.bytes(9), limit: 5, at: snapshot }),
+    ]
+}
+
+fn topology() -> Arc<Topology> {
+    let member =
+        Member { name: "a".into(), host: [10, 0, 0, 1].into(), port: 5000, cores: 2, is_leaving: false, folder: 7 };
+    Arc::new(Topology::first(vec![member], [TabletId(70_000)], 3))
+}
+
+pub(super) fn responses(random: &mut Generator) -> Vec<Result<Response>> {
+    let mut status = Status { shard: ShardId(3), catalog_version: 4, requests: 5, fragments: 6, ..Status::default() };
+    status.transactions.provisional = 7;
+    status.scratch.written_bytes = u64::MAX;
+    status.log.kept_bytes = u64::MAX;
+    let ailments = [Ailment::Damaged, Ailment::Stopped, Ailment::Behind, Ailment::Leaderless];
+    status.ailing = ailments.map(|ailment| Ailing { node: NodeId(2), tablet: TabletId(70_000), ailment }).into();
+    status.lsm.levels = vec![(1, 2), (3, u64::MAX)];
+    status.troubles = vec![error()];
+    let tablet = |reply| Ok(Response::Tablet(reply));
+    let control = |reply| Ok(Response::Control(reply));
+    let core = |reply| Ok(Response::Core(reply));
+    vec![
+        tablet(TabletReply::Get(Lookup::Committed(Some(random.bytes(3000))))),
+        tablet(TabletReply::Get(Lookup::Own(None))),
+        tablet(TabletReply::GetMany(vec![None, Some(Vec::new()), Some(random.bytes(20))])),
+        tablet(TabletReply::CommitOne(CommitResult::Committed(Timestamp(random.next())))),
+        tablet(TabletReply::CommitOne(CommitResult::Locked(list(random, write)))),
+        tablet(TabletReply::Prepare(Timestamp(random.next()))),
+        tablet(TabletReply::GetOutcome(Outcome::Committed(Timestamp(9)))),
+        tablet(TabletReply::GetOutcome(Outcome::Prepared(Timestamp(9)))),
+        tablet(TabletReply::GetOutcome(Outcome::Unknown)),
+        tablet(TabletReply::LockTable(vec![TransactionId(random.next()), TransactionId(1)])),
+        tablet(TabletReply::GetOwnership((Some(ownership()), Timestamp(7)))),
+        tablet(TabletReply::ReadPage(Page {
+            writes: list(random, write),
+            next: Some(random.bytes(9)),
+            at: Timestamp(7),
+        })),
+        tablet(TabletReply::ScanRange(vec![(random.bytes(9), random.bytes(20))])),
+        tablet(TabletReply::Flush(())),
+        Ok(Response::Fragment(FragmentReply::ChangeRow((Box::new(summary()), Some(batch(random, 2)))))),
+        Ok(Response::Fragment(FragmentReply::ValidateReads(true))),
+        control(ControlReply::AllocateEpoch(Epoch { at: Timestamp(9), catalog: 4 })),
+        control(ControlReply::GetCatalogVersion(4)),
+        control(ControlReply::LoadCatalog(Arc::new(Catalog::bootstrap(3)))),
+        control(ControlReply::ChangeTopology(topology())),
+        core(CoreReply::Ping(Some(Arc::new(Topology::single("a", 2))))),
+        core(CoreReply::CancelSession(true)),
+        core(CoreReply::FindEnded(vec![TransactionId(random.next())])),
+        core(CoreReply::GetWaits(vec![WaitsFor {
+            serial: u64::MAX,
+            waiter: TransactionId(2),
+            holder: TransactionId(1),
+        }])),
+        core(CoreReply::GetStatus(Box::new(status))),
+        Err(error()),
+    ]
+}
+
+pub(super) fn error() -> Error {
+    let cause = Error::internal("the cause").with_cause(std::io::Error::other("its cause"));
+    Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key")
+        .with_detail("detail")
+        .with_hint("Hint.")
+        .with_context("COPY t, line 3")
+        .with_position(12)
+        .with_table("public", "t")
+        .with_column("c")
+        .with_constraint("t_pkey")
+        .with_data_type("int4")
+        .with_key(&[0, 1, 255])
+        .with_row(77)
+        .with_effect(Effect::Unknown)
+        .with_stale_snapshot()
+        .with_cause(cause)
+}
+
+pub(super) fn summary() -> Summary {
+    let measured =
+        Measured { rows: 5, busy_nanos: 6, runs: 7, usage: Usage { memory_bytes: 8, disk_bytes: u64::MAX, parts: 9 } };
+    let below = Measurements { operators: vec![measured; 3], ..Measurements::default() };
+    let sent = Sent { node: NodeId(1), shard: ShardId(2), fragments: 3, rows: 4, bytes: 5, busy_nanos: 6 };
+    Summary {
+        rows: 1,
+        wrote: true,
+        remote: vec![Write { key: b"k".to_vec(), kind: WriteKind::Delete }],
+        writers: vec![TabletId(2)],
+        locked: true,
+        moved: Some(Timestamp(3)),
+        measured: Measurements {
+            operators: vec![measured],
+            sources: vec![Measurements::default(), below],
+            sent: vec![sent],
+        },
+        setting_changes: vec![SettingChange { name: "a.b".into(), value: "c".into(), local: true }],
+    }
+}
+
+/// A catalog with a table, and a scan of it.
+pub(super) fn scan() -> (Catalog, Node) {
+    let mut catalog = Catalog::bootstrap(2);
+    let table = crate::catalog::Table {
+        id: TableId(catalog.next_oid()),
+        schema: crate::base::ids::SchemaId(2201),
+        name: "t".into(),
+        keyspace: crate::catalog::SQL_KEYSPACE,
+        storage: catalog.next_storage(),
+        version: 3,
+        columns: Vec::new(),
+        primary_key: None,
+        indexes: Vec::new(),
+        next_index: crate::base::ids::IndexId(1),
+        partition_columns: None,
+        engine: Default::default(),
+    };
+    catalog.put_table(table.clone());
+    (catalog, Node::Scan(Scan::whole(Arc::new(table), Vec::new(), false)))
+}
+
+/// Messages of every kind, with names: what fuzzing begins with.
+pub(crate) fn samples() -> Vec<(String, Vec<u8>)> {
+    fn sample<T: Message>(name: impl Into<String>, message: &T, catalog: &Arc<Catalog>) -> (String, Vec<u8>) {
+        let mut bytes = Vec::new();
+        encode(message, Some(catalog), &mut bytes).unwrap();
+        (name.into(), bytes)
+    }
+    let (random, catalog) = (&mut Generator::new(3), Arc::new(any_bytes::catalog()));
+    let mut all = vec![
+        sample("batch", &batch(random, 5), &catalog),
+        sample("summary", &Ok(Box::new(summary())), &catalog),
+        sample(
+            "context",
+            &FragmentRequest { context: context(&catalog), ..fragment(calling(Function::Pi), None) },
+            &catalog,
+        ),
+    ];
+    for (number, request) in requests(random).iter().enumerate() {
+        all.push(sample(format!("request-{number}"), request, &catalog));
+    }
+    for (number, response) in responses(random).iter().enumerate() {
+        all.push(sample(format!("answer-{number}"), response, &catalog));
+    }
+    let statements =
+        "SELECT b, count(*), sum(c), max(d) FROM t WHERE a > 5 AND b LIKE 'x%' GROUP BY b ORDER BY 2 DESC LIMIT 3;
+        SELECT x.a, y.b FROM t x JOIN t y ON x.a = y.id WHERE x.id IN (1, 2, 3) OR (y.e)[1] = 7;
+        UPDATE t SET a = a + 1, b = upper(b) WHERE id = 4 RETURNING *; DELETE FROM t WHERE id < 9";
+    for (number, parsed) in crate::sql::parse::script(statements).unwrap().iter().enumerate() {
+        let statement = any_bytes::prepare(parsed, &catalog).unwrap();
+        all.extend(fragments(&statement).iter().map(|sent| sample(format!("fragment-{number}"), sent, &catalog)));
+    }
+    all
+}
+
+fn span() -> crate::txn::Span {
+    let [low, high] = [1, 500].map(|bucket| crate::base::position::Intervals::bucket(PartitionId(bucket)));
+    crate::txn::Span { keyspace: crate::catalog::SQL_KEYSPACE, positions: low.union(&high) }
+}
+
+fn ownership() -> Ownership {
+    let mut ownership = Ownership::default();
+    ownership.prepare(TabletId(1), span().keyspace, &Catalog::bootstrap(2), Timestamp::MIN);
+    ownership.set_closed(Some(span()));
+    ownership
+}

@@ -1,0 +1,405 @@
+use super::{testing::*, *};
+use crate::{
+    base::{
+        batch::Column,
+        generate::Generator,
+        ids::{ShardId, TabletId},
+        limits,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    env::queue,
+    error::Error,
+    rpc::{
+        Reread,
+        calls::{self, CoreRequest, FragmentCall, NodeLocal, TabletRequest},
+        mailbox::{Answer, Ask},
+    },
+    sql::{
+        expr::{
+            Comparison, Context, Expr, SessionFacts,
+            function::{AggregateFunction, Function},
+        },
+        plan::{Gather, Node, Targets},
+    },
+};
+use std::collections::BTreeMap;
+
+/// The bytes of a message are those of the message that is read from them.
+fn same_again<T: Message>(message: &T) -> Vec<u8> {
+    let catalog = Arc::new(Catalog::bootstrap(2));
+    let (mut bytes, mut again) = (Vec::new(), Vec::new());
+    encode(message, Some(&catalog), &mut bytes).unwrap();
+    encode(&decode::<T>(&bytes, Some(&catalog)).unwrap(), Some(&catalog), &mut again).unwrap();
+    assert_eq!(bytes.len(), again.len());
+    bytes
+}
+
+#[test]
+fn requests_and_answers_come_back() {
+    for seed in 0..50 {
+        let random = &mut Generator::new(seed);
+        for request in requests(random) {
+            let bytes = same_again(&request);
+            let catalog = Arc::new(Catalog::bootstrap(2));
+            match (&request, decode::<Request>(&bytes, Some(&catalog)).unwrap()) {
+                (
+                    Request::Tablet(TabletRequest::BufferWrites(sent)),
+                    Request::Tablet(TabletRequest::BufferWrites(back)),
+                ) => {
+                    assert_eq!((&sent.writes, sent.lock_timeout), (&back.writes, back.lock_timeout));
+                }
+                (Request::Tablet(TabletRequest::Load(sent)), Request::Tablet(TabletRequest::Load(back))) => {
+                    assert!(sent.writes.iter().eq(back.writes.iter()));
+                }
+                (
+                    Request::Core(CoreRequest::InstallCatalog(sent)),
+                    Request::Core(CoreRequest::InstallCatalog(back)),
+                ) => {
+                    assert_eq!(sent.catalog, back.catalog);
+                }
+                (Request::Core(CoreRequest::AddRowCounts(sent)), Request::Core(CoreRequest::AddRowCounts(back))) => {
+                    assert_eq!(sent.counts, back.counts);
+                }
+                (
+                    Request::Fragment(FragmentCall::ValidateReads(sent)),
+                    Request::Fragment(FragmentCall::ValidateReads(back)),
+                ) => {
+                    let scans = |read: &Reread| match read {
+                        Reread::Key(key) => shown(key),
+                        Reread::Scans { plan, context } => {
+                            shown(&(plan, &context.parameters, &context.statement_micros))
+                        }
+                    };
+                    assert!(sent.reads.iter().map(scans).eq(back.reads.iter().map(scans)));
+                }
+                _ => {}
+            }
+        }
+        for response in responses(random) {
+            let catalog = Arc::default();
+            assert_eq!(shown(&through(&response, &catalog).unwrap()), shown(&response));
+        }
+        let end = Ok(Box::new(summary()));
+        assert_eq!(shown(&through(&end, &Arc::default()).unwrap()), shown(&end));
+    }
+}
+
+#[test]
+fn errors_keep_all_they_say() {
+    let (sent, answer) = (error(), Err::<Response, Error>(error()));
+    let arrived = through(&answer, &Arc::default()).unwrap().unwrap_err();
+    let told = |error: &Error| {
+        let texts = [error.detail(), error.hint(), error.context(), error.schema(), error.table(), error.column()];
+        let more = [error.constraint(), error.data_type(), Some(error.message())];
+        let texts: Vec<_> = texts.into_iter().chain(more).map(|text| text.map(str::to_owned)).collect();
+        (
+            texts,
+            error.state(),
+            error.position(),
+            error.effect(),
+            error.is_stale_snapshot(),
+            error.key().map(<[u8]>::to_vec),
+            error.row(),
+        )
+    };
+    assert_eq!(told(&arrived), told(&sent));
+    assert_eq!(std::error::Error::source(&arrived).unwrap().to_string(), "the cause: its cause");
+}
+
+#[test]
+fn batches_of_all_types_come_back() {
+    for seed in 0..300 {
+        let random = &mut Generator::new(seed);
+        let rows = [0, 1, 7, 8, 9, 100][random.below(6)];
+        let sent = batch(random, rows);
+        assert_eq!(shown(&through(&sent, &Arc::default()).unwrap()), shown(&sent), "seed {seed}");
+    }
+    let counted = Batch { rows: 1024, columns: Vec::new() };
+    assert_eq!(through(&counted, &Arc::default()).unwrap().rows, 1024);
+    let lopsided = Batch { rows: 2, columns: vec![Column::constant(DataType::of(TypeKind::Int4), &Value::Int4(1), 3)] };
+    assert!(through(&lopsided, &Arc::default()).is_err());
+}
+
+#[test]
+fn strings_are_checked() {
+    let mut column = Column::new(DataType::of(TypeKind::Text));
+    ["ab", "ö", ""].iter().for_each(|text| column.push_text(text));
+    let mut bytes = Vec::new();
+    encode(&Batch::from_columns(vec![column]), None, &mut bytes).unwrap();
+    let ends = bytes.len() - 4 - 1 - 12;
+    for end in [0, 3, 5, 200] {
+        // The first string would end behind the second, within a character, or nowhere.
+        let mut broken = bytes.clone();
+        broken[ends] = end;
+        assert_eq!(decode::<Batch>(&broken, None).is_ok(), end == 0, "{end}");
+    }
+    let mut broken = bytes.clone();
+    broken[bytes.len() - 1] = 0xFF;
+    assert!(decode::<Batch>(&broken, None).is_err());
+}
+
+#[test]
+fn functions_have_names_that_come_back() {
+    let all = crate::sql::expr::function::all().chain(crate::sql::expr::operator::SIGNATURES);
+    let others = [
+        Function::Quantified { comparison: Comparison::LessOrEqual, all: true },
+        Function::AmongRows { negated: true },
+        Function::Subscript,
+        Function::Slice,
+    ];
+    for function in all.map(|signature| signature.function).chain(others) {
+        let sent = fragment(calling(function), None);
+        assert_eq!(shown(&through(&sent, &Arc::default()).unwrap().plan), shown(&sent.plan));
+    }
+    let mut bytes = Vec::new();
+    encode(&fragment(calling(Function::Pi), None), Some(&Arc::default()), &mut bytes).unwrap();
+    let name = bytes.windows(2).position(|two| two == b"Pi").unwrap();
+    bytes[name] = b'Q';
+    let error = decode::<FragmentRequest>(&bytes, Some(&Arc::default())).unwrap_err();
+    assert_eq!((error.state(), error.effect()), (SqlState::FEATURE_NOT_SUPPORTED, Effect::NotDone));
+    for aggregate in crate::sql::expr::aggregate::SIGNATURES {
+        let (mut bytes, function) = (Vec::new(), aggregate.function);
+        function.write(&mut Writer::new(&mut bytes, None));
+        assert_eq!(AggregateFunction::read(&mut Reader::new(&bytes, None)).unwrap(), function);
+    }
+}
+
+#[test]
+fn a_context_takes_along_what_the_plan_reads() {
+    let catalog = Arc::new(Catalog::bootstrap(2));
+    let here = FragmentRequest { context: context(&catalog), ..fragment(calling(Function::Pi), None) };
+    let arrive = |plan, to| through(&FragmentRequest { plan, ..here.clone() }, to).map(|arrived| arrived.context);
+    let plain = arrive(calling(Function::Pi), &catalog).unwrap();
+    assert!(plain.session.settings.is_empty() && Arc::ptr_eq(&plain.session.catalog, &catalog));
+    let settings = |arrived: Arc<Context>| arrived.session.settings.clone();
+    assert_eq!(settings(arrive(calling(Function::CurrentSetting), &catalog).unwrap()), here.context.session.settings);
+    assert!(settings(arrive(calling(Function::DatabaseSize), &catalog).unwrap()).is_empty());
+
+    let sent = |context: &Context| {
+        let context = Context { seed: 0, effects: Arc::default(), ..context.clone() };
+        let session = SessionFacts { settings: BTreeMap::new(), ..(*context.session).clone() };
+        shown(&Context { session: Arc::new(session), ..context })
+    };
+    assert_eq!(sent(&plain), sent(&here.context));
+    // The long text stands in it once.
+    assert!(matches!(&plain.parameters[..2], [Value::Text(a), Value::Text(b)] if Arc::ptr_eq(a, b)));
+    // No two copies draw the same numbers.
+    assert_ne!(arrive(calling(Function::Pi), &catalog).unwrap().seed, plain.seed);
+
+    // One that nobody else has comes whole; one that is another here is told.
+    let mut working = (*catalog).clone();
+    working.advance();
+    let changed = FragmentRequest { context: context(&Arc::new(working.clone())), ..here.clone() };
+    let changed = FragmentRequest { plan: calling(Function::ToRegclass), ..changed };
+    assert_eq!(*through(&changed, &catalog).unwrap().context.session.catalog, working);
+    let mut bytes = Vec::new();
+    encode(&changed, Some(&Arc::new(working)), &mut bytes).unwrap();
+    let error = decode::<FragmentRequest>(&bytes, Some(&catalog)).unwrap_err();
+    assert!(error.is_retryable(), "{error:?}");
+}
+
+#[test]
+fn tables_are_taken_from_the_catalog_that_is_there() {
+    let (catalog, node) = scan();
+    let mut bytes = Vec::new();
+    let catalog = Arc::new(catalog);
+    encode(&fragment(Arc::new(node.clone()), None), Some(&catalog), &mut bytes).unwrap();
+    let arrived: FragmentRequest = decode(&bytes, Some(&catalog)).unwrap();
+    let Node::Scan(scan) = &*arrived.plan else { panic!("not a scan") };
+    assert!(Arc::ptr_eq(&scan.table, catalog.table(scan.table.id).unwrap()));
+    let mut later = (*catalog).clone();
+    later.put_table(crate::catalog::Table { version: 4, ..(*scan.table).clone() });
+    for other in [later, Catalog::bootstrap(2)] {
+        let error = decode::<FragmentRequest>(&bytes, Some(&Arc::new(other))).unwrap_err();
+        assert!(error.is_retryable(), "{error:?}");
+    }
+    assert!(decode::<FragmentRequest>(&bytes, None).is_err());
+}
+
+#[test]
+fn what_stands_twice_is_sent_once() {
+    let (_, node) = scan();
+    let shared = Arc::new(Node::Append { inputs: vec![node; 8] });
+    let gather =
+        || Node::Gather(Gather { input: shared.clone(), targets: Targets::All, merge: None, types: Vec::new() });
+    let length = |inputs: Vec<Node>| {
+        let (mut bytes, sent) = (Vec::new(), fragment(Arc::new(Node::Append { inputs }), None));
+        encode(&sent, Some(&Arc::default()), &mut bytes).unwrap();
+        let arrived: FragmentRequest = decode(&bytes, Some(&Arc::default())).unwrap();
+        assert_eq!(shown(&arrived.plan), shown(&sent.plan));
+        bytes.len()
+    };
+    assert!(length(vec![gather(), gather(), gather()]) < length(vec![gather()]) + 40);
+}
+
+/// Each part holds the one before and refers to it once more: short to send and endless to walk.
+#[test]
+fn what_repeats_too_often_is_refused() {
+    let doubled = |levels: u8| {
+        let mut bytes = vec![1, 3, 0, 0];
+        for level in 0..levels {
+            let (first, second) = ([&[1, 15, 2, 2], &bytes[..], &[1, 0, 0]].concat(), [2, level + 2, 1, 0, 0]);
+            bytes = [&first[..], &second].concat();
+        }
+        Arc::<Node>::read(&mut Reader::new(&bytes, None)).map(drop)
+    };
+    doubled(10).unwrap();
+    let error = doubled(60).unwrap_err();
+    assert!(error.detail().unwrap().contains("repeat"), "{error:?}");
+
+    // What the writer shortens like this is read as it was.
+    let data_type = DataType::of(TypeKind::Int4);
+    let row = vec![Expr::Subplan { number: 0, data_type }; 50];
+    let mut part = Arc::new(Node::Values { rows: vec![row], types: Vec::new() });
+    for _ in 0..6 {
+        let gather = || Gather { input: part.clone(), targets: Targets::All, merge: None, types: Vec::new() };
+        part = Arc::new(Node::Append { inputs: vec![Node::Gather(gather()), Node::Gather(gather())] });
+    }
+    let mut bytes = Vec::new();
+    part.write(&mut Writer::new(&mut bytes, None));
+    assert_eq!(shown(&Arc::<Node>::read(&mut Reader::new(&bytes, None)).unwrap()), shown(&part));
+}
+
+/// Reads a part that came before, at a depth.
+fn nested(reader: &mut Reader<'_>, levels: usize) -> Result<Arc<Expr>> {
+    if levels == 0 { reader.shared() } else { reader.nested(|from| nested(from, levels - 1)) }
+}
+
+#[test]
+fn depth_is_bounded() {
+    let deep = |levels: usize| {
+        let mut expression = Expr::Row(Vec::new());
+        for _ in 0..levels {
+            expression = Expr::Not(Box::new(expression));
+        }
+        let mut bytes = Vec::new();
+        expression.write(&mut Writer::new(&mut bytes, None));
+        // Dropped without recursion.
+        while let Expr::Not(inner) = expression {
+            expression = *inner;
+        }
+        bytes
+    };
+    assert!(Expr::read(&mut Reader::new(&deep(limits::WIRE_DEPTH_MAX - 1), None)).is_ok());
+    // A part that comes again counts as if it stood there.
+    let again = |levels: usize| {
+        let bytes = [&[1], &deep(limits::WIRE_DEPTH_MAX / 2)[..], &[2]].concat();
+        let mut reader = Reader::new(&bytes, None);
+        reader.shared::<Expr>().unwrap();
+        nested(&mut reader, levels)
+    };
+    assert!(again(limits::WIRE_DEPTH_MAX / 2 - 1).is_ok());
+    assert_eq!(again(limits::WIRE_DEPTH_MAX / 2 + 1).unwrap_err().state(), SqlState::STATEMENT_TOO_COMPLEX);
+    let error = Expr::read(&mut Reader::new(&deep(limits::WIRE_DEPTH_MAX * 10), None)).unwrap_err();
+    assert_eq!(error.state(), SqlState::STATEMENT_TOO_COMPLEX);
+}
+
+#[test]
+fn node_local_calls_have_no_encoding() {
+    let (orders, reports) = (NodeLocal(queue::bounded(1).1), NodeLocal(queue::bounded(1).0));
+    let call = Request::of(calls::HoldFiles { orders, reports });
+    assert!(decode::<Request>(&[VERSION, Request::KIND, 46], None).is_err());
+    assert!(through(&call, &Arc::default()).is_err());
+}
+
+#[test]
+fn other_versions_and_kinds_are_refused() {
+    let mut bytes = Vec::new();
+    encode(&Request::of(calls::Flush), None, &mut bytes).unwrap();
+    assert_eq!(bytes, [VERSION, Request::KIND, 18]);
+    for place in 0..3 {
+        let mut other = bytes.clone();
+        other[place] = 99;
+        let error = decode::<Request>(&other, None).err().unwrap();
+        assert_eq!((error.state(), error.effect()), (SqlState::FEATURE_NOT_SUPPORTED, Effect::NotDone));
+    }
+    bytes.push(0);
+    assert_eq!(decode::<Request>(&bytes, None).err().unwrap().state(), SqlState::PROTOCOL_VIOLATION);
+    assert_eq!(decode::<Result<Response>>(&bytes, None).unwrap_err().effect(), Effect::Unknown);
+}
+
+#[test]
+fn envelopes_say_who_is_to_be_told() {
+    let catalog = Arc::new(Catalog::bootstrap(2));
+    let (from, number, serial, tablet) = (ShardId(3), 4, u64::MAX, TabletId(70_000));
+    let request = Box::new(fragment(calling(Function::Pi), None));
+    for ask in [
+        Ask::Call { from, number, tablet, request: Request::of(calls::Flush) },
+        Ask::Fragment { from, number, serial, tablet, request },
+        Ask::Cancel { from, serial },
+    ] {
+        let (mut bytes, mut again) = (Vec::new(), Vec::new());
+        encode_ask(&ask, &catalog, &mut bytes).unwrap();
+        let back = decode_ask(&bytes, &catalog).map_err(|refused| refused.error).unwrap();
+        encode_ask(&back, &catalog, &mut again).unwrap();
+        assert_eq!(bytes.len(), again.len());
+        let place = match ask {
+            Ask::Call { .. } => Some(Place::Call { from, number }),
+            Ask::Fragment { .. } => Some(Place::Stream { from, number }),
+            _ => None,
+        };
+        bytes.push(0);
+        let Err(refused) = decode_ask(&bytes, &catalog) else { panic!("read what is too long") };
+        assert_eq!((refused.place, refused.error.effect()), (place, Effect::NotDone));
+    }
+    for answer in [
+        Answer::Reply { from, number, result: Ok(Response::Tablet(calls::TabletReply::Flush(()))) },
+        Answer::Batch { from, number, batch: Batch::default() },
+        Answer::End { from, number, result: Ok(Box::new(summary())) },
+        Answer::Credit { from, serial, batches: 5 },
+    ] {
+        let (mut bytes, mut again) = (Vec::new(), Vec::new());
+        encode_answer(&answer, &mut bytes).unwrap();
+        encode_answer(&decode_answer(&bytes).unwrap(), &mut again).unwrap();
+        assert_eq!(bytes, again);
+        bytes.push(0);
+        match (answer, decode_answer(&bytes)) {
+            (Answer::Reply { .. }, Ok(Answer::Reply { result, .. })) => {
+                assert_eq!(result.unwrap_err().effect(), Effect::Unknown);
+            }
+            (Answer::End { .. }, Ok(Answer::End { result, .. })) => {
+                assert_eq!(result.unwrap_err().effect(), Effect::Unknown);
+            }
+            (Answer::Batch { .. } | Answer::Credit { .. }, Err(_)) => {}
+            _ => panic!("an answer that is too long was read"),
+        }
+    }
+}
+
+/// Reads bytes as a message; what is read can be written again.
+fn try_read<T: Message>(bytes: &[u8], catalog: &Arc<Catalog>) -> bool {
+    decode::<T>(bytes, Some(catalog)).is_ok_and(|message| encode(&message, Some(catalog), &mut Vec::new()).is_ok())
+}
+
+/// Every beginning is refused; every changed byte is refused or means something else. Nothing panics.
+fn broken<T: Message>(message: &T, random: &mut Generator) {
+    let (mut bytes, catalog) = (Vec::new(), Arc::new(Catalog::bootstrap(2)));
+    encode(message, Some(&catalog), &mut bytes).unwrap();
+    for end in 0..bytes.len() {
+        assert!(!try_read::<T>(&bytes[..end], &catalog), "cut at {end}");
+    }
+    for _ in 0..400 {
+        let mut changed = bytes.clone();
+        for _ in 0..1 + random.below(3) {
+            let place = random.below(changed.len());
+            changed[place] = [0, 1, 0x7F, 0x80, 0xFF, random.next() as u8][random.below(6)];
+        }
+        try_read::<T>(&changed, &catalog);
+    }
+}
+
+#[test]
+fn broken_messages_are_refused() {
+    let random = &mut Generator::new(1);
+    requests(random).iter().for_each(|request| broken(request, random));
+    responses(random).iter().for_each(|response| broken(response, random));
+    broken(&batch(random, 9), random);
+    broken(&Ok(Box::new(summary())), random);
+    let (_, node) = scan();
+    broken(&fragment(Arc::new(node), None), random);
+    // A count that promises more than there is allocates nothing.
+    let kind = <Result<Response> as Message>::KIND;
+    assert!(decode::<Result<Response>>(&[VERSION, kind, 0, 2, 0xFF, 0xFF, 0xFF, 0xFF, 0x0F], None).is_err());
+}

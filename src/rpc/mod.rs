@@ -1,0 +1,41 @@
+//! Row 5: delivers typed calls to tablets and cores, on this node or another.
+//!
+//! [`Router::call`] finds the core that serves a tablet. On the own core that is a direct call, to another core it goes through
+//! bounded queues (`mailbox.rs`), and to another node it is encoded ([`codec`]) and sent over the [`Network`]. [`calls`] lists every
+//! call with its reply type. The router executes tablet calls itself and hands the other families to a [`Dispatcher`].
+//!
+//! Invariants:
+//! - Calls from one core to another take effect in the order in which they were sent: what a call changes before its first wait
+//!   is changed when it leaves the queue.
+//! - A call is repeated only if it is idempotent or certainly had no effect.
+//!
+//! Start with [`Router::call`], then `search.rs` for the leader search.
+
+pub mod calls;
+pub mod codec;
+mod lock_wait;
+pub(crate) mod mailbox;
+mod multi_get;
+mod network;
+pub(crate) mod peer;
+mod plan;
+mod request;
+mod route;
+mod router;
+mod search;
+pub(crate) mod slots;
+mod status;
+mod stream;
+mod topology;
+
+pub use calls::{Heartbeat, Stop};
+pub use mailbox::{Mailbox, connect};
+pub use network::{Network, NodeOptions};
+pub use plan::{FragmentRequest, Modify, ModifyKind, Reread, Summary};
+pub use request::{Request, Response, Routed, ToTablet};
+pub use route::Origin;
+pub(crate) use route::strip_forward_mark;
+pub use router::{Dispatcher, Handling, Router};
+pub(crate) use search::{Location, is_elsewhere};
+pub use status::{ScratchStatistics, Status};
+pub(crate) use stream::{Distant, Next};

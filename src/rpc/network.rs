@@ -1,0 +1,174 @@
+//! A core's connections to the other nodes of its cluster.
+
+use super::{lock_wait::LockWaitBudget, route::LeaderCache, topology::TopologyCache};
+use crate::{
+    base::ids::{NodeId, Seat, ShardId, TabletId},
+    cluster::{Member, Topology},
+    error::Result,
+    replication::raft::ReplicaId,
+    rpc::{Response, codec},
+    tablet::raft::{Kind, Link},
+    transport::{Affiliation, Class, LinkState, LinkStatus, Peer, PeerAddress, Transport},
+};
+use bytes::Bytes;
+use std::{net::IpAddr, ops::Deref, path::PathBuf, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+
+/// How long a part of a tablet snapshot may take.
+const PART_MAX: Duration = Duration::from_secs(60);
+/// How long a call to one particular core may take.
+const DIRECT_CALL_MAX: Duration = Duration::from_secs(2);
+
+/// This node as a member of its cluster.
+#[derive(Clone, Debug)]
+pub struct NodeOptions {
+    /// This node, its name, and what names its data folder.
+    pub own: NodeId,
+    pub name: String,
+    pub identity: u64,
+    /// Where it listens now; the topology may still say what was before.
+    pub host: IpAddr,
+    pub port: u16,
+    /// Where it keeps the topology.
+    pub folder: PathBuf,
+    /// After so much silence the replicas of a node are made anew on others.
+    pub replace_after: Duration,
+}
+
+/// The transport, kept in step with the topology. Cheap to clone.
+#[derive(Clone)]
+pub struct Network(Rc<Connections>);
+
+/// The state behind a [`Network`].
+pub struct Connections {
+    pub options: NodeOptions,
+    pub(super) transport: Transport,
+    pub(super) leaders: LeaderCache,
+    pub(super) lock_waits: LockWaitBudget,
+    topology: Rc<TopologyCache>,
+}
+
+impl Deref for Network {
+    type Target = Connections;
+
+    fn deref(&self) -> &Connections {
+        &self.0
+    }
+}
+
+impl Network {
+    pub(super) fn new(transport: Transport, topology: Rc<TopologyCache>, options: NodeOptions) -> Network {
+        let (leaders, lock_waits) = Default::default();
+        Network(Rc::new(Connections { options, transport, leaders, lock_waits, topology }))
+    }
+
+    /// This node's number.
+    pub fn own(&self) -> NodeId {
+        self.options.own
+    }
+
+    /// The newest topology that this core has seen.
+    pub fn topology(&self) -> Arc<Topology> {
+        self.topology.get()
+    }
+
+    /// Makes a topology the current one, and updates the transport's peers.
+    pub fn install(&self, topology: Arc<Topology>) {
+        let before = self.topology.replace(topology.clone());
+        let transport = &self.transport;
+        let terms = if topology.has_begun() { String::new() } else { topology.terms() };
+        transport.set_affiliation(Affiliation { cluster: topology.id, terms: terms.into() });
+        for node in before.members.keys().filter(|node| !topology.members.contains_key(node)) {
+            transport.remove_peer(*node);
+        }
+        let address = |member: &Member| PeerAddress { name: member.name.clone(), cores: member.addresses() };
+        // This node is a peer of itself: a replica that leads sends all it has to the core of the same node that takes its place.
+        for (node, member) in &topology.members {
+            if before.members.get(node).map(address) != Some(address(member)) {
+                transport.set_peer(*node, address(member));
+            }
+        }
+    }
+
+    /// Fails with the reason if this node is no member any more.
+    pub fn check_membership(&self) -> Result<()> {
+        self.topology.with(|topology| topology.own(&self.options.name, self.options.identity).map(drop))
+    }
+
+    /// Whether this node is no member any more.
+    pub fn has_left(&self) -> bool {
+        self.check_membership().is_err()
+    }
+
+    /// Whether a peer is the member that it claims to be.
+    pub fn is_member(&self, peer: &Peer) -> bool {
+        let matches = |member: &Member| member.name == *peer.name && member.has(peer.folder);
+        self.topology.with(|topology| {
+            !peer.affiliation.cluster.differs(topology.id) && topology.members.get(&peer.node).is_some_and(matches)
+        })
+    }
+
+    /// The state of this core's connections to a node.
+    pub fn links(&self, node: NodeId) -> Vec<LinkStatus> {
+        self.transport.status(node)
+    }
+
+    /// Whether this core is connected to a node.
+    pub fn reaches(&self, node: NodeId) -> bool {
+        node == self.own() || self.links(node).iter().any(|link| link.state == LinkState::Connected)
+    }
+
+    /// Whether this core tries to reach a node and fails. False for a node that it has nothing to send to.
+    pub fn misses(&self, node: NodeId) -> bool {
+        !self.reaches(node) && self.links(node).iter().any(|link| link.state != LinkState::Idle)
+    }
+
+    /// Whether the connection to a node's first core is known to be broken.
+    pub fn has_lost(&self, node: NodeId) -> bool {
+        self.transport.has_lost(node, ShardId(0))
+    }
+
+    /// Connects to a core, unless there is a connection or the back-off has not passed.
+    pub fn dial(&self, seat: Seat) {
+        self.transport.send(seat.node, seat.core, Class::Operations, Bytes::new());
+    }
+
+    /// Sends an encoded call to one core of another node. The outer result tells whether it has replied.
+    pub(super) async fn call(&self, seat: Seat, class: Class, body: Bytes) -> Result<Result<Response>> {
+        let answer = self.transport.call(seat.node, seat.core, class, body, DIRECT_CALL_MAX).await?;
+        Ok(codec::decode::<Result<Response>>(&answer, None).and_then(|reply| reply))
+    }
+}
+
+impl Link for Network {
+    fn name_of(&self, node: NodeId) -> String {
+        self.topology().name_of(node)
+    }
+
+    fn transfer_bytes_per_second_max(&self) -> Option<u64> {
+        let topology = self.topology();
+        topology.settings.max_transfer_rate?.checked_div(topology.members.get(&self.own())?.cores.into())
+    }
+
+    fn seats(&self, tablet: TabletId) -> Vec<Seat> {
+        self.topology().places(tablet).map(|place| place.seat).collect()
+    }
+
+    fn core_of(&self, replica: ReplicaId, tablet: TabletId) -> Option<ShardId> {
+        let topology = self.topology();
+        let id = (replica.node, replica.incarnation);
+        topology.places(tablet).find(|place| place.id() == id).map(|place| place.seat.core)
+    }
+
+    fn send(&self, node: NodeId, core: ShardId, kind: Kind, message: Bytes) {
+        let class = match kind {
+            Kind::Signal => Class::Control,
+            Kind::Entries => Class::Entries,
+        };
+        self.transport.send(node, core, class, message);
+    }
+
+    fn ask(&self, node: NodeId, core: ShardId, request: Bytes) -> Pin<Box<dyn Future<Output = Result<Bytes>>>> {
+        let transport = self.transport.clone();
+        Box::pin(async move { transport.call(node, core, Class::Bulk, request, PART_MAX).await })
+    }
+}

@@ -1,0 +1,102 @@
+//! A plan fragment as it is sent to a tablet, and the summary that comes back.
+
+use crate::{
+    base::{
+        ids::{TabletId, TransactionId},
+        position::Intervals,
+        time::Timestamp,
+        write::Write,
+    },
+    catalog::Table,
+    sql::{
+        execute::Measurements,
+        expr::{Context, Expr, SettingChange},
+        plan::Node,
+    },
+    txn::{ReadView, TableUse},
+};
+use std::{sync::Arc, time::Duration};
+
+/// A fragment to run.
+#[derive(Clone, Debug)]
+pub struct FragmentRequest {
+    /// The operators above the scan. A Gather among them brings rows of all cores to this one.
+    pub plan: Arc<Node>,
+    pub context: Arc<Context>,
+    pub view: ReadView,
+    /// The positions to read; the fragment fails unless the tablet owns them. They are all that the sender takes the tablet to
+    /// own, except in a scan by the primary key of a range table, which may ask for fewer.
+    pub positions: Intervals,
+    /// Instead of putting rows out: change them.
+    pub modify: Option<Modify>,
+    /// What its operators do is measured.
+    pub watched: bool,
+    /// Nobody waits for it.
+    pub in_background: bool,
+    /// After so long another node ends it by itself, also if word from the reader does not get through.
+    pub time_left: Option<Duration>,
+}
+
+impl FragmentRequest {
+    /// The later of its snapshot and the name of the transaction that writes by it.
+    pub fn time(&self) -> Timestamp {
+        self.modify.iter().map(|modify| Timestamp(modify.transaction.0)).fold(self.view.snapshot, Timestamp::max)
+    }
+}
+
+/// What to do with the rows of a fragment.
+#[derive(Clone, Debug)]
+pub struct Modify {
+    pub table: Arc<Table>,
+    pub kind: ModifyKind,
+    pub transaction: TransactionId,
+    pub statement: u32,
+    pub tables: Vec<TableUse>,
+    /// How long it may wait for a lock (55P03).
+    pub patience: Option<Duration>,
+    /// The transaction has read nothing that others can change: a fragment that finds its only row changed since the
+    /// snapshot may read at a later one, and say so in its summary.
+    pub may_move: bool,
+    /// Expressions over the table's live columns (the new values; for DELETE the old ones), put out as batches.
+    pub returning: Option<Vec<Expr>>,
+}
+
+/// UPDATE or DELETE.
+#[derive(Clone, Debug)]
+pub enum ModifyKind {
+    /// (position in `table.columns`, new value over the scan's columns).
+    Update {
+        assignments: Vec<(usize, Expr)>,
+    },
+    Delete,
+}
+
+/// What a fragment with [`Modify`] has done.
+#[derive(Clone, Debug, Default)]
+pub struct Summary {
+    /// Rows changed.
+    pub rows: u64,
+    /// Whether the fragment wrote on its own shard: if not, that shard need not take part in the commit.
+    pub wrote: bool,
+    /// Writes for keys of other shards that the fragment has not sent there itself. Beyond a mebibyte it sends them.
+    pub remote: Vec<Write>,
+    /// Other shards that the fragment has sent writes to: the transaction has writes there now.
+    pub writers: Vec<TabletId>,
+    /// The fragment read one row at most, by its whole key, and holds its lock: what it read stays so.
+    pub locked: bool,
+    /// The later snapshot that it read at.
+    pub moved: Option<Timestamp>,
+    /// What its operators did, if it was watched.
+    pub measured: Measurements,
+    /// Settings that its expressions changed, if it was not run with the statement's own context but with a copy.
+    pub setting_changes: Vec<SettingChange>,
+}
+
+/// Something that a transaction has read.
+#[derive(Clone, Debug)]
+pub enum Reread {
+    /// The value of a user key.
+    Key(Vec<u8>),
+    /// What the scans of a fragment read on the shard.
+    Scans { plan: Arc<Node>, context: Arc<Context> },
+}

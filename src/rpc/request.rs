@@ -1,0 +1,124 @@
+//! Calls and replies of any family, as they travel. Only the router and the dispatcher see these enums.
+
+use super::calls::{
+    ControlReply, ControlRequest, CoreReply, CoreRequest, FragmentCall, FragmentReply, TabletReply, TabletRequest,
+};
+use crate::{
+    base::time::Timestamp,
+    error::{Effect, Error, Result},
+    tablet::{Call, Family},
+};
+use std::time::Duration;
+
+/// A family that the router can deliver.
+pub trait Routed: Family {
+    /// Wraps the family's enum.
+    fn into_request(self) -> Request;
+
+    /// Unwraps the family's reply. `None` if it is of another family.
+    fn reply(response: Response) -> Option<Self::Reply>;
+}
+
+/// A family that is addressed to a tablet.
+pub trait ToTablet: Routed {}
+
+impl ToTablet for TabletRequest {}
+impl ToTablet for FragmentCall {}
+impl ToTablet for ControlRequest {}
+
+macro_rules! families {
+    ($($name:ident($request:ident, $reply:ident),)*) => {
+        /// A call of any family.
+        pub enum Request {
+            $($name($request),)*
+        }
+
+        /// The reply to a call of any family.
+        #[derive(Debug)]
+        pub enum Response {
+            $($name($reply),)*
+        }
+
+        $(impl Routed for $request {
+            #[inline]
+            fn into_request(self) -> Request {
+                Request::$name(self)
+            }
+
+            #[inline]
+            fn reply(response: Response) -> Option<$reply> {
+                if let Response::$name(reply) = response { Some(reply) } else { None }
+            }
+        })*
+
+        impl Request {
+            pub(super) fn is_idempotent(&self) -> bool {
+                match self {
+                    $(Request::$name(request) => request.is_idempotent(),)*
+                }
+            }
+
+            pub(super) fn copy_for_retry(&self) -> Option<Request> {
+                match self {
+                    $(Request::$name(request) => request.copy_for_retry().map(Request::$name),)*
+                }
+            }
+        }
+    };
+}
+
+families! {
+    Tablet(TabletRequest, TabletReply),
+    Fragment(FragmentCall, FragmentReply),
+    Control(ControlRequest, ControlReply),
+    Core(CoreRequest, CoreReply),
+}
+
+impl Request {
+    /// Wraps a call.
+    #[inline]
+    pub fn of<C: Call<Family: Routed>>(call: C) -> Request {
+        call.into_family().into_request()
+    }
+
+    /// The latest timestamp that the call reads at, or that names a transaction which no later leader may accept.
+    pub fn timestamp(&self) -> Timestamp {
+        match self {
+            Request::Tablet(request) => request.timestamp(),
+            Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
+            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
+            Request::Control(_) | Request::Core(_) => Timestamp::MIN,
+        }
+    }
+
+    /// How long the call may wait for other transactions.
+    pub(super) fn lock_timeout(&self) -> Duration {
+        let timeout = match self {
+            Request::Tablet(request) => request.lock_timeout(),
+            Request::Fragment(FragmentCall::ChangeRow(call)) => {
+                call.change.modify.as_ref().and_then(|modify| modify.patience)
+            }
+            Request::Control(ControlRequest::DrainWriters(_)) => None,
+            _ => Some(Duration::ZERO),
+        };
+        timeout.unwrap_or(Duration::MAX)
+    }
+
+    /// Whether the call has a field without an encoding.
+    pub(super) fn is_node_local(&self) -> bool {
+        matches!(self, Request::Core(CoreRequest::HoldFiles(_)))
+    }
+}
+
+impl Response {
+    /// Unwraps the reply to a call of type `C`.
+    #[inline]
+    pub fn into_reply<C: Call<Family: Routed>>(self) -> Result<C::Reply> {
+        <C::Family as Routed>::reply(self).and_then(C::reply).ok_or_else(|| mismatch(std::any::type_name::<C>()))
+    }
+}
+
+#[cold]
+fn mismatch(call: &str) -> Error {
+    Error::internal(format!("{call} got the reply of another call")).with_effect(Effect::Unknown)
+}

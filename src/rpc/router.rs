@@ -1,0 +1,305 @@
+//! Finds the core that serves a tablet, and delivers calls to it.
+
+use super::{
+    NodeOptions, Routed, ToTablet,
+    calls::{self, CoreRequest},
+    mailbox::{Answer, Ask},
+    peer::Peer,
+    search::{self, Location, is_elsewhere},
+    topology::TopologyCache,
+};
+use crate::{
+    base::ids::{NodeId, Seat, ShardId, TabletId},
+    catalog::Catalog,
+    cluster::Topology,
+    env::{Env, queue::Sender},
+    error::{Error, Result},
+    rpc::{FragmentRequest, Network, Origin, Request, Response},
+    sql::execute::memory::Budget,
+    tablet::{Call, TabletSet},
+    transport::{Class, Transport},
+};
+use bytes::Bytes;
+use std::{
+    cell::OnceCell,
+    pin::Pin,
+    rc::{Rc, Weak},
+    sync::Arc,
+};
+
+/// Fills the envelope's tablet field for a call that is addressed to a core. The receiver ignores it.
+const NO_TABLET: TabletId = TabletId(0);
+
+/// Executes the calls that need more than the tablets. The part of a call that must keep its order is done before a method returns.
+pub trait Dispatcher {
+    /// Starts a call on this core. `tablet` has no meaning for a core call.
+    fn dispatch(self: Rc<Self>, tablet: TabletId, request: Request) -> Handling<Response>;
+}
+
+/// A call that a [`Dispatcher`] has started.
+pub enum Handling<T> {
+    Done(Result<T>),
+    Pending(Pin<Box<dyn Future<Output = Result<T>>>>),
+}
+
+impl<T: 'static> Handling<T> {
+    /// A call that has succeeded without waiting.
+    pub fn done(reply: T) -> Handling<T> {
+        Handling::Done(Ok(reply))
+    }
+
+    /// A call that waits. `wrap` makes the reply from its result.
+    pub fn pending<R>(
+        work: impl Future<Output = Result<R>> + 'static,
+        wrap: impl FnOnce(R) -> T + 'static,
+    ) -> Handling<T> {
+        Handling::Pending(Box::pin(async move { work.await.map(wrap) }))
+    }
+
+    /// Waits for the reply.
+    pub async fn finish(self) -> Result<T> {
+        match self {
+            Handling::Done(reply) => reply,
+            Handling::Pending(work) => work.await,
+        }
+    }
+}
+
+/// One core's access to all tablets and cores. Cheap to clone.
+#[derive(Clone)]
+pub struct Router(Rc<Inner>);
+
+struct Inner {
+    tablets: TabletSet,
+    /// By core. The own core's entry is unused.
+    peers: Vec<Peer>,
+    topology: Rc<TopologyCache>,
+    /// Set once the node has met its cluster.
+    network: OnceCell<Network>,
+    dispatcher: Weak<dyn Dispatcher>,
+}
+
+impl Router {
+    /// `queues` lead to the cores of the node, in order. With `encode_all`, calls between cores are encoded too.
+    pub(crate) fn new(
+        tablets: TabletSet,
+        queues: impl Iterator<Item = (Sender<Ask>, Sender<Answer>)>,
+        encode_all: bool,
+        topology: Topology,
+        dispatcher: Weak<dyn Dispatcher>,
+    ) -> Router {
+        let peers = queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all)).collect();
+        let topology = Rc::new(TopologyCache::new(topology));
+        Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher }))
+    }
+
+    /// Calls a tablet, wherever it is served. Dropping the future does not withdraw the call: it may still take effect.
+    pub async fn call<C: Call<Family: ToTablet>>(&self, tablet: TabletId, call: C) -> Result<C::Reply> {
+        self.send(tablet, Origin::ThisNode, Request::of(call)).await?.into_reply::<C>()
+    }
+
+    /// Calls a core of this node.
+    pub async fn call_core<C: Call<Family = CoreRequest>>(&self, core: ShardId, call: C) -> Result<C::Reply> {
+        self.send_to_core(core, NO_TABLET, Request::of(call)).await?.into_reply::<C>()
+    }
+
+    /// Calls a core of any node, once. Another node has two seconds to reply.
+    pub async fn call_seat<C: Call<Family = CoreRequest>>(&self, seat: Seat, call: C) -> Result<C::Reply> {
+        self.call_at(seat, NO_TABLET, call).await
+    }
+
+    /// The same on the connection's control stream, which other traffic does not delay.
+    /// The outer result tells whether the other node has replied at all.
+    pub async fn call_urgent<C: Call<Family = CoreRequest>>(&self, seat: Seat, call: C) -> Result<Result<C::Reply>> {
+        let body = search::encode(NO_TABLET, &Request::of(call), &self.catalog())?;
+        Ok(self.require_network()?.call(seat, Class::Control, body).await?.and_then(Response::into_reply::<C>))
+    }
+
+    /// Calls a tablet on one particular core, without looking for its leader.
+    pub async fn call_at<C: Call<Family: Routed>>(&self, seat: Seat, tablet: TabletId, call: C) -> Result<C::Reply> {
+        let request = Request::of(call);
+        let response = match seat.node == self.node() {
+            true => Box::pin(self.send_to_core(seat.core, tablet, request)).await?,
+            false => {
+                self.require_network()?
+                    .call(seat, Class::Operations, search::encode(tablet, &request, &self.catalog())?)
+                    .await??
+            }
+        };
+        response.into_reply::<C>()
+    }
+
+    /// Delivers a request to the core that serves a tablet.
+    pub(crate) async fn send(&self, tablet: TabletId, origin: Origin, mut request: Request) -> Result<Response> {
+        if let Some(here) = self.0.tablets.get(tablet) {
+            let copy = if here.is_replicated() { request.copy_for_retry() } else { None };
+            let response = match request {
+                Request::Tablet(request) => here.finish(here.start(request)).await.map(Response::Tablet),
+                other => self.dispatch(tablet, other).finish().await,
+            };
+            request = match (response, copy) {
+                // Another replica has taken over meanwhile.
+                (Err(error), Some(copy)) if is_elsewhere(&error, false) => copy,
+                (response, _) => return response,
+            };
+        } else if let Some(core) = self.local_core(tablet) {
+            return self.peer(core)?.call(&self.0.tablets, tablet, request).await;
+        }
+        Box::pin(search::call(self, self.require_network()?, tablet, origin, request)).await
+    }
+
+    /// Delivers a request to a core of this node.
+    pub(crate) async fn send_to_core(&self, core: ShardId, tablet: TabletId, request: Request) -> Result<Response> {
+        match request {
+            request if core != self.core() => self.peer(core)?.call(&self.0.tablets, tablet, request).await,
+            Request::Tablet(request) => {
+                let here = self.0.tablets.require(tablet)?;
+                here.finish(here.start(request)).await.map(Response::Tablet)
+            }
+            other => self.dispatch(tablet, other).finish().await,
+        }
+    }
+
+    fn dispatch(&self, tablet: TabletId, request: Request) -> Handling<Response> {
+        match self.0.dispatcher.upgrade() {
+            Some(dispatcher) => dispatcher.dispatch(tablet, request),
+            None => Handling::Done(Err(super::peer::stopping())),
+        }
+    }
+
+    /// Finds the core of this node that serves a fragment's tablet, or starts the fragment on another node.
+    pub(crate) async fn locate_fragment(
+        &self,
+        tablet: TabletId,
+        origin: Origin,
+        request: &FragmentRequest,
+        budget: &Budget,
+    ) -> Result<Location> {
+        if let Some(core) = self.local_core(tablet) {
+            return Ok(Location::Core(core));
+        }
+        if let Some(here) = self.0.tablets.get(tablet) {
+            match here.read_barrier().await {
+                Ok(()) => return Ok(Location::Core(self.core())),
+                // Another replica has just taken over.
+                Err(error) if is_elsewhere(&error, false) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Box::pin(search::fragment(self, self.require_network()?, (tablet, origin), request, budget)).await
+    }
+
+    /// Succeeds if a core of this node leads a tablet.
+    pub(crate) async fn check_leader(&self, core: ShardId, tablet: TabletId) -> Result<()> {
+        self.send_to_core(core, tablet, Request::of(calls::ReadBarrier)).await.map(drop)
+    }
+
+    /// Hands a batch of Raft messages to a core of this node. It may be lost, and Raft then sends it again.
+    pub(crate) fn deliver(&self, core: ShardId, messages: Bytes) {
+        if core == self.core() {
+            if let Some(replicas) = self.0.tablets.raft() {
+                replicas.receive(messages);
+            }
+        } else if let Ok(peer) = self.peer(core) {
+            let _ = peer.requests.try_send(Ask::Deliver(messages));
+        }
+    }
+
+    pub(crate) fn peer(&self, core: ShardId) -> Result<&Peer> {
+        self.0.peers.get(usize::from(core.0)).ok_or_else(|| Error::internal(format!("there is no shard {core}")))
+    }
+
+    /// The core that serves an unreplicated tablet for good. `None` if the tablet's leader can change.
+    pub fn local_core(&self, tablet: TabletId) -> Option<ShardId> {
+        self.0.topology.with(|topology| topology.local_core(tablet))
+    }
+
+    /// Whether a tablet may get another leader, which loses the locks and the fragments of the previous one.
+    pub fn leaders_can_change(&self) -> bool {
+        self.0.topology.with(Topology::is_replicated)
+    }
+
+    /// Whether other nodes may run sessions and serve tablets.
+    pub fn has_other_nodes(&self) -> bool {
+        self.network().is_some()
+    }
+
+    /// The newest topology that this core has seen.
+    pub fn topology(&self) -> Arc<Topology> {
+        self.0.topology.get()
+    }
+
+    /// Resolves when the topology changes.
+    pub async fn topology_changed(&self) {
+        self.0.topology.changed.wait().await;
+    }
+
+    /// Routes by this topology from now on.
+    pub fn install_topology(&self, topology: Arc<Topology>) {
+        match self.network() {
+            Some(network) => network.install(topology),
+            None => drop(self.0.topology.replace(topology)),
+        }
+    }
+
+    /// Opens the connections to the members of a topology. Calls use them only after [`Router::attach`].
+    pub fn open_network(&self, transport: Transport, topology: Arc<Topology>, options: NodeOptions) -> Network {
+        let network = Network::new(transport, self.0.topology.clone(), options);
+        network.install(topology);
+        network
+    }
+
+    /// Routes calls and Raft messages over a network from now on.
+    pub fn attach(&self, network: Network) {
+        let network = self.0.network.get_or_init(|| network);
+        if let Some(replicas) = self.0.tablets.raft() {
+            replicas.connect(Rc::new(network.clone()));
+        }
+    }
+
+    /// The connections to other nodes, for the code that manages them.
+    pub fn network(&self) -> Option<&Network> {
+        self.0.network.get()
+    }
+
+    pub(crate) fn require_network(&self) -> Result<&Network> {
+        self.network().ok_or_else(|| Error::internal("the request needs another node, and this node is in no cluster"))
+    }
+
+    /// Closes the connections to other nodes, after the calls in flight.
+    pub async fn disconnect(&self) {
+        if let Some(network) = self.network() {
+            network.transport.close().await;
+        }
+    }
+
+    /// This node's number. A single node has 0.
+    pub fn node(&self) -> NodeId {
+        self.network().map_or(NodeId::default(), Network::own)
+    }
+
+    /// This core's number.
+    pub fn core(&self) -> ShardId {
+        self.0.tablets.core()
+    }
+
+    /// All cores of this node.
+    pub fn cores(&self) -> impl ExactSizeIterator<Item = ShardId> + use<> {
+        (0..self.0.peers.len() as u16).map(ShardId)
+    }
+
+    /// The tablets of this core.
+    pub fn tablets(&self) -> &TabletSet {
+        &self.0.tablets
+    }
+
+    /// The core's environment.
+    pub fn env(&self) -> &Env {
+        self.0.tablets.env()
+    }
+
+    /// The newest catalog that this core knows.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.0.tablets.catalog()
+    }
+}

@@ -1,0 +1,169 @@
+//! The search for a tablet's leader.
+//!
+//! No node knows the leader for certain, so the last one found is tried first. A replica that does not lead replies with what it
+//! knows ([`NotOwner`](crate::error::NotOwner)), and the leader that it names is next. Then come the other replicas, and nodes that
+//! may reach those that this one cannot (`route.rs`), until one accepts the request or the time is up.
+
+use super::{
+    Distant,
+    route::{Route, Routes},
+};
+use crate::{
+    base::{
+        ids::{ShardId, TabletId},
+        sqlstate::SqlState,
+    },
+    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    env::Env,
+    error::{Effect, Error, Result},
+    rpc::{FragmentRequest, Network, Origin, Request, Response, Router, codec},
+    sql::execute::memory::Budget,
+    transport::Class,
+};
+use bytes::Bytes;
+use std::{cell::RefCell, sync::Arc, time::Duration};
+
+/// How long a call may be in flight before its outcome counts as unknown, besides its wait for locks.
+const CALL_MAX: Duration = Duration::from_secs(30);
+/// How long to look for a leader.
+const SEARCH_MAX: Duration = Duration::from_secs(10);
+/// How soon other nodes are asked to forward again. Usually an election is pending, and they find no leader either.
+const FORWARD_AGAIN: Duration = Duration::from_millis(500);
+/// The pause after a round in which no replica accepted the request.
+const SEARCH_PAUSE: Duration = Duration::from_millis(20);
+
+/// Where a fragment runs.
+pub enum Location {
+    /// On a core of this node, where it has yet to be started.
+    Core(ShardId),
+    /// On another node, where it has started.
+    Node(Distant),
+}
+
+/// Tries route after route until an attempt succeeds or may have had an effect. A forwarded request tries each route once.
+async fn search<T, F: Future<Output = Result<T>>>(
+    env: &Env,
+    network: &Network,
+    (tablet, origin): (TabletId, Origin),
+    changes: bool,
+    attempt: impl Fn(Route) -> F,
+) -> Result<T> {
+    let began = env.recently();
+    let (until, mut forward_at) = (began + SEARCH_MAX, began);
+    loop {
+        let (mut last, now) = (None, env.recently());
+        let may_forward = now >= forward_at;
+        if may_forward {
+            forward_at = now + FORWARD_AGAIN;
+        }
+        let mut routes = Routes::usual(network.usual_route(tablet));
+        while let Some(route) = routes.next(|| network.routes(tablet, origin, may_forward)) {
+            match attempt(route).await {
+                Err(error) if is_elsewhere(&error, changes) => {
+                    network.leaders.forget(tablet, route);
+                    if let Some(entry) = error.not_owner() {
+                        routes.complete(|| network.routes(tablet, origin, may_forward));
+                        routes.follow(entry, |seat| network.is_near(seat));
+                    }
+                    last = Some(error);
+                }
+                outcome => {
+                    network.leaders.record(tablet, route);
+                    return outcome;
+                }
+            }
+        }
+        if origin == Origin::OtherNode || env.now() >= until {
+            return Err(no_leader(tablet, last));
+        }
+        env.sleep(SEARCH_PAUSE).await;
+    }
+}
+
+/// Calls the leader of a tablet.
+pub(super) async fn call(
+    router: &Router,
+    network: &Network,
+    tablet: TabletId,
+    origin: Origin,
+    request: Request,
+) -> Result<Response> {
+    let catalog = router.catalog();
+    let body = encode(tablet, &request, &catalog)?;
+    let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());
+    let (changes, time) = (!request.is_idempotent(), CALL_MAX.saturating_add(lock_wait.time));
+    let first = RefCell::new(Some(request));
+    let attempt = |route: Route| {
+        let (catalog, body, request) = (catalog.clone(), body.clone(), first.borrow_mut().take());
+        async move {
+            if let Some(core) = route.core_on(network.own()) {
+                let request = match request {
+                    Some(request) => request,
+                    None => codec::decode(&body[4..], Some(&catalog))?,
+                };
+                // Boxed, or every call to another node would pay for its size.
+                return Box::pin(router.send_to_core(core, tablet, request)).await;
+            }
+            let (node, core, body) = route.address(body);
+            let answer = network.transport.call(node, core, Class::Operations, body, time).await?;
+            codec::decode::<Result<Response>>(&answer, None)?
+        }
+    };
+    search(router.env(), network, (tablet, origin), changes, attempt).await
+}
+
+/// Starts a fragment at a leader on another node, or finds that this node leads the tablet.
+pub(super) async fn fragment(
+    router: &Router,
+    network: &Network,
+    (tablet, origin): (TabletId, Origin),
+    request: &FragmentRequest,
+    budget: &Budget,
+) -> Result<Location> {
+    let (env, body) = (router.env(), encode(tablet, request, &router.catalog())?);
+    let deadline = env.now().saturating_add(request.time_left.unwrap_or(Duration::MAX));
+    let attempt = |route: Route| {
+        let (body, time) = (body.clone(), deadline.saturating_sub(env.now()));
+        async move {
+            if let Some(core) = route.core_on(network.own()) {
+                return router.check_leader(core, tablet).await.map(|()| Location::Core(core));
+            }
+            let (node, core, body) = route.address(body);
+            let answer = network.transport.stream(node, core, Class::Fragments, body, time).await?;
+            Distant::open(env, budget, answer).await.map(Location::Node)
+        }
+    };
+    search(env, network, (tablet, origin), request.modify.is_some(), attempt).await
+}
+
+/// A request as it travels between nodes; see `shard/server.rs`.
+pub(super) fn encode(tablet: TabletId, request: &impl codec::Message, catalog: &Arc<Catalog>) -> Result<Bytes> {
+    /// Enough for most that are about one row.
+    const USUAL_BYTES: usize = 256;
+    let mut body = Vec::with_capacity(USUAL_BYTES);
+    body.extend(tablet.0.to_le_bytes());
+    codec::encode(request, Some(catalog), &mut body)?;
+    Ok(body.into())
+}
+
+/// The end of a search (57P03). Nothing was done, or nothing that makes a difference: it may be tried again.
+fn no_leader(tablet: TabletId, last: Option<Error>) -> Error {
+    let partition = match tablet {
+        CLUSTER_SYSTEM_TABLET => "the partition that holds the catalog, the nodes and the time".to_string(),
+        _ => format!("partition {tablet}"),
+    };
+    let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("this node reaches no leader of {partition}"));
+    let error = error.with_hint("A majority of its replicas must be up, and within reach. Try again then.");
+    match last {
+        Some(last) => error.with_detail(last.message().to_string()).with_cause(last),
+        None => error,
+    }
+}
+
+/// Whether another replica may do what this one did not. What changes nothing may be asked for again in any case.
+pub fn is_elsewhere(error: &Error, changes: bool) -> bool {
+    let state = error.state();
+    let refused =
+        state == SqlState::CANNOT_CONNECT_NOW || state.as_str().starts_with("08") || state == SqlState::ADMIN_SHUTDOWN;
+    refused && (error.effect() == Effect::NotDone || !changes)
+}

@@ -1,0 +1,285 @@
+//! Takes requests and replies from the core's mailbox, hands each to the part that it is for, and executes the core calls.
+
+use super::{Parts, Shard};
+use crate::{
+    base::ids::{ShardId, StorageId, TabletId},
+    cluster::{
+        Topology,
+        proto::{Proto, RowCounts, StorageRowCounts},
+    },
+    env::{TaskClass, queue::Receiver, signal::Signal},
+    error::{Effect, Error, Result},
+    rpc::{
+        Dispatcher, Handling, Request, Response, Stop,
+        calls::{self, CoreReply, CoreRequest},
+        codec::{self, Place, Refused},
+        mailbox::{Answer, Ask},
+    },
+    tablet::Started,
+    txn::Counts,
+};
+use std::{
+    cell::{Cell, RefCell},
+    panic::{AssertUnwindSafe, catch_unwind},
+    rc::Rc,
+    sync::Arc,
+};
+
+/// Receives the rows that some core has written, by storage.
+pub type RowCountsHandler = Rc<dyn Fn(&[(StorageId, Counts)])>;
+type CancelHandler = Rc<dyn Fn(u32, Stop) -> bool>;
+
+/// The counters of the mailbox, and the state that core calls need.
+#[derive(Default)]
+pub(super) struct Dispatch {
+    /// Calls of other cores so far.
+    pub requests: Cell<u64>,
+    /// Calls of other cores that are running now.
+    pub running: Cell<u64>,
+    is_recovered: Cell<bool>,
+    recovered: Signal,
+    on_cancel: RefCell<Option<CancelHandler>>,
+    on_row_counts: RefCell<Option<RowCountsHandler>>,
+}
+
+impl Dispatch {
+    pub fn set_recovered(&self) {
+        self.is_recovered.set(true);
+        self.recovered.set();
+    }
+}
+
+impl Dispatcher for Parts {
+    fn dispatch(self: Rc<Self>, tablet: TabletId, request: Request) -> Handling<Response> {
+        let started = match request {
+            Request::Core(request) => return Shard(self).start_core_call(request),
+            Request::Fragment(call) => self.tablets.require(tablet).map(|tablet| self.fragments.handle(tablet, call)),
+            Request::Control(call) => self.tablets.require(tablet).map(|tablet| self.control.handle(tablet, call)),
+            Request::Tablet(_) => Err(Error::internal("a tablet call was passed to the dispatcher")),
+        };
+        started.unwrap_or_else(|error| Handling::Done(Err(error)))
+    }
+}
+
+impl Shard {
+    /// Sets the handler of [`calls::CancelSession`].
+    pub fn on_cancel(&self, handler: CancelHandler) {
+        *self.0.dispatch.on_cancel.borrow_mut() = Some(handler);
+    }
+
+    /// Sets the handler of [`calls::AddRowCounts`].
+    pub fn on_row_counts(&self, handler: RowCountsHandler) {
+        *self.0.dispatch.on_row_counts.borrow_mut() = Some(handler);
+    }
+
+    /// Takes the requests of other cores until it is cancelled.
+    pub(super) async fn take_requests(self, mut requests: Receiver<Ask>) {
+        let mut batch = Vec::new();
+        while requests.recv_many(&mut batch).await {
+            for ask in batch.drain(..) {
+                // A handler that panics is answered by its `Responder`, and later requests are unaffected.
+                if catch_unwind(AssertUnwindSafe(|| self.take_ask(ask))).is_err() {
+                    tracing::error!("a request of another core failed inside the server");
+                }
+                self.env().yield_if_needed().await;
+            }
+        }
+    }
+
+    /// Takes the replies of other cores until it is cancelled.
+    pub(super) async fn take_answers(self, mut answers: Receiver<Answer>) {
+        let mut batch = Vec::new();
+        while answers.recv_many(&mut batch).await {
+            for answer in batch.drain(..) {
+                if let Err(error) = self.take_answer(answer) {
+                    tracing::error!(%error, "an answer of another core was dropped");
+                }
+            }
+            self.env().yield_if_needed().await;
+        }
+    }
+
+    fn take_answer(&self, answer: Answer) -> Result<()> {
+        match answer {
+            Answer::Reply { from, number, result } => self.router().peer(from)?.take_reply(number, result),
+            Answer::Batch { from, number, batch } => self.fragments().take_batch(from, number, batch)?,
+            Answer::End { from, number, result } => self.fragments().take_end(from, number, result)?,
+            Answer::Credit { from, serial, batches } => self.fragments().take_credit(from, serial, batches),
+            Answer::Encoded(bytes) => self.take_answer(codec::decode_answer(&bytes)?)?,
+        }
+        Ok(())
+    }
+
+    fn take_ask(&self, ask: Ask) {
+        match ask {
+            Ask::Call { from, number, tablet, request } => self.take_call(from, number, tablet, request),
+            Ask::Fragment { from, number, serial, tablet, request } => {
+                self.fragments().produce(from, number, serial, tablet, *request);
+            }
+            Ask::Cancel { from, serial } => self.fragments().cancel(from, serial),
+            Ask::Deliver(messages) => self.router().deliver(self.id(), messages),
+            Ask::Encoded(bytes) => match codec::decode_ask(&bytes, &self.catalog()) {
+                Ok(ask) => self.take_ask(ask),
+                Err(refused) => self.refuse(refused),
+            },
+        }
+    }
+
+    /// Tells the sender that its request cannot be decoded.
+    fn refuse(&self, refused: Refused) {
+        let Refused { place, error } = refused;
+        let own = self.id();
+        let (to, answer) = match place {
+            Some(Place::Call { from, number }) => (from, Answer::Reply { from: own, number, result: Err(error) }),
+            Some(Place::Stream { from, number }) => (from, Answer::End { from: own, number, result: Err(error) }),
+            None => return tracing::error!(%error, "a request of another core was dropped"),
+        };
+        match self.router().peer(to) {
+            Ok(peer) => peer.answer(answer),
+            Err(error) => tracing::error!(%error, "a request came from nowhere"),
+        }
+    }
+
+    fn take_call(&self, from: ShardId, number: u32, tablet: TabletId, request: Request) {
+        self.0.dispatch.requests.update(|count| count + 1);
+        let mut responder = Responder { shard: self.clone(), from, number, is_running: false, result: None };
+        let Request::Tablet(request) = request else {
+            return match self.0.clone().dispatch(tablet, request) {
+                Handling::Done(result) => responder.result = Some(result),
+                Handling::Pending(work) => self.env().spawn(TaskClass::Query, responder.run(|| work)).detach(),
+            };
+        };
+        let tablet = match self.tablets().require(tablet) {
+            Ok(tablet) => tablet,
+            Err(error) => return responder.result = Some(Err(error)),
+        };
+        match tablet.start(request) {
+            Started::Done(result) => responder.result = Some(result.map(Response::Tablet)),
+            started => {
+                let class = if matches!(started, Started::Loading(..)) { TaskClass::Load } else { TaskClass::Query };
+                let work = async move || tablet.finish(started).await.map(Response::Tablet);
+                self.env().spawn(class, responder.run(work)).detach();
+            }
+        }
+    }
+
+    fn start_core_call(self, request: CoreRequest) -> Handling<Response> {
+        let reply = match request {
+            CoreRequest::InstallCatalog(call) => {
+                self.transactions().install_catalog(call.catalog);
+                CoreReply::InstallCatalog(())
+            }
+            CoreRequest::GetStatus(_) => CoreReply::GetStatus(Box::new(self.status())),
+            CoreRequest::CancelSession(call) => {
+                let handler = self.0.dispatch.on_cancel.borrow().clone();
+                CoreReply::CancelSession(handler.is_some_and(|handler| handler(call.session, call.how)))
+            }
+            CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
+            CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
+            CoreRequest::Ping(call) => {
+                let is_newer = |topology: &Arc<Topology>| topology.version > call.topology && self.id() == ShardId(0);
+                CoreReply::Ping(Some(self.router().topology()).filter(is_newer))
+            }
+            CoreRequest::AbortWaits(call) => {
+                self.kv().abort_waits(&call.waits);
+                CoreReply::AbortWaits(())
+            }
+            CoreRequest::AddRowCounts(call) => {
+                self.add_row_counts(call.counts.0);
+                CoreReply::AddRowCounts(())
+            }
+            CoreRequest::HoldFiles(call) => {
+                // All writers wait for it, as they do for the log.
+                self.env()
+                    .spawn(TaskClass::Log, self.tablets().clone().hold_files(call.orders.0, call.reports.0))
+                    .detach();
+                CoreReply::HoldFiles(())
+            }
+            other => return Handling::pending(self.finish_core_call(other), Response::Core),
+        };
+        Handling::done(Response::Core(reply))
+    }
+
+    /// The core calls that may wait.
+    async fn finish_core_call(self, request: CoreRequest) -> Result<CoreReply> {
+        match request {
+            CoreRequest::AwaitRecovery(_) => {
+                while !self.0.dispatch.is_recovered.get() {
+                    self.0.dispatch.recovered.wait().await;
+                }
+                Ok(CoreReply::AwaitRecovery(()))
+            }
+            CoreRequest::InstallTopology(call) => {
+                self.control().install_topology(call.topology).await.map(CoreReply::InstallTopology)
+            }
+            CoreRequest::InstallSnapshotPart(call) => {
+                let replicas =
+                    self.tablets().raft().ok_or_else(|| Error::internal("a single node was sent a tablet snapshot"))?;
+                replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
+            }
+            CoreRequest::ReportRowCounts(_) => {
+                self.report_row_counts().await;
+                Ok(CoreReply::ReportRowCounts(()))
+            }
+            CoreRequest::FirstKeys(call) => {
+                let first = self.local_first(&call.from, call.limit, call.at).await?;
+                Ok(CoreReply::FirstKeys(first.into_iter().collect()))
+            }
+            _ => Err(Error::internal("a core call has no handler")),
+        }
+    }
+
+    /// Tells all cores what was written on this one since the last report.
+    async fn report_row_counts(&self) {
+        let storages = self.transactions().changed().take().into_iter().map(|(storage, counts)| {
+            let Counts { inserted, updated, deleted } = counts;
+            StorageRowCounts { storage: storage.0, inserted, updated, deleted }
+        });
+        let counts = Proto(RowCounts { storages: storages.collect() });
+        for core in self.router().cores().filter(|_| !counts.0.storages.is_empty()) {
+            if let Err(error) = self.router().call_core(core, calls::AddRowCounts { counts: counts.clone() }).await {
+                tracing::debug!(%error, %core, "a core did not hear how many rows were written");
+            }
+        }
+    }
+
+    fn add_row_counts(&self, counts: RowCounts) {
+        let Some(handler) = self.0.dispatch.on_row_counts.borrow().clone() else { return };
+        let counts = counts.storages.into_iter().map(|StorageRowCounts { storage, inserted, updated, deleted }| {
+            (StorageId(storage), Counts { inserted, updated, deleted })
+        });
+        handler(&counts.collect::<Vec<_>>());
+    }
+}
+
+/// Sends the reply when it is dropped, so that the caller gets one even if the handler panics.
+struct Responder {
+    shard: Shard,
+    from: ShardId,
+    number: u32,
+    /// It is counted in [`Dispatch::running`].
+    is_running: bool,
+    result: Option<Result<Response>>,
+}
+
+impl Responder {
+    /// Takes a closure, because a future passed as an argument would be stored twice in the task.
+    async fn run<F: Future<Output = Result<Response>>>(mut self, work: impl FnOnce() -> F) {
+        self.shard.0.dispatch.running.update(|count| count + 1);
+        self.is_running = true;
+        self.result = Some(work().await);
+        drop(self);
+    }
+}
+
+impl Drop for Responder {
+    fn drop(&mut self) {
+        self.shard.0.dispatch.running.update(|count| count - u64::from(self.is_running));
+        let result = self.result.take().unwrap_or_else(|| {
+            Err(Error::internal("the request failed inside the server").with_effect(Effect::Unknown))
+        });
+        if let Ok(peer) = self.shard.router().peer(self.from) {
+            peer.answer(Answer::Reply { from: self.shard.id(), number: self.number, result });
+        }
+    }
+}

@@ -1,0 +1,192 @@
+//! What other nodes ask of this core, or of another one of this node by way of it.
+//!
+//! ```text
+//! request, fragment   tablet u32 · wire form
+//!                     0xFFFFFFFF · one of these, to be passed on to the tablet's leader
+//! answer              wire form
+//! chunks              each part: length u32 · wire form of a batch, or of the end; parts may be cut anywhere;
+//!                     an empty one says that the fragment has begun
+//! message             a message between Raft groups
+//! bulk request        a piece of a snapshot, answered as it is
+//! ```
+
+use super::Shard;
+use crate::{
+    base::{
+        batch::Batch,
+        ids::{ShardId, TabletId},
+        sqlstate::SqlState,
+    },
+    catalog::CLUSTER_SYSTEM_TABLET,
+    cluster::Change,
+    env::TaskClass,
+    error::{Effect, Error, Result},
+    rpc::{
+        FragmentRequest, Origin, Request, Response, Summary,
+        calls::{self, ControlReply, ControlRequest},
+        codec, strip_forward_mark,
+    },
+    transport::{self, Chunks, Class, Handler, Peer, Reply},
+};
+use bytes::Bytes;
+use futures_lite::future;
+
+/// Enough for an answer without rows.
+const SHORT_ANSWER_BYTES: usize = 32;
+
+/// Takes what comes in.
+pub struct Server(pub Shard);
+
+/// The tablet that is meant, and the rest.
+fn split(body: &Bytes) -> Result<(TabletId, Bytes)> {
+    let (tablet, _) = body.split_first_chunk::<4>().ok_or_else(|| {
+        Error::new(SqlState::PROTOCOL_VIOLATION, "a request between nodes does not say what it is for")
+    })?;
+    Ok((TabletId(u32::from_le_bytes(*tablet)), body.slice(4..)))
+}
+
+impl Handler for Server {
+    fn request(&self, request: transport::Request, reply: Reply) {
+        self.0.kv().note_peer(&request.from);
+        let shard = self.0.clone();
+        if request.class == Class::Bulk {
+            return reply.answer_with(TaskClass::Background, async move {
+                check_member(&shard, &request.from)?;
+                install_snapshot_part(&shard, request.core, request.body).await
+            });
+        }
+        reply.answer_with(TaskClass::Query, async move {
+            let answer = answer(&shard, &request).await;
+            let mut bytes = Vec::with_capacity(SHORT_ANSWER_BYTES);
+            codec::encode(&answer, None, &mut bytes).map_err(|error| error.with_effect(Effect::Unknown))?;
+            Ok(Bytes::from(bytes))
+        });
+    }
+
+    fn stream(&self, request: transport::Request, chunks: Chunks) {
+        self.0.kv().note_peer(&request.from);
+        let shard = self.0.clone();
+        let env = shard.env().clone();
+        env.spawn(TaskClass::Query, async move { stream(&shard, request, chunks).await }).detach();
+    }
+
+    fn message(&self, from: &Peer, core: ShardId, class: Class, body: Bytes) {
+        // Who is heard of later will say it again.
+        if check_member(&self.0, from).is_err() {
+            return;
+        }
+        self.0.kv().note_peer(from);
+        if matches!(class, Class::Control | Class::Entries) {
+            self.0.router().deliver(core, body);
+        }
+    }
+}
+
+/// Reads a request. A node that has just started does not know the tables yet: whoever asks is to try again.
+fn read<T: codec::Message>(shard: &Shard, bytes: &[u8]) -> Result<T> {
+    let catalog = shard.catalog();
+    codec::decode(bytes, Some(&catalog)).map_err(|error| match error.state() {
+        SqlState::SERIALIZATION_FAILURE if catalog.is_first() => just_started().with_cause(error),
+        _ => error,
+    })
+}
+
+/// It does not know the other nodes, or the tables, yet.
+fn just_started() -> Error {
+    Error::new(SqlState::CANNOT_CONNECT_NOW, "the node has just started")
+}
+
+/// What is rare is boxed: every request would have to have room for it.
+async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
+    let router = shard.router();
+    router.network().ok_or_else(just_started)?;
+    if let Some(body) = strip_forward_mark(&asked.body) {
+        check_member(shard, &asked.from)?;
+        let (tablet, rest) = split(&body)?;
+        let request: Request = read(shard, &rest)?;
+        shard.sequencer().shared().saw(request.timestamp());
+        return Box::pin(router.send(tablet, Origin::OtherNode, request)).await;
+    }
+    let (tablet, rest) = split(&asked.body)?;
+    let request: Request = read(shard, &rest)?;
+    let is_own = |change: &Change| matches!(change, Change::Join(joining) if joining.member.name == *asked.from.name);
+    let to_system = |request| Box::pin(router.send(CLUSTER_SYSTEM_TABLET, Origin::ThisNode, request));
+    match (check_member(shard, &asked.from), &request) {
+        (Ok(()), Request::Control(ControlRequest::Announce(call))) => {
+            let known = call.heartbeat.topology;
+            let answer = router.send_to_core(asked.core, tablet, request).await;
+            // A sender that asks the wrong core may have missed that the system tablet has moved.
+            let newer = Some(router.topology()).filter(|topology| topology.version > known);
+            answer.or_else(|error| newer.map(|newer| Response::Control(ControlReply::Announce(newer))).ok_or(error))
+        }
+        (Ok(()), _) => {
+            // Before the read barrier, whose messages carry the timestamp to the other replicas.
+            shard.sequencer().shared().saw(request.timestamp());
+            router.send_to_core(asked.core, tablet, request).await
+        }
+        // A node that is no member does not know where the system tablet is.
+        (Err(_), Request::Control(ControlRequest::ChangeTopology(call))) if is_own(&call.change) => {
+            to_system(request).await
+        }
+        (Err(_), Request::Control(ControlRequest::Announce(_))) => to_system(request).await,
+        (Err(stranger), _) => Err(stranger),
+    }
+}
+
+/// Hands a part of a tablet snapshot to a core of this node.
+async fn install_snapshot_part(shard: &Shard, core: ShardId, part: Bytes) -> Result<Bytes> {
+    match shard.tablets().raft() {
+        Some(replicas) if core == shard.id() => replicas.take_part(part).await,
+        _ => shard.router().call_core(core, calls::InstallSnapshotPart { part: part.to_vec() }).await.map(Bytes::from),
+    }
+}
+
+/// A certificate alone makes no member: it may be of a node that has left.
+fn check_member(shard: &Shard, peer: &Peer) -> Result<()> {
+    if shard.router().network().ok_or_else(just_started)?.is_member(peer) {
+        return Ok(());
+    }
+    // It may be one that this node has not heard of yet.
+    let message = format!("node \"{}\" is no member of the cluster, as far as this node knows", peer.name);
+    Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message))
+}
+
+async fn stream(shard: &Shard, request: transport::Request, mut chunks: Chunks) {
+    // A fragment may work for long, or wait for a lock, without having anything to send.
+    let abandoned = chunks.abandoned();
+    let end = future::or(async { Err(abandoned.await) }, run(shard, &request, &mut chunks)).await;
+    let sent = send::<Result<Box<Summary>>>(&mut chunks, &end).await;
+    chunks.finish(sent);
+}
+
+async fn run(shard: &Shard, request: &transport::Request, chunks: &mut Chunks) -> Result<Box<Summary>> {
+    check_member(shard, &request.from)?;
+    let forwarded = strip_forward_mark(&request.body);
+    let (tablet, rest) = split(forwarded.as_ref().unwrap_or(&request.body))?;
+    let fragment: FragmentRequest = read(shard, &rest)?;
+    shard.sequencer().shared().saw(fragment.time());
+    let context = fragment.context.clone();
+    let mut stream = match forwarded {
+        Some(_) => shard.fragments().start_forwarded(tablet, fragment).await?,
+        None => shard.fragments().start_on(request.core, tablet, fragment).await?,
+    };
+    // The reader has work of its own to begin.
+    chunks.send(Bytes::from_static(&[0; 4])).await?;
+    while let Some(batch) = stream.next().await? {
+        // As a batch and encoded, for as long as the reader takes.
+        let _held = shard.scratch().budget().hold_result(2 * batch.bytes());
+        send::<Batch>(chunks, &batch).await?;
+    }
+    let mut summary = stream.summary();
+    // What another core has said of settings is kept for a reader here, and there is none.
+    summary.setting_changes.extend(context.take_setting_changes());
+    Ok(Box::new(summary))
+}
+
+async fn send<T: codec::Message>(chunks: &mut Chunks, part: &T) -> Result<()> {
+    let mut bytes = vec![0; 4];
+    codec::encode(part, None, &mut bytes)?;
+    let length = (bytes.len() - 4) as u32;
+    bytes[..4].copy_from_slice(&length.to_le_bytes());
+    chunks.send(Bytes::from(bytes)).await
+}

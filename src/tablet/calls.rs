@@ -1,0 +1,178 @@
+//! The calls that a tablet executes. `call.rs` explains the table, and `execute.rs` has the handlers.
+
+use super::call::define_calls;
+use crate::{
+    base::{
+        ids::{TableId, TabletId, TransactionId},
+        pack::Pack,
+        time::Timestamp,
+        write::Write,
+    },
+    catalog::Catalog,
+    txn::{Decision, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, Span, TableUse, Wanted},
+};
+use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+
+/// Passes the table to a macro: here it declares the types, and in `rpc` their encoding.
+macro_rules! tablet_calls {
+    ($apply:ident) => { $apply! {
+        TabletRequest => TabletReply;
+
+        /// Reads a user key.
+        1 Get { view: ReadView, key: Vec<u8> } -> Lookup, repeatable;
+        /// Reads several, in order. Long values end the reply early.
+        2 GetMany { view: ReadView, keys: Vec<Vec<u8>> } -> Vec<Option<Vec<u8>>>, idempotent;
+        /// Runs a whole transaction on one tablet in one hop.
+        ///
+        /// With `snapshot` = [`Timestamp::MAX`] the writes are blind: they are ordered after the existing versions, and fail only
+        /// where an insert meets a live version, or where a large transaction in flight has written.
+        3 CommitOne { snapshot: Timestamp, writes: Vec<Write>, tables: Vec<TableUse> } -> CommitResult, once;
+        /// Locks keys and buffers writes of an open transaction. The first call registers the transaction with the tablet.
+        4 BufferWrites {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            /// Not lower than in any earlier call.
+            statement: u32,
+            writes: Vec<Write>,
+            tables: Vec<TableUse>,
+            /// Longest wait for a row lock before the write fails with 55P03. `None` waits without limit.
+            lock_timeout: Option<Duration>,
+        } -> (), once;
+        /// Takes bulk writes of keys that nothing else in the statement writes. Any step may report duplicates and conflicts, and
+        /// the last one does.
+        5 Load {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            statement: u32,
+            writes: Pack,
+            tables: Vec<TableUse>,
+            step: LoadStep,
+            /// As in [`BufferWrites`].
+            lock_timeout: Option<Duration>,
+        } -> (), once;
+        /// Discards the writes of these statements, and releases their locks unless the statement is about to run again. Calls of
+        /// statements up to the last one that are still in flight have no effect.
+        6 Rollback { transaction: TransactionId, statements: RangeInclusive<u32>, keep_locks: bool } -> (), copied;
+        /// Commits a transaction that has written to this tablet only. It may have no writes left.
+        8 CommitTransaction { transaction: TransactionId } -> Timestamp, once;
+        /// The first phase of two-phase commit. A participant without writes prepares too.
+        9 Prepare { transaction: TransactionId, participants: Vec<TabletId> } -> Timestamp, once;
+        /// Ends a transaction, prepared or not, and replies once the decision is durable. Without `flush` that is with the next
+        /// write or tick. Aborting an unknown transaction or repeating a decision is no error.
+        10 Decide { transaction: TransactionId, decision: Decision, flush: bool } -> (), repeatable;
+        /// Drops decisions that are durable on all participants.
+        11 Forget { transactions: Vec<TransactionId> } -> (), idempotent;
+        /// The state of a transaction here. One that has not prepared yet never will after this call.
+        12 GetOutcome { transaction: TransactionId } -> Outcome, idempotent;
+        /// Takes a table lock: until [`UnlockTable`], no other transaction begins to write to the table, which need not be in the
+        /// catalog. Replies with the open transactions that have written to it, in ascending order.
+        14 LockTable { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
+        /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
+        /// is sent once the new catalog is installed.
+        15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;
+        /// Writes all memtables to SSTables.
+        18 Flush -> (), once;
+        /// Lets transactions that have written to a locked table on some tablet write to it on this one.
+        21 AdmitWriters { table: TableId, transaction: TransactionId, holders: Vec<TransactionId> } -> (), idempotent;
+        /// Succeeds only at the tablet's current leader.
+        24 ReadBarrier -> (), idempotent;
+        /// What the tablet owns (`None` if that has never changed), and a timestamp before any later change of it.
+        31 GetOwnership -> (Option<Ownership>, Timestamp), idempotent;
+        /// Reads current rows and index entries for a split or merge.
+        32 ReadPage { wanted: Wanted } -> Page, idempotent;
+        /// Stores rows that the tablet does not own yet.
+        33 Fill { token: MigrationToken, writes: Vec<Write> } -> Timestamp, once;
+        /// Removes some rows that the tablet does not own. Replies with the key to continue from.
+        34 Sweep { span: Span, from: Vec<u8> } -> Option<Vec<u8>>, once;
+        /// A timestamp after everything the tablet has committed or proposed, at which all acknowledged writes of `key` are visible.
+        37 LatestTimestamp { key: Option<Vec<u8>> } -> Timestamp, idempotent;
+        /// Installs a newer catalog on the core that leads the tablet.
+        40 InstallLeaderCatalog { catalog: Arc<Catalog> } -> (), idempotent;
+        /// Reads the first user keys from `start` up to `end`, exclusive, with their values. Long values end the reply before
+        /// `limit`; it is empty only at the end of the range. The caller must know that the tablet owns the range.
+        41 ScanRange { view: ReadView, start: Vec<u8>, end: Option<Vec<u8>>, limit: u32 } -> Vec<KeyValue>, idempotent;
+    } };
+}
+
+pub(crate) use tablet_calls;
+
+tablet_calls!(define_calls);
+
+/// A key and its value.
+pub type KeyValue = (Vec<u8>, Vec<u8>);
+
+/// The reply to [`Get`]. `None` means that the key has no value.
+#[derive(Debug)]
+pub enum Lookup {
+    Committed(Option<Vec<u8>>),
+    /// Written by the reading transaction itself.
+    Own(Option<Vec<u8>>),
+}
+
+impl Lookup {
+    /// The value, whichever transaction wrote it.
+    pub fn into_value(self) -> Option<Vec<u8>> {
+        let (Lookup::Committed(value) | Lookup::Own(value)) = self;
+        value
+    }
+}
+
+/// The reply to [`CommitOne`].
+#[derive(Debug)]
+pub enum CommitResult {
+    Committed(Timestamp),
+    /// An open transaction holds one of the keys. Nothing was committed, and the writes are returned.
+    Locked(Vec<Write>),
+}
+
+impl TabletRequest {
+    /// Whether the call leaves no log record, so that only a read barrier proves the leadership.
+    pub(super) fn needs_barrier(&self) -> bool {
+        matches!(
+            self,
+            Self::Get(_)
+                | Self::GetMany(_)
+                | Self::ScanRange(_)
+                | Self::GetOutcome(_)
+                | Self::GetOwnership(_)
+                | Self::ReadPage(_)
+                | Self::Sweep(_)
+                | Self::LatestTimestamp(_)
+                | Self::ReadBarrier(_)
+        )
+    }
+
+    /// The transaction whose writes the call expects here. A deposed leader without them would report success.
+    pub(super) fn needs_barrier_for(&self) -> Option<TransactionId> {
+        match self {
+            Self::Rollback(Rollback { transaction, .. })
+            | Self::CommitTransaction(CommitTransaction { transaction })
+            | Self::Decide(Decide { transaction, decision: Decision::Commit(_), .. }) => Some(*transaction),
+            _ => None,
+        }
+    }
+
+    /// The latest timestamp that the call reads at, or that names a transaction which no later leader may accept.
+    pub fn timestamp(&self) -> Timestamp {
+        match self {
+            Self::Get(Get { view, .. })
+            | Self::GetMany(GetMany { view, .. })
+            | Self::ScanRange(ScanRange { view, .. }) => view.snapshot,
+            Self::BufferWrites(BufferWrites { transaction, .. }) | Self::Load(Load { transaction, .. }) => {
+                Timestamp(transaction.0)
+            }
+            _ => self.needs_barrier_for().map_or(Timestamp::MIN, |transaction| Timestamp(transaction.0)),
+        }
+    }
+
+    /// How long the call may wait for other transactions. `None` waits without limit.
+    pub fn lock_timeout(&self) -> Option<Duration> {
+        match self {
+            Self::BufferWrites(BufferWrites { lock_timeout, .. }) | Self::Load(Load { lock_timeout, .. }) => {
+                *lock_timeout
+            }
+            Self::LockTable(_) => None,
+            _ => Some(Duration::ZERO),
+        }
+    }
+}

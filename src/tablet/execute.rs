@@ -1,0 +1,220 @@
+//! Executes tablet calls in two steps: [`Tablet::start`] takes effect in the order of arrival, and [`Tablet::finish`] may wait.
+
+use super::{
+    Tablet,
+    calls::{self, CommitResult, KeyValue, Lookup, TabletReply, TabletRequest},
+};
+use crate::{
+    base::{pack::Pack, time::Timestamp, write::Write},
+    error::{Error, Result},
+    storage::lsm::Direction,
+    txn::{Decision, Failure, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
+};
+use futures_lite::future;
+use std::{ops::Bound, time::Duration};
+
+/// How often a flush in flight is checked for failure.
+const FAILURE_CHECK: Duration = Duration::from_millis(100);
+/// A scan's reply ends with the row that brings it to this size.
+const SCAN_REPLY_BYTES: usize = 1 << 20;
+
+/// How far a call got without waiting.
+pub enum Started {
+    Done(Result<TabletReply>),
+    Waiting(TabletRequest),
+    Writing(Writer, Vec<Write>, Vec<TableUse>),
+    Loading(Writer, Pack, Vec<TableUse>, LoadStep),
+    LockingTable(Waiting),
+}
+
+impl Tablet {
+    /// The part of a call that takes effect at once.
+    pub fn start(&self, request: TabletRequest) -> Started {
+        self.try_start(request).unwrap_or_else(|failure| Started::Done(Err(self.error(failure))))
+    }
+
+    fn try_start(&self, request: TabletRequest) -> Result<Started, Failure> {
+        let transactions = &self.transactions;
+        let done = |reply| Started::Done(Ok(reply));
+        Ok(match request {
+            TabletRequest::Get(ref call)
+                if !self.is_replicated() && matches!(transactions.try_check_read(&call.view, &call.key), Ok(true)) =>
+            {
+                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec)? {
+                    Look::Value(value) => done(TabletReply::Get(Lookup::Committed(value))),
+                    Look::Own(value) => done(TabletReply::Get(Lookup::Own(value))),
+                    Look::Wait(_) | Look::Read => Started::Waiting(request),
+                }
+            }
+            TabletRequest::BufferWrites(call) => {
+                let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                Started::Writing(writer, call.writes, call.tables)
+            }
+            TabletRequest::Load(call) => {
+                let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                Started::Loading(writer, call.writes, call.tables, call.step)
+            }
+            TabletRequest::Decide(calls::Decide { transaction, decision: Decision::Abort, .. }) => {
+                transactions.abort(transaction);
+                Started::Waiting(request)
+            }
+            TabletRequest::Rollback(ref call) => {
+                transactions.rollback(call.transaction, call.statements.clone(), call.keep_locks);
+                if self.is_replicated() { Started::Waiting(request) } else { done(TabletReply::Rollback(())) }
+            }
+            TabletRequest::Forget(call) => {
+                transactions.forget(&call.transactions);
+                done(TabletReply::Forget(()))
+            }
+            TabletRequest::LockTable(call) => Started::LockingTable(transactions.ask(call.table, call.transaction)?),
+            TabletRequest::UnlockTable(call) => {
+                transactions.unfence(call.transaction, call.only);
+                done(TabletReply::UnlockTable(()))
+            }
+            TabletRequest::AdmitWriters(call) => {
+                transactions.let_finish(call.table, call.transaction, &call.holders);
+                done(TabletReply::AdmitWriters(()))
+            }
+            TabletRequest::InstallLeaderCatalog(call) => {
+                transactions.install_catalog(call.catalog);
+                done(TabletReply::InstallLeaderCatalog(()))
+            }
+            other => Started::Waiting(other),
+        })
+    }
+
+    /// The rest of a call.
+    pub async fn finish(&self, started: Started) -> Result<TabletReply> {
+        let reply = match started {
+            Started::Done(reply) => return reply,
+            Started::Waiting(request) => self.execute(request).await,
+            Started::Writing(writer, writes, tables) => {
+                self.read_barrier_for(writer.transaction).await?;
+                self.transactions.write(&writer, writes, &tables).await.map(TabletReply::BufferWrites)
+            }
+            Started::Loading(writer, pack, tables, step) => {
+                self.read_barrier_for(writer.transaction).await?;
+                Box::pin(self.transactions.load(&writer, pack, &tables, step)).await.map(TabletReply::Load)
+            }
+            Started::LockingTable(waiting) => {
+                let holders = self.transactions.fence(waiting).await;
+                self.read_barrier().await?;
+                holders.map(TabletReply::LockTable)
+            }
+        };
+        reply.map_err(|failure| self.error(failure))
+    }
+
+    /// Rare calls with large futures are boxed, or every call would pay for their size.
+    async fn execute(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
+        let transactions = &self.transactions;
+        if request.needs_barrier() {
+            self.read_barrier().await?;
+        } else if let Some(transaction) = request.needs_barrier_for() {
+            self.read_barrier_for(transaction).await?;
+        }
+        match request {
+            TabletRequest::ReadBarrier(_) => Ok(TabletReply::ReadBarrier(())),
+            TabletRequest::Rollback(_) => Ok(TabletReply::Rollback(())),
+            TabletRequest::Get(call) => {
+                let value = self.read(&call.view, vec![call.key]).await?.pop().flatten();
+                Ok(TabletReply::Get(Lookup::Committed(value)))
+            }
+            TabletRequest::GetMany(call) => self.read(&call.view, call.keys).await.map(TabletReply::GetMany),
+            TabletRequest::ScanRange(call) => Box::pin(self.scan(call)).await.map(TabletReply::ScanRange),
+            TabletRequest::LatestTimestamp(call) => {
+                Box::pin(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
+            }
+            TabletRequest::CommitOne(call) => self.commit_one(call).await.map(TabletReply::CommitOne),
+            TabletRequest::CommitTransaction(call) => {
+                transactions.commit(call.transaction).await.map(TabletReply::CommitTransaction)
+            }
+            TabletRequest::Prepare(call) => {
+                transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
+            }
+            TabletRequest::Decide(call) => {
+                transactions.decide(call.transaction, call.decision, call.flush).await.map(TabletReply::Decide)
+            }
+            TabletRequest::GetOutcome(call) => {
+                transactions.outcome(call.transaction).await.map(TabletReply::GetOutcome)
+            }
+            TabletRequest::Flush(_) => Ok(TabletReply::Flush(self.flush().await?)),
+            other => Box::pin(self.migrate(other)).await,
+        }
+    }
+
+    /// The calls that move rows from one tablet to another.
+    async fn migrate(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
+        let transactions = &self.transactions;
+        let returns_timestamp = matches!(request, TabletRequest::GetOwnership(_) | TabletRequest::ReadPage(_));
+        let reply = match request {
+            TabletRequest::GetOwnership(_) => {
+                transactions.ownership(&ReadView::at(Timestamp::MAX)).await.map(|ownership| {
+                    TabletReply::GetOwnership((ownership.as_deref().cloned(), transactions.sequencer().last()))
+                })
+            }
+            TabletRequest::ReadPage(call) => transactions.page(&call.wanted).await.map(TabletReply::ReadPage),
+            TabletRequest::Fill(call) => transactions.fill(call.token, call.writes).await.map(TabletReply::Fill),
+            TabletRequest::Sweep(call) => transactions.sweep_from(call.span, call.from).await.map(TabletReply::Sweep),
+            _ => return Err(Error::internal("a tablet call has no handler").into()),
+        };
+        if returns_timestamp {
+            // The barrier's messages carry the timestamp to the next leader.
+            self.read_barrier().await?;
+        }
+        reply
+    }
+
+    async fn commit_one(&self, call: calls::CommitOne) -> Result<CommitResult, Failure> {
+        let committed = self.transactions.commit_one(call.snapshot, call.writes, &call.tables).await;
+        // Reporting a duplicate is a read.
+        if let Err(Failure::Duplicate { .. }) = committed {
+            Box::pin(self.read_barrier()).await?;
+        }
+        Ok(match committed? {
+            Whole::Committed(at) => CommitResult::Committed(at),
+            Whole::Locked(writes) => CommitResult::Locked(writes),
+        })
+    }
+
+    async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Failure> {
+        let values = self.transactions.get_many(view, &keys).await?;
+        // Checked afterwards: rows that have moved away meanwhile would look absent.
+        self.transactions.check_read(view, &keys).await?;
+        self.transactions.check_schema(view, &[]).await?;
+        self.recheck_lease().await?;
+        Ok(values)
+    }
+
+    async fn scan(&self, call: calls::ScanRange) -> Result<Vec<KeyValue>, Failure> {
+        let range = (Bound::Included(call.start), call.end.map_or(Bound::Unbounded, Bound::Excluded));
+        let mut scan = self.transactions.scan(call.view, range, Direction::Forward).await;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        while rows.len() < call.limit as usize && bytes < SCAN_REPLY_BYTES && scan.next().await? {
+            bytes += scan.key().len() + scan.value().len();
+            rows.push((scan.key().to_vec(), scan.value().to_vec()));
+        }
+        self.recheck_lease().await?;
+        Ok(rows)
+    }
+
+    async fn latest_timestamp(&self, key: Option<Vec<u8>>) -> Result<Timestamp, Failure> {
+        // Waits for an acknowledged commit whose timestamp is not known here yet.
+        self.read(&ReadView::at(Timestamp::MAX), key.into_iter().collect()).await?;
+        Ok(self.transactions.sequencer().last())
+    }
+
+    /// Writes all memtables out, or reports why that makes no progress.
+    async fn flush(&self) -> Result<()> {
+        let lsm = self.transactions.lsm();
+        let failing = async {
+            loop {
+                self.env().sleep(FAILURE_CHECK).await;
+                if let Some(error) = lsm.failure() {
+                    return Err(error);
+                }
+            }
+        };
+        future::or(lsm.flush(), failing).await
+    }
+}

@@ -1,0 +1,113 @@
+//! Garbage collection of dropped tables, truncated tables and dropped indexes.
+//!
+//! Each LSM tree is compared with the catalog, whether its tablet is led here or elsewhere. So a schema change need not notify
+//! the trees, and neither a crash nor a lagging replica keeps rows for ever.
+//!
+//! Invariant: nothing is removed while an open snapshot may read it. A reader of a table that is dropped meanwhile reads to the end.
+
+use super::TabletSet;
+use crate::{
+    base::{
+        ids::{IndexId, StorageId},
+        time::Timestamp,
+    },
+    storage::lsm::{Gone, Lsm},
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+    time::Duration,
+};
+
+/// How often the trees are compared with the catalog.
+const INTERVAL: Duration = Duration::from_secs(5);
+
+/// A storage, or one of its indexes.
+type Part = (StorageId, Option<IndexId>);
+
+/// Dropped data, with the time at which it was first noticed.
+type Dropped = BTreeMap<Part, Timestamp>;
+
+impl TabletSet {
+    /// Collects dropped data until it is cancelled.
+    pub async fn collect_dropped_data(self) {
+        let mut dropped = Dropped::new();
+        loop {
+            self.env().sleep(INTERVAL).await;
+            self.mark_dropped(&mut dropped);
+        }
+    }
+
+    /// Tells every tree what no snapshot can read any more, and records what is to follow.
+    fn mark_dropped(&self, found: &mut Dropped) {
+        let horizon = self.clock().shared().horizon();
+        let trees = self.trees();
+        let parts = self.without_owner(&trees);
+        found.retain(|part, _| parts.contains(part));
+        let mut gone = Gone::default();
+        for part in parts {
+            // Later than any snapshot by now, also of statements that know the catalog of before.
+            let since = *found.entry(part).or_insert_with(|| self.clock().next());
+            match part {
+                _ if since > horizon => {}
+                (storage, None) => drop(gone.storages.insert(storage)),
+                (storage, Some(index)) => drop(gone.indexes.insert((storage, index))),
+            }
+        }
+        let gone = Rc::new(gone);
+        trees.iter().for_each(|tree| tree.leave_out(gone.clone()));
+    }
+
+    /// What the catalog does not have any more: storages that trees have data of, and all indexes there ever were.
+    fn without_owner(&self, trees: &[Lsm]) -> BTreeSet<Part> {
+        let catalog = self.catalog();
+        let storages = trees.iter().flat_map(Lsm::storages).filter(|storage| catalog.is_gone(*storage));
+        let indexes =
+            catalog.tables().flat_map(|table| table.dropped_indexes().map(|index| (table.storage, Some(index))));
+        storages.map(|storage| (storage, None)).chain(indexes).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::ids::TabletId,
+        catalog::Catalog,
+        rpc::calls,
+        shard::tests::{alone, commit_one, count_rows, now, put},
+    };
+    use std::sync::Arc;
+
+    #[test]
+    fn rows_of_a_dropped_table_go_when_nobody_reads_them_any_more() {
+        let dir = tempfile::tempdir().unwrap();
+        alone(dir.path().into(), |shard| async move {
+            let (home, tree) = (TabletId(0), shard.transactions().lsm().clone());
+            commit_one(&shard, 0, vec![put("one", "1"), put("two", "2")]).await.unwrap();
+            shard.router().call(home, calls::Flush).await.unwrap();
+            shard.transactions().tick();
+            let mut found = Dropped::new();
+            shard.tablets().mark_dropped(&mut found);
+            assert!(found.is_empty(), "the storage is newer than the catalog: {found:?}");
+            let reader = shard.begin_snapshot();
+            let mut catalog = Catalog::clone(&shard.catalog());
+            let storage = catalog.next_storage();
+            catalog.advance();
+            shard.router().call_core(shard.id(), calls::InstallCatalog { catalog: Arc::new(catalog) }).await.unwrap();
+            for _ in 0..2 {
+                shard.tablets().mark_dropped(&mut found);
+                assert!(found.contains_key(&(storage, None)));
+                tree.settle().await.unwrap();
+                assert_eq!(count_rows(&shard, now(&shard)).await, 2);
+            }
+            drop(reader);
+            shard.tablets().mark_dropped(&mut found);
+            tree.settle().await.unwrap();
+            assert_eq!(count_rows(&shard, now(&shard)).await, 0);
+            assert_eq!(tree.statistics().entries, 0);
+            shard.tablets().mark_dropped(&mut found);
+            assert!(found.is_empty());
+        });
+    }
+}

@@ -1,0 +1,76 @@
+//! The handle of a tablet on the core that serves it.
+//!
+//! Invariant: a leader may have been deposed without knowing it. So a reply that others act on either has a committed log record
+//! behind it or follows a [`Tablet::read_barrier`]. One barrier is enough for a writing transaction, because no later leader
+//! accepts it. A call that only releases something needs neither.
+
+use super::Replication;
+use crate::{
+    base::ids::{TabletId, TransactionId},
+    catalog,
+    env::Env,
+    error::{Error, Result},
+    txn::{Failure, Transactions},
+};
+
+/// A tablet that this core served when the handle was made. Cheap to clone.
+#[derive(Clone)]
+pub struct Tablet {
+    pub id: TabletId,
+    /// Appends through the journal that its replication mode has provided.
+    pub transactions: Transactions,
+    pub(super) replication: Replication,
+}
+
+impl Tablet {
+    /// The core's environment.
+    pub fn env(&self) -> &Env {
+        self.replication.env()
+    }
+
+    /// Whether another replica may take over without this core knowing.
+    pub fn is_replicated(&self) -> bool {
+        self.replication.is_replicated()
+    }
+
+    /// The term of the current leadership. 0 for a mode without terms, and after the leadership is lost.
+    pub fn term(&self) -> u64 {
+        self.replication.term(self.id)
+    }
+
+    /// Succeeds only if this core still led the tablet after the call began.
+    pub async fn read_barrier(&self) -> Result<()> {
+        self.replication.read_barrier(self.id).await
+    }
+
+    /// A read barrier, once per transaction: see [`Transactions::is_confirmed`].
+    pub async fn read_barrier_for(&self, transaction: TransactionId) -> Result<()> {
+        if self.is_replicated() && !self.transactions.is_confirmed(transaction) {
+            self.read_barrier().await?;
+            self.transactions.note_confirmed(transaction);
+        }
+        Ok(())
+    }
+
+    /// Follows a read, in case the barrier before it relied on a lease that has expired since.
+    pub async fn recheck_lease(&self) -> Result<()> {
+        self.replication.recheck_lease(self.id).await
+    }
+
+    /// Converts a failure of its transactions to the error that clients see.
+    pub fn error(&self, failure: Failure) -> Error {
+        client_error(&self.transactions, failure)
+    }
+}
+
+/// Names a duplicate key by its constraint.
+pub(super) fn client_error(transactions: &Transactions, failure: Failure) -> Error {
+    match failure {
+        Failure::Duplicate { key, is_newer } => {
+            let duplicate = catalog::duplicate_key(&transactions.catalog(), &key);
+            if is_newer { duplicate.with_stale_snapshot() } else { duplicate }
+        }
+        Failure::Error(error) => error,
+        Failure::OfRow(row, failure) => client_error(transactions, *failure).with_row(row),
+    }
+}

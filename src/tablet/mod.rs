@@ -1,0 +1,37 @@
+//! Row 4: the tablets of one core, with their log, trees and replication.
+//!
+//! A [`TabletSet`] holds everything that a core stores. It hands out a [`Tablet`] for each tablet that the core serves, which
+//! executes the calls of [`calls`]. [`Replication`] has one variant per mode: `local.rs` writes to the core's log, and [`raft`]
+//! proposes to a Raft group.
+//!
+//! This folder does not route requests (`rpc`), does not decide where tablets are (`control`), and does not know SQL.
+//!
+//! Invariants:
+//! - Everything here stays on the core's thread.
+//! - No write is acknowledged before the log is durable.
+//! - A tablet's id says nothing about its mode or its core.
+//!
+//! Start with [`TabletSet::open`] and `execute.rs`.
+
+pub mod backup;
+pub(crate) mod call;
+pub mod calls;
+mod clock;
+mod execute;
+mod gc;
+mod handle;
+mod local;
+pub mod raft;
+mod recovery;
+mod replication;
+mod set;
+mod upkeep;
+
+pub use call::{Call, Family};
+pub use clock::Clock;
+pub use execute::Started;
+pub use handle::Tablet;
+pub use recovery::tree_missing;
+pub use replication::Replication;
+pub use set::{Options, TabletSet};
+pub use upkeep::Upkeep;
