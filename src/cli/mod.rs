@@ -1,6 +1,6 @@
 //! Row 12: the command line.
 //!
-//! One command a file. A command starts a node, is a client of a running one, or makes what a node is given; none opens
+//! One command a file or folder. A command starts a node, is a client of a running one, or makes what a node is given; none opens
 //! what a node stores.
 //! Arguments are refused early, with what to write instead; what a command prints for people is aligned text on standard
 //! output, everything about its own course goes to standard error.
@@ -12,13 +12,16 @@ mod cert;
 mod demo;
 mod door;
 mod http;
+mod import;
 mod inspect;
 mod node;
 mod partition;
+mod pg;
 mod progress;
 mod restore;
 mod scrub;
 mod setting;
+mod sql;
 mod start;
 mod status;
 pub mod table;
@@ -58,6 +61,12 @@ enum Command {
     /// Start a three-node demo cluster on this machine
     #[command(long_about = demo::LONG_ABOUT)]
     Demo(demo::Demo),
+    /// Run SQL, interactively or from a script
+    #[command(long_about = sql::LONG_ABOUT)]
+    Sql(sql::Sql),
+    /// Load a CSV, TSV or JSON Lines file into a table
+    #[command(long_about = import::LONG_ABOUT)]
+    Import(Box<import::Import>),
     /// Show the health of a running node
     Status(status::Status),
     /// Back up a running node
@@ -77,7 +86,7 @@ enum Command {
     Cert(cert::Cert),
     /// Create a join token for a new node
     Token(token::Token),
-    /// Remove a node from a cluster
+    /// List the nodes of a cluster, or remove one
     Node(node::Node),
     /// Move replicas, or split and merge partitions
     Partition(partition::Partition),
@@ -93,6 +102,11 @@ pub fn main() -> ExitCode {
     let outcome = match CommandLine::parse().command {
         Command::Start(start) => start.run(),
         Command::Demo(demo) => demo.run(),
+        Command::Sql(sql) => match sql.run() {
+            Ok(status) => return status,
+            Err(error) => Err(error),
+        },
+        Command::Import(import) => import.run(),
         Command::Status(status) => status.run(),
         Command::Backup(backup) => backup.run(),
         Command::Restore(restore) => restore.run(),

@@ -1,14 +1,18 @@
-//! `distdb node`: nodes of a cluster come and go.
+//! `distdb node`: lists the nodes of a cluster, and removes one.
 
 use super::{
     door::{Door, jobs},
-    show,
+    http, show,
+    status::plain,
+    table,
 };
-use crate::Result;
+use crate::{Error, Result, base::sqlstate::SqlState};
 use clap::{Args, Subcommand};
+use serde_json::{Value, json};
 
 const EXAMPLES: &str = "\
 Examples:
+  distdb node list                            the nodes, and whether they are up
   distdb node remove node4                    its replicas move to the other nodes, then it stops
   distdb node remove node1 --http-port 8001   sent to another node: node1 may be down
   distdb status                               shows the progress
@@ -25,6 +29,14 @@ pub struct Node {
 
 #[derive(Subcommand)]
 enum Command {
+    /// List the nodes, as the node that is asked sees them
+    List {
+        /// Print JSON
+        #[arg(long)]
+        json: bool,
+        #[command(flatten)]
+        door: Door,
+    },
     /// Move a node's replicas to the other nodes and remove it; runs in the background
     Remove {
         /// Name of the node
@@ -35,11 +47,35 @@ enum Command {
 }
 
 impl Node {
-    /// Asks, and says what has begun.
+    /// Asks the node and prints its answer.
     pub fn run(self) -> Result<()> {
-        let Command::Remove { name, door } = self.command;
-        let answer = door.command("/cluster/remove", &[("node", &name)])?;
-        show(&jobs(&answer));
+        match self.command {
+            Command::List { json: true, door } => show(&format!("{}\n", Value::from(list(door)?))),
+            Command::List { json: false, door } => show(&render(&list(door)?)),
+            Command::Remove { name, door } => show(&jobs(&door.command("/cluster/remove", &[("node", &name)])?)),
+        }
         Ok(())
     }
+}
+
+/// The members from `/health`. A single node has no list, and stands for itself.
+fn list(door: Door) -> Result<Vec<Value>> {
+    let address = door.address()?;
+    // Asked first, because a member that is still starting has no list either.
+    let is_ready = http::get(address, "/ready")?.status == 200;
+    let health: Value = serde_json::from_str(&http::get(address, "/health")?.body).unwrap_or_default();
+    match (health["nodes"].as_array(), health["node_id"].as_str()) {
+        (Some(nodes), _) if !nodes.is_empty() => Ok(nodes.clone()),
+        (_, Some(name)) if is_ready => Ok(vec![json!({"node": name, "state": "up", "cores": health["shards"]})]),
+        _ => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the node at {address} has no list of nodes yet"))
+            .with_hint("`distdb status` shows what it waits for.")),
+    }
+}
+
+fn render(nodes: &[Value]) -> String {
+    let keys = ["node", "state", "address", "cores", "replicas", "ping_ms"];
+    let mut rows = vec![keys.map(|key| key.replace('_', " ")).to_vec()];
+    let cell = |value: &Value| if value.is_null() { String::new() } else { plain(value) };
+    rows.extend(nodes.iter().map(|node| keys.map(|key| cell(&node[key])).to_vec()));
+    table::render(&rows, true)
 }

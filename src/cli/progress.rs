@@ -8,13 +8,19 @@ use indicatif::{BinaryBytes, ProgressBar, ProgressStyle};
 
 const SHAPE: &str = "{msg} [{bar:30}] {binary_bytes} of {binary_total_bytes}, {binary_bytes_per_sec}, {eta} left";
 
-/// Does long work that says how many bytes of how many it is through.
-pub fn with_bar<T>(work: &'static str, run: impl FnOnce(Watch) -> Result<T>) -> Result<T> {
+/// A bar that counts bytes, labelled with the work.
+pub fn bar(work: &'static str) -> ProgressBar {
     let bar = ProgressBar::new(0).with_message(work);
     // The shape is a constant; without it there is the library's own.
     if let Ok(style) = ProgressStyle::with_template(SHAPE) {
         bar.set_style(style.progress_chars("=> "));
     }
+    bar
+}
+
+/// Does long work that says how many bytes of how many it is through.
+pub fn with_bar<T>(work: &'static str, run: impl FnOnce(Watch) -> Result<T>) -> Result<T> {
+    let bar = bar(work);
     let shown = bar.clone();
     let outcome = run(Box::new(move |progress: Progress| {
         shown.set_length(progress.all_bytes);

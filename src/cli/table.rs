@@ -24,9 +24,19 @@ pub fn render(rows: &[Vec<String>], head: bool) -> String {
 
 /// Text with control characters escaped: names come from users, and must not break lines or drive the terminal.
 pub(super) fn printable(text: &str) -> String {
+    escape(text, &[])
+}
+
+/// The same, but line ends and tabs stay. A carriage return without a line feed could overwrite a line, so it is escaped.
+pub(super) fn printable_lines(text: &str) -> String {
+    text.split("\r\n").map(|part| escape(part, &['\n', '\t'])).collect::<Vec<_>>().join("\r\n")
+}
+
+fn escape(text: &str, allowed: &[char]) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        match character.is_control() {
+        let reorders_text = matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+        match (character.is_control() || reorders_text) && !allowed.contains(&character) {
             true => escaped.extend(character.escape_default()),
             false => escaped.push(character),
         }

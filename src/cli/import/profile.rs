@@ -1,0 +1,146 @@
+//! What the values of one column show: their decimal mark, their order of day and month, and the type that holds them all.
+
+use super::{
+    convert::{Convention, is_missing_word},
+    date::{Order, Parts},
+    number::{self, Mark},
+    record::{Field, Syntax},
+    shown,
+    table::Kind,
+};
+
+#[derive(Default)]
+pub struct Profile {
+    /// From the first value that has only one reading.
+    pub mark: Option<Convention<Mark>>,
+    pub order: Option<Convention<Order>>,
+    /// Values, without those that mean "no value".
+    values: u64,
+    numbers: u64,
+    dates: u64,
+    booleans: u64,
+    has_json: bool,
+    /// Whether some number is no `bigint`, with a decimal point and with a decimal comma.
+    is_fractional: [bool; 2],
+    has_time: bool,
+    has_zone: bool,
+    /// The first value that is neither a number nor a date, with its line.
+    first_text: Option<String>,
+}
+
+impl Profile {
+    /// Takes a value that is not NULL. `kind` is `None` while the type is to be inferred.
+    pub fn observe(&mut self, field: Field, line: u64, kind: Option<Kind>) {
+        let text = field.text.trim();
+        match kind {
+            Some(Kind::Integer | Kind::Number) if self.mark.is_none() => self.observe_mark(field, line),
+            Some(Kind::Date) if self.order.is_none() => drop(self.observe_date(text, line)),
+            Some(_) => {}
+            None if text.is_empty() || is_missing_word(text) => {}
+            None if field.syntax != Syntax::JsonString && number::is_special(text) => self.is_fractional = [true; 2],
+            None => self.classify(field, line),
+        }
+    }
+
+    fn classify(&mut self, field: Field, line: u64) {
+        let text = field.text.trim();
+        self.values += 1;
+        self.has_json |= field.syntax == Syntax::JsonValue && text.starts_with(['{', '[']);
+        if field.syntax != Syntax::JsonString && self.observe_number(field, line) {
+            self.numbers += 1;
+        } else if self.observe_date(text, line) {
+            self.dates += 1;
+        } else if text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false") {
+            self.booleans += 1;
+        } else if self.first_text.is_none() {
+            self.first_text = Some(place(text, line));
+        }
+    }
+
+    fn observe_mark(&mut self, field: Field, line: u64) {
+        let text = field.text.trim();
+        if self.mark.is_some() || field.syntax == Syntax::JsonValue || number::is_digits(text) {
+            return;
+        }
+        let choice = match [Mark::Point, Mark::Comma].map(|mark| number::read(text, mark).is_some()) {
+            [true, false] => Mark::Point,
+            [false, true] => Mark::Comma,
+            _ => return,
+        };
+        self.mark = Some(Convention { choice, reason: place(text, line) });
+    }
+
+    /// Returns whether the value is a number. Postal codes, phone numbers and IP addresses would be damaged as numbers.
+    fn observe_number(&mut self, field: Field, line: u64) -> bool {
+        let text = field.text.trim();
+        let is_code = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
+            || (text.contains(' ') || text.matches('.').count() == 3) && !text.contains(',');
+        if is_code || text.len() <= 18 && number::is_digits(text) {
+            return !is_code;
+        }
+        let marks = [Mark::Point, if field.syntax == Syntax::JsonValue { Mark::Point } else { Mark::Comma }];
+        let readings = marks.map(|mark| number::read(text, mark));
+        for (is_fractional, reading) in self.is_fractional.iter_mut().zip(&readings) {
+            *is_fractional |= reading.as_ref().is_some_and(|number| number.parse::<i64>().is_err());
+        }
+        let is_number = readings.iter().any(Option::is_some);
+        if is_number {
+            self.observe_mark(field, line);
+        }
+        is_number
+    }
+
+    /// Returns whether the value is a date, perhaps with a time.
+    fn observe_date(&mut self, text: &str, line: u64) -> bool {
+        let Some(parts) = Parts::split(text) else { return false };
+        let is_valid = |order| parts.read(order, 2000).is_some();
+        let choice = match (parts.evident_order(), is_valid(Order::Dmy), is_valid(Order::Mdy)) {
+            (Some(order), ..) if is_valid(order) => None,
+            (None, true, true) => None,
+            (None, true, false) => Some(Order::Dmy),
+            (None, false, true) => Some(Order::Mdy),
+            _ => return false,
+        };
+        if self.order.is_none() && !parts.has_short_year() {
+            self.order = choice.map(|choice| Convention { choice, reason: place(text, line) });
+        }
+        self.has_time |= !parts.time.is_empty();
+        self.has_zone |= parts.time.contains(['Z', '+', '-', 'U', 'G']);
+        let is_in_time = |character: char| character.is_ascii_digit() || ":.+- ZAPMapmUTCG".contains(character);
+        parts.time.is_empty() || parts.time.contains(':') && parts.time.chars().all(is_in_time)
+    }
+
+    /// The kind of type that holds every value.
+    pub fn kind(&self) -> Kind {
+        match self.values {
+            _ if self.has_json => Kind::Json,
+            0 => Kind::Text,
+            all if all == self.numbers => Kind::Number,
+            all if all == self.dates => Kind::Date,
+            all if all == self.booleans => Kind::Other,
+            _ => Kind::Text,
+        }
+    }
+
+    /// The exact type, which for numbers depends on the decimal mark.
+    pub fn data_type(&self, mark: Mark) -> (Kind, &'static str) {
+        match self.kind() {
+            Kind::Number if self.is_fractional[usize::from(mark == Mark::Comma)] => (Kind::Number, "numeric"),
+            Kind::Number => (Kind::Integer, "bigint"),
+            Kind::Date if self.has_zone => (Kind::Date, "timestamptz"),
+            Kind::Date => (Kind::Date, if self.has_time { "timestamp" } else { "date" }),
+            Kind::Json => (Kind::Json, "jsonb"),
+            Kind::Other => (Kind::Other, "boolean"),
+            _ => (Kind::Text, "text"),
+        }
+    }
+
+    /// The value that makes a column text although most of it is numbers or dates.
+    pub fn outlier(&self) -> Option<&str> {
+        self.first_text.as_deref().filter(|_| !self.has_json && 2 * self.numbers.max(self.dates) > self.values)
+    }
+}
+
+fn place(text: &str, line: u64) -> String {
+    format!("{} in line {line}", shown(text))
+}

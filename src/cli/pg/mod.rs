@@ -1,0 +1,19 @@
+//! A blocking client of the PostgreSQL protocol, for `distdb sql` and `distdb import`.
+//!
+//! It uses simple queries and the text format only. The `postgres` crate would bring a second runtime into the binary.
+
+mod connection;
+mod target;
+
+pub use connection::{Column, Connection, Event, Row, Transaction};
+pub use target::{Target, TargetArgs};
+
+/// A name as a quoted SQL identifier.
+pub fn identifier(name: &str) -> String {
+    format!("\"{}\"", name.replace('"', "\"\""))
+}
+
+/// A text as a SQL string literal. The node always has `standard_conforming_strings` on.
+pub fn literal(text: &str) -> String {
+    format!("'{}'", text.replace('\'', "''"))
+}

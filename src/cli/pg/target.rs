@@ -1,0 +1,171 @@
+//! Which node and database to connect to: a URL, flags, and the node's own variables and configuration file.
+
+use crate::{Error, Result, base::sqlstate::SqlState, config};
+use clap::Args;
+use percent_encoding::percent_decode_str;
+use std::time::Duration;
+
+const DEFAULT_DATABASE: &str = "distdb";
+const DEFAULT_USER: &str = "distdb";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The flags that select a node. They override the parts of a URL.
+#[derive(Args)]
+#[command(next_help_heading = "Connection")]
+pub struct TargetArgs {
+    /// Address of the node [default: 127.0.0.1] [env: DISTDB_HOST]
+    #[arg(long, value_name = "ADDRESS")]
+    host: Option<String>,
+    /// PostgreSQL port of the node [default: 5433] [env: DISTDB_PG_PORT]
+    #[arg(long, short = 'p', value_name = "PORT")]
+    pg_port: Option<u16>,
+    /// Database [default: distdb]
+    #[arg(long, short, value_name = "NAME")]
+    database: Option<String>,
+    /// User name [default: distdb]
+    #[arg(long, short = 'U', value_name = "NAME")]
+    user: Option<String>,
+}
+
+/// Everything needed to open a connection.
+#[derive(Clone, Debug)]
+pub struct Target {
+    pub host: String,
+    pub port: u16,
+    pub database: String,
+    pub user: String,
+    pub connect_timeout: Duration,
+    /// Further parameters of the startup message.
+    pub parameters: Vec<(String, String)>,
+}
+
+impl TargetArgs {
+    /// Combines the flags with a URL. `program` is the default `application_name`.
+    pub fn resolve(self, url: Option<&str>, program: &str) -> Result<Target> {
+        let mut url = url.map(Url::parse).transpose()?.unwrap_or_default();
+        let (host, port) = match (self.host.or(url.host), self.pg_port.or(url.port)) {
+            (Some(host), Some(port)) => (host, port),
+            (host, port) => {
+                let config = config::load_some([("host", None), ("pg_port", None)])?;
+                (host.unwrap_or_else(|| config.client_host().to_string()), port.unwrap_or(config.pg_port))
+            }
+        };
+        if !url.parameters.iter().any(|(name, _)| name == "application_name") {
+            url.parameters.push(("application_name".into(), program.into()));
+        }
+        Ok(Target {
+            host,
+            port,
+            database: self.database.or(url.database).unwrap_or_else(|| DEFAULT_DATABASE.into()),
+            user: self.user.or(url.user).unwrap_or_else(|| DEFAULT_USER.into()),
+            connect_timeout: url.connect_timeout.unwrap_or(CONNECT_TIMEOUT),
+            parameters: url.parameters,
+        })
+    }
+}
+
+impl Target {
+    /// `host:port`, for messages.
+    pub fn address(&self) -> String {
+        let Target { host, port, .. } = self;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+}
+
+/// The parts that a `postgresql://` URL gives.
+#[derive(Debug, Default, PartialEq)]
+struct Url {
+    host: Option<String>,
+    port: Option<u16>,
+    database: Option<String>,
+    user: Option<String>,
+    connect_timeout: Option<Duration>,
+    parameters: Vec<(String, String)>,
+}
+
+impl Url {
+    fn parse(text: &str) -> Result<Url> {
+        let rest = text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://"));
+        let rest = rest.ok_or_else(|| invalid("it does not start with postgresql://"))?;
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
+        let (credentials, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (host, port) = match address.rsplit_once(':') {
+            Some((host, port)) if !port.contains(']') => (host, port),
+            _ => (address, ""),
+        };
+        let mut url = Url::default();
+        // A node asks for no password, so one in the URL is not needed.
+        url.set("user", credentials.split(':').next().unwrap_or_default())?;
+        url.set("host", host.trim_start_matches('[').trim_end_matches(']'))?;
+        url.set("port", port)?;
+        url.set("dbname", database)?;
+        for parameter in query.split('&').filter(|parameter| !parameter.is_empty()) {
+            let (name, value) = parameter.split_once('=').ok_or_else(|| invalid("a parameter has no value"))?;
+            url.set(name, value)?;
+        }
+        Ok(url)
+    }
+
+    fn set(&mut self, name: &str, encoded: &str) -> Result<()> {
+        let is_escape = |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
+        let value = match percent_decode_str(encoded).decode_utf8() {
+            Ok(value) if encoded.split('%').skip(1).all(is_escape) && !value.contains('\0') => value.into_owned(),
+            _ => return Err(invalid(&format!("{name} has a bad percent escape"))),
+        };
+        match name {
+            _ if value.is_empty() => {}
+            "host" if value.contains([',', '/']) => return Err(invalid("the host must be one name or IP address")),
+            "host" => self.host = Some(value),
+            "port" => self.port = Some(value.parse().map_err(|_| invalid("the port is not a number up to 65535"))?),
+            "dbname" => self.database = Some(value),
+            "user" => self.user = Some(value),
+            "connect_timeout" => {
+                let seconds = value.parse::<u32>().ok().filter(|seconds| *seconds > 0);
+                let seconds = seconds.ok_or_else(|| invalid("connect_timeout is not a positive number of seconds"))?;
+                self.connect_timeout = Some(Duration::from_secs(seconds.into()));
+            }
+            "application_name" | "options" => self.parameters.push((name.into(), value)),
+            "sslmode" if ["disable", "allow", "prefer"].contains(&value.as_str()) => {}
+            "sslmode" => return Err(invalid("this client has no TLS, so sslmode must be disable, allow or prefer")),
+            _ => return Err(invalid(&format!("the parameter {name:?} is not supported"))),
+        }
+        Ok(())
+    }
+}
+
+/// The URL itself is not repeated, because it may hold a password.
+fn invalid(cause: &str) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid URL: {cause}"))
+        .with_hint("Write it like postgresql://127.0.0.1:5433/distdb, or use --host, --pg-port and --database.")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn urls_are_taken_apart() {
+        let url = Url::parse("postgres://a%40b:secret@[::1]:7/my%20db?sslmode=disable&options=-c%20a.b=1").unwrap();
+        let expected = Url {
+            host: Some("::1".into()),
+            port: Some(7),
+            database: Some("my db".into()),
+            user: Some("a@b".into()),
+            connect_timeout: None,
+            parameters: vec![("options".into(), "-c a.b=1".into())],
+        };
+        assert_eq!(url, expected);
+        assert_eq!(Url::parse("postgresql://").unwrap(), Url::default());
+        assert_eq!(Url::parse("postgresql://[::1]").unwrap().host.as_deref(), Some("::1"));
+    }
+
+    #[test]
+    fn bad_urls_are_refused_without_their_password() {
+        for rest in ["h:70000", "h/%zz", "h/%ff", "h/%00", "a,b", "h?sslmode=require", "h?colour=red", "h?user"] {
+            let error = Url::parse(&format!("postgresql://u:secret@{rest}")).unwrap_err();
+            assert!(error.message().starts_with("invalid URL") && !error.message().contains("secret"), "{rest}");
+        }
+        assert!(Url::parse("mysql://h").is_err());
+    }
+}
