@@ -173,6 +173,7 @@ pub enum CopyFormat {
 #[derive(Clone, Debug)]
 pub struct CopyOptions {
     pub format: CopyFormat,
+    pub encoding: super::copy::Encoding,
     pub delimiter: u8,
     pub null: String,
     pub header: bool,

@@ -28,7 +28,7 @@ use crate::{
     },
     sql::{
         self,
-        copy::{Fields, Reader},
+        copy::{Encoding, Fields, Reader},
         utility::{CopyFormat, CopyOptions},
     },
     storage::{
@@ -362,6 +362,7 @@ pub fn copy(bytes: &[u8]) {
     let csv = format == CopyFormat::Csv;
     let options = CopyOptions {
         format,
+        encoding: if choice & 64 != 0 && format != CopyFormat::Binary { Encoding::Win1252 } else { Encoding::Utf8 },
         delimiter: if csv { b',' } else { b'\t' },
         null: if csv { String::new() } else { "\\N".into() },
         header: choice & 4 != 0 && format != CopyFormat::Binary,

@@ -1,6 +1,8 @@
-//! COPY FROM refuses data that it would otherwise load in part, or as nothing.
+//! COPY FROM refuses data that it would otherwise load in part or as nothing, and converts the encodings that it is told.
 
 use crate::{harness::Folder, long_rows::copy_error, plans::rows};
+use postgres::Client;
+use std::io::{Read, Write};
 
 #[test]
 fn wrong_encodings_and_data_behind_the_trailer_are_refused() {
@@ -26,4 +28,48 @@ fn wrong_encodings_and_data_behind_the_trailer_are_refused() {
     let error = copy_error(&mut client, "COPY t FROM STDIN (FORMAT binary)", &[file, file]);
     assert_eq!((error.code().code(), error.message()), ("22P04", "received copy data after EOF marker"));
     assert_eq!(rows(&mut client, "SELECT count(*) FROM t"), ["0"]);
+}
+
+#[test]
+fn latin1_and_win1252_are_converted_both_ways() {
+    let folder = Folder::new();
+    check_encodings(&mut folder.start().connect());
+}
+
+pub fn check_encodings(client: &mut Client) {
+    client.batch_execute("CREATE TABLE words (id int PRIMARY KEY, \"größe\" text)").unwrap();
+    let data = b"id,gr\xF6\xDFe\n1,Jos\xE9\n2,\"\x80,\xFF\"\n";
+    for (encoding, other, second, lacked) in
+        [("WIN1252", "LATIN1", "€,ÿ", "0xe2 0x82 0xac"), ("iso-8859-1", "WIN1252", "\u{80},ÿ", "0xc2 0x80")]
+    {
+        client.batch_execute("DELETE FROM words").unwrap();
+        let options = format!("FORMAT csv, ENCODING '{encoding}'");
+        let mut writer = client.copy_in(&format!("COPY words FROM STDIN ({options}, HEADER MATCH)")).unwrap();
+        writer.write_all(data).unwrap();
+        assert_eq!(writer.finish().unwrap(), 2);
+        assert_eq!(rows(client, "SELECT * FROM words ORDER BY id"), ["1|José".into(), format!("2|{second}")]);
+        let (export, mut exported) =
+            (format!("COPY (SELECT * FROM words ORDER BY id) TO STDOUT ({options}, HEADER)"), Vec::new());
+        client.copy_out(&export).unwrap().read_to_end(&mut exported).unwrap();
+        assert_eq!(exported, data);
+        let error = export_error(client, &format!("COPY words TO STDOUT (ENCODING '{other}')"));
+        assert!(error.contains("22P05") && error.contains(lacked), "{error}");
+    }
+    let error = copy_error(client, "COPY words FROM STDIN (ENCODING 'WIN1252')", &[b"3\t\xE9\n4\ta\x81b\n5\tc\n"]);
+    assert_eq!((error.code().code(), error.where_()), ("22P05", Some("COPY words, line 2")), "{error}");
+    assert_eq!(rows(client, "SELECT count(*) FROM words"), ["2"]);
+    for (statement, state) in [
+        ("COPY (SELECT 1 AS \"€\") TO STDOUT (HEADER, ENCODING 'LATIN1')", "22P05"),
+        ("COPY words TO STDOUT (FORMAT binary, ENCODING 'LATIN1')", "0A000"),
+        ("COPY words TO STDOUT (ENCODING 'KOI8R')", "0A000"),
+    ] {
+        assert!(export_error(client, statement).contains(state), "{statement}");
+    }
+}
+
+fn export_error(client: &mut Client, statement: &str) -> String {
+    match client.copy_out(statement) {
+        Ok(mut reader) => format!("{:?}", reader.read_to_end(&mut Vec::new()).expect_err(statement)),
+        Err(error) => format!("{error:?}"),
+    }
 }

@@ -6,6 +6,7 @@ use crate::{
     catalog::Table,
     error::{Error, Result},
     sql::{
+        copy::Encoding,
         names,
         parse::{CopyOptionValue, CopyTree},
         utility::{Copy, CopyFormat, CopyOptions, CopySource, Utility},
@@ -73,6 +74,7 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
     let csv = format == CopyFormat::Csv;
     let mut options = CopyOptions {
         format,
+        encoding: Encoding::Utf8,
         delimiter: if csv { b',' } else { b'\t' },
         null: if csv { String::new() } else { "\\N".to_owned() },
         header: false,
@@ -102,7 +104,7 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
             "header" => options.header = is_on(name, value)?,
             "quote" => options.quote = one_byte(name, value)?,
             "escape" => escape = Some(one_byte(name, value)?),
-            "encoding" => check_encoding(&text(name, value)?)?,
+            "encoding" => options.encoding = Encoding::named(&text(name, value)?)?,
             "force_quote" => options.force_quote = forced(value, names, table)?,
             "force_not_null" => options.force_not_null = forced(value, names, table)?,
             "force_null" => options.force_null = forced(value, names, table)?,
@@ -112,6 +114,9 @@ fn copy_options(copy: &CopyTree, names: &[String], table: Option<&Table>) -> Res
     }
     options.escape = escape.unwrap_or(options.quote);
     check(&options)?;
+    if options.header && !copy.from {
+        options.encoding.encode(&mut names.concat().into_bytes(), 0)?;
+    }
     Ok(options)
 }
 
@@ -213,15 +218,6 @@ fn is_on(name: &str, value: &CopyOptionValue) -> Result<bool> {
     }
 }
 
-fn check_encoding(name: &str) -> Result<()> {
-    let plain: String = name.to_lowercase().chars().filter(char::is_ascii_alphanumeric).collect();
-    match plain.as_str() {
-        "utf8" | "unicode" | "sqlascii" => Ok(()),
-        _ => Err(Error::unsupported(format_args!("the encoding \"{name}\""))
-            .with_hint("Convert the data from or to UTF-8 on the client, for example with iconv.")),
-    }
-}
-
 fn check(options: &CopyOptions) -> Result<()> {
     let invalid = |message: &str| Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
     if matches!(options.delimiter, b'\n' | b'\r') {
@@ -237,6 +233,9 @@ fn check(options: &CopyOptions) -> Result<()> {
         && (options.delimiter.is_ascii_alphanumeric() || b"\\.".contains(&options.delimiter))
     {
         return invalid(&format!("COPY delimiter cannot be \"{}\"", char::from(options.delimiter)));
+    }
+    if options.format == CopyFormat::Binary && options.encoding != Encoding::Utf8 {
+        return Err(Error::unsupported("ENCODING in BINARY mode").with_hint("Text in the binary format is UTF-8."));
     }
     if options.format == CopyFormat::Binary && options.header {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot specify HEADER in BINARY mode"));

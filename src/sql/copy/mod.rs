@@ -18,6 +18,7 @@ mod write;
 mod tests;
 
 pub use direct::{Direct, Made};
+pub use encoding::Encoding;
 pub(crate) use encoding::checked_text;
 pub use read::{Fields, Reader};
 pub use write::Writer;

@@ -102,6 +102,8 @@ pub struct Reader {
     line: u64,
     header_pending: bool,
     ended: bool,
+    /// The error for a byte that could not be converted. It is raised after the rows before it, so that it names its line.
+    undecodable: Option<Error>,
 }
 
 impl Reader {
@@ -121,6 +123,7 @@ impl Reader {
             line: 0,
             header_pending,
             ended: false,
+            undecodable: None,
         }
     }
 
@@ -152,6 +155,12 @@ impl Reader {
             let is_wrong = self.options.format == CopyFormat::Binary && !chunk.is_empty();
             return if is_wrong { Err(binary::behind_trailer()) } else { Ok(()) };
         }
+        if self.undecodable.is_some() {
+            return Ok(());
+        }
+        let (decoded, undecodable) = self.options.encoding.decode(chunk);
+        let chunk = &*decoded;
+        self.undecodable = undecodable;
         if self.used > 0 {
             self.pending.drain(..self.used);
             if self.used > LONG_BYTES {
@@ -212,6 +221,15 @@ impl Reader {
     }
 
     fn take(&mut self, fields: &mut Fields, last: bool) -> Result<bool> {
+        if self.take_decoded(fields, last && self.undecodable.is_none())? {
+            return Ok(true);
+        }
+        let Some(error) = self.undecodable.take().filter(|_| !self.ended) else { return Ok(false) };
+        (self.line, self.row) = (self.line + 1, 0..0);
+        Err(error)
+    }
+
+    fn take_decoded(&mut self, fields: &mut Fields, last: bool) -> Result<bool> {
         loop {
             let is_empty = self.pending_bytes() == 0 && !(last && self.header_pending);
             if self.ended || is_empty || (!last && self.pending_bytes() < self.retry_bytes) {

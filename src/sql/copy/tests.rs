@@ -20,6 +20,7 @@ use crate::{
 fn options(format: CopyFormat) -> CopyOptions {
     CopyOptions {
         format,
+        encoding: super::Encoding::Utf8,
         delimiter: if format == CopyFormat::Csv { b',' } else { b'\t' },
         null: if format == CopyFormat::Csv { String::new() } else { "\\N".into() },
         header: false,

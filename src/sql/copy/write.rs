@@ -35,6 +35,7 @@ impl Writer {
                 // No end: the header travels with the first row, or with the trailer.
             }
             CopyFormat::Text | CopyFormat::Csv if self.options.header => {
+                let start = out.len();
                 for (position, name) in names.iter().enumerate() {
                     self.delimit(position, out);
                     match self.options.format {
@@ -43,6 +44,8 @@ impl Writer {
                     }
                 }
                 out.push(b'\n');
+                // The binder has refused names that the encoding cannot hold.
+                let _ = self.options.encoding.encode(out, start);
                 ends.push(out.len());
             }
             _ => {}
@@ -62,14 +65,15 @@ impl Writer {
         for row in 0..batch.rows {
             match self.options.format {
                 CopyFormat::Binary => self.binary_row(batch, row, out)?,
-                CopyFormat::Text | CopyFormat::Csv => self.line(batch, row, out),
+                CopyFormat::Text | CopyFormat::Csv => self.line(batch, row, out)?,
             }
             ends.push(out.len());
         }
         Ok(())
     }
 
-    fn line(&mut self, batch: &Batch, row: usize, out: &mut Vec<u8>) {
+    fn line(&mut self, batch: &Batch, row: usize, out: &mut Vec<u8>) -> Result<()> {
+        let start = out.len();
         for (position, column) in batch.columns.iter().enumerate() {
             self.delimit(position, out);
             if column.is_null(row) {
@@ -89,6 +93,7 @@ impl Writer {
             self.scratch = field;
         }
         out.push(b'\n');
+        self.options.encoding.encode(out, start)
     }
 
     fn delimit(&self, position: usize, out: &mut Vec<u8>) {
