@@ -1,0 +1,192 @@
+//! `distdb import`: ordinary forms of a file load like the clean one, and ambiguous or wrong ones load nothing.
+
+use crate::{
+    cluster::{Plan, start_all},
+    copy_input::check_encodings,
+    harness::{Folder, Node},
+    plans::rows,
+    shell::{Output, distdb, url},
+};
+
+const PEOPLE: &str = "CREATE TABLE people (id int PRIMARY KEY, name text, born date, balance numeric(10,2))";
+const ALL: &str = "SELECT concat_ws('|', id, name, born, balance) FROM people ORDER BY id";
+const CLEAN: &str = "id,name,born,balance\n1,José,1990-03-04,1234.50\n2,\"Roe, Bo\",2001-01-31,-20.25\n";
+const LOADED: [&str; 2] = ["1|José|1990-03-04|1234.50", "2|Roe, Bo|2001-01-31|-20.25"];
+
+fn import(node: &Node, table: &str, flags: &str, data: impl AsRef<[u8]>) -> Output {
+    let flags: Vec<&str> = flags.split_whitespace().collect();
+    distdb(&[&["import", "-", &url(node), "--table", table], &flags[..]].concat(), data.as_ref())
+}
+
+/// The clean file with each text replaced.
+fn changed(changes: &[(&str, &str)]) -> Vec<u8> {
+    let replace = |text: String, (from, to): &(&str, &str)| {
+        assert!(text.contains(from), "{from}");
+        text.replace(from, to)
+    };
+    changes.iter().fold(CLEAN.to_string(), replace).into_bytes()
+}
+
+fn ordinary_forms() -> Vec<Vec<u8>> {
+    let header = "id,name,born,balance\n";
+    let json = "{\"id\": 1, \"Name\": \"Jos\\u00e9\", \"born\": \"1990-03-04\", \"balance\": 1234.5}\n\n\
+        {\"balance\": \"-20.25\", \"id\": 2.0, \"Name\": \"Roe, Bo\", \"born\": \"31 Jan 2001\"}";
+    vec![
+        CLEAN.into(),
+        json.into(),
+        format!("\u{feff}{CLEAN}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        CLEAN.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        CLEAN.chars().map(|character| character as u8).collect(),
+        changed(&[(header, "\u{feff}")]),
+        changed(&[(header, "\u{feff}ID , Name,BORN,balance\r\n"), ("50\n", "50\r")]),
+        changed(&[(",", ";"), ("; ", ", "), ("1234.50", "1.234,50"), ("20.25", "20,25")]),
+        changed(&[(",", "\t"), ("\t ", ", ")]),
+        changed(&[(",", "|"), ("| ", ", "), ("id|", "sep=|\nid|")]),
+        changed(&[(",", ", "), (",  ", ", ")]),
+        changed(&[("\n", ",\n\n"), ("25,\n", "25,\n,,,,\n  \n")]),
+        changed(&[("id,", "Report \"Q1,,,\nExported,2024-01-01,,\n\nid,"), ("25\n", "25\nTotal,,,1214.25\n")]),
+        changed(&[("balance\n", "balance\n--,--,--,--\n"), ("50\n", &format!("50\n{header}"))]),
+        changed(&[("1,J", "1.0,J"), ("1234.50", "\"1,234.50\""), ("-20.25", "(20.25)")]),
+        changed(&[("1234.50", "1.2345e3"), ("-20.25", "−20.25")]),
+        changed(&[("1990-03-04", "04.03.1990"), ("2001-01-31", "31.01.2001")]),
+        changed(&[("1990-03-04", "3/4/1990"), ("2001-01-31", "1/31/2001")]),
+        changed(&[("1990-03-04", "32936"), ("2001-01-31", "36922")]),
+        "balance,x,born,name,id\n1234.5,a,1990-03-04,José,1\n-20.25,b,2001-01-31,\"Roe, Bo\",2".into(),
+    ]
+}
+
+#[test]
+fn ordinary_forms_load_like_the_clean_file() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute(PEOPLE).unwrap();
+    for data in ordinary_forms() {
+        let (output, shown) = (import(&node, "people", "", &data), String::from_utf8_lossy(&data));
+        assert_eq!(output.out, "imported 2 rows into people\n", "{shown}\n{output:?}");
+        assert_eq!(rows(&mut client, ALL), LOADED, "{shown}");
+        client.batch_execute("DELETE FROM people").unwrap();
+    }
+    let file = folder.path().join("people.csv");
+    std::fs::write(&file, "id,name,balance\n1,n/a,n/a\n2,\"\",\n3,,\"\"\n4,\" a\\\t\"\"\r\n\",1\n").unwrap();
+    let output = distdb(&["import", file.to_str().unwrap(), &url(&node), "-t", "PUBLIC.People"], b"");
+    assert!(output.err.contains("default: \"born\"") && output.err.contains("read 1 value such as n/a"), "{output:?}");
+    assert_eq!(rows(&mut client, ALL), ["1|n/a", "2|", "3", "4| a\\\t\"\r\n|1.00"]);
+}
+
+#[test]
+fn an_ambiguous_file_stops_and_names_the_flag_that_settles_it() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute(PEOPLE).unwrap();
+    let cyrillic = b"id,name\n1,\xCF\xF0\xE8\xE2\xE5\xF2 \xEC\xE8\xF0\n";
+    let cases: [(&[u8], &str, &str, &str); 11] = [
+        (b"id,born\n\n1,03/04/1990\n", "line 3, column born", "--date-order dmy", "1|1990-04-03"),
+        (b"id,born\n1,04-Mar-65\n", "line 2, column born", "--years-from 1950", "1|1965-03-04"),
+        (b"id,born\n1,2001\n", "line 2, column born", "--serial-dates 1900", "1|1905-06-23"),
+        (b"id;balance\n1;1.234\n", "line 2, column balance", "--decimal comma", "1|1234.00"),
+        (b"name,id\nAnn,1\nTotal,2\n", "line 3", "--totals skip", "1|Ann"),
+        (b"id,name\n-,(text)\nno.,x\n1,Ann\n", "line 3", "--skip-lines 2-3", "1|Ann"),
+        (b"id,name\n1,\"Big\" Al\n", "line 2", "--no-quotes", "1|\"Big\" Al"),
+        (b"id,nome\n1,Ann\n", "no column for \"nome\"", "--map nome=name", "1|Ann"),
+        (b"Ann,x,1\n", "3 fields for 4 columns", "--columns name,,id", "1|Ann"),
+        (b"who,no\nAnn,1\n", "line 1", "--header --columns name,id", "1|Ann"),
+        (cyrillic, "line 2", "--encoding windows-1251", "1|Привет мир"),
+    ];
+    for (data, place, flags, loaded) in cases {
+        let (output, flag) = (import(&node, "people", "", data), flags.split(' ').next().unwrap());
+        assert!(output.status == 1 && output.err.contains(place) && output.err.contains(flag), "{flags}: {output:?}");
+        assert_eq!(import(&node, "people", flags, data).status, 0, "{flags}");
+        assert_eq!(rows(&mut client, ALL), [loaded]);
+        client.batch_execute("DELETE FROM people").unwrap();
+    }
+}
+
+#[test]
+fn a_wrong_file_names_its_line_and_loads_nothing() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    client.batch_execute(PEOPLE).unwrap();
+    let deep = format!("{{\"id\": {}", "[".repeat(100_000));
+    let cases: [(&[u8], &str); 14] = [
+        (b"", "the file is empty"),
+        (b"PK\x03\x04", "workbook"),
+        (b"id,name\n1,\"a\n\nb\"\n\n1,c\n", "line 6: duplicate key"),
+        (b"id,name\n1,a\n99999999999,b\n", "line 3, column id"),
+        (b"id,name\n1,a\n2,\"b\n3,c\n", "line 3: the quote of field 2 is never closed"),
+        (b"id,name,born\n1,a,\n2,Roe, Bo,\n3,c,\n", "line 3: 4 fields instead of 3"),
+        (b"id,name\n1,a\n2", "line 3: 1 field instead of 2"),
+        (b"id,name\n1,\xC3\xA9\n2,\xE9\n", "mixes encodings"),
+        (b"id,born\n1,31/01/2001\n2,01/31/2001\n", "another order of day and month than \"31/01/2001\" in line 2"),
+        (b"id;balance\n1;1,5\n2;1.5\n", "another decimal mark than \"1,5\" in line 2"),
+        (b"id,name\n1.5\x1b,a\n", "\"1.5\\u{1b}\" is not a number"),
+        (b"{\"id\": 1}\n{\"id\": 2, \"id\": 3}\n", "line 2: the key \"id\" appears twice"),
+        (b"[{\"id\": 1}]", "line 1: invalid JSON"),
+        (deep.as_bytes(), "line 1: invalid JSON"),
+    ];
+    for (data, message) in cases {
+        let output = import(&node, "people", "", data);
+        assert!(output.status == 1 && output.err.contains(message) && output.err.contains("hint: "), "{output:?}");
+    }
+    assert_eq!(import(&node, "people", "--dry-run", CLEAN).out, "would import 2 rows into people\n");
+    assert_eq!(rows(&mut client, "SELECT count(*) FROM people"), ["0"]);
+    assert!(import(&node, "peple", "", CLEAN).err.contains("--create"));
+}
+
+#[test]
+fn a_new_table_gets_types_that_keep_every_value() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let mut client = node.connect();
+    let data = "No.;Zip;IP;Price (€);Big;Day;At;OK;\"a\"\"; b\"\n\
+        1;01067;192.168.100.200;1.000;1;31.01.2001;2001-01-31T10:00+01:00;TRUE;1\n\
+        2;10115;192.168.100.201;2,5;99999999999999999999;n/a;2001-01-31 10:00Z;false;2\n";
+    let output = import(&node, "fresh", "--create --primary-key no --type a_b=smallint", data);
+    let definition = "(\"no\" bigint, \"zip\" text, \"ip\" text, \"price_€\" numeric, \"big\" numeric, \"day\" date, \
+        \"at\" timestamptz, \"ok\" boolean, \"a_b\" smallint, PRIMARY KEY (\"no\"))";
+    assert!(output.status == 0 && output.err.contains(definition), "{output:?}");
+    let first = "1|01067|192.168.100.200|1000|1|2001-01-31|2001-01-31 09:00:00+00|t|1";
+    assert_eq!(rows(&mut client, "SELECT * FROM fresh WHERE no = 1"), [first]);
+
+    let data = "{\"n\": 0.12345678901234567890123, \"s\": \"007\", \"j\": {\"a\": 1}}\n{\"j\": \"x\", \"a\": [\"b\\\"\", null]}\n";
+    assert_eq!(import(&node, "objects", "--create --type a=text[]", data).status, 0);
+    let loaded = rows(&mut client, "SELECT concat_ws('|', n, s, j, a) FROM objects ORDER BY n");
+    assert_eq!(loaded, ["0.12345678901234567890123|007|{\"a\": 1}", "\"x\"|{\"b\\\"\",NULL}"]);
+}
+
+/// The file takes many chunks, so most of it has reached the node when the last row fails.
+fn check_all_or_nothing(writer: &Node, reader: &Node) {
+    let lines: String = (0..10_000).map(|id| format!("{id},{id:é>40},1/2/2003\r\n")).collect();
+    for last in ["0,again,1/31/2003", "-1,no date,31/31/2003"] {
+        let output = import(
+            writer,
+            "big",
+            "--create --primary-key id --type day=date --date-order mdy",
+            format!("id,a,day\r\n{lines}{last}"),
+        );
+        assert!(output.status == 1 && output.err.contains("line 10002"), "{output:?}");
+        assert_eq!(rows(&mut reader.connect(), "SELECT count(*) FROM pg_class WHERE relname = 'big'"), ["0"]);
+    }
+    // Only the last row shows the order of day and month.
+    let output = import(writer, "big", "--create --primary-key id", format!("id,a,day\r\n{lines}-1,x,1/31/2003"));
+    assert_eq!(output.out, "imported 10001 rows into big\n", "{output:?}");
+    let summary = "SELECT count(*), sum(length(a)), min(day) FROM big";
+    assert_eq!(rows(&mut reader.connect(), summary), ["10001|400001|2003-01-02"]);
+}
+
+#[test]
+fn an_import_is_all_or_nothing() {
+    let folder = Folder::new();
+    let node = folder.start();
+    check_all_or_nothing(&node, &node);
+}
+
+#[test]
+fn imports_work_in_a_cluster() {
+    let plan = Plan::new();
+    let nodes = start_all(&plan);
+    check_all_or_nothing(&nodes[1], &nodes[2]);
+    check_encodings(&mut nodes[0].connect());
+}
