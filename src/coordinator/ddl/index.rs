@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
-    catalog::Table,
+    catalog::{Index, Table},
     coordinator::execution::Execution,
     error::{Error, Result},
     sql::define::CreateIndex,
@@ -43,7 +43,7 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
     let mut changed = Table::clone(&table);
     let index = new_index(execution, &mut changed, name, create.columns.clone(), create.unique)?;
     let fresh = index.id;
-    changed.indexes.push(index);
+    changed.indexes.push(Index { hash: create.hash, ..index });
     let changed = replace_table(execution, changed)?;
     fill_indexes(execution, &changed, &[fresh]).await
 }

@@ -9,6 +9,7 @@ mod alter;
 mod edit;
 mod fill;
 mod index;
+mod keyspace;
 mod lock;
 mod schema;
 mod table;
@@ -41,7 +42,7 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
         Define::DropSchema { names, if_exists, cascade } => {
             drop_schemas(execution, names, *if_exists, *cascade).await?
         }
-        Define::CreateTable(create) => create_table(execution, create)?,
+        Define::CreateTable(create) => create_table(execution, create).await?,
         Define::DropTable { tables, missing } => drop_tables(execution, tables, missing).await?,
         Define::DropAbsent { tag: _, kind, missing } => skip_missing(execution, kind, missing),
         Define::Truncate { tables } => truncate(execution, tables).await?,

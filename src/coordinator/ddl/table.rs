@@ -1,6 +1,9 @@
 //! CREATE TABLE, DROP TABLE, TRUNCATE.
 
-use super::edit::{current_table, free_name, is_name_taken, new_storage, relation_exists, skip_missing, skipping};
+use super::{
+    edit::{current_table, free_name, is_name_taken, new_storage, relation_exists, skip_missing, skipping},
+    keyspace,
+};
 use crate::{
     base::{
         ids::{ColumnId, IndexId, TableId},
@@ -17,7 +20,7 @@ use crate::{
     },
 };
 
-pub fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {
+pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {
     if execution.connection.catalog().relation(create.schema, &create.name).is_some() {
         if create.if_not_exists {
             let message = format!("relation \"{}\" already exists, skipping", create.name);
@@ -46,8 +49,8 @@ pub fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
         primary_key: None,
         indexes: Vec::new(),
         next_index: IndexId(1),
-        partition_columns: None,
-        engine: Default::default(),
+        partition_columns: create.partition_columns,
+        engine: create.engine,
     };
     if let Some((name, positions)) = &create.primary_key {
         set_primary_key(execution, &mut table, name.as_deref(), positions)?;
@@ -58,6 +61,8 @@ pub fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
         let index = new_index(execution, &mut table, name, parts, true)?;
         table.indexes.push(Index { constraint: true, ..index });
     }
+    // Last, so that a statement that is refused creates no tablets.
+    table.keyspace = keyspace::for_table(execution, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
     execution.connection.open_transaction().note_fence(id);
     Ok(())
