@@ -6,14 +6,14 @@
 
 use super::{FragmentStream, owner::TabletContext, source::keyspace_of};
 use crate::{
-    base::{batch::Batch, ids::TabletId},
-    catalog::Keyspace,
+    base::batch::Batch,
     error::{Error, Result},
     rpc::FragmentRequest,
     sql::{
         execute::Measurements,
         expr::Context,
         plan::{Gather, Node, Targets, table_of},
+        routing::{self, Target},
     },
     txn::ReadView,
 };
@@ -25,9 +25,8 @@ pub struct Brought {
     plan: Arc<Node>,
     context: Arc<Context>,
     view: ReadView,
-    keyspace: Arc<Keyspace>,
-    /// Those that were not asked yet.
-    tablets: Vec<TabletId>,
+    /// Those that were not asked yet, the next one last.
+    targets: Vec<Target>,
     stream: Option<FragmentStream>,
     watched: bool,
     measured: Measurements,
@@ -42,18 +41,18 @@ impl Brought {
         view: ReadView,
         watched: bool,
     ) -> Result<Brought> {
-        if gather.merge.is_some() || !matches!(gather.targets, Targets::All) {
+        if gather.merge.is_some() || matches!(gather.targets, Targets::InOrder { .. }) {
             return Err(Error::internal("rows that cannot be brought to a core"));
         }
         let table = table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
         let keyspace = keyspace_of(&tablet, table, &context)?;
-        let tablets = keyspace.tablets().map(|(tablet, _)| tablet);
+        let mut targets = routing::targets(gather, &keyspace, &context)?;
         // Each begins with itself, so that not all of them ask the same one.
-        let (before, after): (Vec<TabletId>, Vec<TabletId>) = tablets.partition(|other| *other < tablet.id);
-        let mut tablets = [after, before].concat();
-        tablets.reverse();
+        let own = targets.partition_point(|target| target.tablet < tablet.id);
+        targets.rotate_left(own);
+        targets.reverse();
         let (plan, measured) = (gather.input.clone(), Measurements::default());
-        Ok(Brought { tablet, plan, context, view, keyspace, tablets, stream: None, watched, measured })
+        Ok(Brought { tablet, plan, context, view, targets, stream: None, watched, measured })
     }
 
     /// What the fragments did, after the end.
@@ -65,13 +64,13 @@ impl Brought {
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         loop {
             if self.stream.is_none() {
-                let Some(target) = self.tablets.pop() else { return Ok(None) };
+                let Some(Target { tablet, positions }) = self.targets.pop() else { return Ok(None) };
                 let (plan, context) = (self.plan.clone(), self.context.clone());
                 let request = FragmentRequest {
                     plan,
                     context,
                     view: self.view,
-                    positions: self.keyspace.owned_by(target),
+                    positions,
                     modify: None,
                     watched: self.watched,
                     in_background: false,
@@ -79,7 +78,7 @@ impl Brought {
                     time_left: None,
                 };
                 // A stream of this core holds a driver, and so, in turn, could hold one of these.
-                self.stream = Some(Box::pin(self.tablet.fragments.start_nested(target, request)).await?);
+                self.stream = Some(Box::pin(self.tablet.fragments.start_nested(tablet, request)).await?);
             }
             let Some(stream) = &mut self.stream else { continue };
             match Box::pin(stream.next()).await? {

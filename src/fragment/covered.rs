@@ -1,10 +1,12 @@
 //! Rows from the entries of an index alone: the columns are in its keys.
 
-use super::ranges::{KeyColumn, key_columns};
 use crate::{
     base::{batch::Batch, ids::IndexId, key},
     error::{Error, Result},
-    sql::plan::Scan,
+    sql::{
+        plan::Scan,
+        spans::{KeyColumn, key_columns},
+    },
 };
 
 /// See the module.

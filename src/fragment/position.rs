@@ -4,14 +4,11 @@
 //! partition's ranges are a lane of their own, and the next entry is the least of those that the lanes stand on (the greatest
 //! when reading backwards). What is compared is the key behind the partition's number.
 
-use super::{
-    owner::TabletContext,
-    ranges::{Range, bucket_of},
-    scans::Permit,
-};
+use super::{owner::TabletContext, ranges::bucket_of, scans::Permit};
 use crate::{
     base::key,
     error::Result,
+    sql::spans::Range,
     storage::lsm::Direction,
     txn::{ReadView, Scan, Step},
 };

@@ -17,6 +17,7 @@ use super::{
 };
 use crate::{
     base::types::{DataType, TypeKind},
+    catalog::{Catalog, Index, Table, TableStatistics},
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -26,7 +27,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
     let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
-        let known = bind.statistics;
+        let known = &WithCatalog { statistics: bind.statistics, catalog: bind.catalog };
         optimize::join_existence(bound.plan_mut(), &mut subplans, known);
         let plan = |bound: BoundSubplan| {
             let (plan, estimate) = optimize::query(bound.plan, known);
@@ -36,6 +37,34 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
         let whole = Whole { parameters, subplans, dependencies, reads_sizes };
         whole.statement(bound, known)
     })
+}
+
+/// Adds to statistics what the catalog says about partitioning.
+struct WithCatalog<'a> {
+    statistics: &'a dyn Statistics,
+    catalog: &'a Catalog,
+}
+
+impl Statistics for WithCatalog<'_> {
+    fn rows(&self, table: &Table) -> Option<f64> {
+        self.statistics.rows(table)
+    }
+
+    fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
+        self.statistics.analyzed(table)
+    }
+
+    fn cores(&self) -> usize {
+        self.statistics.cores()
+    }
+
+    fn is_filled(&self, index: &Index) -> bool {
+        self.statistics.is_filled(index)
+    }
+
+    fn is_range_partitioned(&self, table: &Table) -> bool {
+        self.catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
+    }
 }
 
 /// What belongs to the statement and all statements inside it.

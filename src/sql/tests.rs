@@ -296,7 +296,20 @@ macro_rules! scripts {
     };
 }
 
-scripts!(planner, single_table, expressions, errors, define, utility, aggregates, joins, indexes, inserts, subqueries);
+scripts!(
+    planner,
+    single_table,
+    expressions,
+    errors,
+    define,
+    utility,
+    aggregates,
+    joins,
+    indexes,
+    inserts,
+    subqueries,
+    partitions
+);
 
 #[test]
 fn a_join_of_many_tables_is_planned_soon() {

@@ -33,6 +33,7 @@ mod operation;
 mod plans;
 mod preemption;
 mod protocol;
+mod pruning;
 mod scripts;
 mod shell;
 mod sql;

@@ -2,7 +2,7 @@
 //! `query_driven.rs` does it.
 //!
 //! Each fragment scans, filters, computes new rows and puts the writes of its own shard straight into the transaction's
-//! buffer there. Writes for other shards (entries of unique indexes, rows whose primary key changes) come back and are
+//! buffer there. Writes for other shards (entries of global indexes, rows whose primary key changes) come back and are
 //! routed here. A row that is named by its whole primary key is changed by a request of its own (`fragment/row.rs`).
 
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
     coordinator::{
         execution::{
             Execution,
-            gather::{Target, targets_of},
+            gather::targets_of,
             kept::Kept,
             point::only_row,
             write::{route_writes, router_for, send_writes},
@@ -24,6 +24,7 @@ use crate::{
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Targets, Update},
+        routing::Target,
     },
     txn::TableUse,
 };
@@ -58,8 +59,8 @@ async fn change_rows(
     let core = execution.connection.core.clone();
     let is_key = |position: &usize| table.key_positions().any(|key| key == *position);
     let moves = matches!(kind(), ModifyKind::Update { assignments } if assignments.iter().any(|(at, _)| is_key(at)));
-    if moves || table.indexes.iter().any(|index| index.unique) {
-        // A fragment may send rows with another key, and entries of unique indexes, to their shards itself.
+    if moves || table.indexes.iter().any(|index| index.is_global()) {
+        // A fragment may send rows with another key, and entries of global indexes, to their shards itself.
         execution.connection.open_transaction().touched.extend(every_tablet(&core));
     }
     let (patience, time_left, watched) =

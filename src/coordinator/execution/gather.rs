@@ -1,20 +1,19 @@
 //! Running a query plan: the coordinator's own operators over what the fragments send.
 //!
-//! The plan is cut at its exchanges: every `Gather` becomes one fragment per core that holds rows, all of them started at
+//! The plan is cut at its exchanges: every `Gather` becomes one fragment per tablet that can have rows, all started at
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
-//! rows are run one after the other instead.
+//! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
-use super::{subplans::Correlated, write::layout};
+use super::subplans::Correlated;
 use crate::{
     base::{
         batch::Batch,
-        ids::{DatabaseId, TabletId},
+        ids::DatabaseId,
         join::try_join_all,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
-        position::Intervals,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Keyspace},
     coordinator::state::{connection::Connection, refresh::Reads, shared::Core},
     error::{Error, Result},
     fragment::{
@@ -32,6 +31,7 @@ use crate::{
         },
         expr::Context,
         plan::{Gather, Node, Targets},
+        routing::{self, OrderedTargets, Target},
     },
     txn::{ReadView, Snapshot},
 };
@@ -74,16 +74,49 @@ enum Feed {
     },
     /// In whatever order rows come.
     Streams(Vec<FragmentStream>),
-    /// One fragment at a time; those not started yet, the next one last.
+    /// One fragment at a time. The next starts when the one before has ended and more rows are needed.
     Serial {
+        plan: Arc<Node>,
         stream: Option<FragmentStream>,
-        later: Vec<(TabletId, FragmentRequest)>,
+        later: Later,
     },
     Merge(Merging),
     /// Rows made from the catalog.
     Ready(VecDeque<Batch>),
     /// Values of a subquery for the rows that the executor asks about.
     Subquery(Box<Correlated>),
+}
+
+/// The fragments of a serial exchange that have not started.
+enum Later {
+    Listed(std::vec::IntoIter<Target>),
+    InOrder(OrderedTargets),
+}
+
+/// What all fragments of a query are started with.
+struct FragmentStarter<'a> {
+    shard: &'a Shard,
+    context: &'a Arc<Context>,
+    view: ReadView,
+    watched: bool,
+    in_background: bool,
+    deadline: Option<Duration>,
+}
+
+impl FragmentStarter<'_> {
+    fn start(&self, plan: &Arc<Node>, target: Target) -> impl Future<Output = Result<FragmentStream>> {
+        let request = FragmentRequest {
+            plan: plan.clone(),
+            context: self.context.clone(),
+            view: self.view,
+            positions: target.positions,
+            modify: None,
+            watched: self.watched,
+            in_background: self.in_background,
+            time_left: self.deadline.map(|deadline| deadline.saturating_sub(self.shard.env().now())),
+        };
+        self.shard.fragments().start(target.tablet, request)
+    }
 }
 
 /// Where a query runs.
@@ -111,11 +144,7 @@ impl Query {
         let mut feeds = Vec::new();
         for source in executor.sources() {
             feeds.push(match source {
-                Source::Gather(gather) => Feed::Waiting {
-                    targets: targets_of(gather, catalog, &context)?,
-                    plan: gather.input.clone(),
-                    merge: gather.merge.clone(),
-                },
+                Source::Gather(gather) => Feed::exchange(gather, catalog, &context)?,
                 Source::Virtual { relation, columns, types } => {
                     let rows = sql::system::rows(relation, catalog, database, &context)?;
                     Feed::Ready(sql::system::batches(rows, columns, types).into())
@@ -153,6 +182,9 @@ impl Query {
             match feed {
                 Feed::Waiting { plan, targets, .. } => {
                     reads.scans(targets.iter().map(|target| target.tablet), plan, &self.context);
+                }
+                Feed::Serial { plan, later: Later::InOrder(targets), .. } => {
+                    reads.scans(targets.tablets(), plan, &self.context)
                 }
                 Feed::Subquery(_) => reads.give_up(),
                 Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) => {}
@@ -195,7 +227,10 @@ impl Query {
                             let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
                             Some(subquery.values(asked, core, self.deadline).await?)
                         }
-                        feed => feed.next(&core.shard, self.fragments.get_mut(source)).await?,
+                        _ => {
+                            let (starter, feeds, fragments) = self.exchanges(core);
+                            feeds[source].next(&starter, fragments.get_mut(source)).await?
+                        }
                     };
                     if let Some(began) = began {
                         self.executor.add_time(source, core.shard.env().now().saturating_sub(began));
@@ -224,7 +259,11 @@ impl Query {
     /// What every operator did, after the end of a query that is watched.
     pub async fn measurements(mut self) -> Measurements {
         for (feed, measured) in self.feeds.iter_mut().zip(&mut self.fragments) {
-            let (Feed::Streams(streams) | Feed::Merge(Merging { streams, .. })) = feed else { continue };
+            let streams = match feed {
+                Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams.as_mut_slice(),
+                Feed::Serial { stream, .. } => stream.as_mut_slice(),
+                Feed::Waiting { .. } | Feed::Ready(_) | Feed::Subquery(_) => continue,
+            };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.
             for stream in streams {
@@ -243,37 +282,38 @@ impl Query {
         self.leftover = batch;
     }
 
+    /// The feeds with their measurements, and the means to start their fragments.
+    fn exchanges<'a>(&'a mut self, core: &'a Core) -> (FragmentStarter<'a>, &'a mut [Feed], &'a mut [Measurements]) {
+        let starter = FragmentStarter {
+            shard: &core.shard,
+            context: &self.context,
+            view: self.view,
+            watched: !self.fragments.is_empty(),
+            in_background: self.in_background,
+            deadline: self.deadline,
+        };
+        (starter, &mut self.feeds, &mut self.fragments)
+    }
+
     /// Starts the fragments of some sources, so that all cores work at the same time. None waits for the start of another: each
     /// leader asks others first whether it still leads.
     async fn start(&mut self, sources: Range<usize>, core: &Rc<Core>) -> Result<()> {
-        for feed in self.feeds.iter_mut().skip(sources.start).take(sources.len()) {
+        let (starter, feeds, _) = self.exchanges(core);
+        for feed in feeds.iter_mut().skip(sources.start).take(sources.len()) {
             let Feed::Waiting { plan, targets, merge } = feed else { continue };
-            let requests = targets.iter().map(|target| {
-                let request = FragmentRequest {
-                    plan: plan.clone(),
-                    context: self.context.clone(),
-                    view: self.view,
-                    positions: target.positions.clone(),
-                    modify: None,
-                    watched: !self.fragments.is_empty(),
-                    in_background: self.in_background,
-                    time_left: self.deadline.map(|deadline| deadline.saturating_sub(core.shard.env().now())),
-                };
-                (target.tablet, request)
-            });
-            let is_unbounded = merge.is_none() && self.fragments.is_empty() && !sends_few_rows(plan);
+            let mut targets = std::mem::take(targets);
+            let is_unbounded = merge.is_none() && !starter.watched && !sends_few_rows(plan);
             if is_unbounded && targets.len() > 1 && core.shard.scratch().budget().has_many_results() {
-                let mut later: Vec<_> = requests.collect();
                 // This core's own rows come first: they need no window.
-                later.sort_by_key(|(tablet, _)| core.shard.router().local_core(*tablet) == Some(core.shard.id()));
-                *feed = Feed::Serial { stream: None, later };
+                targets.sort_by_key(|target| core.shard.router().local_core(target.tablet) != Some(core.shard.id()));
+                *feed = Feed::Serial { plan: plan.clone(), stream: None, later: Later::Listed(targets.into_iter()) };
                 continue;
             }
-            let starting = requests.map(|(tablet, request)| Box::pin(core.shard.fragments().start(tablet, request)));
+            let starting = targets.into_iter().map(|target| Box::pin(starter.start(plan, target)));
             let streams = try_join_all(starting.collect()).await?;
             *feed = match merge.take() {
                 Some(keys) if streams.len() > 1 => {
-                    let merge = Merge::new(keys, streams.len(), self.context.clone());
+                    let merge = Merge::new(keys, streams.len(), starter.context.clone());
                     let held = core.shard.scratch().budget().hold(0);
                     Feed::Merge(Merging { merge, streams, ahead: None, held })
                 }
@@ -290,6 +330,20 @@ fn sends_few_rows(plan: &Node) -> bool {
 }
 
 impl Feed {
+    /// An exchange whose partitions are chosen, and none of whose fragments has started.
+    fn exchange(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Feed> {
+        let plan = gather.input.clone();
+        let Targets::InOrder { pruning, reverse } = &gather.targets else {
+            return Ok(Feed::Waiting {
+                plan,
+                targets: targets_of(gather, catalog, context)?,
+                merge: gather.merge.clone(),
+            });
+        };
+        let targets = OrderedTargets::new(pruning, *reverse, keyspace_of(gather, catalog)?.clone(), context);
+        Ok(Feed::Serial { plan, stream: None, later: Later::InOrder(targets) })
+    }
+
     /// The fragments that were started.
     fn streams(&self) -> &[FragmentStream] {
         match self {
@@ -300,24 +354,33 @@ impl Feed {
     }
 
     /// The next rows; notes in `measured` what the fragments did that have ended.
-    async fn next(&mut self, shard: &Shard, measured: Option<&mut Measurements>) -> Result<Option<Batch>> {
+    async fn next(
+        &mut self,
+        starter: &FragmentStarter<'_>,
+        mut measured: Option<&mut Measurements>,
+    ) -> Result<Option<Batch>> {
         match self {
             Feed::Waiting { .. } | Feed::Subquery(_) => Err(Error::internal("a source was read before it was started")),
             Feed::Ready(batches) => Ok(batches.pop_front()),
-            Feed::Merge(merge) => merge.next(shard.scratch().budget().batch_bytes(), measured).await,
-            Feed::Serial { stream, later } => loop {
-                if let Some(running) = stream
-                    && let Some(batch) = running.next().await?
-                {
-                    return Ok(Some(batch));
+            Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,
+            Feed::Serial { plan, stream, later } => loop {
+                if let Some(running) = stream {
+                    if let Some(batch) = running.next().await? {
+                        return Ok(Some(batch));
+                    }
+                    note(running, measured.as_deref_mut());
+                    *stream = None;
                 }
-                let Some((tablet, request)) = later.pop() else { return Ok(None) };
-                *stream = Some(Box::pin(shard.fragments().start(tablet, request)).await?);
+                let target = match later {
+                    Later::Listed(targets) => targets.next(),
+                    Later::InOrder(targets) => targets.next(),
+                };
+                let Some(target) = target else { return Ok(None) };
+                *stream = Some(Box::pin(starter.start(plan, target)).await?);
             },
             Feed::Streams(streams) => {
                 let batch = FragmentStream::next_of(streams).await?;
                 if batch.is_none() {
-                    let mut measured = measured;
                     streams.drain(..).for_each(|mut ended| note(&mut ended, measured.as_deref_mut()));
                 }
                 Ok(batch)
@@ -333,29 +396,14 @@ fn note(stream: &mut FragmentStream, measured: Option<&mut Measurements>) {
     }
 }
 
-/// Where a fragment runs.
-pub struct Target {
-    pub tablet: TabletId,
-    /// What it holds, by the catalog that told of it.
-    pub positions: Intervals,
-}
-
 /// Where an exchange's fragments run.
 pub fn targets_of(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Vec<Target>> {
+    routing::targets(gather, keyspace_of(gather, catalog)?, context)
+}
+
+fn keyspace_of<'c>(gather: &Gather, catalog: &'c Catalog) -> Result<&'c Arc<Keyspace>> {
     let table = sql::plan::table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;
-    let keyspace = catalog.keyspace(table.keyspace);
-    let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
-    let target = |tablet| Target { tablet, positions: keyspace.owned_by(tablet) };
-    match &gather.targets {
-        Targets::All => Ok(keyspace.tablets().map(|(tablet, _)| target(tablet)).collect()),
-        Targets::PartitionOf(key) => {
-            let layout = layout(catalog, table)?;
-            let Some(key) = sql::point::encode_key(table, key, context)? else { return Ok(Vec::new()) };
-            let user_key = layout.primary_key_from(&key)?;
-            let shard = catalog.tablet_of_key(&user_key);
-            Ok(vec![target(shard.ok_or_else(|| Error::internal("a key without a shard"))?)])
-        }
-    }
+    catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))
 }
 
 /// Sorted streams and their merge.

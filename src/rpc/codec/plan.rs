@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     error::Result,
-    sql::plan::{AggregateMode, Bound, Gather, Generator, JoinKind, Node, Scan, Targets},
+    sql::plan::{AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets},
 };
 use std::sync::Arc;
 
@@ -58,7 +58,21 @@ choice!(Bound, "bound":
 choice!(Targets, "target":
     1 All,
     2 PartitionOf(key),
+    3 Matching(pruning),
+    4 InOrder { pruning, reverse },
 );
+
+record!(Pruning { table, index, bounds });
+
+impl Form for Arc<Pruning> {
+    fn write(&self, to: &mut Writer<'_>) {
+        Pruning::write(self, to);
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Arc<Pruning>> {
+        Pruning::read(from).map(Arc::new)
+    }
+}
 
 choice!(AggregateMode, "mode of an aggregate":
     1 Single,

@@ -96,6 +96,7 @@ fn members(shown: &Shown, timing: bool) -> Vec<(String, Item)> {
         let item = match detail {
             Detail::Text(text) => Item::Text(text.clone()),
             Detail::List(texts) => Item::Line(texts.clone()),
+            Detail::Count(count) => Item::Number(count.to_string()),
         };
         ((*label).to_owned(), item)
     }));

@@ -3,7 +3,7 @@
 use super::{
     Options,
     describe::{expression, items, list},
-    words::{bound_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
+    words::{bounds_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
 use crate::{
     base::{fiber, ids::IndexId, types::DataType},
@@ -30,6 +30,7 @@ const NAME_CHARACTERS_MAX: usize = 256;
 pub enum Detail {
     Text(String),
     List(Vec<String>),
+    Count(u64),
 }
 
 impl fmt::Display for Detail {
@@ -37,6 +38,7 @@ impl fmt::Display for Detail {
         match self {
             Detail::Text(text) => f.write_str(text),
             Detail::List(texts) => f.write_str(&texts.join(", ")),
+            Detail::Count(count) => write!(f, "{count}"),
         }
     }
 }
@@ -192,15 +194,29 @@ fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>)
     let targets = match &gather.targets {
         Targets::All => "all shards".to_owned(),
         Targets::PartitionOf(key) => format!("shard of key ({})", list(key, &[])),
+        Targets::Matching(_) => "matching partitions".to_owned(),
+        Targets::InOrder { .. } => "partitions in order".to_owned(),
     };
     let actual = cursor.next_operator();
     let mut below = cursor.next_source();
     let mut input = node(&gather.input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below);
     let names = std::mem::take(&mut input.names);
+    let sent = below.measured.map_or(&[][..], |measured| &measured.sent).to_vec();
+    let mut details: Vec<_> =
+        gather.merge.iter().map(|keys| ("Merge Key", Detail::List(sort_keys(keys, &names)))).collect();
+    if let Targets::Matching(pruning) | Targets::InOrder { pruning, .. } = &gather.targets {
+        details.extend(
+            bounds_text(&pruning.table, pruning.index, &pruning.bounds)
+                .map(|text| ("Partition Cond", Detail::Text(text))),
+        );
+    }
+    if below.measured.is_some() {
+        details.push(("Fragments", Detail::Count(sent.iter().map(|sent| u64::from(sent.fragments)).sum())));
+    }
     Shown {
         title: format!("{kind} from {targets}"),
-        details: gather.merge.iter().map(|keys| ("Merge Key", Detail::List(sort_keys(keys, &names)))).collect(),
-        sent: below.measured.map_or(&[][..], |measured| &measured.sent).to_vec(),
+        details,
+        sent,
         expected: estimate.map(|estimate| (estimate.cost, estimate.rows, width(&gather.types))),
         actual,
         inputs: vec![input],
@@ -375,14 +391,7 @@ fn values(rows: &[Vec<Expr>], width: usize) -> Shown {
 
 fn scan(scan: &Scan) -> Shown {
     let table = &scan.table;
-    let key_names: Vec<String> = match scan.index {
-        IndexId::PRIMARY => table.key_positions().map(|position| column_name(table, position)).collect(),
-        index => {
-            let index = table.index(index);
-            let parts = index.iter().flat_map(|index| &index.columns);
-            parts.map(|part| column_name(table, usize::from(part.column.0))).collect()
-        }
-    };
+
     let index = match scan.index {
         IndexId::PRIMARY => table.primary_key.as_ref().map(|key| key.name.clone()),
         index => table.index(index).map(|index| index.name.clone()),
@@ -397,10 +406,7 @@ fn scan(scan: &Scan) -> Shown {
         None => format!("Seq Scan on {}", table.name),
     };
     let mut details = Vec::new();
-    if !scan.bounds.is_empty() {
-        let bounds = scan.bounds.iter().zip(&key_names).map(|(bound, name)| bound_text(bound, name));
-        details.push(("Index Cond", Detail::Text(bounds.collect::<Vec<_>>().join(" AND "))));
-    }
+    details.extend(bounds_text(table, scan.index, &scan.bounds).map(|text| ("Index Cond", Detail::Text(text))));
     let mut names: Vec<String> = scan.columns.iter().map(|&position| column_name(table, position)).collect();
     details.extend(scan.filter.iter().map(|filter| ("Filter", Detail::Text(expression(filter, &names)))));
     if scan.with_key {

@@ -2,6 +2,7 @@
 
 use super::describe::{aggregate_text, expression, list};
 use crate::{
+    base::ids::IndexId,
     catalog::Table,
     sql::{
         execute::spill::Usage,
@@ -33,7 +34,17 @@ pub(super) fn column_names(table: &Table) -> Vec<String> {
     table.live_columns().map(|(_, column)| crate::sql::names::quote(&column.name)).collect()
 }
 
-pub(super) fn bound_text(bound: &Bound, name: &str) -> String {
+/// Bounds on the leading columns of an index as a condition; `None` if there are none.
+pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Option<String> {
+    let positions: Vec<usize> = match table.index(index) {
+        Some(index) => index.columns.iter().map(|part| usize::from(part.column.0)).collect(),
+        None => table.key_positions().collect(),
+    };
+    let each = bounds.iter().zip(positions).map(|(bound, position)| bound_text(bound, &column_name(table, position)));
+    (!bounds.is_empty()).then(|| each.collect::<Vec<_>>().join(" AND "))
+}
+
+fn bound_text(bound: &Bound, name: &str) -> String {
     match bound {
         Bound::Equal(value) => format!("({name} = {})", expression(value, &[])),
         Bound::In(values) if values.len() == 1 && values[0].data_type().array => {

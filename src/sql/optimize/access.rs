@@ -12,13 +12,13 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            Bound, Targets,
+            Bound, Pruning, Targets,
             expressions::columns_of,
             statistics::{self, Statistics},
         },
     },
 };
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// A way to the rows.
 pub struct Access {
@@ -49,7 +49,7 @@ pub struct Wanted<'a> {
 
 /// A table with what is asked of it.
 struct Question<'a> {
-    table: &'a Table,
+    table: &'a Arc<Table>,
     columns: &'a [usize],
     filter: &'a [Expr],
     wanted: Wanted<'a>,
@@ -69,7 +69,7 @@ struct Way {
 
 /// Chooses the way to the rows of a table for which `filter` holds (over `columns`).
 pub fn access(
-    table: &Table,
+    table: &Arc<Table>,
     columns: &[usize],
     filter: Vec<Expr>,
     wanted: Wanted<'_>,
@@ -78,7 +78,10 @@ pub fn access(
     let candidates = candidates(&filter, columns);
     let all = statistics::rows(known, table);
     let mut question = Question { table, columns, filter: &filter, wanted, known, all, kept: 1.0 };
-    let best = question.best(&candidates);
+    let mut best = question.best(&candidates);
+    if !best.access.point {
+        best.access.targets = question.targets(&best.access, &candidates);
+    }
     drop(candidates);
     let Way { mut access, whole, .. } = best;
     let left = filter.into_iter().enumerate().filter(|(conjunct, _)| !whole.contains(conjunct));
@@ -118,6 +121,38 @@ impl Question<'_> {
             consider(self.way(index.id, &key_parts(self.table, index.id), index.unique, candidates));
         }
         best
+    }
+
+    /// The tablets that a way has to visit, unless it reads one row by its primary key.
+    fn targets(&self, access: &Access, candidates: &[Candidate<'_>]) -> Targets {
+        let fixes = |bounds: &[Bound], columns: usize| {
+            columns > 0 && bounds.len() == columns && !bounds.iter().any(|bound| matches!(bound, Bound::Range { .. }))
+        };
+        let pruning = |index, bounds| Arc::new(Pruning { table: self.table.clone(), index, bounds });
+        if let Some(index) = self.table.index(access.index).filter(|index| index.is_global()) {
+            return match fixes(&access.bounds, index.columns.len()) {
+                true => Targets::Matching(pruning(index.id, access.bounds.clone())),
+                false => Targets::All,
+            };
+        }
+        // The entries of a local index lie with their rows, so conditions on the partition key prune every other way.
+        let columns = self.table.partition_positions().count();
+        let is_by_key = access.index == IndexId::PRIMARY;
+        let bounds = match is_by_key && !access.bounds.is_empty() {
+            true => access.bounds.iter().take(columns).cloned().collect(),
+            false => self.prefix(&key_parts(self.table, IndexId::PRIMARY)[..columns], candidates).bounds,
+        };
+        let is_range = self.known.is_range_partitioned(self.table);
+        let restricts = !matches!(bounds.first(), None | Some(Bound::Range { low: None, high: None }));
+        match access.in_order {
+            Some(reverse) if is_range && is_by_key => {
+                Targets::InOrder { pruning: pruning(IndexId::PRIMARY, bounds), reverse }
+            }
+            _ if is_range && restricts || fixes(&bounds, columns) => {
+                Targets::Matching(pruning(IndexId::PRIMARY, bounds))
+            }
+            _ => Targets::All,
+        }
     }
 
     /// The way through an index, with the bounds that the candidates make on a prefix of its columns.

@@ -180,10 +180,24 @@ pub enum Bound {
 /// Where a fragment runs.
 #[derive(Clone, Debug)]
 pub enum Targets {
-    /// Every core that holds a partition of the table.
+    /// Every tablet that has a partition of the table.
     All,
-    /// The core of the one partition that these primary-key values hash to.
+    /// The tablet of the one row with these primary-key values.
     PartitionOf(Vec<Expr>),
+    /// The tablets of the partitions that bounds allow.
+    Matching(Arc<Pruning>),
+    /// The partitions of a range table that bounds allow, one after the other, so that their rows need no merge.
+    InOrder { pruning: Arc<Pruning>, reverse: bool },
+}
+
+/// Bounds on the columns that decide where the rows or index entries of a scan are.
+#[derive(Clone, Debug)]
+pub struct Pruning {
+    pub table: Arc<catalog::Table>,
+    /// The primary key, or a global index.
+    pub index: IndexId,
+    /// One `Equal` or `In` for each of these columns. For the primary key of a range table, any bounds on a prefix of them.
+    pub bounds: Vec<Bound>,
 }
 
 /// An exchange.

@@ -16,6 +16,10 @@ pub trait Statistics {
     fn is_filled(&self, _: &Index) -> bool {
         true
     }
+    /// Whether a table's partitions are ranges of its key.
+    fn is_range_partitioned(&self, _: &Table) -> bool {
+        false
+    }
 }
 
 /// Nothing is known: guesses are made.

@@ -73,7 +73,7 @@ fn joined(
         right_rows * cost::HASHED + left_rows * cost::PROBED
     };
     let estimate = Estimate::over(vec![left.estimate, right.estimate], rows, own_cost + rows * cost::PASSED);
-    let place = left.place;
+    let place = place_of_join(left.place, right.place, kind);
     let (left, right) = (Box::new(left.node), Box::new(right.node));
     let node = if keys.is_empty() {
         Node::LoopJoin { left, right, kind, condition: conjunction(rest) }
@@ -81,6 +81,21 @@ fn joined(
         Node::HashJoin { left, right, kind, keys, residual: conjunction(rest) }
     };
     Placed { node, types, place, estimate }
+}
+
+/// A join of co-located sides runs on the tablets that can have rows of a side without which it puts out nothing.
+fn place_of_join(left: Place, right: Place, kind: JoinKind) -> Place {
+    match (left, right) {
+        (Place::Fragment(left), Place::Fragment(right)) => {
+            let targets = match (kind, left.targets) {
+                (JoinKind::Full, _) => Targets::All,
+                (JoinKind::Right, _) | (JoinKind::Inner | JoinKind::Semi, Targets::All) => right.targets,
+                (_, of_left) => of_left,
+            };
+            Place::Fragment(Part { targets, ..left })
+        }
+        (left, _) => left,
+    }
 }
 
 /// Both sides where they are joined: that is the place of the left one then.
@@ -138,8 +153,8 @@ const SPREAD_GAIN: f64 = 0.2;
 /// the join compares these, column by column.
 fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
     let (Place::Fragment(of_left), Place::Fragment(of_right)) = (&left.place, &right.place) else { return false };
-    let Part { targets: Targets::All, keyspace, hashed: Some(left_key) } = of_left else { return false };
-    let Part { targets: Targets::All, keyspace: other, hashed: Some(right_key) } = of_right else { return false };
+    let Part { keyspace, hashed: Some(left_key), .. } = of_left else { return false };
+    let Part { keyspace: other, hashed: Some(right_key), .. } = of_right else { return false };
     let compared = |(&of_left, &of_right): (&usize, &usize)| {
         let (Some(one), Some(two)) = (left.types.get(of_left), right.types.get(of_right)) else { return false };
         // Equal values must have equal key bytes.

@@ -80,6 +80,7 @@ fn gathered(placed: Placed, merge: Option<Vec<SortKey>>) -> Placed {
         Place::Fragment(part) => {
             let Placed { node, types, estimate, .. } = placed;
             let rows = estimate.rows;
+            let merge = merge.filter(|_| !matches!(part.targets, Targets::InOrder { .. }));
             let merging = if merge.is_some() { rows * cost::MERGE } else { 0.0 };
             let estimate = Estimate::over(vec![estimate], rows, cost::FRAGMENT + rows * cost::SENT + merging);
             let gather = Gather { input: Arc::new(node), targets: part.targets, merge, types: types.clone() };
@@ -192,5 +193,5 @@ fn moved(hashed: Option<Vec<usize>>, expressions: &[Expr]) -> Option<Vec<usize>>
 
 /// Whether each fragment has only a part of the rows.
 fn is_partial(place: &Place) -> bool {
-    matches!(place, Place::Fragment(Part { targets: Targets::All, .. }))
+    matches!(place, Place::Fragment(part) if !matches!(part.targets, Targets::PartitionOf(_)))
 }

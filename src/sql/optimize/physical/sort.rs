@@ -1,6 +1,6 @@
 //! ORDER BY and LIMIT: by sorting, or by reading an index that has the order already.
 
-use super::{Place, Placed, gathered, project, scan};
+use super::{Part, Place, Placed, gathered, project, scan};
 use crate::{
     base::{
         limits::BATCH_ROWS,
@@ -16,7 +16,7 @@ use crate::{
             order::{Order, order_keys},
         },
         plan::{
-            Node, SortKey,
+            Node, SortKey, Targets,
             expressions::{add_columns, is_volatile, substitute},
             logical::Logical,
             statistics::Statistics,
@@ -123,7 +123,16 @@ fn hint(node: &mut Node, count: f64) {
 pub fn first_by_index(input: Logical, keys: &[SortKey], count: u32, known: &dyn Statistics) -> Option<Placed> {
     let in_order = by_index(&input, keys, f64::from(count), known)?;
     let most = Expr::Literal { value: Value::Int8(i64::from(count)), data_type: DataType::of(TypeKind::Int8) };
-    Some(at_most(in_order, &most, f64::from(count)))
+    let first = at_most(in_order, &most, f64::from(count));
+    if !matches!(first.place, Place::Fragment(Part { targets: Targets::InOrder { .. }, .. })) {
+        return Some(first);
+    }
+    // A limit above the exchange keeps the later partitions from being read.
+    Some(gathered(first, None).over(f64::from(count), 0.0, |input| Node::Limit {
+        input,
+        limit: Some(most),
+        offset: None,
+    }))
 }
 
 /// A scan (with a projection) whose way has the order already; none if sorting is cheaper.
