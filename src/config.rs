@@ -32,6 +32,7 @@ use std::{
 };
 
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
+pub(crate) use parse::bytes as parse_bytes;
 
 /// One setting and its three names; the variable is the key in capitals (`DISTDB_PG_PORT`).
 pub struct Setting {

@@ -192,6 +192,16 @@ pub const TABLETS_PER_CORE: usize = 4;
 /// Partitions of SQL tables that each tablet of a new cluster holds. So many times can it be cut in two halves as often as one
 /// can halve this; but each scan of an index looks into every partition.
 pub const PARTITIONS_PER_TABLET: u16 = 4;
+
+/// Replicas on one core. Each has a memtable, open files and a Raft group.
+pub const REPLICAS_PER_CORE_MAX: usize = 256;
+
+/// Partitions of one keyspace. Its map is one catalog row, which every split rewrites.
+pub const PARTITIONS_PER_KEYSPACE_MAX: usize = 65_536;
+
+/// The default and the least value of the setting `split-bytes`.
+pub const SPLIT_BYTES: u64 = 1 << 30;
+pub const SPLIT_BYTES_MIN: u64 = 1 << 20;
 /// Bytes, and keys passed by, of a page of a partition that goes to another tablet; a row may reach over the end.
 pub const PARTITION_PAGE_BYTES: usize = 256 << 10;
 pub const PARTITION_PAGE_KEYS_MAX: usize = 10_000;

@@ -75,12 +75,15 @@ pub struct Partition {
     /// It becomes part of the partition before it as soon as both are at rest in one tablet.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_merging: bool,
+    /// Its lower bound came from a split by size, so it may be dropped again when the partition has become small.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_automatic: bool,
 }
 
 impl Partition {
     /// A partition at rest.
     pub fn new(start: Vec<u8>, tablet: TabletId) -> Partition {
-        Partition { start, tablet, target: None, is_merging: false }
+        Partition { start, tablet, target: None, is_merging: false, is_automatic: false }
     }
 
     /// The tablet that has it once no move is pending.
@@ -122,6 +125,12 @@ impl Keyspace {
         match partitions.first_mut() {
             Some(first) => (first.start, first.is_merging) = (partitioner.start(), false),
             None => partitions.push(Partition::new(partitioner.start(), TabletId::default())),
+        }
+        for pid in 1..partitions.len() {
+            let lower = partitions[pid - 1].destination();
+            if partitions[pid].is_merging {
+                partitions[pid].move_to(lower);
+            }
         }
         partitions.dedup_by(|upper, lower| {
             let is_together = upper.tablet == lower.tablet && upper.target.or(lower.target).is_none();

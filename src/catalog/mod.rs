@@ -13,6 +13,7 @@ mod keyspace;
 mod map;
 mod partitioner;
 pub mod repartition;
+pub mod ring;
 mod statistics;
 mod stored;
 
@@ -47,7 +48,7 @@ pub const SYSTEM_STORAGE: StorageId = StorageId(1);
 pub const KEY_VALUE_STORAGE: StorageId = StorageId(2);
 
 /// Partitions per core that a SQL keyspace starts with.
-const SQL_PARTITIONS_PER_SHARD: u16 = 4;
+pub const SQL_PARTITIONS_PER_SHARD: u16 = 4;
 /// Partitions of the key-value namespace.
 const KEY_VALUE_PARTITIONS: u16 = 128;
 /// The first id that users' objects get, as in PostgreSQL.

@@ -3,9 +3,9 @@
 use super::{Catalog, Keyspace, Partition, SQL_KEYSPACE, SYSTEM_KEYSPACE};
 use crate::base::{
     ids::{KeyspaceId, TabletId},
-    position::Intervals,
+    position::{Intervals, hash_to_number},
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Keyspace {
     /// The positions that are to move from one tablet to another.
@@ -33,6 +33,56 @@ impl Keyspace {
         })
     }
 
+    /// The tablet for the upper half of a partition: of the candidates other than its own, that with the fewest partitions.
+    pub fn split_target(&self, pid: usize, candidates: &[TabletId]) -> TabletId {
+        let (own, counts) = (self.partitions()[pid].destination(), self.counts(candidates));
+        let others = counts.into_iter().filter(|(tablet, _)| *tablet != own);
+        others.min_by_key(|(tablet, count)| (*count, *tablet < own)).map_or(own, |(tablet, _)| tablet)
+    }
+
+    /// The keyspace with its partitions spread evenly over these tablets, by as few moves as possible. `selects` picks the
+    /// partitions that take part.
+    pub fn evened_out(&self, tablets: &[TabletId], selects: impl Fn(&Partition) -> bool) -> Keyspace {
+        let mut counts = self.counts(tablets);
+        self.edited(|partitions| {
+            // Those in other tablets first, since they must move in any case.
+            let mut movable: Vec<&mut Partition> =
+                partitions.iter_mut().filter(|it| !it.is_merging && selects(it)).collect();
+            movable.sort_by_key(|partition| counts.contains_key(&partition.destination()));
+            for partition in movable {
+                let Some((&lightest, &fewest)) = counts.iter().min_by_key(|(_, count)| **count) else { return };
+                let share = counts.values().sum::<usize>() / counts.len();
+                if counts.get(&partition.destination()).is_none_or(|own| *own > fewest + 1 && *own > share) {
+                    counts.entry(partition.destination()).and_modify(|count| *count -= 1);
+                    counts.insert(lightest, fewest + 1);
+                    partition.move_to(lightest);
+                }
+            }
+        })
+    }
+
+    /// The hash keyspace with its widest partitions halved until it has `count`.
+    pub fn with_at_least(&self, count: usize) -> Keyspace {
+        let mut keyspace = self.clone();
+        while keyspace.partitions().len() < count {
+            let bounds = |pid: usize| (keyspace.partitions()[pid].start.as_slice(), keyspace.end_of(pid));
+            let width = |pid: &usize| bounds(*pid).1.map(|end| hash_to_number(end) - hash_to_number(bounds(*pid).0));
+            let Some(widest) = (0..keyspace.partitions().len()).max_by_key(width) else { break };
+            let Some(middle) = keyspace.partitioner().midpoint(bounds(widest).0, bounds(widest).1) else { break };
+            keyspace = keyspace.split_at(middle, keyspace.partitions()[widest].destination());
+        }
+        keyspace
+    }
+
+    /// How many partitions each of these tablets has once no move is pending.
+    fn counts(&self, tablets: &[TabletId]) -> BTreeMap<TabletId, usize> {
+        let mut counts: BTreeMap<TabletId, usize> = tablets.iter().map(|tablet| (*tablet, 0)).collect();
+        for partition in self.partitions().iter().filter(|partition| !partition.is_merging) {
+            counts.entry(partition.destination()).and_modify(|count| *count += 1);
+        }
+        counts
+    }
+
     /// The partitions that a tablet has once no move is pending.
     fn pids_of(&self, tablet: TabletId) -> Vec<usize> {
         (0..self.partitions().len()).filter(|pid| self.partitions()[*pid].destination() == tablet).collect()
@@ -50,7 +100,7 @@ pub fn pending_moves(catalog: &Catalog) -> BTreeSet<(KeyspaceId, TabletId, Table
 }
 
 /// The keyspaces whose partitions may move: all but that of the catalog itself.
-fn movable(catalog: &Catalog) -> impl Iterator<Item = &Keyspace> {
+pub fn movable(catalog: &Catalog) -> impl Iterator<Item = &Keyspace> {
     catalog.keyspaces().map(|keyspace| &**keyspace).filter(|keyspace| keyspace.id != SYSTEM_KEYSPACE)
 }
 
@@ -113,6 +163,18 @@ mod tests {
         let changed = empty_tablet(&catalog, TabletId(3), TabletId(1));
         apply(&mut catalog, changed);
         assert_eq!(catalog.tablets().len(), 40);
+    }
+
+    #[test]
+    fn one_more_tablet_gets_its_share_and_nothing_else_moves() {
+        let tablets: Vec<TabletId> = (0..5).map(TabletId).collect();
+        let before = Keyspace::hashed(KeyspaceId(9), "k", 1, 100, &tablets[..4]);
+        let after = before.evened_out(&tablets, |_| true);
+        assert_eq!(after.counts(&tablets).into_values().collect::<Vec<_>>(), [20; 5]);
+        assert_eq!(after.partitions().iter().filter(|partition| partition.target.is_some()).count(), 20);
+        let shrunk = before.evened_out(&tablets[..2], |_| true);
+        assert_eq!(shrunk.counts(&tablets).into_values().collect::<Vec<_>>(), [50, 50, 0, 0, 0]);
+        assert_eq!(before.with_at_least(130).partitions().len(), 130);
     }
 
     #[test]

@@ -1,7 +1,11 @@
 //! `distdb setting`: what holds for all nodes of a running cluster.
 
 use super::{door::Door, http, show, table};
-use crate::{Error, Result, base::sqlstate::SqlState, config};
+use crate::{
+    Error, Result,
+    base::{limits::SPLIT_BYTES, sqlstate::SqlState},
+    config,
+};
 use clap::{Args, Subcommand, ValueEnum};
 use indicatif::HumanBytes;
 use serde_json::Value;
@@ -11,6 +15,7 @@ Examples:
   distdb setting list
   distdb setting set max-transfer-rate 16MiB     also applies to transfers in progress
   distdb setting set replace-after 3600          before a node is taken down for an hour
+  distdb setting set split-bytes 256MiB          partitions above this size are split
   distdb setting reset replace-after
 
 Send the command to any node. The cluster stores these settings, and they override each node's startup options.";
@@ -49,6 +54,8 @@ enum Name {
     MaxTransferRate,
     /// Seconds after which an unreachable node's replicas are rebuilt on other nodes
     ReplaceAfter,
+    /// Size above which a partition is split in two [default: 1GiB]
+    SplitBytes,
 }
 
 impl Name {
@@ -56,21 +63,27 @@ impl Name {
         match self {
             Name::MaxTransferRate => "max_transfer_rate",
             Name::ReplaceAfter => "replace_after",
+            Name::SplitBytes => "split_bytes",
         }
     }
 
     /// The bytes or seconds that a text stands for.
     fn read(self, text: String) -> Result<u64> {
-        let config = config::load_some([(self.key(), Some(text))])?;
-        Ok(match self {
-            Name::MaxTransferRate => config.max_transfer_rate,
-            Name::ReplaceAfter => config.replace_after.as_secs(),
-        })
+        let load = |text| config::load_some([(self.key(), Some(text))]);
+        match self {
+            Name::MaxTransferRate => Ok(load(text)?.max_transfer_rate),
+            Name::ReplaceAfter => Ok(load(text)?.replace_after.as_secs()),
+            Name::SplitBytes => config::parse_bytes(&text).ok_or_else(|| {
+                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("split-bytes cannot be \"{text}\""));
+                error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
+            }),
+        }
     }
 
     /// Its line among all settings.
     fn line(self, settings: &Value) -> Vec<String> {
         let value = match (self, settings[self.key()].as_u64()) {
+            (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
             (_, None) => "not set: each node uses its startup option".into(),
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
             (Name::ReplaceAfter, Some(seconds)) => format!("{seconds} s"),
@@ -93,11 +106,8 @@ impl Setting {
         };
         let settings = &answer["settings"];
         let reads = settings["reads"].as_str().ok_or_else(|| {
-            Error::new(
-                SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
-                "this node is not in a cluster, or is not serving yet",
-            )
-            .with_hint("`distdb status` says which. For the settings of a single node, see `distdb start --help`.")
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node is not serving yet")
+                .with_hint("`distdb status` says what it is waiting for.")
         })?;
         let mut lines: Vec<_> = Name::value_variants().iter().map(|name| name.line(settings)).collect();
         lines.push(vec!["reads".into(), format!("{reads}, fixed at bootstrap")]);

@@ -1,7 +1,7 @@
 //! What can be done to a topology. Each change is checked against the picture as it is when it is made, and refused with the
 //! reason and a hint if it cannot be.
 
-use super::{Member, Place, Seat, Tablet, Token, Topology, copies_of};
+use super::{Member, Place, Pool, Seat, Tablet, Token, Topology, copies_of};
 use crate::{
     base::{
         ids::{ClusterId, NodeId, TabletId},
@@ -46,6 +46,16 @@ pub enum Change {
     Settle { tablet: TabletId, voters: Vec<(NodeId, u32)> },
     /// One of the [`Settings`](super::Settings) gets a value, or has none any more.
     Set { name: String, value: Option<u64> },
+    /// A keyspace is about to use a pool, which gets the tablets that it lacks.
+    ClaimPool(Pool),
+    /// Unused tablets are deleted, unless a pool was claimed after the count had this value.
+    RemoveTablets { tablets: Vec<TabletId>, claims: u64 },
+    /// One node takes the place of another among a tablet's replicas, and the tablet is pinned.
+    Transfer { tablet: TabletId, from: NodeId, to: NodeId },
+    /// Balancing may move all replicas again.
+    Unpin,
+    /// A member has restarted with this many shards, of which the highest `draining` are to be emptied.
+    Resize { node: NodeId, cores: u16, draining: u16 },
 }
 
 /// Who wants to become a member.
@@ -59,7 +69,7 @@ pub(super) fn digest(text: &str) -> Vec<u8> {
     sha2::Sha256::digest(text.as_bytes()).to_vec()
 }
 
-fn refused(message: impl Into<String>, hint: impl Into<String>) -> Error {
+pub(super) fn refused(message: impl Into<String>, hint: impl Into<String>) -> Error {
     Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint)
 }
 
@@ -78,6 +88,11 @@ impl Topology {
                 (member.host, member.port, member.folder) = (*host, *port, *folder);
             }
             Change::Set { name, value } => next.settings.set(name, *value)?,
+            Change::ClaimPool(pool) => next.claim_pool(*pool)?,
+            Change::RemoveTablets { tablets, claims } => next.remove_tablets(tablets, *claims)?,
+            Change::Transfer { tablet, from, to } => next.transfer(*tablet, *from, *to)?,
+            Change::Unpin => next.tablets.values_mut().for_each(|tablet| tablet.is_pinned = false),
+            Change::Resize { node, cores, draining } => next.resize(*node, *cores, *draining)?,
             Change::Leave { name } => next.leave(name)?,
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,
@@ -115,8 +130,8 @@ impl Topology {
     /// back, and would keep the dead node from being removed.
     pub fn check_reach(&self, change: &Change, silent: &BTreeSet<NodeId>) -> Result<()> {
         match change {
-            Change::Move { to, .. } if silent.contains(&to.node) => {
-                let message = format!("\"{}\" does not answer", self.name_of(to.node));
+            Change::Move { to: Seat { node, .. }, .. } | Change::Transfer { to: node, .. } if silent.contains(node) => {
+                let message = format!("\"{}\" does not answer", self.name_of(*node));
                 Err(refused(message, "Start it, or choose another node."))
             }
             Change::Leave { name } => {
@@ -209,7 +224,7 @@ impl Topology {
 
     /// Whether a replica may go there.
     fn check_target(&self, to: Seat) -> Result<()> {
-        let target = self.members.get(&to.node).filter(|member| to.core.0 < member.cores);
+        let target = self.members.get(&to.node).filter(|_| !self.is_draining(to));
         let target =
             target.ok_or_else(|| refused("there is no such core to move to", "`distdb status` shows the nodes."))?;
         match target.is_leaving {
@@ -255,34 +270,36 @@ impl Topology {
         Ok(())
     }
 
+    fn transfer(&mut self, id: TabletId, from: NodeId, to: NodeId) -> Result<()> {
+        let load = self.load();
+        let seat = self.usable_seats().into_iter().filter(|seat| seat.node == to).min_by_key(|seat| load.get(seat));
+        let seat = seat.ok_or_else(|| refused("the node takes no replicas", "Choose one that is not leaving."))?;
+        let tablet = self.tablet(id)?;
+        let old = tablet.wanted.iter().find(|place| place.seat.node == from).map(|place| place.seat);
+        let old =
+            old.ok_or_else(|| refused("the node has no replica of the tablet", "/cluster shows where they are."))?;
+        tablet.is_pinned = true;
+        tablet.anchor = tablet.anchor.map(|anchor| if anchor == from { to } else { anchor });
+        self.move_replica(id, old, seat)
+    }
+
     fn split(&mut self, id: TabletId, to: &[Seat]) -> Result<()> {
         self.check_reshapable(id)?;
         let tablet = self.tablet(id)?;
-        let half = tablet.partitions / 2;
-        if half == 0 {
-            let message = format!("partition {id} is as small as one can be");
-            return Err(refused(
-                message,
-                "Rows are divided among a fixed number of parts when a cluster is bootstrapped; this partition has one.",
-            ));
+        if tablet.partitions == 0 {
+            return Err(refused(format!("partition {id} is empty"), "Choose another one: /cluster shows them."));
         }
-        tablet.partitions -= half;
-        if let Some(empty) = self.empty_tablet()
-            && let Some(tablet) = self.tablets.get_mut(&empty)
-        {
-            (tablet.partitions, tablet.filled_from) = (half, Some(id));
-            return Ok(());
-        }
-        let tablet = self.tablet(id)?;
+        let (half, pool, anchor) = ((tablet.partitions / 2).max(1), tablet.pool, tablet.anchor);
+        tablet.partitions = (tablet.partitions - half).max(1);
         let seats: Vec<Seat> = match to {
             [] => tablet.wanted.iter().map(|place| place.seat).collect(),
             to => to.to_vec(),
         };
-        let wanted = seats.into_iter().map(|seat| Place { seat, incarnation: 0 }).collect();
-        let next = self.tablets.keys().next_back().map_or(0, |last| last.0 + 1).max(self.next_tablet);
-        self.next_tablet = next + 1;
-        self.tablets.insert(TabletId(next), Tablet { filled_from: Some(id), ..Tablet::new(wanted, half) });
-        Ok(())
+        if let Some(empty) = self.empty_tablet(pool, anchor).and_then(|empty| self.tablets.get_mut(&empty)) {
+            (empty.partitions, empty.filled_from) = (half, Some(id));
+            return Ok(());
+        }
+        self.add_tablet(&seats, |wanted| Tablet { filled_from: Some(id), pool, anchor, ..Tablet::new(wanted, half) })
     }
 
     fn merge(&mut self, id: TabletId, into: TabletId) -> Result<()> {
@@ -291,13 +308,19 @@ impl Topology {
         if id == into {
             return Err(refused("a partition cannot be merged with itself", "Name two of them: /cluster shows all."));
         }
+        let pool = self.tablet(into)?.pool;
         let tablet = self.tablet(id)?;
+        if tablet.pool != pool {
+            let message = format!("partitions {id} and {into} are replicated differently");
+            return Err(refused(message, "Choose two that hold tables with the same options."));
+        }
         if tablet.partitions == 0 {
             return Err(refused(format!("partition {id} is empty"), "The next split will use it."));
         }
         tablet.emptied_into = Some(into);
         let all = std::mem::take(&mut tablet.partitions);
-        self.tablet(into)?.partitions += all;
+        let into = self.tablet(into)?;
+        into.partitions = into.partitions.saturating_add(all);
         Ok(())
     }
 
@@ -316,10 +339,12 @@ impl Topology {
     }
 
     /// One that was merged with another.
-    fn empty_tablet(&self) -> Option<TabletId> {
+    fn empty_tablet(&self, pool: Pool, anchor: Option<NodeId>) -> Option<TabletId> {
         // In clusters that began before this was counted, nobody knows what is empty.
         let with_tables = self.tablets.iter().filter(|(id, _)| self.founded > 0 && **id != TabletId::FIRST_REPLICATED);
-        let mut empty = with_tables.filter(|(id, tablet)| tablet.partitions == 0 && !self.is_reshaped(**id));
+        let mut empty = with_tables.filter(|(id, tablet)| {
+            tablet.partitions == 0 && (tablet.pool, tablet.anchor) == (pool, anchor) && !self.is_reshaped(**id)
+        });
         empty.next().map(|(id, _)| *id)
     }
 

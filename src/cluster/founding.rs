@@ -136,6 +136,7 @@ mod tests {
             host: [10, 0, 0, 1].into(),
             port: 5000 + other as u16,
             cores: 2,
+            draining: 0,
             is_leaving: false,
             folder: if other == number { folder } else { 0 },
         };

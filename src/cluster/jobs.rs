@@ -17,7 +17,7 @@ impl Topology {
         self.members.get(&node).map_or_else(|| node.to_string(), |member| member.name.clone())
     }
 
-    fn describe(&self, seat: Seat) -> String {
+    pub(super) fn describe(&self, seat: Seat) -> String {
         format!("{}/{}", self.name_of(seat.node), seat.core)
     }
 
@@ -40,6 +40,11 @@ impl Topology {
             Change::Leave { name } => format!("{name} leaves"),
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),
+            Change::ClaimPool(_) => "tablets are provided for a table".into(),
+            Change::RemoveTablets { tablets, .. } => format!("{} unused tablets are removed", tablets.len()),
+            Change::Transfer { tablet, to, .. } => format!("partition {tablet} moves to {}", self.name_of(*to)),
+            Change::Unpin => "all replicas may be balanced".into(),
+            Change::Resize { node, cores, .. } => format!("{} has {cores} cores", self.name_of(*node)),
             Change::Invite { .. } => "a node may join".into(),
         }
     }

@@ -19,7 +19,9 @@ pub mod detector;
 mod founding;
 mod jobs;
 mod plan;
+mod pool;
 pub mod proto;
+mod resize;
 mod settings;
 mod single;
 mod step;
@@ -31,6 +33,7 @@ pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, jobs};
 pub use plan::plan;
+pub use pool::Pool;
 pub use settings::{Reads, Settings};
 pub use step::{Standing, Step, next_step};
 
@@ -72,6 +75,9 @@ pub struct Topology {
     copies: usize,
     #[serde(default)]
     pub settings: Settings,
+    /// Counts [`Change::ClaimPool`].
+    #[serde(default)]
+    claims: u64,
 }
 
 /// Replicas that a tablet shall have in a cluster of so many nodes. Without a majority of the system tablet no table can be
@@ -93,6 +99,9 @@ pub struct Member {
     /// UDP port of its first core; each core has the next.
     pub port: u16,
     pub cores: u16,
+    /// How many of its highest cores are being emptied, because it was restarted with fewer.
+    #[serde(default)]
+    pub draining: u16,
     /// It gets no replicas any more, and is no member once it has none left.
     pub is_leaving: bool,
     /// Names its data folder. 0 if that is not known: until the nodes have met, and, in clusters that began before they did
@@ -162,7 +171,7 @@ pub struct Tablet {
     pub is_growing: bool,
     /// Of the next replica.
     next_incarnation: u32,
-    /// How many partitions of SQL tables it holds, or will once its rows are where they shall be.
+    /// Its weight in splits and merges of whole tablets; 0 once it has been merged away.
     #[serde(default)]
     pub partitions: u16,
     /// Until it has them all, they come from here.
@@ -171,6 +180,14 @@ pub struct Tablet {
     /// Until it has none, they go there.
     #[serde(default)]
     pub emptied_into: Option<TabletId>,
+    #[serde(default)]
+    pub pool: Pool,
+    /// In a ring pool: the node whose arcs it holds, which keeps the first replica.
+    #[serde(default)]
+    pub anchor: Option<NodeId>,
+    /// An operator has placed its replicas, so balancing leaves them alone until [`Change::Unpin`].
+    #[serde(default)]
+    pub is_pinned: bool,
 }
 
 impl Tablet {
@@ -185,6 +202,9 @@ impl Tablet {
             partitions,
             filled_from: None,
             emptied_into: None,
+            pool: Pool::default(),
+            anchor: None,
+            is_pinned: false,
         }
     }
 
@@ -196,6 +216,11 @@ impl Tablet {
     /// Whether its replicas are those that it began with.
     pub fn is_as_founded(&self) -> bool {
         self.next_incarnation == 1
+    }
+
+    /// The node of the replica that should lead.
+    pub fn first_node(&self) -> Option<NodeId> {
+        self.wanted.first().map(|place| place.seat.node)
     }
 
     /// Every replica there may be.
@@ -240,6 +265,7 @@ impl Topology {
             tokens: Vec::new(),
             copies,
             settings: Settings::default(),
+            claims: 0,
         }
     }
 
@@ -298,7 +324,8 @@ impl Topology {
     /// Replicas that a tablet shall have as soon as there are nodes for them.
     fn copies_of(&self, tablet: TabletId) -> usize {
         let staying = self.members.values().filter(|member| !member.is_leaving).count();
-        copies_of(tablet, self.copies, staying)
+        let own = self.tablets.get(&tablet).and_then(|tablet| tablet.pool.copies);
+        copies_of(tablet, own.map_or(self.copies, usize::from), staying)
     }
 
     /// How many replicas each core will have once all moves are through.

@@ -7,8 +7,11 @@
 //! out, and then who leads. A replica moves only if that makes things better for good, so nothing moves for ever; a node that
 //! joins n others thus gets one of n + 1 replicas.
 
-use super::{Change, Place, Seat, Tablet, Topology};
-use crate::base::ids::{NodeId, TabletId};
+use super::{Change, Place, Pool, Seat, Tablet, Topology};
+use crate::base::{
+    ids::{NodeId, TabletId},
+    limits::REPLICAS_PER_CORE_MAX,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Moves under way at the same time.
@@ -29,7 +32,11 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
         if !tablet.is_moving() && under_way >= MOVES_MAX {
             continue;
         }
-        let Some(place) = tablet.wanted.iter().find(|place| must_go(&place.seat.node)) else { continue };
+        let Some(place) =
+            tablet.wanted.iter().find(|place| must_go(&place.seat.node) || topology.is_draining(place.seat))
+        else {
+            continue;
+        };
         let to = load.lightest(|seat| may_take(tablet, place, seat)).or_else(|| load.way_back(tablet));
         if let Some(to) = to {
             return Some(Change::Move { tablet: *id, from: place.seat, to });
@@ -57,7 +64,13 @@ struct Load {
 
 impl Load {
     fn of(topology: &Topology, is_usable: impl Fn(&NodeId) -> bool) -> Load {
-        Load { cores: topology.load().into_iter().filter(|(seat, _)| is_usable(&seat.node)).collect() }
+        Load {
+            cores: topology
+                .load()
+                .into_iter()
+                .filter(|(seat, _)| is_usable(&seat.node) && !topology.is_draining(*seat))
+                .collect(),
+        }
     }
 
     /// Whether a replica that is on its way gets on. One that waits for a node which does not answer takes nothing from others, and
@@ -104,10 +117,11 @@ impl Load {
     /// A tablet to cut in two, if there are too few for all cores to have work, or to merge with another if there are far too
     /// many; one at a time. A new one begins where there is least.
     fn reshape(&self, topology: &Topology) -> Option<Change> {
-        let with_tables = topology.tablets.iter().filter(|(_, tablet)| tablet.partitions > 0);
+        let with_tables =
+            topology.tablets.iter().filter(|(_, tablet)| tablet.partitions > 0 && tablet.pool == Pool::default());
         // Those that are silent for a moment will have work, too.
         let staying = topology.members.values().filter(|member| !member.is_leaving);
-        let cores: usize = staying.map(|member| usize::from(member.cores)).sum();
+        let cores: usize = staying.map(|member| usize::from(member.cores.saturating_sub(member.draining))).sum();
         let count = with_tables.clone().count();
         let is_too_many = count > TOO_MANY * topology.settings.tablets_per_core * cores;
         let is_enough = count >= topology.settings.tablets_per_core * self.cores.len();
@@ -121,12 +135,13 @@ impl Load {
             return Some(Change::Merge { tablet, into });
         }
         let largest = with_tables.max_by_key(|(id, tablet)| (tablet.partitions, std::cmp::Reverse(**id)));
-        let (id, tablet) = largest.filter(|(_, tablet)| tablet.partitions > 1)?;
+        let (id, tablet) = largest?;
         let mut to: Vec<Seat> = Vec::new();
         while to.len() < tablet.wanted.len() {
             to.push(self.lightest(|seat| to.iter().all(|taken| taken.node != seat.node))?);
         }
-        Some(Change::Split { tablet: *id, to })
+        let has_room = |seat: &Seat| topology.places_at(*seat).count() < REPLICAS_PER_CORE_MAX;
+        to.iter().all(has_room).then_some(Change::Split { tablet: *id, to })
     }
 
     /// A move from a core that has too many to one that has too few, between nodes first.
@@ -153,10 +168,11 @@ impl Load {
 
     /// A replica of the fullest core among `from` that can go to the emptiest among `to`.
     fn movable(&self, topology: &Topology, from: impl Fn(Seat) -> bool, to: impl Fn(Seat) -> bool) -> Option<Change> {
-        let settled = topology.tablets.iter().filter(|(_, tablet)| !tablet.is_moving());
+        let settled = topology.tablets.iter().filter(|(_, tablet)| !tablet.is_moving() && !tablet.is_pinned);
         let replicas = settled.flat_map(|(id, tablet)| tablet.wanted.iter().map(move |place| (*id, tablet, place)));
         let candidates = replicas.filter(|(_, _, place)| from(place.seat)).filter_map(|(id, tablet, place)| {
-            let seat = self.lightest(|seat| to(seat) && may_take(tablet, place, seat))?;
+            let keeps_anchor = |seat: Seat| tablet.anchor != Some(place.seat.node) || seat.node == place.seat.node;
+            let seat = self.lightest(|seat| to(seat) && may_take(tablet, place, seat) && keeps_anchor(seat))?;
             Some((self.cores.get(&place.seat).copied(), std::cmp::Reverse(id), place.seat, seat))
         });
         let (_, std::cmp::Reverse(tablet), from, to) = candidates.max()?;
@@ -179,11 +195,13 @@ fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
         let square = |led: usize| (2 * led).saturating_add_signed(step) * 1000;
         Some(square(of_core) + square(*of_node) / cores)
     };
-    let gains = settled().filter_map(|(id, tablet)| {
-        let (first, others) = tablet.wanted.split_first()?;
-        let (more, node) = others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
-        let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
-        Some((gain, std::cmp::Reverse(*id), node))
-    });
+    let gains =
+        settled().filter(|(_, tablet)| tablet.anchor.is_none() && !tablet.is_pinned).filter_map(|(id, tablet)| {
+            let (first, others) = tablet.wanted.split_first()?;
+            let (more, node) =
+                others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
+            let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
+            Some((gain, std::cmp::Reverse(*id), node))
+        });
     gains.max().map(|(_, std::cmp::Reverse(tablet), node)| Change::Lead { tablet, node })
 }

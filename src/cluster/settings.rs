@@ -3,7 +3,9 @@
 
 use crate::{
     base::{
-        limits::{REPLACE_AFTER_SECONDS, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN},
+        limits::{
+            REPLACE_AFTER_SECONDS, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN,
+        },
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -31,6 +33,8 @@ pub struct Settings {
     pub max_transfer_rate: Option<u64>,
     /// Seconds of silence after which a node's copies are made anew on others.
     pub replace_after: Option<u64>,
+    /// The size above which a partition is split; `None` is [`SPLIT_BYTES`].
+    pub split_bytes: Option<u64>,
     pub reads: Reads,
     /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
     pub tablets_per_core: usize,
@@ -41,6 +45,7 @@ impl Default for Settings {
         Settings {
             max_transfer_rate: None,
             replace_after: None,
+            split_bytes: None,
             reads: Reads::default(),
             tablets_per_core: TABLETS_PER_CORE,
         }
@@ -48,15 +53,21 @@ impl Default for Settings {
 }
 
 impl Settings {
+    /// The size above which a partition is split.
+    pub fn split_bytes(&self) -> u64 {
+        self.split_bytes.unwrap_or(SPLIT_BYTES)
+    }
+
     /// Changes one by its name; fails with 22023 if there is none that can be changed, or the value makes no sense.
     pub(super) fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let refused = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
         let (setting, allowed) = match name {
             "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
+            "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
             _ => {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
-                return Err(error.with_hint("These are max_transfer_rate and replace_after."));
+                return Err(error.with_hint("These are max_transfer_rate, replace_after and split_bytes."));
             }
         };
         if let Some(value) = value.filter(|value| !allowed.contains(value)) {

@@ -8,7 +8,7 @@ impl Topology {
     /// A node outside any cluster. Its number is 0, and tablet `n` is the own tree of core `n`.
     pub fn single(name: &str, cores: u16) -> Topology {
         let (node, host) = (NodeId::default(), Ipv4Addr::LOCALHOST.into());
-        let member = Member { name: name.to_owned(), host, port: 0, cores, is_leaving: false, folder: 0 };
+        let member = Member { name: name.to_owned(), host, port: 0, cores, draining: 0, is_leaving: false, folder: 0 };
         let tablets = (0..cores).map(|core| {
             let place = Place { seat: Seat { node, core: ShardId(core) }, incarnation: 0 };
             (TabletId(core.into()), Tablet { mode: Mode::Local, ..Tablet::new(vec![place], 0) })

@@ -9,7 +9,15 @@ const NOW: u64 = 1_000_000;
 const CHANGES_MAX: usize = 500;
 
 fn member(name: &str, cores: u16, folder: u64) -> Member {
-    Member { name: name.into(), host: IpAddr::from([10, 0, 0, 1]), port: 5000, cores, is_leaving: false, folder }
+    Member {
+        name: name.into(),
+        host: IpAddr::from([10, 0, 0, 1]),
+        port: 5000,
+        cores,
+        draining: 0,
+        is_leaving: false,
+        folder,
+    }
 }
 
 #[derive(Default)]

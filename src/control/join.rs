@@ -99,7 +99,7 @@ pub async fn discover(env: &Env, contacts: &[Contact], own: &Member) -> Result<V
                 return Err(refusal.with_detail(format!("The cluster of the node at {address} has begun.")));
             }
             let (name, host, port) = (peer.name.to_string(), address.ip(), address.port());
-            members.push(Member { name, host, port, cores: peer.cores, is_leaving: false, folder: 0 });
+            members.push(Member { name, host, port, cores: peer.cores, draining: 0, is_leaving: false, folder: 0 });
         }
         let awaited = awaited.join(", ");
         if awaited.is_empty() {

@@ -92,7 +92,7 @@ async fn place(replicas: &Replicas, network: &Network, topology: &Topology, seat
         let mut here = topology.places(tablet).filter(|place| place.seat == seat);
         // Of one that is so damaged that it has forgotten its name, any may be it.
         let is_wanted = here.any(|place| incarnation.is_none_or(|incarnation| incarnation == place.incarnation));
-        if topology.tablets.contains_key(&tablet) && !is_wanted {
+        if topology.tablets.contains_key(&tablet) && !is_wanted || topology.is_removed(tablet) {
             tracing::info!(%tablet, "the replica has moved away and is removed");
             replicas.remove(tablet).await?;
         }

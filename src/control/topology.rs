@@ -90,7 +90,7 @@ impl TopologyStore {
     /// Asks the system tablet's leader for a change.
     pub async fn request(&self, change: Change) -> Result<Arc<Topology>> {
         let topology = self.router.topology();
-        if !topology.is_replicated() && !matches!(change, Change::Set { .. }) {
+        if !topology.is_replicated() && !matches!(change, Change::Set { .. } | Change::Resize { .. } | Change::Unpin) {
             let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("Bootstrap a cluster with --join and empty data directories; see `distdb start --help`."));

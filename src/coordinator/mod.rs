@@ -16,6 +16,7 @@ mod dml;
 mod execution;
 mod jobs;
 mod key_value;
+mod partitions;
 mod session;
 mod state;
 
@@ -26,6 +27,7 @@ use std::rc::Rc;
 
 pub use dml::copy::CopyRows;
 pub use key_value::Change;
+pub use partitions::{PartitionAction, PartitionInfo, Partitions, TableName};
 pub use session::{
     Session,
     prepared::Prepared,
@@ -57,6 +59,11 @@ impl Coordinator {
     /// The shard on this core.
     pub fn shard(&self) -> &Shard {
         &self.0.shard
+    }
+
+    /// Shows and changes how tables are partitioned.
+    pub fn partitions(&self) -> Partitions {
+        Partitions(self.0.clone())
     }
 
     /// Number of open sessions.

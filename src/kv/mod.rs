@@ -7,9 +7,11 @@
 mod deadlocks;
 mod in_doubt;
 mod liveness;
+mod ops;
 mod orphans;
 mod registry;
 
+pub use ops::OpCounts;
 pub use registry::Registration;
 
 use self::{liveness::Liveness, orphans::Orphans, registry::Registry};
@@ -34,13 +36,21 @@ struct Inner {
     registry: Rc<Registry>,
     liveness: Liveness,
     orphans: Orphans,
+    ops: OpCounts,
 }
 
 impl Kv {
     /// Starts nothing yet: see [`Kv::watch_cluster`].
     pub fn new(router: Router, control: Control) -> Kv {
         let orphans = Orphans::new(router.clone(), control.clone());
-        Kv(Rc::new(Inner { router, control, registry: Rc::default(), liveness: Liveness::default(), orphans }))
+        Kv(Rc::new(Inner {
+            router,
+            control,
+            registry: Rc::default(),
+            liveness: Liveness::default(),
+            ops: OpCounts::default(),
+            orphans,
+        }))
     }
 
     /// Starts the tasks that deal with the transactions of other nodes.
@@ -54,6 +64,11 @@ impl Kv {
     /// The core's router.
     pub fn router(&self) -> &Router {
         &self.0.router
+    }
+
+    /// The operations by key that this core has coordinated.
+    pub fn ops(&self) -> &OpCounts {
+        &self.0.ops
     }
 
     /// The core's control plane.

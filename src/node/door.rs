@@ -7,6 +7,7 @@ use super::{backup::Holds, manage, metrics};
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
+    coordinator::Coordinator,
     env::{Env, process_id},
     error::Error,
     observe::metrics::Registry,
@@ -29,7 +30,7 @@ pub enum Stage {
     Joining(String),
     /// They can be asked; what tables there are is not known yet.
     Waiting(Shard),
-    Serving(Shard),
+    Serving(Coordinator),
     Stopping(Shard),
 }
 
@@ -38,14 +39,16 @@ impl Stage {
     fn shard(&self) -> Option<&Shard> {
         match self {
             Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) => None,
-            Stage::Waiting(shard) | Stage::Serving(shard) | Stage::Stopping(shard) => Some(shard),
+            Stage::Waiting(shard) | Stage::Stopping(shard) => Some(shard),
+            Stage::Serving(coordinator) => Some(coordinator.shard()),
         }
     }
 
     /// What the cores say, as long as all of them are there.
     async fn statuses(&self) -> Vec<Status> {
         match self {
-            Stage::Waiting(shard) | Stage::Serving(shard) => metrics::collect(shard).await,
+            Stage::Waiting(shard) => metrics::collect(shard).await,
+            Stage::Serving(coordinator) => metrics::collect(coordinator.shard()).await,
             Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Stopping(_) => Vec::new(),
         }
     }
@@ -66,8 +69,8 @@ impl Stage {
     async fn check(&self) -> Result<(), String> {
         match self {
             // Where one of a cluster has no room for writes, others lead.
-            Stage::Serving(shard) if shard.control().topology().is_replicated() => {
-                manage::check_majorities(shard, &self.statuses().await).await
+            Stage::Serving(coordinator) if coordinator.shard().control().topology().is_replicated() => {
+                manage::check_majorities(coordinator.shard(), &self.statuses().await).await
             }
             Stage::Serving(_) => check_room(&self.statuses().await),
             Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) | Stage::Waiting(_) | Stage::Stopping(_) => {
@@ -115,10 +118,20 @@ pub fn answers(
     };
     let (of_cluster, of_health, of_ready, of_metrics, of_run) = (at(stage), at(stage), at(stage), at(stage), at(stage));
     let (facts, holds) = (facts(env, config, certificate_until), Holds::new(config));
+    let of_api = at(stage);
     Answers {
+        coordinator: Box::new(move || match of_api() {
+            Stage::Serving(coordinator) => Ok(coordinator),
+            stage => {
+                let error =
+                    Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving").with_detail(stage.describe());
+                Err(error.with_hint("Try again when /ready says so."))
+            }
+        }),
         cluster: Box::new(move || of_cluster().shard().map_or_else(|| json!({}), manage::places)),
         run: Box::new(move |command| match of_run() {
-            Stage::Serving(shard) | Stage::Stopping(shard) => manage::run(&shard, &holds, command),
+            Stage::Serving(coordinator) => manage::run(coordinator.shard(), &holds, command),
+            Stage::Stopping(shard) => manage::run(&shard, &holds, command),
             stage => Box::pin(async move {
                 let why = stage.check().await.err().unwrap_or_default();
                 Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is not serving yet").with_detail(why))
@@ -127,7 +140,7 @@ pub fn answers(
         health: Box::new(move || -> LocalFuture<Value> {
             let (stage, mut facts) = (of_health(), facts());
             Box::pin(async move {
-                if let Stage::Waiting(shard) | Stage::Serving(shard) = &stage {
+                if let Some(shard) = stage.shard().filter(|_| !matches!(stage, Stage::Stopping(_))) {
                     let statuses = stage.statuses().await;
                     let is_well = statuses.iter().all(|status| status.ailing.is_empty());
                     let troubles = troubles(shard, &statuses);

@@ -166,7 +166,7 @@ fn missing<'a>(shard: &Shard, topology: &'a Topology) -> Vec<&'a str> {
 
 /// Where every replica is, for `/cluster`.
 pub fn places(shard: &Shard) -> Value {
-    let Some(topology) = replicated(shard) else { return json!({}) };
+    let Some(topology) = replicated(shard) else { return json!({ "settings": shard.control().topology().settings }) };
     let there = |place: &Place| {
         let name = topology.members.get(&place.seat.node).map_or("", |member| &member.name);
         format!("{name}/{}", place.seat.core)
@@ -252,7 +252,7 @@ mod tests {
     fn replicas_that_fail_are_told_by_node() {
         let member = |name: &str| {
             let host = [10, 0, 0, 1].into();
-            Member { name: name.into(), host, port: 5000, cores: 2, is_leaving: false, folder: 0 }
+            Member { name: name.into(), host, port: 5000, cores: 2, draining: 0, is_leaving: false, folder: 0 }
         };
         let topology = Topology::first(["a", "b"].map(member).into(), [TabletId(70_000), TabletId(70_001)], 2);
         let ailing = |node, tablet, ailment| Ailing { node: NodeId(node), tablet: TabletId(tablet), ailment };

@@ -138,7 +138,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         }
     };
     stop_refusing(refusing).await;
-    core.stage.replace(Stage::Serving(core.shard.clone()));
+    core.stage.replace(Stage::Serving(core.coordinator.clone()));
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
     drop(reports);

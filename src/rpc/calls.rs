@@ -19,7 +19,7 @@ use crate::{
     catalog::Catalog,
     cluster::{
         Change, Topology,
-        proto::{Proto, RowCounts},
+        proto::{CoreReport, Proto, RowCounts},
     },
     env::queue::{Receiver, Sender},
     rpc::{FragmentRequest, Reread, Status, Summary},
@@ -135,6 +135,8 @@ family! {
     45 FirstKeys { from: Vec<u8>, limit: usize, at: Timestamp } -> Vec<KeyValue>, idempotent;
     /// Starts [`TabletSet::hold_files`](crate::tablet::TabletSet::hold_files).
     46 HoldFiles { orders: NodeLocal<Receiver<()>>, reports: NodeLocal<Sender<HoldReport>> } -> (), once;
+    /// The state of the core's replicas, and its operations by partition.
+    120 GetReport -> Proto<CoreReport>, idempotent;
 }
 
 /// A field that has no encoding, so that its call cannot leave the node.

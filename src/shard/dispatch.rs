@@ -5,7 +5,7 @@ use crate::{
     base::ids::{ShardId, StorageId, TabletId},
     cluster::{
         Topology,
-        proto::{Proto, RowCounts, StorageRowCounts},
+        proto::{CoreReport, Proto, RowCounts, StorageRowCounts},
     },
     env::{TaskClass, queue::Receiver, signal::Signal},
     error::{Effect, Error, Result},
@@ -173,6 +173,10 @@ impl Shard {
             CoreRequest::CancelSession(call) => {
                 let handler = self.0.dispatch.on_cancel.borrow().clone();
                 CoreReply::CancelSession(handler.is_some_and(|handler| handler(call.session, call.how)))
+            }
+            CoreRequest::GetReport(_) => {
+                let (replicas, ops) = (self.tablets().replica_reports(), self.kv().ops().report());
+                CoreReply::GetReport(Proto(CoreReport { replicas, ops }))
             }
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),

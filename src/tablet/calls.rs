@@ -9,6 +9,7 @@ use crate::{
         write::Write,
     },
     catalog::Catalog,
+    cluster::proto::{Median, MedianRequest, Proto},
     txn::{Decision, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, Span, TableUse, Wanted},
 };
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
@@ -84,6 +85,8 @@ macro_rules! tablet_calls {
         33 Fill { token: MigrationToken, writes: Vec<Write> } -> Timestamp, once;
         /// Removes some rows that the tablet does not own. Replies with the key to continue from.
         34 Sweep { span: Span, from: Vec<u8> } -> Option<Vec<u8>>, once;
+        /// Samples the rows of a partition for a place to split it.
+        121 FindMedian { request: Proto<MedianRequest> } -> Proto<Median>, idempotent;
         /// A timestamp after everything the tablet has committed or proposed, at which all acknowledged writes of `key` are visible.
         37 LatestTimestamp { key: Option<Vec<u8>> } -> Timestamp, idempotent;
         /// Installs a newer catalog on the core that leads the tablet.

@@ -3,6 +3,7 @@
 use super::{
     Tablet,
     calls::{self, CommitResult, KeyValue, Lookup, TabletReply, TabletRequest},
+    report::find_median,
 };
 use crate::{
     base::{pack::Pack, time::Timestamp, write::Write},
@@ -155,6 +156,7 @@ impl Tablet {
             }
             TabletRequest::ReadPage(call) => transactions.page(&call.wanted).await.map(TabletReply::ReadPage),
             TabletRequest::Fill(call) => transactions.fill(call.token, call.writes).await.map(TabletReply::Fill),
+            TabletRequest::FindMedian(call) => Ok(TabletReply::FindMedian(find_median(self, call.request).await?)),
             TabletRequest::Sweep(call) => transactions.sweep_from(call.span, call.from).await.map(TabletReply::Sweep),
             _ => return Err(Error::internal("a tablet call has no handler").into()),
         };

@@ -24,6 +24,7 @@ mod local;
 pub mod raft;
 mod recovery;
 mod replication;
+mod report;
 mod set;
 mod upkeep;
 

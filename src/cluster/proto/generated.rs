@@ -18,3 +18,57 @@ pub struct StorageRowCounts {
     #[prost(uint64, tag = "4")]
     pub deleted: u64,
 }
+/// What one core knows of its replicas, and of the operations that it has coordinated.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CoreReport {
+    #[prost(message, repeated, tag = "1")]
+    pub replicas: ::prost::alloc::vec::Vec<ReplicaReport>,
+    #[prost(message, repeated, tag = "2")]
+    pub ops: ::prost::alloc::vec::Vec<PartitionOps>,
+}
+/// The term and the indexes are 0 for a tablet that is not replicated.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplicaReport {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(bool, tag = "2")]
+    pub is_leader: bool,
+    #[prost(uint64, tag = "3")]
+    pub term: u64,
+    #[prost(uint64, tag = "4")]
+    pub last_index: u64,
+    #[prost(uint64, tag = "5")]
+    pub commit_index: u64,
+    #[prost(uint64, tag = "6")]
+    pub log_entries: u64,
+    #[prost(uint64, tag = "7")]
+    pub tombstones: u64,
+    #[prost(bool, tag = "8")]
+    pub is_out_of_service: bool,
+}
+/// Reads and writes by key in the partition of a table that begins at a position.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionOps {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub ops: u64,
+}
+/// Asks for the median position of a table's rows in an interval.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MedianRequest {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub end: ::core::option::Option<::prost::bytes::Bytes>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Median {
+    /// Absent if the interval has fewer than two positions with rows.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub position: ::core::option::Option<::prost::bytes::Bytes>,
+}

@@ -7,6 +7,8 @@ pub mod auto_analyze;
 mod catalog_transaction;
 mod cleanup;
 mod migration;
+pub mod placement;
+mod sizes;
 mod tablet;
 
 use super::state::shared::Core;
@@ -42,6 +44,8 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();
 }
 
 fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
@@ -135,7 +139,7 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
 }
 
 /// Changes the catalog in a transaction of its own; an error changes nothing.
-async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
+pub async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
     let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
     match transaction.catalog_mut().and_then(change) {
         Ok(outcome) => transaction.commit().await.map(|()| outcome),

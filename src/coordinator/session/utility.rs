@@ -15,7 +15,6 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    cluster,
     coordinator::{
         execution::kept::Kept,
         jobs::analyze::analyze,
@@ -282,8 +281,11 @@ fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Resul
             .map(|(name, value)| vec![name, value, String::new()])
             .collect(),
         Some("jobs") => {
-            let topology = session.connection.core.shard.control().topology();
-            cluster::jobs(&topology).into_iter().map(|job| vec![job.job, job.state]).collect()
+            let shard = &session.connection.core.shard;
+            crate::coordinator::partitions::jobs(&shard.catalog(), &shard.control().topology(), None)
+                .into_iter()
+                .map(|job| vec![job.job, job.state])
+                .collect()
         }
         Some(name) => vec![vec![session.connection.settings.show(name)?]],
     };

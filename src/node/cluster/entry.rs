@@ -112,7 +112,7 @@ async fn open(env: &Env, config: &NodeConfig, identity: &Identity, port: u16) ->
 
 fn own(config: &NodeConfig, folder: u64) -> Member {
     let (name, cores) = (config.node_id.clone(), config.cores as u16);
-    Member { name, host: config.host, port: config.port, cores, is_leaving: false, folder }
+    Member { name, host: config.host, port: config.port, cores, draining: 0, is_leaving: false, folder }
 }
 
 /// The address of a node, if it and this one can reach each other at all.

@@ -272,6 +272,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             wanted: Wanted { span: span(), since: snapshot, from: random.bytes(9), until: Some(random.bytes(9)) },
         }),
         Request::of(calls::Fill { token: MigrationToken(random.next()), writes: list(random, write) }),
+        Request::of(calls::GetReport),
+        Request::of(calls::FindMedian { request: Default::default() }),
         Request::of(calls::Sweep { span: span(), from: random.bytes(9) }),
         Request::of(calls::Flush),
         Request::of(calls::FindEnded { transactions: vec![TransactionId(random.next())] }),
@@ -294,8 +296,15 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
 }
 
 fn topology() -> Arc<Topology> {
-    let member =
-        Member { name: "a".into(), host: [10, 0, 0, 1].into(), port: 5000, cores: 2, is_leaving: false, folder: 7 };
+    let member = Member {
+        name: "a".into(),
+        host: [10, 0, 0, 1].into(),
+        port: 5000,
+        cores: 2,
+        draining: 0,
+        is_leaving: false,
+        folder: 7,
+    };
     Arc::new(Topology::first(vec![member], [TabletId(70_000)], 3))
 }
 

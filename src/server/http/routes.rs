@@ -1,7 +1,11 @@
 //! What each path answers.
 
-use super::command::{Command, has_local_host, is_meant};
-use crate::{error::Result, observe::metrics::to_prometheus_text};
+use super::{
+    api,
+    command::{Command, has_local_host, is_meant},
+    partitions::{ROUTES, Route},
+};
+use crate::{coordinator::Coordinator, error::Result, observe::metrics::to_prometheus_text};
 use bytes::Bytes;
 use http_body_util::Full;
 use hyper::{
@@ -24,6 +28,8 @@ pub struct Answers {
     pub cluster: Box<dyn Fn() -> Value>,
     /// Carries a command out.
     pub run: Box<dyn Fn(Command) -> LocalFuture<Result<Value>>>,
+    /// The coordinator of this core, or why it does not serve.
+    pub coordinator: Box<dyn Fn() -> Result<Coordinator>>,
 }
 
 /// A boxed future of this core.
@@ -36,8 +42,11 @@ const OPEN_METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; ch
 const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Answers a request.
-pub(super) async fn answer(answers: &Answers, request: &Parts) -> Response<Full<Bytes>> {
+pub(super) async fn answer(answers: &Answers, request: &Parts, body: &[u8]) -> Response<Full<Bytes>> {
     let (method, path) = (&request.method, request.uri.path());
+    if let Some(route) = Route::of(path) {
+        return api::answer(answers, route, request, body).await;
+    }
     if method == Method::POST
         && let Some(command) = Command::parse(path, request.uri.query().unwrap_or_default())
     {
@@ -51,7 +60,7 @@ pub(super) async fn answer(answers: &Answers, request: &Parts) -> Response<Full<
         };
     }
     if !PATHS.contains(&path) {
-        let hint = format!("There are {}.", PATHS.join(", "));
+        let hint = format!("There are {}, {}.", PATHS.join(", "), ROUTES.map(|(path, _)| path).join(", "));
         return error(StatusCode::NOT_FOUND, &format!("there is no {}", shorten(path)), &hint);
     }
     if method != Method::GET && method != Method::HEAD {
@@ -135,7 +144,7 @@ fn error(status: StatusCode, message: &str, hint: &str) -> Response<Full<Bytes>>
     respond_json(status, &json!({ "error": { "status": status.as_u16(), "message": message, "hint": hint } }))
 }
 
-fn respond_json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
+pub(super) fn respond_json(status: StatusCode, body: &Value) -> Response<Full<Bytes>> {
     respond(status, "application/json", format!("{body}\n"))
 }
 
@@ -148,7 +157,7 @@ fn respond(status: StatusCode, content_type: &'static str, body: String) -> Resp
 }
 
 /// Something a client sent, for a message: not longer than a line.
-fn shorten(text: &str) -> String {
+pub(super) fn shorten(text: &str) -> String {
     const CHARACTERS_MAX: usize = 80;
     match text.char_indices().nth(CHARACTERS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),

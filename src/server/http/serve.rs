@@ -4,6 +4,7 @@
 //! go when no request has been completed for too long, which covers a head that dribbles in, a client that says nothing,
 //! and one that does not read its answer.
 
+use super::{api, partitions::Route};
 use super::{
     routes::{Answers, answer},
     stream::Stream,
@@ -15,8 +16,9 @@ use crate::{
 };
 use bytes::Bytes;
 use futures_lite::future::or;
-use http_body_util::Full;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::{StatusCode, body::Body};
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
@@ -31,6 +33,8 @@ const CONNECTIONS_MAX: usize = 256;
 /// Bytes of a request's head.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const HEADERS_MAX: usize = 64;
+/// Bodies hold only parameters, the longest of which is a key.
+const BODY_BYTES_MAX: usize = 256 << 10;
 /// How long a failing listener rests.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
@@ -157,8 +161,14 @@ async fn serve(env: &Env, stream: Socket, answers: &Answers, idle_time_max: Dura
     let service = service_fn(|request: Request<Incoming>| {
         let phase = &phase;
         async move {
+            let (head, body) = request.into_parts();
+            // Still waiting, so that the idle timeout ends a body that never arrives.
+            let body = if Route::of(head.uri.path()).is_some() { read_body(body).await } else { Ok(Bytes::new()) };
             phase.set(Phase::Answering);
-            let response = answer(answers, &request.into_parts().0).await;
+            let response = match body {
+                Ok(body) => answer(answers, &head, &body).await,
+                Err((status, error)) => api::failure(status, &error),
+            };
             phase.set(Phase::Waiting(env.now()));
             Ok::<Response<Full<Bytes>>, Infallible>(response)
         }
@@ -171,6 +181,24 @@ async fn serve(env: &Env, stream: Socket, answers: &Answers, idle_time_max: Dura
         }
     };
     or(connection, watch(env, &phase, idle_time_max)).await;
+}
+
+async fn read_body(body: Incoming) -> Result<Bytes, (StatusCode, Error)> {
+    let too_large = || {
+        let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the body of the request is too large");
+        (StatusCode::PAYLOAD_TOO_LARGE, error.with_hint(format!("Send at most {BODY_BYTES_MAX} bytes.")))
+    };
+    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
+        return Err(too_large());
+    }
+    match Limited::new(body, BODY_BYTES_MAX).collect().await {
+        Ok(collected) => Ok(collected.to_bytes()),
+        Err(cause) if cause.is::<LengthLimitError>() => Err(too_large()),
+        Err(cause) => {
+            let error = Error::new(SqlState::PROTOCOL_VIOLATION, "the body of the request cannot be read");
+            Err((StatusCode::BAD_REQUEST, error.with_detail(cause.to_string())))
+        }
+    }
 }
 
 /// Resolves when a connection has waited too long.

@@ -10,6 +10,7 @@ pub mod describe;
 mod empty;
 pub mod functions;
 mod information;
+pub(crate) mod placement;
 pub(crate) mod privileges;
 mod relations;
 mod statistics;
@@ -87,7 +88,7 @@ fn all() -> impl Iterator<Item = &'static Relation> {
 /// A system relation by name; without a schema those of `pg_catalog` are found.
 pub fn relation(schema: Option<&str>, name: &str) -> Option<&'static Relation> {
     let schema = schema.unwrap_or("pg_catalog");
-    all().find(|relation| relation.schema == schema && relation.name == name)
+    all().chain(placement::ALL).find(|relation| relation.schema == schema && relation.name == name)
 }
 
 /// The oid of a system schema.

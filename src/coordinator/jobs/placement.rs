@@ -1,0 +1,162 @@
+//! Keeps each keyspace in the tablets of its pool while nodes and cores come and go, and removes pools that no table uses.
+//!
+//! It runs on the core that leads the system tablet, and only plans: the moves are carried out like any others.
+
+use super::{change_catalog, running};
+use crate::{
+    base::ids::TabletId,
+    catalog::{Catalog, Keyspace, Partitioner, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD, repartition, ring},
+    cluster::{Change, Pool, Topology},
+    coordinator::state::shared::Core,
+    error::Result,
+    rpc::calls,
+};
+use std::{
+    collections::BTreeSet,
+    rc::{Rc, Weak},
+    sync::Arc,
+    time::Duration,
+};
+
+const POLL: Duration = Duration::from_millis(500);
+
+/// How long an unused tablet stays: statements may still read a table that was dropped, and tables are often created again.
+const UNUSED_FOR: Duration = Duration::from_secs(20);
+
+/// The pool of a keyspace's tablets.
+pub fn pool_of(topology: &Topology, keyspace: &Keyspace) -> Pool {
+    topology.pool_for(keyspace.replication.factor, matches!(keyspace.partitioner(), Partitioner::Ring { .. }))
+}
+
+/// The tablets that a part of a partition may go to. An arc of a ring stays on its node.
+pub fn pool_tablets(topology: &Topology, keyspace: &Keyspace, pid: usize) -> Vec<TabletId> {
+    let anchor = topology.tablets.get(&keyspace.partitions()[pid].destination()).and_then(|tablet| tablet.anchor);
+    let open = topology.open_tablets(pool_of(topology, keyspace)).into_iter();
+    open.filter(|(_, node)| anchor.is_none_or(|anchor| anchor == *node)).map(|(tablet, _)| tablet).collect()
+}
+
+/// The tablets of a pool by the names of their nodes.
+pub fn ring_tablets(topology: &Topology, pool: Pool) -> ring::RingTablets {
+    let mut nodes = ring::RingTablets::new();
+    for (tablet, node) in topology.open_tablets(pool) {
+        nodes.entry(topology.name_of(node)).or_default().push(tablet);
+    }
+    nodes
+}
+
+/// Makes sure that a pool has its tablets, and that each has a leader. Gives a topology that has them.
+pub async fn claim_pool(core: &Core, pool: Pool) -> Result<Arc<Topology>> {
+    if pool == Pool::default() {
+        return Ok(core.shard.control().topology());
+    }
+    let topology = core.shard.control().change_topology(Change::ClaimPool(pool)).await?;
+    for (tablet, _) in topology.open_tablets(pool) {
+        core.shard.router().call(tablet, calls::ReadBarrier).await?;
+    }
+    Ok(topology)
+}
+
+/// The keyspace with its partitions spread evenly over the tablets that may have them.
+pub fn balanced(topology: &Topology, keyspace: &Keyspace) -> Keyspace {
+    let pool = pool_of(topology, keyspace);
+    if pool.is_ring {
+        let nodes = ring_tablets(topology, pool).into_values();
+        return nodes.fold(keyspace.clone(), |ring, own| ring.evened_out(&own, |arc| own.contains(&arc.destination())));
+    }
+    let tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
+    let cores = topology.members.values().map(|member| usize::from(member.cores.saturating_sub(member.draining)));
+    let least =
+        if keyspace.id == SQL_KEYSPACE { cores.sum::<usize>() * usize::from(SQL_PARTITIONS_PER_SHARD) } else { 0 };
+    keyspace.with_at_least(least).evened_out(&tablets, |_| true)
+}
+
+/// The keyspaces that do not fit the topology, as they should be.
+fn corrections(catalog: &Catalog, topology: &Topology) -> Vec<Keyspace> {
+    let staying = topology.members.values().filter(|member| !member.is_leaving);
+    let members: BTreeSet<String> = staying.map(|member| member.name.clone()).collect();
+    let correct = |keyspace: &Keyspace| {
+        let pool = pool_of(topology, keyspace);
+        let may_keep = |tablet| topology.may_keep(tablet, pool);
+        let is_placed = keyspace.partitions().iter().all(|partition| may_keep(partition.destination()));
+        match keyspace.partitioner() {
+            Partitioner::Ring { nodes, .. } if is_placed && members.iter().eq(nodes) => None,
+            Partitioner::Ring { .. } => {
+                Some(ring::adjusted(keyspace, &members, &ring_tablets(topology, pool), may_keep))
+            }
+            _ if is_placed => None,
+            _ => Some(keyspace.evened_out(&pool_tablets(topology, keyspace, 0), |it| !may_keep(it.destination()))),
+        }
+    };
+    repartition::movable(catalog).filter_map(|keyspace| correct(keyspace).filter(|new| new != keyspace)).collect()
+}
+
+/// Whether every keyspace fits the topology, or is on its way to.
+pub fn is_planned(catalog: &Catalog, topology: &Topology) -> bool {
+    lacking_pools(catalog, topology).is_empty() && corrections(catalog, topology).is_empty()
+}
+
+fn used_pools(catalog: &Catalog, topology: &Topology) -> BTreeSet<Pool> {
+    catalog.keyspaces().map(|keyspace| pool_of(topology, keyspace)).collect()
+}
+
+/// Pools that need more tablets: rings on every node, others only if they have none, since their replicas are balanced anyway.
+fn lacking_pools(catalog: &Catalog, topology: &Topology) -> Vec<Pool> {
+    let lacks = |pool: &Pool| pool.is_ring || topology.open_tablets(*pool).is_empty();
+    used_pools(catalog, topology)
+        .into_iter()
+        .filter(|pool| lacks(pool) && !topology.missing_tablets(*pool).is_empty())
+        .collect()
+}
+
+fn unused_tablets(catalog: &Catalog, topology: &Topology) -> Vec<TabletId> {
+    let (pools, used) = (used_pools(catalog, topology), catalog.tablets());
+    topology.removable(|pool| pools.contains(&pool)).into_iter().filter(|tablet| !used.contains(tablet)).collect()
+}
+
+pub(super) async fn run(core: Weak<Core>) {
+    // The versions of the catalog and the topology at which nothing was left to do.
+    let (mut settled, mut unused_since) = (None, None);
+    while let Some(core) = running(&core) {
+        let (topology, env) = (core.shard.control().topology(), core.shard.env().clone());
+        let versions = Some((core.shard.catalog().version(), topology.version));
+        if settled != versions && core.shard.tablets().peek(topology.system_tablet()).is_some() {
+            match step(&core, &mut unused_since).await {
+                Ok(is_done) => settled = versions.filter(|_| is_done),
+                Err(error) => tracing::debug!(%error, "keyspaces are not placed as they should be yet"),
+            }
+        }
+        drop(core);
+        env.sleep(POLL).await;
+    }
+}
+
+/// Tells whether nothing is left to do.
+async fn step(core: &Rc<Core>, unused_since: &mut Option<Duration>) -> Result<bool> {
+    let control = core.shard.control();
+    let mut topology = control.topology();
+    for pool in lacking_pools(&core.shard.catalog(), &topology) {
+        topology = control.change_topology(Change::ClaimPool(pool)).await?;
+    }
+    if !corrections(&core.shard.catalog(), &topology).is_empty() {
+        let correct = |catalog: &mut Catalog| {
+            // Read under the catalog's lock: a new table may know of a node that was not there before.
+            let newest = [topology, control.topology()].into_iter().max_by_key(|topology| topology.version);
+            let changed = newest.map(|topology| corrections(catalog, &topology)).unwrap_or_default();
+            changed.into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
+            Ok(())
+        };
+        return change_catalog(core, correct).await.map(|()| false);
+    }
+    if unused_tablets(&core.shard.catalog(), &topology).is_empty() {
+        *unused_since = None;
+        return Ok(true);
+    }
+    let now = core.shard.env().now();
+    if now >= *unused_since.get_or_insert(now) + UNUSED_FOR {
+        // The commit fails a CREATE TABLE that claimed a pool before this topology, and the count one that claims it later.
+        let tablets = change_catalog(core, |catalog| Ok(unused_tablets(catalog, &topology))).await?;
+        *unused_since = None;
+        control.change_topology(Change::RemoveTablets { tablets, claims: topology.claims() }).await?;
+    }
+    Ok(false)
+}

@@ -1,0 +1,279 @@
+//! Splitting, merging, transferring and rebalancing partitions on request.
+//!
+//! An action commits its intent, to the catalog or the topology, and returns. Background jobs then move the rows or replicas.
+
+use super::{Partitions, TableName, name::keyspace_of};
+use crate::{
+    base::{
+        ids::{IndexId, KeyspaceId, NodeId, TabletId},
+        key,
+        limits::PARTITIONS_PER_KEYSPACE_MAX,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    catalog::{Catalog, Keyspace, Table, repartition},
+    cluster::{
+        self, Change, Job, Topology,
+        proto::{MedianRequest, Proto},
+    },
+    coordinator::jobs::{change_catalog, placement},
+    env::TaskClass,
+    error::{Effect, Error, Result},
+    rpc::calls,
+    txn::{PositionSample, Span, Wanted, median},
+};
+use std::{collections::BTreeSet, time::Duration};
+
+const WAIT_POLL: Duration = Duration::from_millis(25);
+
+/// How long a request waits for its jobs; they go on after that.
+const WAIT_MAX: Duration = Duration::from_secs(600);
+
+/// Something to do to the partitions of a table. A `pid` is a partition's number.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PartitionAction {
+    /// At a value of the first partition column, which only range tables take, or else in the middle.
+    Split { pid: usize, key: Option<String> },
+    /// Two adjacent partitions.
+    Merge { pids: [usize; 2] },
+    /// The node `to` takes the place of `from` for the partition's whole tablet.
+    Transfer { pid: usize, from: String, to: String },
+    /// Spreads partitions evenly over tablets, and lets the cluster balance the replicas that were transferred.
+    Rebalance,
+}
+
+/// What has to happen before an action is complete.
+#[derive(Clone, Copy)]
+enum Pending {
+    Rows(KeyspaceId),
+    Replicas(TabletId),
+    /// The rows of one keyspace or of all, and all replicas.
+    Everything(Option<KeyspaceId>),
+}
+
+impl Partitions {
+    /// Begins an action, and with `wait` sees it to its end.
+    pub async fn run(&self, name: &TableName, action: PartitionAction, wait: bool) -> Result<Job> {
+        let (this, name, env) = (Partitions(self.0.clone()), name.clone(), self.0.shard.env());
+        // In a task of its own, since the caller may go away and a commit must not be dropped half-way.
+        let (result, done) = crate::env::queue::bounded(1);
+        env.spawn(TaskClass::Query, async move { result.send(this.begin(&name, action).await).await.is_ok() }).detach();
+        let (job, pending) = first(done).await?;
+        if wait && env.timeout(WAIT_MAX, self.wait_for(pending)).await.transpose()?.is_none() {
+            let error = Error::new(SqlState::QUERY_CANCELED, "the job is still running").with_effect(Effect::Unknown);
+            return Err(error.with_hint("It goes on in the background; /cluster/jobs shows it."));
+        }
+        Ok(Job { job, state: if wait || self.is_done(pending) { "done" } else { "running" }.into() })
+    }
+
+    /// Has a single node keep all partitions in its first `tablets` tablets, evenly, and waits until they are there.
+    pub async fn spread(&self, tablets: u16) -> Result<()> {
+        let (shard, cores) = (&self.0.shard, self.0.shard.count());
+        let resize = Change::Resize { node: shard.router().node(), cores, draining: cores.saturating_sub(tablets) };
+        self.balance(&*shard.control().change_topology(resize).await?, None).await?;
+        self.wait_for(Pending::Everything(None)).await
+    }
+
+    async fn begin(&self, name: &TableName, action: PartitionAction) -> Result<(String, Pending)> {
+        match action {
+            PartitionAction::Split { pid, key } => self.split(name, pid, key).await,
+            PartitionAction::Merge { pids } => self.merge(name, pids).await,
+            PartitionAction::Transfer { pid, from, to } => self.transfer(name, pid, [&from, &to]).await,
+            PartitionAction::Rebalance => {
+                let only = self.named_keyspace(name).await?;
+                self.balance(&*self.0.shard.control().change_topology(Change::Unpin).await?, only).await?;
+                Ok(("rebalance".into(), Pending::Everything(only)))
+            }
+        }
+    }
+
+    async fn split(&self, name: &TableName, pid: usize, key: Option<String>) -> Result<(String, Pending)> {
+        let (catalog, table) = self.resolve(name).await?;
+        let keyspace = with_partition(&catalog, &table, pid)?;
+        let (start, end) = (&keyspace.partitions()[pid].start, keyspace.end_of(pid));
+        let bound = match key {
+            Some(_) if !keyspace.partitioner().is_ordered() => {
+                return Err(invalid("split_key applies to range tables only", "Leave it out to split in the middle."));
+            }
+            Some(key) => name.bound(&table, &key)?,
+            None => self.middle(keyspace, &table, pid).await?.ok_or_else(|| {
+                invalid(format!("partition {pid} has too few keys to find their middle"), "Give a split_key.")
+            })?,
+        };
+        if bound <= *start || end.is_some_and(|end| bound.as_slice() >= end) {
+            let hint = "Give a value above its lower and below its upper bound; system.partitions shows them.";
+            return Err(invalid(format!("split_key is not within partition {pid}"), hint));
+        }
+        let topology = self.0.shard.control().topology();
+        self.change_keyspace(keyspace, |keyspace| {
+            let pid = keyspace.pid_at(&bound);
+            if keyspace.partitions()[pid].start == bound {
+                return Err(concurrent_change());
+            }
+            if keyspace.partitions().len() >= PARTITIONS_PER_KEYSPACE_MAX {
+                let message = format!("a table can have at most {PARTITIONS_PER_KEYSPACE_MAX} partitions");
+                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Merge some first."));
+            }
+            Ok(keyspace.split_at(bound, keyspace.split_target(pid, &placement::pool_tablets(&topology, keyspace, pid))))
+        })
+        .await?;
+        Ok((format!("split partition {pid} of table {}", table.name), Pending::Rows(keyspace.id)))
+    }
+
+    /// The middle of a hash interval, or the median of a range's rows.
+    async fn middle(&self, keyspace: &Keyspace, table: &Table, pid: usize) -> Result<Option<Vec<u8>>> {
+        let (partition, end, router) = (&keyspace.partitions()[pid], keyspace.end_of(pid), self.0.shard.router());
+        if !keyspace.partitioner().is_ordered() {
+            return Ok(keyspace.partitioner().midpoint(&partition.start, end));
+        }
+        // Samples are as coarse as blocks, so a partition that fits into one page is read instead.
+        let span = Span { keyspace: keyspace.id, positions: keyspace.positions(|other, _| other == pid) };
+        let until = key::prefix_end(&key::prefix(table.storage, IndexId::PRIMARY, Default::default()));
+        let wanted = Wanted { span, since: Timestamp::MIN, from: Vec::new(), until };
+        let page = router.call(partition.tablet, calls::ReadPage { wanted }).await?;
+        let positions = page.writes.iter().filter_map(|row| keyspace.partitioner().position_of_key(table, &row.key));
+        let rows: Vec<_> = positions.map(|position| PositionSample { position: position.to_vec(), bytes: 1 }).collect();
+        let of_page = median(&rows).map(<[u8]>::to_vec);
+        if page.next.is_none() {
+            return Ok(of_page);
+        }
+        let request = MedianRequest {
+            table: table.id.0,
+            start: partition.start.clone().into(),
+            end: end.map(|end| end.to_vec().into()),
+        };
+        let sampled = router.call(partition.tablet, calls::FindMedian { request: Proto(request) }).await?;
+        Ok(sampled.0.position.map(|position| position.to_vec()).or(of_page))
+    }
+
+    async fn merge(&self, name: &TableName, pids: [usize; 2]) -> Result<(String, Pending)> {
+        let (catalog, table) = self.resolve(name).await?;
+        let (lower, upper) = (pids[0].min(pids[1]), pids[0].max(pids[1]));
+        let keyspace = with_partition(&catalog, &table, upper)?;
+        if lower + 1 != upper {
+            let message = format!("partitions {lower} and {upper} are not adjacent");
+            return Err(invalid(message, "Give two consecutive numbers; system.partitions shows them."));
+        }
+        let bound = &keyspace.partitions()[upper].start;
+        self.change_keyspace(keyspace, |keyspace| match keyspace.pid_at(bound) {
+            pid if keyspace.partitions()[pid].start == *bound => Ok(keyspace.edited(|all| all[pid].is_merging = true)),
+            _ => Err(concurrent_change()),
+        })
+        .await?;
+        Ok((format!("merge partitions {lower} and {upper} of table {}", table.name), Pending::Rows(keyspace.id)))
+    }
+
+    async fn transfer(&self, name: &TableName, pid: usize, nodes: [&str; 2]) -> Result<(String, Pending)> {
+        let (catalog, table) = self.resolve(name).await?;
+        let (tablet, control) =
+            (with_partition(&catalog, &table, pid)?.partitions()[pid].tablet, self.0.shard.control());
+        let topology = control.topology();
+        let (from, to) = (member(&topology, nodes[0])?, member(&topology, nodes[1])?);
+        let has_replica = |node| topology.places(tablet).any(|place| place.seat.node == node);
+        let hint = "The column replicas of system.partitions shows the nodes that have one.";
+        if has_replica(to) {
+            return Err(invalid(format!("node \"{}\" already has a replica of partition {pid}", nodes[1]), hint));
+        }
+        if !has_replica(from) {
+            return Err(invalid(format!("node \"{}\" has no replica of partition {pid}", nodes[0]), hint));
+        }
+        let changed = control.change_topology(Change::Transfer { tablet, from, to }).await?;
+        self.await_topology(&changed).await?;
+        Ok((format!("transfer partition {pid} of table {} to {}", table.name, nodes[1]), Pending::Replicas(tablet)))
+    }
+
+    async fn balance(&self, topology: &Topology, only: Option<KeyspaceId>) -> Result<()> {
+        self.await_topology(topology).await?;
+        let changes = |catalog: &Catalog| -> Vec<Keyspace> {
+            let named = repartition::movable(catalog).filter(|keyspace| only.is_none_or(|only| only == keyspace.id));
+            named.filter_map(|old| Some(placement::balanced(topology, old)).filter(|new| new != old)).collect()
+        };
+        if changes(&self.0.shard.catalog()).is_empty() {
+            return Ok(());
+        }
+        change_catalog(&self.0, |catalog| {
+            changes(catalog).into_iter().for_each(|keyspace| catalog.put_keyspace(keyspace));
+            Ok(())
+        })
+        .await
+    }
+
+    /// Changes the newest version of a keyspace.
+    async fn change_keyspace(&self, old: &Keyspace, change: impl FnOnce(&Keyspace) -> Result<Keyspace>) -> Result<()> {
+        change_catalog(&self.0, |catalog| {
+            let changed = change(catalog.keyspace(old.id).ok_or_else(concurrent_change)?)?;
+            catalog.put_keyspace(changed);
+            Ok(())
+        })
+        .await
+    }
+
+    /// Has this node adopt a topology now: else a job that has not reached it yet would look complete.
+    async fn await_topology(&self, topology: &Topology) -> Result<()> {
+        let call = calls::InstallTopology { topology: topology.clone().into() };
+        self.0.shard.router().call_core(Default::default(), call).await
+    }
+
+    async fn wait_for(&self, pending: Pending) -> Result<()> {
+        while !self.is_done(pending) {
+            if self.0.stopping.get() {
+                let error = Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping").with_effect(Effect::Unknown);
+                return Err(error.with_hint("The job goes on without it, or after its restart."));
+            }
+            self.0.shard.env().sleep(WAIT_POLL).await;
+        }
+        Ok(())
+    }
+
+    fn is_done(&self, pending: Pending) -> bool {
+        let (catalog, control) = (self.0.shard.catalog(), self.0.shard.control());
+        let topology = control.topology();
+        let is_at_rest = |id| catalog.keyspace(id).is_none_or(|keyspace| !keyspace.is_changing());
+        match pending {
+            Pending::Rows(keyspace) => is_at_rest(keyspace),
+            Pending::Replicas(tablet) => topology.tablets.get(&tablet).is_none_or(|tablet| !tablet.is_moving()),
+            Pending::Everything(only) => {
+                let silent = topology.members.keys().copied().filter(|node| control.misses(*node)).collect();
+                only.map_or_else(|| catalog.keyspaces().all(|keyspace| !keyspace.is_changing()), is_at_rest)
+                    && cluster::jobs(&topology).is_empty()
+                    && (!topology.is_replicated() || cluster::plan(&topology, &BTreeSet::new(), &silent).is_none())
+                    && placement::is_planned(&catalog, &topology)
+            }
+        }
+    }
+}
+
+async fn first<T>(mut results: crate::env::queue::Receiver<Result<T>>) -> Result<T> {
+    let mut received = Vec::new();
+    results.recv_many(&mut received).await;
+    received
+        .pop()
+        .unwrap_or_else(|| Err(Error::internal("the action failed inside the server").with_effect(Effect::Unknown)))
+}
+
+/// The keyspace of a table, if it has such a partition (42704).
+fn with_partition<'a>(catalog: &'a Catalog, table: &Table, pid: usize) -> Result<&'a Keyspace> {
+    let keyspace = keyspace_of(catalog, table)?;
+    let count = keyspace.partitions().len();
+    if pid < count {
+        return Ok(keyspace);
+    }
+    let message = format!("table \"{}\" has no partition {pid}", table.name);
+    Err(Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(format!("Its partitions are 0 to {}.", count - 1)))
+}
+
+fn member(topology: &Topology, name: &str) -> Result<NodeId> {
+    topology.member(name).map(|(node, _)| node).ok_or_else(|| {
+        let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("node \"{name}\" does not exist"));
+        error.with_hint("`distdb status` shows the nodes.")
+    })
+}
+
+fn invalid(message: impl Into<String>, hint: &str) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
+}
+
+fn concurrent_change() -> Error {
+    let error = Error::new(SqlState::SERIALIZATION_FAILURE, "the partition was changed concurrently");
+    error.with_hint("List the partitions again, and repeat the request if it is still needed.")
+}

@@ -1,0 +1,92 @@
+//! Collects what all cores of the cluster know of their replicas and of the operations that they have coordinated.
+
+use crate::{
+    base::{
+        ids::{Seat, ShardId, TableId, TabletId},
+        join::join_all,
+    },
+    catalog::{Keyspace, Table},
+    cluster::{Topology, proto::ReplicaReport},
+    coordinator::state::shared::Core,
+    rpc::calls,
+    sql::bounds::bound_text,
+};
+use serde::Serialize;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A partition of a table.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct PartitionInfo {
+    /// Its number in the order of positions; splits and merges renumber.
+    pub pid: usize,
+    /// `None` at the ends. Opaque unless the table is partitioned by range.
+    pub lower: Option<String>,
+    pub upper: Option<String>,
+    pub tablet: TabletId,
+    /// The node that leads the tablet, or should if none says that it does.
+    pub owner: Option<String>,
+    pub replicas: Vec<String>,
+    /// Reads and writes by key since the nodes started.
+    pub ops: u64,
+}
+
+/// The replies of the cores that have answered.
+pub(super) struct ClusterReport {
+    pub topology: Arc<Topology>,
+    pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
+    /// By table and by the lower bound that the partition had on the reporting core.
+    ops: BTreeMap<(TableId, Vec<u8>), u64>,
+}
+
+impl ClusterReport {
+    pub async fn collect(core: &Core) -> ClusterReport {
+        let (router, control) = (core.shard.router(), core.shard.control());
+        let topology = control.topology();
+        let members = topology.members.iter().filter(|(node, _)| !control.misses(**node));
+        let seats =
+            members.flat_map(|(&node, member)| (0..member.cores).map(move |core| Seat { node, core: ShardId(core) }));
+        let ask = |seat| Box::pin(async move { (seat, router.call_seat(seat, calls::GetReport).await) });
+        let replies = join_all(seats.map(ask).collect()).await;
+        let mut all = ClusterReport { topology, replicas: BTreeMap::new(), ops: BTreeMap::new() };
+        for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply.ok()?.0))) {
+            all.replicas.extend(report.replicas.into_iter().map(|replica| ((TabletId(replica.tablet), seat), replica)));
+            for counted in report.ops {
+                *all.ops.entry((TableId(counted.table), counted.start.to_vec())).or_default() += counted.ops;
+            }
+        }
+        all
+    }
+
+    /// The replica that leads a tablet. Of two that both think so, the one with the later term does.
+    pub fn leader(&self, tablet: TabletId) -> Option<(Seat, &ReplicaReport)> {
+        let reports =
+            self.topology.places(tablet).filter_map(|at| Some((at.seat, self.replicas.get(&(tablet, at.seat))?)));
+        reports.filter(|(_, report)| report.is_leader).max_by_key(|(_, report)| report.term)
+    }
+
+    pub fn partitions(&self, keyspace: &Keyspace, table: &Table) -> impl Iterator<Item = PartitionInfo> {
+        (0..keyspace.partitions().len()).map(move |pid| self.partition(keyspace, table, pid))
+    }
+
+    pub fn partition(&self, keyspace: &Keyspace, table: &Table, pid: usize) -> PartitionInfo {
+        let (partition, next) = (&keyspace.partitions()[pid], keyspace.partitions().get(pid + 1));
+        let show = |bound: &[u8]| match keyspace.partitioner().is_ordered() {
+            true => bound_text(table, bound),
+            false => bound.iter().map(|byte| format!("{byte:02x}")).collect(),
+        };
+        let wanted = self.topology.tablets.get(&partition.tablet).into_iter().flat_map(|tablet| &tablet.wanted);
+        let replicas: Vec<String> = wanted.map(|place| self.topology.name_of(place.seat.node)).collect();
+        let leader = self.leader(partition.tablet).map(|(seat, _)| self.topology.name_of(seat.node));
+        let counted = self.ops.range((table.id, partition.start.clone())..);
+        let own = counted.take_while(|((id, start), _)| *id == table.id && next.is_none_or(|next| *start < next.start));
+        PartitionInfo {
+            pid,
+            lower: (pid > 0).then(|| show(&partition.start)),
+            upper: next.map(|next| show(&next.start)),
+            tablet: partition.tablet,
+            owner: leader.or_else(|| replicas.first().cloned()),
+            replicas,
+            ops: own.map(|(_, ops)| ops).sum(),
+        }
+    }
+}

@@ -1,0 +1,122 @@
+//! The rows of `system.tables`, `system.partitions` and `system.replicas`. Their columns are in `sql/system/placement.rs`.
+
+use super::report::ClusterReport;
+use crate::{
+    base::{ids::DatabaseId, value::Value},
+    catalog::{Catalog, Engine, Keyspace, Schema, Table},
+    coordinator::state::shared::Core,
+    error::{Error, Result},
+    sql::execute::memory::Held,
+};
+
+/// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
+const LAG_MAX: u64 = 1000;
+
+/// About what a row of these views takes.
+const ROW_BYTES: usize = 512;
+
+type Row = Vec<Value>;
+
+/// The rows of a view for a session in `database`. `held` is charged for them first.
+pub async fn rows(
+    core: &Core,
+    view: &str,
+    catalog: &Catalog,
+    database: DatabaseId,
+    held: &mut Held,
+) -> Result<Vec<Row>> {
+    let tables = || {
+        catalog.tables().filter_map(move |table| {
+            let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
+            Some((&**schema, &**table, &**catalog.keyspace(table.keyspace)?))
+        })
+    };
+    match view {
+        "tables" => {
+            let copies = core.shard.control().topology().default_copies();
+            Ok(tables().map(|(schema, table, keyspace)| table_row(schema, table, keyspace, copies)).collect())
+        }
+        "partitions" => {
+            held.grow(tables().map(|(_, _, keyspace)| keyspace.partitions().len() * ROW_BYTES).sum())?;
+            let (report, mut rows) = (ClusterReport::collect(core).await, Vec::new());
+            for (schema, table, keyspace) in tables() {
+                rows.extend(partition_rows(&report, schema, table, keyspace));
+                core.shard.env().yield_if_needed().await;
+            }
+            Ok(rows)
+        }
+        "replicas" => Ok(replica_rows(&ClusterReport::collect(core).await)),
+        _ => Err(Error::internal("an unknown view of schema system")),
+    }
+}
+
+fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies: usize) -> Row {
+    let mut row = vec![
+        Value::text(&schema.name),
+        Value::text(&table.name),
+        Value::text(keyspace.replication.mode.name()),
+        Value::Null,
+        int4(keyspace.replication.factor.map_or(default_copies, usize::from)),
+        Value::text(keyspace.partitioner().name()),
+        int4(keyspace.partitions().len()),
+    ];
+    // The options of the other replication modes.
+    row.extend(std::iter::repeat_n(Value::Null, 6));
+    row.push(Value::text(if table.engine == Engine::Memory { "memory" } else { "lsm" }));
+    row
+}
+
+fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspace: &Keyspace) -> Vec<Row> {
+    let text = |text: Option<String>| text.map_or(Value::Null, Value::text);
+    let rows = report.partitions(keyspace, table).map(|partition| {
+        vec![
+            Value::text(&schema.name),
+            Value::text(&table.name),
+            int4(partition.pid),
+            text(partition.lower),
+            text(partition.upper),
+            int8(partition.tablet.0.into()),
+            text(partition.owner),
+            Value::array(partition.replicas.into_iter().map(Value::text).collect()),
+            int8(partition.ops),
+        ]
+    });
+    rows.collect()
+}
+
+fn replica_rows(report: &ClusterReport) -> Vec<Row> {
+    let places = report.topology.tablets.iter().flat_map(|(id, tablet)| tablet.places().map(move |at| (*id, at.seat)));
+    let rows = places.map(|(tablet, seat)| {
+        let (own, leader) = (report.replicas.get(&(tablet, seat)), report.leader(tablet));
+        let lag = own.zip(leader).map(|(own, (_, leader))| leader.commit_index.saturating_sub(own.last_index));
+        let state = match own {
+            None => "unreachable",
+            Some(own) if own.is_out_of_service => "needs_sync",
+            Some(_) if lag.is_some_and(|lag| lag > LAG_MAX) => "behind",
+            Some(_) => "ok",
+        };
+        let number = |number: Option<u64>| number.map_or(Value::Null, int8);
+        vec![
+            int8(tablet.0.into()),
+            Value::text(report.topology.name_of(seat.node)),
+            Value::Int4(seat.core.0.into()),
+            Value::text(if leader.is_some_and(|(at, _)| at == seat) { "leader" } else { "follower" }),
+            Value::text(state),
+            number(own.map(|own| own.term)),
+            number(lag),
+            Value::Null,
+            number(own.map(|own| own.log_entries)),
+            number(own.map(|own| own.tombstones)),
+            Value::Null,
+        ]
+    });
+    rows.collect()
+}
+
+fn int4(number: usize) -> Value {
+    Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
+}
+
+fn int8(number: u64) -> Value {
+    Value::Int8(i64::try_from(number).unwrap_or(i64::MAX))
+}

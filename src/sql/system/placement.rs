@@ -1,0 +1,70 @@
+//! The views of schema `system`, which show where tables lie. Their rows come from the running cluster, so the coordinator makes
+//! them. A user's table of the same name takes precedence.
+
+use super::{
+    Relation,
+    words::{BOOL, INT4, INT8, TEXT, TEXT_ARRAY},
+};
+use crate::base::types::{DataType, TypeKind};
+
+/// The schema of these views.
+pub const SCHEMA: &str = "system";
+
+pub(super) const ALL: &[Relation] = &[
+    view(
+        13_901,
+        "tables",
+        &[
+            ("schema_name", TEXT),
+            ("table_name", TEXT),
+            ("replication", TEXT),
+            ("conflict", TEXT),
+            ("replication_factor", INT4),
+            ("partitioning", TEXT),
+            ("partitions", INT4),
+            ("write_quorum", TEXT),
+            ("read_quorum", TEXT),
+            ("sloppy", BOOL),
+            ("topology", TEXT),
+            ("sync_followers", INT4),
+            ("failover", TEXT),
+            ("engine", TEXT),
+        ],
+    ),
+    view(
+        13_902,
+        "partitions",
+        &[
+            ("schema_name", TEXT),
+            ("table_name", TEXT),
+            ("pid", INT4),
+            ("lower", TEXT),
+            ("upper", TEXT),
+            ("tablet", INT8),
+            ("owner", TEXT),
+            ("replicas", TEXT_ARRAY),
+            ("ops", INT8),
+        ],
+    ),
+    view(
+        13_903,
+        "replicas",
+        &[
+            ("tablet", INT8),
+            ("node", TEXT),
+            ("core", INT4),
+            ("role", TEXT),
+            ("state", TEXT),
+            ("epoch", INT8),
+            ("lag", INT8),
+            ("last_seen", DataType::of(TypeKind::Jsonb)),
+            ("op_log", INT8),
+            ("tombstones", INT8),
+            ("read_repairs", INT8),
+        ],
+    ),
+];
+
+const fn view(oid: u32, name: &'static str, columns: &'static [(&'static str, DataType)]) -> Relation {
+    Relation { oid, schema: SCHEMA, name, columns, rows: |_| Vec::new() }
+}

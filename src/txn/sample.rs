@@ -1,0 +1,75 @@
+//! Samples of a tablet's rows by position, from which jobs estimate the sizes of partitions and choose where to split them.
+
+use super::Transactions;
+use crate::{
+    base::{ids::IndexId, position::Intervals},
+    catalog::{Keyspace, Table},
+    error::Result,
+};
+
+/// Samples of each key range, however many ranges there are.
+const SAMPLES_PER_RANGE_MIN: usize = 4;
+
+/// A position, and the bytes of rows that it stands for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct PositionSample {
+    pub position: Vec<u8>,
+    pub bytes: u64,
+}
+
+impl Transactions {
+    /// About `count` samples of each table's rows at some positions of their keyspace, ascending.
+    pub async fn sample_positions(
+        &self,
+        keyspace: &Keyspace,
+        tables: &[&Table],
+        positions: &Intervals,
+        count: usize,
+    ) -> Result<Vec<PositionSample>> {
+        let (partitioner, mut samples) = (keyspace.partitioner(), Vec::new());
+        for table in tables {
+            let ranges = partitioner.key_ranges(table, IndexId::PRIMARY, positions);
+            for range in &ranges {
+                let count = (count / ranges.len()).max(SAMPLES_PER_RANGE_MIN);
+                for sample in self.0.lsm.sample_keys(&range.start, &range.end, count).await? {
+                    let position = partitioner.position_of_key(table, &sample.key).filter(|at| positions.contains(at));
+                    samples.extend(position.map(|at| PositionSample { position: at.to_vec(), bytes: sample.bytes }));
+                }
+                self.0.env.yield_if_needed().await;
+            }
+        }
+        samples.sort_unstable();
+        Ok(samples)
+    }
+}
+
+/// The position that divides ascending samples most evenly by bytes, with samples on both sides of it. `None` if all have the same
+/// position: the rows of one partition key stay together.
+pub fn median(samples: &[PositionSample]) -> Option<&[u8]> {
+    let total: u64 = samples.iter().map(|sample| sample.bytes).sum();
+    let mut below = 0;
+    let bounds = samples.array_windows().filter_map(|[lower, upper]| {
+        below += lower.bytes;
+        (lower.position != upper.position).then_some(((2 * below).abs_diff(total), upper.position.as_slice()))
+    });
+    bounds.min().map(|(_, position)| position)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn median_of(samples: &[(u8, u64)]) -> Option<u8> {
+        let samples = samples.iter().map(|&(position, bytes)| PositionSample { position: vec![position], bytes });
+        median(&samples.collect::<Vec<_>>()).map(|position| position[0])
+    }
+
+    #[test]
+    fn the_median_weighs_bytes_and_keeps_a_partition_key_together() {
+        assert_eq!(median_of(&[(1, 1), (2, 1), (3, 1), (4, 1)]), Some(3));
+        assert_eq!(median_of(&[(1, 1), (2, 1), (3, 1), (4, 9)]), Some(4));
+        assert_eq!(median_of(&[(1, 1), (1, 1), (1, 1), (2, 1)]), Some(2));
+        assert_eq!(median_of(&[(1, 5), (1, 5)]), None);
+        assert_eq!(median_of(&[]), None);
+    }
+}
