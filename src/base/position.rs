@@ -115,7 +115,10 @@ impl Intervals {
 
     /// Whether every position of `other` is in this set.
     pub fn covers(&self, other: &Intervals) -> bool {
-        self == other || other.without(self).is_empty()
+        other.iter().all(|(start, end)| {
+            let after = self.0.partition_point(|bound| bound.as_slice() <= start);
+            after % 2 == 1 && self.0.get(after).is_none_or(|own| end.is_some_and(|end| end <= own.as_slice()))
+        })
     }
 
     /// Whether the two sets have a position in common.

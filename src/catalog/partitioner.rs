@@ -114,7 +114,7 @@ impl Partitioner {
     pub fn key_ranges(&self, table: &Table, index: IndexId, positions: &Intervals) -> Vec<Range<Vec<u8>>> {
         let prefix = |bucket| key::prefix(table.storage, index, PartitionId(bucket));
         let end = |bucket| key::prefix_end(&prefix(bucket)).unwrap_or_else(|| vec![u8::MAX; key::PREFIX_BYTES + 1]);
-        if self.is_ordered() && table.is_placed_by_own_columns(index) {
+        if self.is_ordered() && index == IndexId::PRIMARY {
             let at = |position: &[u8]| [&prefix(0), position].concat();
             return positions.iter().map(|(start, stop)| at(start)..stop.map_or_else(|| end(0), at)).collect();
         }
@@ -122,9 +122,10 @@ impl Partitioner {
     }
 
     /// Whether the key ranges of these positions are free of entries at other positions.
-    pub fn has_exact_ranges(&self, table: &Table, index: IndexId, positions: &Intervals) -> bool {
+    pub fn has_exact_ranges(&self, index: IndexId, positions: &Intervals) -> bool {
         match self.is_ordered() {
-            true => table.is_placed_by_own_columns(index),
+            // Not in a global index: an entry's position can be a proper prefix of a bound that its key is beyond.
+            true => index == IndexId::PRIMARY,
             false => positions.bounds().iter().all(|bound| hash_to_number(bound) as u64 == 0),
         }
     }

@@ -27,7 +27,7 @@ use std::rc::Rc;
 
 pub use dml::copy::CopyRows;
 pub use key_value::Change;
-pub use partitions::{PartitionAction, PartitionInfo, Partitions, TableName};
+pub use partitions::{PartitionAction, Partitions, TableName};
 pub use session::{
     Session,
     prepared::Prepared,
@@ -35,6 +35,7 @@ pub use session::{
 };
 pub use state::{
     connection::{Notice, Startup},
+    report::PartitionInfo,
     shared::Metrics,
 };
 

@@ -185,8 +185,7 @@ impl Source {
     async fn check_ownership(&self) -> Result<bool> {
         let checked = self.tablet.transactions.check_scan(&self.view, self.keyspace.id, &self.positions).await;
         let has_strays = checked.map_err(|failure| self.tablet.error(failure))?;
-        Ok(has_strays
-            && !self.keyspace.partitioner().has_exact_ranges(&self.plan.table, self.plan.index, &self.positions))
+        Ok(has_strays && !self.keyspace.partitioner().has_exact_ranges(self.plan.index, &self.positions))
     }
 
     /// Goes to the next entry at a wanted position; false at the end.

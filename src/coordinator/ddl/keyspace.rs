@@ -1,36 +1,76 @@
-//! Chooses or creates the keyspace of a new table.
+//! Finds or makes the keyspace of a new table.
 
 use crate::{
-    base::ids::{KeyspaceId, TabletId},
-    catalog::{Keyspace, Partition, Partitioner, Partitioning, Placement, SQL_KEYSPACE},
-    coordinator::execution::Execution,
+    base::{
+        ids::{KeyspaceId, TabletId},
+        sqlstate::SqlState,
+    },
+    catalog::{
+        Catalog, Keyspace, Partition, Partitioner, Partitioning, Placement, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
+        ring,
+    },
+    cluster::{Pool, Topology},
+    coordinator::{
+        execution::Execution,
+        jobs::placement::{claim_pool, ring_tablets},
+    },
     error::{Error, Result},
 };
 
-/// The keyspace for a table with these options, added to the transaction's catalog if it is new. Its partitions are dealt round
-/// robin to the tablets of the default keyspace.
+/// The keyspace for these options. Hash and ring tables with equal options share one, so that their joins are co-located.
 pub async fn for_table(execution: &mut Execution<'_>, placement: &Placement) -> Result<KeyspaceId> {
     if *placement == Placement::default() {
         return Ok(SQL_KEYSPACE);
     }
+    let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
+    let is_ring = matches!(placement.partitioning, Partitioning::Ring { .. });
+    let pool = core.shard.control().topology().pool_for(placement.replication.factor, is_ring);
+    let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;
-    let default = catalog.keyspace(SQL_KEYSPACE).ok_or_else(|| Error::internal("the default keyspace is missing"))?;
-    let tablets: Vec<TabletId> = default.tablets().map(|(tablet, _)| tablet).collect();
-    let hash = Partitioner::Hash { buckets: 1 };
-    let (starts, partitioner) = match &placement.partitioning {
-        Partitioning::Hash { partitions } => {
-            (hash.equal_intervals(partitions.map_or(default.partitions().len(), usize::from)), hash)
+    let keyspace = create(KeyspaceId(catalog.next_oid()), placement, &topology, pool)?;
+    if let Some(shared) = equal_to(catalog, &keyspace) {
+        return Ok(shared);
+    }
+    let id = keyspace.id;
+    catalog.put_keyspace(keyspace);
+    Ok(id)
+}
+
+fn create(id: KeyspaceId, placement: &Placement, topology: &Topology, pool: Pool) -> Result<Keyspace> {
+    let mut tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
+    // So that tables with few partitions do not all begin in the same tablet.
+    let first = (id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(|| {
+        Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the table now")
+            .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
+    })?;
+    tablets.rotate_left(first);
+    let (partitioner, starts) = match &placement.partitioning {
+        Partitioning::Ring { partitions_per_node } => {
+            let nodes = ring_tablets(topology, pool);
+            return Ok(ring::create(id, "ring".into(), placement.replication, *partitions_per_node, &nodes));
         }
-        Partitioning::Ring { partitions_per_node } => (
-            hash.equal_intervals(usize::from(*partitions_per_node)),
-            Partitioner::Ring { tokens_per_node: *partitions_per_node, nodes: Vec::new() },
-        ),
-        Partitioning::Range { bounds } => ([Vec::new()].iter().chain(bounds).cloned().collect(), Partitioner::Range),
+        Partitioning::Hash { partitions } => {
+            let cores: usize = topology.members.values().map(|member| usize::from(member.cores)).sum();
+            let count = partitions.map_or(cores * usize::from(SQL_PARTITIONS_PER_SHARD), usize::from);
+            let partitioner = Partitioner::Hash { buckets: 1 };
+            (partitioner.clone(), partitioner.equal_intervals(count))
+        }
+        Partitioning::Range { bounds } => (Partitioner::Range, [&[Vec::new()], &bounds[..]].concat()),
     };
-    let id = KeyspaceId(catalog.next_oid());
     let partitions =
         starts.into_iter().zip(tablets.iter().cycle()).map(|(start, tablet)| Partition::new(start, *tablet));
-    let name = format!("{}_{}", partitioner.name(), id.0);
-    catalog.put_keyspace(Keyspace::new(id, name, placement.replication, partitioner, partitions.collect()));
-    Ok(id)
+    Ok(Keyspace::new(id, partitioner.name().into(), placement.replication, partitioner, partitions.collect()))
+}
+
+/// A keyspace of other tables that still has exactly the bounds and options of a new one.
+fn equal_to(catalog: &Catalog, new: &Keyspace) -> Option<KeyspaceId> {
+    if new.partitioner().is_ordered() {
+        return None;
+    }
+    let is_equal = |old: &Keyspace| {
+        (&old.name, old.replication, old.partitioner()) == (&new.name, new.replication, new.partitioner())
+            && old.partitions().iter().map(|it| &it.start).eq(new.partitions().iter().map(|it| &it.start))
+            && !old.is_changing()
+    };
+    catalog.keyspaces().find(|old| is_equal(old)).map(|old| old.id)
 }

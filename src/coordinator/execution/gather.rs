@@ -6,6 +6,7 @@
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
 use super::subplans::Correlated;
+use super::views::ViewScan;
 use crate::{
     base::{
         batch::Batch,
@@ -83,6 +84,8 @@ enum Feed {
     Merge(Merging),
     /// Rows made from the catalog.
     Ready(VecDeque<Batch>),
+    /// Rows made from the state of the cluster.
+    View(Box<ViewScan>),
     /// Values of a subquery for the rows that the executor asks about.
     Subquery(Box<Correlated>),
 }
@@ -145,6 +148,11 @@ impl Query {
         for source in executor.sources() {
             feeds.push(match source {
                 Source::Gather(gather) => Feed::exchange(gather, catalog, &context)?,
+                Source::Virtual { relation, columns, types }
+                    if let Some(scan) = ViewScan::new(relation, columns, types, catalog, database) =>
+                {
+                    Feed::View(Box::new(scan))
+                }
                 Source::Virtual { relation, columns, types } => {
                     let rows = sql::system::rows(relation, catalog, database, &context)?;
                     Feed::Ready(sql::system::batches(rows, columns, types).into())
@@ -187,7 +195,7 @@ impl Query {
                     reads.scans(targets.tablets(), plan, &self.context)
                 }
                 Feed::Subquery(_) => reads.give_up(),
-                Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) => {}
+                Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) | Feed::View(_) => {}
             }
         }
     }
@@ -227,6 +235,7 @@ impl Query {
                             let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
                             Some(subquery.values(asked, core, self.deadline).await?)
                         }
+                        Feed::View(scan) => Box::pin(scan.next(core)).await?,
                         _ => {
                             let (starter, feeds, fragments) = self.exchanges(core);
                             feeds[source].next(&starter, fragments.get_mut(source)).await?
@@ -262,7 +271,7 @@ impl Query {
             let streams = match feed {
                 Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams.as_mut_slice(),
                 Feed::Serial { stream, .. } => stream.as_mut_slice(),
-                Feed::Waiting { .. } | Feed::Ready(_) | Feed::Subquery(_) => continue,
+                Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.
@@ -349,7 +358,7 @@ impl Feed {
         match self {
             Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
             Feed::Serial { stream, .. } => stream.as_slice(),
-            Feed::Waiting { .. } | Feed::Ready(_) | Feed::Subquery(_) => &[],
+            Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => &[],
         }
     }
 
@@ -360,7 +369,9 @@ impl Feed {
         mut measured: Option<&mut Measurements>,
     ) -> Result<Option<Batch>> {
         match self {
-            Feed::Waiting { .. } | Feed::Subquery(_) => Err(Error::internal("a source was read before it was started")),
+            Feed::Waiting { .. } | Feed::View(_) | Feed::Subquery(_) => {
+                Err(Error::internal("a source was read before it was started"))
+            }
             Feed::Ready(batches) => Ok(batches.pop_front()),
             Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,
             Feed::Serial { plan, stream, later } => loop {

@@ -13,6 +13,7 @@ pub mod point;
 pub mod sample;
 pub mod stamp;
 pub mod subplans;
+mod views;
 pub mod write;
 
 use crate::{

@@ -1,22 +1,21 @@
-//! What operators see of partitions, and what they can do to them. The HTTP API and the `system` views are built on this.
+//! What operators see of partitions, and what they can do to them.
 
 mod actions;
 mod name;
-mod report;
-pub(super) mod views;
 
 pub use actions::PartitionAction;
 pub use name::TableName;
-pub use report::PartitionInfo;
 
-use super::state::shared::Core;
+use super::state::{
+    report::{ClusterReport, PartitionInfo},
+    shared::Core,
+};
 use crate::{
     base::ids::KeyspaceId,
     catalog::{Catalog, Table, repartition},
     cluster::{self, Job, Topology},
     error::Result,
 };
-use report::ClusterReport;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 /// The partitions of all tables, as one core reaches them.

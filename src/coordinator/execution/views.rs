@@ -1,13 +1,13 @@
 //! The rows of `system.tables`, `system.partitions` and `system.replicas`. Their columns are in `sql/system/placement.rs`.
 
-use super::report::ClusterReport;
 use crate::{
-    base::{ids::DatabaseId, value::Value},
+    base::{batch::Batch, ids::DatabaseId, types::DataType, value::Value},
     catalog::{Catalog, Engine, Keyspace, Schema, Table},
-    coordinator::state::shared::Core,
+    coordinator::state::{report::ClusterReport, shared::Core},
     error::{Error, Result},
-    sql::execute::memory::Held,
+    sql::{execute::memory::Held, system},
 };
+use std::collections::VecDeque;
 
 /// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
 const LAG_MAX: u64 = 1000;
@@ -17,14 +17,42 @@ const ROW_BYTES: usize = 512;
 
 type Row = Vec<Value>;
 
-/// The rows of a view for a session in `database`. `held` is charged for them first.
-pub async fn rows(
-    core: &Core,
-    view: &str,
-    catalog: &Catalog,
+/// A scan of one of the views. It asks the cluster when its first rows are needed.
+pub struct ViewScan {
+    view: String,
+    columns: Vec<usize>,
+    types: Vec<DataType>,
+    catalog: Catalog,
     database: DatabaseId,
-    held: &mut Held,
-) -> Result<Vec<Row>> {
+    rows: Option<(VecDeque<Batch>, Held)>,
+}
+
+impl ViewScan {
+    /// `None` if the relation, named `schema.name`, is of another schema.
+    pub fn new(
+        relation: &str,
+        columns: &[usize],
+        types: &[DataType],
+        catalog: &Catalog,
+        database: DatabaseId,
+    ) -> Option<ViewScan> {
+        let (_, view) = relation.split_once('.').filter(|(schema, _)| *schema == system::placement::SCHEMA)?;
+        let (columns, types) = (columns.to_vec(), types.to_vec());
+        Some(ViewScan { view: view.into(), columns, types, catalog: catalog.clone(), database, rows: None })
+    }
+
+    pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {
+        if self.rows.is_none() {
+            let mut held = core.shard.scratch().budget().hold(0);
+            let rows = rows(core, &self.view, &self.catalog, self.database, &mut held).await?;
+            self.rows = Some((system::batches(rows, &self.columns, &self.types).into(), held));
+        }
+        Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))
+    }
+}
+
+/// The rows of a view for a session in `database`. `held` is charged for them first.
+async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, held: &mut Held) -> Result<Vec<Row>> {
     let tables = || {
         catalog.tables().filter_map(move |table| {
             let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;

@@ -31,7 +31,7 @@ pub struct PartitionInfo {
 }
 
 /// The replies of the cores that have answered.
-pub(super) struct ClusterReport {
+pub struct ClusterReport {
     pub topology: Arc<Topology>,
     pub replicas: BTreeMap<(TabletId, Seat), ReplicaReport>,
     /// By table and by the lower bound that the partition had on the reporting core.
