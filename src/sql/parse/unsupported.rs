@@ -54,7 +54,7 @@ const CLAUSES: &[(&str, &str, &str)] = &[
     ("", "for update of|for share of", LEAVE_OUT),
     ("", "using index tablespace|no inherit", LEAVE_OUT),
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
-    ("create", "with (", "Leave it out: storage parameters have no effect."),
+    ("create", "with (", "Write each option as name = value. Storage parameters have no effect."),
     ("alter", "collate", "Leave it out: the only collation is \"C\"."),
     ("create", "as execute", "Create the table, then fill it with INSERT … SELECT."),
     (
