@@ -65,7 +65,7 @@ pub const ROWS: &[(&str, u8)] = &[
 pub const WITHOUT_SQL: &[&str] = &["tablet", "control", "kv"];
 
 /// Types that tend to collect every job, with the most files that may have `impl` blocks of them.
-pub const IMPL_FILES_MAX: &[(&str, usize)] = &[("Shard", 3), ("Session", 3)];
+pub const IMPL_FILES_MAX: &[(&str, usize)] = &[("Shard", 3), ("Session", 3), ("Execution", 3)];
 
 /// Folders that are fed and answer: no time, disk, network, randomness or spawned task, so never `env`.
 pub const PURE: &[&str] = &["base", "error", "replication", "cluster", "catalog", "sql"];

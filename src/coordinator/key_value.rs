@@ -2,19 +2,11 @@
 //!
 //! Reads and writes of keys that one core owns take none of this: they are [`Shard`]'s, in `shard/local.rs`.
 
-use super::{
-    Coordinator,
-    state::{
-        shared::Core,
-        transaction::{
-            Transaction,
-            commit::{commit_writes, roll_back},
-        },
-    },
-};
+use super::{Coordinator, state::shared::Core};
 use crate::{
     base::{ids::TabletId, write::Write},
     error::Result,
+    kv::Transaction,
     rpc::calls,
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
@@ -75,23 +67,13 @@ impl Coordinator {
 }
 
 async fn try_write(core: &Rc<Core>, writes: Writes) -> Result<()> {
-    let shard = &core.shard;
-    let mut transaction = Transaction::new(shard.kv().begin_transaction(), false, shard.env().wall_micros());
-    let snapshot = shard.begin_snapshot();
-    for (owner, writes) in writes {
-        transaction.writers.insert(owner);
-        let request = calls::BufferWrites {
-            transaction: transaction.id,
-            snapshot: snapshot.timestamp(),
-            statement: 1,
-            writes,
-            tables: Vec::new(),
-            lock_timeout: None,
-        };
-        if let Err(error) = shard.router().call(owner, request).await {
-            roll_back(core, transaction).await;
+    let mut transaction = Transaction::begin(core.shard.kv());
+    // One tablet after the other, so that two batches do not deadlock.
+    for writes in writes.into_values() {
+        if let Err(error) = transaction.write(Vec::new(), writes, None).await {
+            transaction.rollback().await;
             return Err(error);
         }
     }
-    commit_writes(core, transaction).await
+    transaction.commit().await
 }

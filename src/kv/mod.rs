@@ -1,6 +1,7 @@
 //! Row 7: transactions over several tablets.
 //!
-//! [`Kv`] holds one core's part of them. It registers the transactions that the core coordinates (`registry.rs`), resolves in-doubt
+//! [`Kv`] holds one core's part of them. A [`Transaction`] reads, writes and commits through it (`transaction/`).
+//! It registers the transactions that the core coordinates (`registry.rs`), resolves in-doubt
 //! transactions (`in_doubt.rs`), aborts orphaned ones (`liveness.rs`, `orphans.rs`), and detects deadlocks that span nodes
 //! (`deadlocks.rs`). It does not know SQL.
 
@@ -10,21 +11,29 @@ mod liveness;
 mod ops;
 mod orphans;
 mod registry;
+mod transaction;
 
 pub use ops::OpCounts;
 pub use registry::Registration;
+pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Transaction, WriteBatch};
 
-use self::{liveness::Liveness, orphans::Orphans, registry::Registry};
+use self::{
+    liveness::Liveness,
+    orphans::Orphans,
+    registry::Registry,
+    transaction::{Forgettable, all},
+};
 use crate::{
     base::ids::{ShardId, TabletId, TransactionId},
+    catalog::system_tablet,
     control::Control,
     env::{TaskClass, Tasks},
     error::Result,
-    rpc::{Network, Router},
+    rpc::{Network, Router, calls},
     transport::Peer,
-    txn::{ReadView, Transactions, WaitsFor},
+    txn::{ReadView, SchemaVersion, Transactions, WaitsFor},
 };
-use std::rc::Rc;
+use std::{cell::Cell, collections::BTreeSet, rc::Rc};
 
 /// One core's part of distributed transactions. Cheap to clone.
 #[derive(Clone)]
@@ -37,6 +46,8 @@ struct Inner {
     liveness: Liveness,
     orphans: Orphans,
     ops: OpCounts,
+    forgettable: Forgettable,
+    is_stopping: Cell<bool>,
 }
 
 impl Kv {
@@ -50,6 +61,8 @@ impl Kv {
             liveness: Liveness::default(),
             ops: OpCounts::default(),
             orphans,
+            forgettable: Forgettable::default(),
+            is_stopping: Cell::new(false),
         }))
     }
 
@@ -116,6 +129,48 @@ impl Kv {
         for tablet in self.router().tablets().led() {
             waits.iter().for_each(|wait| tablet.transactions.give_way(wait));
         }
+    }
+
+    /// The node is stopping: a rollback commits nothing any more, not even the counters of the catalog.
+    pub fn begin_shutdown(&self) {
+        self.0.is_stopping.set(true);
+    }
+
+    /// Every tablet there is, ascending.
+    pub fn all_tablets(&self) -> Vec<TabletId> {
+        let local = self.router().topology().local_tablets();
+        local.into_iter().chain(self.router().catalog().tablets()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    /// Advances the clock without the system tablet, so that new snapshots see what these tablets have acknowledged, each of one key
+    /// if that is given.
+    pub async fn catch_up_with(&self, asked: impl IntoIterator<Item = (TabletId, Option<Vec<u8>>)>) -> Result<()> {
+        let calls = asked.into_iter().map(|(tablet, key)| self.router().call(tablet, calls::LatestTimestamp { key }));
+        for at in all(calls.collect()).await? {
+            self.router().tablets().clock().shared().observe(at);
+        }
+        Ok(())
+    }
+
+    /// The same for all tablets of rows. A commit has the latest timestamp that one of its tablets has proposed, so this also covers
+    /// those whose decision is not delivered yet.
+    pub async fn catch_up_with_all(&self) -> Result<()> {
+        let catalog = self.router().catalog();
+        let tablets = catalog.tablets().into_iter().filter(|tablet| *tablet != system_tablet(&catalog));
+        self.catch_up_with(tablets.map(|tablet| (tablet, None))).await
+    }
+
+    /// The newest committed value of a user key, read outside of any transaction.
+    pub async fn get_latest(
+        &self,
+        tablet: TabletId,
+        key: Vec<u8>,
+        schema: Option<SchemaVersion>,
+    ) -> Result<Option<Vec<u8>>> {
+        // Keeps the version from being collected during the read.
+        let snapshot = self.router().tablets().own().begin_snapshot();
+        let view = ReadView { schema, ..ReadView::at(self.control().read_timestamp_for_latest(snapshot.timestamp())) };
+        Ok(self.router().call(tablet, calls::Get { view, key }).await?.into_value())
     }
 
     /// Reads keys of any tablets, in order. Long values arrive in several rounds; `charge` gets the bytes of each and may refuse them.

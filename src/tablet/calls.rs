@@ -92,8 +92,9 @@ macro_rules! tablet_calls {
         /// Installs a newer catalog on the core that leads the tablet.
         40 InstallLeaderCatalog { catalog: Arc<Catalog> } -> (), idempotent;
         /// Reads the first user keys from `start` up to `end`, exclusive, with their values. Long values end the reply before
-        /// `limit`; it is empty only at the end of the range. The caller must know that the tablet owns the range.
-        41 ScanRange { view: ReadView, start: Vec<u8>, end: Option<Vec<u8>>, limit: u32 } -> Vec<KeyValue>, idempotent;
+        /// `limit`; it is empty only at the end of the range. Fails unless the tablet owned the positions `owned` at the
+        /// snapshot; entries at other positions are not filtered out.
+        41 ScanRange { view: ReadView, start: Vec<u8>, end: Option<Vec<u8>>, limit: u32, owned: Option<Span> } -> Vec<KeyValue>, idempotent;
     } };
 }
 

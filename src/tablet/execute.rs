@@ -28,6 +28,14 @@ pub enum Started {
     LockingTable(Waiting),
 }
 
+impl calls::ScanRange {
+    /// Whether a reply may have ended before the end of the range.
+    pub fn may_have_more(reply: &[KeyValue], limit: u32) -> bool {
+        let bytes: usize = reply.iter().map(|(key, value)| key.len() + value.len()).sum();
+        reply.len() >= limit as usize || bytes >= SCAN_REPLY_BYTES
+    }
+}
+
 impl Tablet {
     /// The part of a call that takes effect at once.
     pub fn start(&self, request: TabletRequest) -> Started {
@@ -195,6 +203,10 @@ impl Tablet {
         while rows.len() < call.limit as usize && bytes < SCAN_REPLY_BYTES && scan.next().await? {
             bytes += scan.key().len() + scan.value().len();
             rows.push((scan.key().to_vec(), scan.value().to_vec()));
+        }
+        if let Some(owned) = &call.owned {
+            // Checked afterwards, as for a read of keys.
+            self.transactions.check_scan(&call.view, owned.keyspace, &owned.positions).await?;
         }
         self.recheck_lease().await?;
         Ok(rows)

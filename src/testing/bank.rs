@@ -503,7 +503,7 @@ async fn read_rows(shard: &Shard, target: TabletId, kind: u8, view: ReadView) ->
     loop {
         let page = shard
             .router()
-            .call(target, calls::ScanRange { view, start, end: key::prefix_end(&prefix), limit: u32::MAX })
+            .call(target, calls::ScanRange { view, start, end: key::prefix_end(&prefix), limit: u32::MAX, owned: None })
             .await?;
         let Some((last, _)) = page.last() else { return Ok(rows) };
         start = [last, &[0][..]].concat();

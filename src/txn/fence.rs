@@ -11,7 +11,7 @@
 //!
 //! What it does not do: readers are not kept out, they read what their snapshot shows. Fences lie in memory: after a restart
 //! there is neither a holder nor anybody who changes a table. A replica that is elected has none either; so whoever changes
-//! a table looks, while it commits, whether its fences still stand (`coordinator/ddl/end.rs`), and a leader that finds a change
+//! a table looks, while it commits, whether its fences still stand (`kv/transaction/catalog_change.rs`), and a leader that finds a change
 //! under way lets nobody begin to write until that is decided.
 //!
 //! Invariants: a table's fence has one owner at a time; who waits has an edge to whom it waits for in the graph of waits

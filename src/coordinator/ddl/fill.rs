@@ -9,10 +9,10 @@ use crate::{
     coordinator::execution::{
         Execution,
         gather::{Place, Query},
-        load::{Loader, end_load, fail_load, send_packs},
-        write::{ROWS_BETWEEN_YIELDS, layout},
+        write::{ROWS_BETWEEN_YIELDS, end_load, fail_load, layout, send_packs},
     },
     error::{Error, Result},
+    kv::Loader,
     sql::{
         self,
         expr::Expr,
@@ -131,8 +131,8 @@ pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Q
     let input = Arc::new(Node::Scan(scan));
     let gather = Node::Gather(Gather { input, targets: Targets::All, merge: None, types });
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
-    let transaction = execution.connection.open_transaction();
-    let own = (!transaction.writers.is_empty()).then_some(transaction.id);
+    let transaction = &execution.connection.open_transaction().kv;
+    let own = (!transaction.participants().is_empty()).then_some(transaction.id());
     let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
     let context = execution.context(Vec::new());
     let catalog = execution.connection.catalog();

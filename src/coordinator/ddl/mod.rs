@@ -1,7 +1,7 @@
 //! Changes of the catalog.
 //!
 //! A statement changes a copy of the catalog that belongs to its transaction; the commit makes it everybody's (see
-//! `catalog_commit.rs`). Each existing table that is changed is fenced on every core: writers that have begun finish first, others wait
+//! `kv/transaction/catalog_change.rs`). Each existing table that is changed is fenced on every core: writers that have begun finish first, others wait
 //! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`table_lock.rs`). New storages
 //! are filled under the same transaction: a crash or a rollback leaves nothing behind.
 
@@ -79,7 +79,7 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
         }
         if current.tablets() != catalog.tablets() {
             // Those that have come since have no fence yet.
-            execution.connection.open_transaction().fences.retain(|fenced, _| !tables.contains(fenced));
+            execution.connection.open_transaction().kv.invalidate_table_locks(&tables);
         }
     }
 }

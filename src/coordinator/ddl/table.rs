@@ -64,7 +64,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     // Last, so that a statement that is refused creates no tablets.
     table.keyspace = keyspace::for_table(execution, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
-    execution.connection.open_transaction().note_fence(id);
+    execution.connection.open_transaction().kv.note_new_table(id);
     Ok(())
 }
 

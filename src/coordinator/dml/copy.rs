@@ -19,16 +19,16 @@ use crate::{
         execution::{
             Execution,
             gather::Query,
-            load::{Loader, end_load, fail_load, loader_for, send_packs},
             plan::bind_default,
             point::point_read,
             subplans::statement_context,
-            write::layout,
+            write::{end_load, fail_load, layout, loader_for, send_packs},
         },
         state::shared::Core,
     },
     env::TaskClass,
     error::{Error, Result},
+    kv::Loader,
     sql::{
         self,
         copy::{Direct, Fields, Reader, Writer, checked_text},

@@ -1,4 +1,4 @@
-//! INSERT. A single row of constants takes a short path; many rows go on as a bulk load (`execution/load.rs`) once a batch is full.
+//! INSERT. A single row of constants takes a short path; many rows go on as a bulk load (`kv/transaction/load.rs`) once a batch is full.
 
 use crate::{
     base::{batch::Batch, types::DataType, value::Value, write::Write},
@@ -7,10 +7,10 @@ use crate::{
         Execution,
         gather::{Query, next_of_query},
         kept::Kept,
-        load::{Loader, end_load, fail_load, send_packs},
-        write::{ROWS_BETWEEN_YIELDS, Router, deliver_writes, layout, router_for},
+        write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, end_load, fail_load, layout, send_packs},
     },
     error::Result,
+    kv::{Loader, WriteBatch},
     sql::{
         self,
         expr::{Context, Expr},
@@ -30,38 +30,38 @@ pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context:
     if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
         && let [row] = &rows[..]
     {
-        let mut router = execution
+        let mut pending = execution
             .connection
             .preemptible()
             .run_for(row, || route_row(execution, &insert.table, row, context))
             .await?;
-        return deliver_writes(execution, &mut router).await.map(|()| (1, Kept::default()));
+        return deliver_writes(execution, &mut pending).await.map(|()| (1, Kept::default()));
     }
     // Boxed: a single row needs none of it.
     Box::pin(insert_many(execution, insert, context)).await
 }
 
 /// The short path: the writes of one row of constant expressions.
-fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context: &Context) -> Result<Router> {
+fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context: &Context) -> Result<WriteBatch> {
     execution.connection.begin_statement();
     let (mut live, mut values) = (row.iter(), Vec::with_capacity(table.columns.len()));
     for column in &table.columns {
         let expression = if column.dropped { None } else { live.next() };
         values.push(expression.map_or(Ok(Value::Null), |expression| sql::expr::constant(expression, context))?);
     }
-    let mut router = router_for(execution.connection, table);
-    let layout = layout(&router.catalog, table)?;
-    for write in layout.insert(&values, row_id_nearby(execution, table, &layout, &router.catalog)?)? {
-        router.push(write)?;
+    let mut pending = batch_for(execution.connection, table);
+    let layout = layout(pending.catalog(), table)?;
+    for write in layout.insert(&values, row_id_nearby(execution, table, &layout, pending.catalog())?)? {
+        pending.push(write)?;
     }
-    Ok(router)
+    Ok(pending)
 }
 
 async fn insert_many(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
     // Before the statement is numbered: it does not read what it writes.
     let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
     execution.connection.begin_statement();
-    let mut outlet = Outlet::Few(router_for(execution.connection, &insert.table));
+    let mut outlet = Outlet::Few(batch_for(execution.connection, &insert.table));
     let inserted = match insert_rows(execution, insert, &mut input, &mut outlet, context).await {
         Ok(inserted) => end_insert(execution, &mut outlet).await.map(|()| inserted),
         Err(error) => Err(error),
@@ -112,7 +112,7 @@ async fn insert_rows(
 
 async fn end_insert(execution: &mut Execution<'_>, outlet: &mut Outlet) -> Result<()> {
     match outlet {
-        Outlet::Few(router) => deliver_writes(execution, router).await,
+        Outlet::Few(pending) => deliver_writes(execution, pending).await,
         Outlet::Many(loader) => end_load(execution, loader).await,
     }
 }
@@ -131,8 +131,8 @@ pub fn insert_input<'a>(
 /// The same for one of a few rows: where the row lies follows from its number, so a short transaction takes one that
 /// lies on a core it has written to already, and commits on fewer of them. Long ones spread their rows.
 fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
-    let writers = execution.connection.transaction.as_ref().filter(|open| open.statement <= NEARBY_STATEMENTS_MAX);
-    let writers = writers.map(|open| &open.writers).filter(|writers| !writers.is_empty());
+    let writers = execution.connection.kv().filter(|open| open.statement() <= NEARBY_STATEMENTS_MAX);
+    let writers = writers.map(|open| open.participants()).filter(|writers| !writers.is_empty());
     if table.primary_key.is_none()
         && let Some(writers) = writers
     {
@@ -149,7 +149,7 @@ fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, 
 
 /// Where an INSERT's writes go: to their shards once all are there, or in bulk while more are made.
 enum Outlet {
-    Few(Router),
+    Few(WriteBatch),
     Many(Loader),
 }
 
@@ -157,9 +157,9 @@ impl Outlet {
     fn push(&mut self, write: Write) -> Result<()> {
         match self {
             Outlet::Many(loader) => loader.push_write(&write, 0),
-            Outlet::Few(router) => {
-                if router.push(write)?.is_some() {
-                    *self = Outlet::Many(router.take_loader()?);
+            Outlet::Few(pending) => {
+                if pending.push(write)?.is_some() {
+                    *self = Outlet::Many(pending.take_loader()?);
                 }
                 Ok(())
             }

@@ -8,25 +8,22 @@
 use crate::{
     base::{batch::Batch, ids::TabletId, join::try_join_all},
     catalog::Table,
-    coordinator::{
-        execution::{
-            Execution,
-            gather::targets_of,
-            kept::Kept,
-            point::only_row,
-            write::{route_writes, router_for, send_writes},
-        },
-        state::transaction::commit::every_tablet,
+    coordinator::execution::{
+        Execution,
+        gather::targets_of,
+        kept::Kept,
+        point::only_row,
+        write::{batch_for, route_writes, send_writes},
     },
     error::Result,
     fragment::FragmentStream,
+    rpc::Reread,
     rpc::{FragmentRequest, Modify, ModifyKind, Summary, calls},
     sql::{
         expr::{Context, Expr},
         plan::{Delete, Gather, Targets, Update},
         routing::Target,
     },
-    txn::TableUse,
 };
 use std::sync::Arc;
 
@@ -54,19 +51,19 @@ async fn change_rows(
     // Before the statement is numbered: it does not read what it writes.
     let view = execution.read_view();
     execution.connection.begin_statement();
-    let used = TableUse::of(table);
-    let fenced = execution.connection.transaction.as_ref().is_some_and(|transaction| transaction.has_fenced(table.id));
+
     let core = execution.connection.core.clone();
     let is_key = |position: &usize| table.key_positions().any(|key| key == *position);
     let moves = matches!(kind(), ModifyKind::Update { assignments } if assignments.iter().any(|(at, _)| is_key(at)));
     if moves || table.indexes.iter().any(|index| index.is_global()) {
         // A fragment may send rows with another key, and entries of global indexes, to their shards itself.
-        execution.connection.open_transaction().touched.extend(every_tablet(&core));
+        execution.transaction().add_contacted(core.shard.kv().all_tablets());
     }
     let (patience, time_left, watched) =
         (execution.connection.lock_timeout(), execution.connection.time_left(), execution.state.watch.is_some());
-    let transaction = execution.connection.open_transaction();
-    let (id, statement, may_move) = (transaction.id, transaction.statement, transaction.reads.is_empty());
+    let transaction = execution.transaction();
+    let (id, statement, may_move) = (transaction.id(), transaction.statement(), transaction.has_read_nothing());
+    let used = transaction.table_use(table);
     let request = |positions| FragmentRequest {
         plan: input.input.clone(),
         context: context.clone(),
@@ -77,7 +74,7 @@ async fn change_rows(
             kind: kind(),
             transaction: id,
             statement,
-            tables: if fenced { Vec::new() } else { vec![used] },
+            tables: used.into_iter().collect(),
             patience,
             may_move,
             returning: returning.map(<[Expr]>::to_vec),
@@ -90,7 +87,7 @@ async fn change_rows(
     if let Some((tablet, key)) =
         execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
     {
-        execution.connection.open_transaction().touched.insert(tablet);
+        execution.transaction().add_contacted([tablet]);
         let change = calls::ChangeRow { key, change: Box::new(request(Default::default())) };
         let changing = core.shard.router().call(tablet, change);
         let changed =
@@ -99,7 +96,7 @@ async fn change_rows(
     }
     let mut starting = Vec::new();
     for Target { tablet, positions } in targets_of(input, &catalog, context)? {
-        execution.connection.open_transaction().touched.insert(tablet);
+        execution.transaction().add_contacted([tablet]);
         let (at, request) = (&core.shard, request(positions));
         starting
             .push(Box::pin(async move { at.fragments().start(tablet, request).await.map(|stream| (tablet, stream)) }));
@@ -124,7 +121,7 @@ async fn end_rows(
     // The others are at work by now; this core's own rows are changed only while they are awaited.
     streams.sort_by_key(|(_, stream)| !stream.is_local());
     let (mut rows, mut returned) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
-    let mut router = router_for(execution.connection, table);
+    let mut pending = batch_for(execution.connection, table);
     let cancel = execution.connection.cancel.clone();
     let (tablets, mut streams): (Vec<_>, Vec<_>) = streams.into_iter().unzip();
     for (at, tablet) in tablets.into_iter().enumerate() {
@@ -139,9 +136,9 @@ async fn end_rows(
         if let Some(watch) = &mut execution.state.watch {
             watch.add_fragment(summary.measured);
         }
-        route_writes(execution, &mut router, summary.remote).await?;
+        route_writes(execution, &mut pending, summary.remote).await?;
     }
-    send_writes(execution, &mut router, None).await?;
+    send_writes(execution, &mut pending, None).await?;
     Ok((rows, returned))
 }
 
@@ -159,9 +156,9 @@ async fn end_row(
     let mut returned = Kept::counted(execution.connection.core.shard.scratch().budget());
     batch.map_or(Ok(()), |batch| returned.push(batch))?;
     if !summary.remote.is_empty() {
-        let mut router = router_for(execution.connection, table);
-        route_writes(execution, &mut router, summary.remote).await?;
-        send_writes(execution, &mut router, None).await?;
+        let mut pending = batch_for(execution.connection, table);
+        route_writes(execution, &mut pending, summary.remote).await?;
+        send_writes(execution, &mut pending, None).await?;
     }
     Ok((summary.rows, returned))
 }
@@ -174,17 +171,13 @@ fn note_change(
     input: &Gather,
     context: &Arc<Context>,
 ) {
-    let core = execution.connection.core.clone();
-    let transaction = execution.connection.open_transaction();
+    let transaction = execution.transaction();
     if let Some(moved) = summary.moved {
-        transaction.move_to(&core.shard, moved);
+        transaction.move_snapshot_to(moved);
     }
     // A row that was locked and left alone may be let go of before the transaction ends.
     if !summary.locked || summary.rows == 0 {
-        transaction.reads.scans([shard], &input.input, context);
+        transaction.reads_mut().add(shard, Reread::Scans { plan: input.input.clone(), context: context.clone() });
     }
-    transaction.writers.extend(summary.writers.iter().copied());
-    if summary.wrote {
-        transaction.writers.insert(shard);
-    }
+    transaction.add_participants(summary.writers.iter().copied().chain(summary.wrote.then_some(shard)));
 }

@@ -11,7 +11,7 @@ use crate::{
         Execution,
         gather::next_of_query,
         kept::Kept,
-        write::{ROWS_BETWEEN_YIELDS, deliver_writes, layout, route_writes, router_for},
+        write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, layout, route_writes},
     },
     error::{Error, Result},
     sql::{
@@ -47,14 +47,14 @@ pub async fn change_found(
     let (catalog, budget) =
         (execution.connection.catalog(), execution.connection.core.shard.scratch().budget().clone());
     let layout = layout(&catalog, &change.table)?;
-    let mut router = router_for(execution.connection, &change.table);
+    let mut pending = batch_for(execution.connection, &change.table);
     let mut changed = Changed::new(change, &budget);
     let (mut rows, mut returned) = (0, Kept::counted(&budget));
     while let Some(batch) = next_of_query(execution.connection, &mut query).await? {
         let mut shown = changed.nothing_shown(&batch);
         for row in 0..batch.rows {
             let Some((writes, values)) = changed.change(&layout, &batch, row)? else { continue };
-            route_writes(execution, &mut router, writes).await?;
+            route_writes(execution, &mut pending, writes).await?;
             shown.push_row(values);
             if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
                 execution.connection.core.shard.env().yield_if_needed().await;
@@ -66,7 +66,7 @@ pub async fn change_found(
         }
     }
     execution.end_main_query(query);
-    deliver_writes(execution, &mut router).await?;
+    deliver_writes(execution, &mut pending).await?;
     Ok((rows, returned))
 }
 

@@ -21,7 +21,7 @@ use crate::{
     coordinator::execution::{
         Execution,
         kept::Kept,
-        write::{deliver_writes, layout, route_writes, router_for},
+        write::{batch_for, deliver_writes, layout, route_writes},
     },
     error::{Error, Result},
     sql::{
@@ -105,20 +105,20 @@ pub async fn run_upsert(
     let layout = layout(&catalog, &insert.table)?;
     let mut upsert = Upsert::new(insert, layout, on_conflict, context, view, &budget)?;
     let (mut rows, mut returned) = (0, Kept::counted(&budget));
-    let mut router = router_for(execution.connection, &insert.table);
+    let mut pending = batch_for(execution.connection, &insert.table);
     while let Some(batch) = input.next(execution).await? {
         for first in (0..batch.rows).step_by(ROWS_AT_ONCE) {
             let part = batch.slice(first, ROWS_AT_ONCE);
             let (writes, changed) = upsert_part(execution, &part, &mut upsert).await?;
             rows += changed.rows as u64;
-            route_writes(execution, &mut router, writes).await.map_err(too_late)?;
+            route_writes(execution, &mut pending, writes).await.map_err(too_late)?;
             if let Some(project) = &insert.returning {
                 execution.connection.preemptible().run(|| returned.push_projected(project, &changed, context)).await?;
             }
             execution.connection.core.shard.env().yield_if_needed().await;
         }
     }
-    deliver_writes(execution, &mut router).await.map_err(too_late)?;
+    deliver_writes(execution, &mut pending).await.map_err(too_late)?;
     Ok((rows, returned))
 }
 
@@ -156,18 +156,10 @@ async fn upsert_part(
 
 /// The values of those of some keys that are there.
 async fn look_for(execution: &mut Execution<'_>, keys: Vec<Vec<u8>>, view: ReadView) -> Result<There> {
-    let (catalog, core) = (execution.connection.catalog(), execution.connection.core.clone());
-    let mut placed = Vec::with_capacity(keys.len());
-    for key in keys {
-        let tablet = catalog.tablet_of_key(&key).ok_or_else(|| Error::internal("a key without a shard"))?;
-        execution.connection.open_transaction().reads.key(tablet, key.clone());
-        placed.push((tablet, key));
-    }
-    let mut held = core.shard.scratch().budget().hold(0);
-    let reading = core.shard.kv().get_many(view, &placed, |bytes| held.grow(bytes));
-    let values = execution.connection.cancel.clone().race(reading).await?;
-    let keys = placed.into_iter().map(|(_, key)| key);
-    let values = keys.zip(values).filter_map(|(key, value)| Some((key, value?))).collect();
+    let cancel = execution.connection.cancel.clone();
+    let mut held = execution.connection.core.shard.scratch().budget().hold(0);
+    let reading = execution.transaction().get_many(view, keys, |bytes| held.grow(bytes));
+    let values = cancel.race(reading).await?.into_iter().collect();
     Ok(There { values, _held: Some(held) })
 }
 

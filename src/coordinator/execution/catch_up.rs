@@ -13,15 +13,10 @@ use super::{
 };
 use crate::{
     base::{fiber, ids::TabletId, sqlstate::SqlState, value::Value},
-    catalog::{Table, system_tablet},
+    catalog::Table,
     control::OVERDUE,
-    coordinator::state::{
-        connection::Connection,
-        refresh::{ask_for_times, move_snapshot_to_now, read_mark, refresh_snapshot},
-        visibility::Newer,
-    },
+    coordinator::state::{connection::Connection, visibility::Newer},
     error::{Error, Result},
-    rpc::{Reread, calls},
     sql::plan::{Body, Insert, Node, Statement, table_of},
     txn::stale_snapshot,
 };
@@ -66,8 +61,7 @@ pub async fn current_plan(
 
 /// Makes the statement's snapshot include all that was acknowledged before it.
 async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
-    let has_snapshot =
-        execution.connection.transaction.as_ref().is_some_and(|transaction| transaction.snapshot.is_some());
+    let has_snapshot = execution.connection.kv().is_some_and(|open| open.snapshot().is_some());
     let needs_none = match &statement.body {
         _ if !statement.subplans.is_empty() => false,
         // It reads what its tablet has now.
@@ -110,21 +104,21 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
 async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     let (reach, made) = (reach_of(execution, statement, values), execution.connection.made_by_now());
     ask_tablets(execution.connection, &reach).await?;
-    let (from, to) = (execution.read_view().snapshot, execution.connection.core.shard.sequencer().now());
+
     let lags = match reach {
         Reach::Nothing => return Ok(()),
         Reach::Row(tablet, key) => {
-            let reread = calls::ValidateReads { reads: vec![Reread::Key(key)], from, to };
-            if execution.connection.core.shard.router().call(tablet, reread).await? {
+            if execution.transaction().is_unchanged(tablet, key).await? {
                 return Ok(());
             }
             true
         }
         Reach::Anything => false,
     };
-    if !move_snapshot_to_now(execution.connection, made).await? {
+    if !execution.transaction().move_snapshot_to_now().await? {
         return Err(stale_snapshot().with_detail("The transaction began while the system partition did not answer."));
     }
+    execution.connection.open_transaction().made = made;
     execution.connection.lags = lags;
     Ok(())
 }
@@ -133,13 +127,8 @@ async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, va
 async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
     match reach {
         Reach::Nothing => Ok(()),
-        Reach::Row(tablet, key) => ask_for_times(connection, [(*tablet, Some(key.clone()))]).await,
-        // A commit has the latest time that one of its tablets has proposed, so none is missed that is not passed on yet.
-        Reach::Anything => {
-            let catalog = connection.core.shard.catalog();
-            let tablets = catalog.tablets().into_iter().filter(|tablet| *tablet != system_tablet(&catalog));
-            ask_for_times(connection, tablets.map(|tablet| (tablet, None))).await
-        }
+        Reach::Row(tablet, key) => connection.core.shard.kv().catch_up_with([(*tablet, Some(key.clone()))]).await,
+        Reach::Anything => connection.core.shard.kv().catch_up_with_all().await,
     }
 }
 
@@ -178,9 +167,9 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
         let Some(table) = too_new(execution.connection, &statement) else { return Ok(statement) };
-        let mark = read_mark(execution.connection);
+        let mark = execution.connection.mark();
         // Boxed: every statement would have to have room for it.
-        if !Box::pin(refresh_snapshot(execution.connection, mark)).await? {
+        if !Box::pin(execution.connection.refresh_snapshot(mark)).await? {
             let message = format!("table \"{}\" was made or emptied after the transaction's snapshot", table.name);
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."));
         }

@@ -15,13 +15,15 @@ use crate::{
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::{Catalog, Keyspace},
-    coordinator::state::{connection::Connection, refresh::Reads, shared::Core},
+    coordinator::state::{connection::Connection, shared::Core},
     error::{Error, Result},
     fragment::{
         FragmentStream,
         scratch::{Scratch, ScratchFile},
     },
+    kv::ReadSet,
     rpc::FragmentRequest,
+    rpc::Reread,
     shard::Shard,
     sql::{
         self,
@@ -185,19 +187,23 @@ impl Query {
     }
 
     /// Has a transaction remember what will be read.
-    pub fn remember(&self, reads: &mut Reads) {
+    pub fn remember(&self, reads: &mut ReadSet) {
         for feed in &self.feeds {
             match feed {
                 Feed::Waiting { plan, targets, .. } => {
-                    reads.scans(targets.iter().map(|target| target.tablet), plan, &self.context);
+                    targets.iter().for_each(|target| reads.add(target.tablet, self.reread(plan)));
                 }
                 Feed::Serial { plan, later: Later::InOrder(targets), .. } => {
-                    reads.scans(targets.tablets(), plan, &self.context)
+                    targets.tablets().into_iter().for_each(|tablet| reads.add(tablet, self.reread(plan)));
                 }
                 Feed::Subquery(_) => reads.give_up(),
                 Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) | Feed::View(_) => {}
             }
         }
+    }
+
+    fn reread(&self, plan: &Arc<Node>) -> Reread {
+        Reread::Scans { plan: plan.clone(), context: self.context.clone() }
     }
 
     /// The next rows; `None` after the last.

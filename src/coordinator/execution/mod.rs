@@ -7,7 +7,7 @@ pub mod catch_up;
 pub mod explain;
 pub mod gather;
 pub mod kept;
-pub mod load;
+
 pub mod plan;
 pub mod point;
 pub mod sample;
@@ -20,6 +20,7 @@ use crate::{
     base::value::Value,
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
+    kv,
     sql::{
         execute::Clock,
         expr::Context,
@@ -29,7 +30,7 @@ use crate::{
 };
 use explain::Watch;
 use gather::{Place, Query};
-use std::{rc::Rc, sync::Arc};
+use std::sync::Arc;
 
 /// Between the seeds of two statements: odd, so that none comes twice.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -75,14 +76,14 @@ impl Execution<'_> {
         self.connection.seed = self.connection.seed.wrapping_add(SEED_STEP);
         let memory = self.connection.settings.memory();
         let transaction = self.connection.transaction.as_ref();
-        let definition = transaction.and_then(|transaction| transaction.definition.as_ref());
+        let definition = self.connection.catalog_change();
         let context = Arc::new(Context {
             seed: self.connection.seed,
             parameters,
             transaction_micros: transaction.map_or(now, |transaction| transaction.started_micros),
             statement_micros: now,
             clock_micros: now,
-            transaction_id: transaction.map_or(0, |transaction| transaction.id.0),
+            transaction_id: transaction.map_or(0, |transaction| transaction.kv.id().0),
             work_memory_bytes: memory.work,
             temporary_bytes_max: memory.temporary,
             new_keyspaces: definition.map(|new| new.current.keyspaces_since(&new.base)).unwrap_or_default(),
@@ -116,7 +117,7 @@ impl Execution<'_> {
     /// What the running statement's reads tell the tablets of its plan.
     pub fn schema_version(&self) -> Option<SchemaVersion> {
         // A transaction that changes the catalog holds its lock, and binds again once it has it.
-        let is_defining = self.connection.transaction.as_ref().is_some_and(|open| open.definition.is_some());
+        let is_defining = self.connection.catalog_change().is_some();
         let catalog = if is_defining { self.connection.committed_catalog_version() } else { self.state.planned_with };
         Some(SchemaVersion { catalog, table: None })
     }
@@ -124,16 +125,17 @@ impl Execution<'_> {
     /// What the next statement of this session reads, with a snapshot drawn if there is none. It sees the writes of its
     /// transaction's statements so far, not those that it is about to make.
     pub fn read_view(&mut self) -> ReadView {
-        if self.connection.open_transaction().snapshot.is_none() {
-            let (snapshot, made) = (Rc::new(self.connection.core.shard.begin_snapshot()), self.state.made);
-            let transaction = self.connection.open_transaction();
-            (transaction.snapshot, transaction.made) = (Some(snapshot), made);
+        ReadView { schema: self.schema_version(), ..self.transaction().view() }
+    }
+
+    /// The transaction, with its snapshot taken. Reads and writes go through this, so that the tables that the snapshot shows are known.
+    pub fn transaction(&mut self) -> &mut kv::Transaction {
+        let open = self.connection.open_transaction();
+        if open.kv.snapshot().is_none() {
+            open.made = self.state.made;
+            open.kv.view();
         }
-        let (newest, schema) = (self.connection.core.shard.sequencer().now(), self.schema_version());
-        let transaction = self.connection.open_transaction();
-        let snapshot = transaction.snapshot.as_ref().map_or(newest, |snapshot| snapshot.timestamp());
-        let own = (!transaction.writers.is_empty()).then_some(transaction.id);
-        ReadView { snapshot, transaction: own, statement: transaction.statement + 1, schema }
+        &mut open.kv
     }
 
     /// Sets up a plan to be fetched from.
@@ -163,7 +165,7 @@ impl Execution<'_> {
         view: ReadView,
         clock: Option<Clock>,
     ) -> Result<Query> {
-        let snapshot = self.connection.transaction.as_ref().and_then(|open| open.snapshot.clone());
+        let snapshot = self.connection.kv().and_then(|open| open.snapshot().cloned());
         let catalog = self.connection.catalog();
         let place = Place {
             catalog: &catalog,
@@ -172,7 +174,7 @@ impl Execution<'_> {
         };
         let mut query = Query::new(node, context, view, snapshot, place, clock)?;
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
-        query.remember(&mut self.connection.open_transaction().reads);
+        query.remember(self.connection.open_transaction().kv.reads_mut());
         Ok(query)
     }
 }

@@ -100,7 +100,7 @@ impl CachedPlan {
 
     fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
-        let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.transaction.as_ref())
+        let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
             && plan.newer == connection.newer()
             && plan.search_path == *connection.settings.search_path();
         is_valid.then(|| plan.statement.clone())
@@ -160,7 +160,7 @@ impl Plan {
         Ok(Plan {
             statement: connection.preemptible().run(work).await?,
             search_path: connection.settings.search_path().clone(),
-            catalog: CatalogStamp::of(&catalog, connection.transaction.as_ref()),
+            catalog: CatalogStamp::of(&catalog, connection.catalog_change()),
             newer,
         })
     }

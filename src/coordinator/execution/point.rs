@@ -5,50 +5,29 @@ use crate::{
     base::{batch::Batch, ids::TabletId, row},
     catalog::{Catalog, Table},
     error::{Error, Result},
-    rpc::calls,
     sql::{
         self,
         expr::{Context, Expr},
         plan::{Gather, Node, PointRead, Targets},
     },
-    txn::{ReadView, Snapshot},
+    txn::{SchemaVersion, TableUse},
 };
 use std::sync::Arc;
 
 /// Reads one row; the batch has one row or none.
 pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context: &Arc<Context>) -> Result<Batch> {
     let find = || locate(&read.table, &read.key, &execution.connection.catalog(), context);
-    let Some((shard, user_key)) = execution.connection.preemptible().run_for(&read.key, find).await? else {
+    let Some((tablet, user_key)) = execution.connection.preemptible().run_for(&read.key, find).await? else {
         return Ok(read.no_rows());
     };
-    let guard: Option<Snapshot>;
-    let view = match execution.connection.transaction {
-        // Outside a transaction the snapshot lasts as long as the read.
-        None => {
-            let snapshot = execution.connection.core.shard.begin_snapshot();
-            let at = execution.connection.core.shard.control().read_timestamp_for_latest(snapshot.timestamp());
-            guard = Some(snapshot);
-            ReadView { schema: execution.schema_version(), ..ReadView::at(at) }
-        }
-        Some(_) => {
-            guard = None;
-            execution.read_view()
-        }
-    };
-    let view = view.of_table(&read.table);
     let cancel = execution.connection.cancel.clone();
-    let core = execution.connection.core.clone();
-    let remembered = execution.connection.transaction.is_some().then(|| user_key.clone());
-    let answer = cancel.race(core.shard.router().call(shard, calls::Get { view, key: user_key })).await?;
-    drop(guard);
-    let bytes = match answer {
-        calls::Lookup::Own(bytes) => bytes,
-        calls::Lookup::Committed(bytes) => {
-            if let (Some(transaction), Some(key)) = (&mut execution.connection.transaction, remembered) {
-                transaction.reads.key(shard, key);
-            }
-            bytes
-        }
+    let bytes = if execution.connection.transaction.is_some() {
+        let view = execution.read_view().of_table(&read.table);
+        cancel.race(execution.transaction().get_at(view, tablet, user_key)).await?
+    } else {
+        let schema =
+            execution.schema_version().map(|schema| SchemaVersion { table: Some(TableUse::of(&read.table)), ..schema });
+        cancel.race(execution.connection.core.shard.kv().get_latest(tablet, user_key, schema)).await?
     };
     let Some(bytes) = bytes else { return Ok(read.no_rows()) };
     let mut batch = Batch { rows: 1, columns: read.empty_columns() };

@@ -30,7 +30,7 @@ pub async fn catalog_with_sizes(execution: &mut Execution<'_>) -> Result<Catalog
     let mut sized = Catalog::clone(&current);
     // A node of a cluster counts only the writes to the tablets that it leads.
     let counts_all = !execution.connection.core.shard.router().has_other_nodes()
-        && execution.connection.transaction.as_ref().is_none_or(|it| it.writers.is_empty());
+        && execution.connection.kv().is_none_or(|open| open.participants().is_empty());
     let mut unknown = Vec::new();
     for table in current.tables() {
         let rows = execution.connection.core.live.rows(&current, table);

@@ -1,6 +1,6 @@
 //! Which catalog a plan was bound against.
 
-use crate::{catalog::Catalog, coordinator::state::transaction::Transaction};
+use crate::{catalog::Catalog, kv::CatalogChange};
 use std::sync::{Arc, Weak};
 
 /// The identity of a catalog. A plan is valid only for the catalog with its stamp: any change may matter to it, also one of a
@@ -15,12 +15,10 @@ pub enum CatalogStamp {
 }
 
 impl CatalogStamp {
-    /// The stamp of `catalog`, which is what a session with this transaction sees.
-    pub fn of(catalog: &Arc<Catalog>, transaction: Option<&Transaction>) -> CatalogStamp {
-        match transaction.and_then(|open| open.definition.as_ref()) {
-            Some(definition) if !Arc::ptr_eq(catalog, &definition.base) => {
-                CatalogStamp::Uncommitted(Arc::downgrade(catalog))
-            }
+    /// The stamp of `catalog`, which is what a session with this change of the catalog sees.
+    pub fn of(catalog: &Arc<Catalog>, change: Option<&CatalogChange>) -> CatalogStamp {
+        match change {
+            Some(change) if !Arc::ptr_eq(catalog, &change.base) => CatalogStamp::Uncommitted(Arc::downgrade(catalog)),
             _ => CatalogStamp::Committed(catalog.version()),
         }
     }

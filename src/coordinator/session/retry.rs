@@ -7,11 +7,9 @@
 
 use super::Session;
 use crate::{
-    coordinator::{
-        execution::{Execution, READ_TRIES_MAX},
-        state::refresh::{Mark, read_mark, refresh_snapshot},
-    },
+    coordinator::execution::{Execution, READ_TRIES_MAX},
     error::{Effect, Error, Result},
+    kv::Mark,
 };
 use std::time::Duration;
 
@@ -37,7 +35,7 @@ impl Retry {
     }
 
     pub fn of_change(execution: &Execution<'_>) -> Retry {
-        let (is_autocommit, mark) = (execution.is_autocommit(), read_mark(execution.connection));
+        let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
         Retry { is_read: false, is_autocommit, tries_left: CONFLICT_TRIES_MAX - 1, mark }
     }
 
@@ -68,7 +66,7 @@ impl Retry {
         }
         let keeps_transaction = match self.is_read {
             true => !self.is_autocommit,
-            false => error.is_stale_snapshot() && refresh_snapshot(connection, self.mark).await?,
+            false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
         if keeps_transaction {
             return Ok(());

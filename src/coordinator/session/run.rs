@@ -29,7 +29,6 @@ use crate::{
             statement_name,
             subplans::statement_context,
         },
-        state::{refresh::give_back_locks, transaction::commit::undo_failed_statement},
     },
     error::{Error, Result},
     sql::{
@@ -100,7 +99,9 @@ impl Session {
             (tag, (!statement.fields.is_empty()).then_some(batches))
         };
         self.finish_command().await?;
-        give_back_locks(&mut self.connection).await;
+        if let Some(open) = &mut self.connection.transaction {
+            open.kv.release_unused_locks().await;
+        }
         let Some(batches) = batches else { return Ok(Started::Command(tag)) };
         self.run = Run::Rows { batches, tag };
         Ok(Started::Rows(prepared.fields_of(statement)))
@@ -345,8 +346,8 @@ impl Session {
                 if let Some(portal) = portal.and_then(|name| self.portals.get_mut(&name)) {
                     portal.failed = true;
                 }
-                self.connection.settings.roll_back_to(transaction.savepoints.len());
-                undo_failed_statement(&self.connection.core, transaction).await;
+                self.connection.settings.roll_back_to(transaction.savepoints());
+                transaction.kv.release_after_failure().await;
             }
             Some(_) => self.roll_back().await,
             None => {}

@@ -10,19 +10,11 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
-        limits,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
     },
-    coordinator::{
-        execution::kept::Kept,
-        jobs::analyze::analyze,
-        state::{
-            settings::Modes,
-            transaction::{Savepoint, undo::undo_definition_to_savepoint},
-        },
-    },
+    coordinator::{execution::kept::Kept, jobs::analyze::analyze, state::settings::Modes},
     error::{Error, Result},
     sql::{
         self,
@@ -165,18 +157,7 @@ fn no_transaction(session: &mut Session, tag: &str, chain: bool) -> Result<Start
 fn set_savepoint(session: &mut Session, name: &str) -> Result<()> {
     session.connection.in_block("SAVEPOINT")?;
     let portals = session.portals.mark();
-    let transaction = session.connection.open_transaction();
-    if transaction.savepoints.len() >= limits::SAVEPOINTS_MAX {
-        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
-            .with_hint("RELEASE those that are not needed any more."));
-    }
-    let savepoint = Savepoint {
-        name: name.to_string(),
-        statement: transaction.statement + 1,
-        portals,
-        definition: transaction.definition.clone(),
-    };
-    transaction.savepoints.push(savepoint);
+    session.connection.open_transaction().set_savepoint(name, portals)?;
     session.connection.settings.savepoint();
     Ok(())
 }
@@ -184,29 +165,19 @@ fn set_savepoint(session: &mut Session, name: &str) -> Result<()> {
 fn release_savepoint(session: &mut Session, name: &str) -> Result<()> {
     session.connection.in_block("RELEASE SAVEPOINT")?;
     let transaction = session.connection.open_transaction();
-    let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
-    transaction.savepoints.truncate(position);
+    let (position, _) = transaction.find_savepoint(name).ok_or_else(|| no_savepoint(name))?;
+    transaction.release_savepoint(position);
     session.connection.settings.release(position);
     Ok(())
 }
 
 async fn roll_back_to(session: &mut Session, name: &str) -> Result<()> {
     session.connection.in_block("ROLLBACK TO SAVEPOINT")?;
-    let core = session.connection.core.clone();
-    let transaction = session.connection.open_transaction();
-    let position = transaction.savepoint(name).ok_or_else(|| no_savepoint(name))?;
-    transaction.savepoints.truncate(position + 1);
-    let savepoint = &transaction.savepoints[position];
-    let (statement, portals) = (savepoint.statement, savepoint.portals);
+    let (position, portals) =
+        session.connection.open_transaction().find_savepoint(name).ok_or_else(|| no_savepoint(name))?;
     session.portals.remove_since(portals);
     session.connection.settings.roll_back_to(position + 1);
-    let transaction = session.connection.open_transaction();
-    transaction.take_back(&core, statement..=transaction.statement, false).await?;
-    // What was read under the locks that are given back may change from here on.
-    transaction.reads.give_up();
-    undo_definition_to_savepoint(&core, transaction).await;
-    transaction.failed = false;
-    Ok(())
+    session.connection.open_transaction().rollback_to_savepoint(position).await
 }
 
 fn is_in_block(session: &Session) -> bool {
@@ -238,7 +209,7 @@ fn set_modes(session: &mut Session, prefix: &str, modes: TransactionModes) -> Re
 fn set_setting(session: &mut Session, name: &str, value: Option<&str>, local: bool) -> Result<()> {
     // Also without BEGIN a change stands or falls with its transaction.
     let transaction = session.connection.open_transaction();
-    let has_queried = transaction.snapshot.is_some() || transaction.statement > 0;
+    let has_queried = transaction.kv.snapshot().is_some() || transaction.kv.statement() > 0;
     session.connection.settings.set(name, value, local, has_queried)?;
     if matches!(name, "transaction_isolation" | "default_transaction_isolation")
         && matches!(value.and_then(Isolation::named), Some(Isolation::ReadCommitted | Isolation::ReadUncommitted))

@@ -4,12 +4,7 @@ use super::{
     cancel::Cancel,
     settings::Settings,
     shared::Core,
-    transaction::{
-        Transaction,
-        catalog_commit::commit_definition,
-        commit::{abandon, commit_writes, roll_back},
-        table_lock::LockWait,
-    },
+    transaction::SessionTransaction,
     visibility::{Made, Newer},
 };
 use crate::{
@@ -20,6 +15,7 @@ use crate::{
     },
     catalog::Catalog,
     error::{Error, Result},
+    kv::{self, CatalogChange, Mark},
     sql::{
         self,
         expr::{Expr, SessionFacts},
@@ -62,7 +58,7 @@ pub struct Connection {
     pub database: DatabaseId,
     database_name: String,
     pub settings: Settings,
-    pub transaction: Option<Transaction>,
+    pub transaction: Option<SessionTransaction>,
     /// The transaction's snapshot may lack commits that were acknowledged before it; see `catch_up.rs`.
     pub lags: bool,
     /// What expressions may know of the session, and the version of the settings that it was made from.
@@ -104,25 +100,24 @@ impl Connection {
     }
 
     /// The open transaction; an implicit one is begun if there is none.
-    pub fn open_transaction(&mut self) -> &mut Transaction {
-        let core = &self.core;
-        self.transaction.get_or_insert_with(|| {
-            Transaction::new(core.shard.kv().begin_transaction(), false, core.shard.env().wall_micros())
-        })
+    pub fn open_transaction(&mut self) -> &mut SessionTransaction {
+        self.transaction.get_or_insert_with(|| SessionTransaction::begin(self.core.shard.kv()))
+    }
+
+    /// The reads, writes and locks of the open transaction, if there is one.
+    pub fn kv(&self) -> Option<&kv::Transaction> {
+        self.transaction.as_ref().map(|open| &open.kv)
     }
 
     /// Numbers the statement that is about to write.
     pub fn begin_statement(&mut self) {
-        self.open_transaction().statement += 1;
+        self.open_transaction().kv.begin_statement();
     }
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
     pub async fn commit(&mut self) -> Result<()> {
-        let Some(mut transaction) = self.transaction.take() else { return Ok(()) };
-        let committed = match transaction.definition.take() {
-            Some(definition) => commit_definition(&self.core, transaction, definition).await,
-            None => commit_writes(&self.core, transaction).await,
-        };
+        let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
+        let committed = committing.await;
         self.settings.end_transaction(committed.is_ok());
         committed
     }
@@ -131,57 +126,74 @@ impl Connection {
     pub async fn roll_back(&mut self) {
         let Some(transaction) = self.transaction.take() else { return };
         self.settings.end_transaction(false);
-        roll_back(&self.core, transaction).await;
+        transaction.kv.rollback().await;
+    }
+
+    /// After a statement failed because the snapshot is too old: see [`kv::Transaction::refresh`].
+    pub async fn refresh_snapshot(&mut self, mark: Mark) -> Result<bool> {
+        // Before the clock advances: what is made meanwhile counts as newer than the snapshot.
+        let made = self.made_by_now();
+        let Some(open) = &mut self.transaction else { return Ok(false) };
+        // The rows of tables that were made since may be on any tablet.
+        let without_epoch = open.made == made;
+        let is_refreshed = self.cancel.race(open.kv.refresh(mark, without_epoch)).await?;
+        if is_refreshed {
+            open.made = made;
+        }
+        Ok(is_refreshed)
+    }
+
+    /// Where the transaction stands, for [`Connection::refresh_snapshot`].
+    pub fn mark(&self) -> Mark {
+        self.kv().map(kv::Transaction::mark).unwrap_or_default()
     }
 
     /// Waits until no other transaction that has written to the table is open; writers then wait until this one ends.
     pub async fn lock_table(&mut self, table: TableId) -> Result<()> {
-        let (core, cancel, timeout) = (self.core.clone(), self.cancel.clone(), self.settings.limits().lock);
-        self.open_transaction().lock_table(&core, LockWait { cancel: &cancel, timeout }, table).await
+        let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
+        self.open_transaction().kv.lock_table(table, timeout, cancel.requested()).await
     }
 
     /// Makes the transaction one that changes the catalog.
     pub async fn begin_definition(&mut self) -> Result<()> {
-        let (core, cancel, timeout) = (self.core.clone(), self.cancel.clone(), self.settings.limits().lock);
-        self.open_transaction().begin_definition(&core, LockWait { cancel: &cancel, timeout }).await
+        let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
+        self.open_transaction().kv.lock_catalog(timeout, cancel.requested()).await
     }
 
     /// The transaction's own copy of the catalog.
     pub fn catalog_mut(&mut self) -> Result<&mut Catalog> {
-        self.open_transaction().catalog_mut()
+        self.open_transaction().kv.catalog_mut()
     }
 
-    pub fn is_fenced(&self, table: TableId) -> bool {
-        self.transaction.as_ref().is_some_and(|transaction| transaction.has_fenced(table))
+    /// The transaction's change of the catalog, if it has begun one.
+    pub fn catalog_change(&self) -> Option<&CatalogChange> {
+        self.kv().and_then(kv::Transaction::catalog_change)
     }
 
     /// The catalog as this session sees it now.
     pub fn catalog(&self) -> Arc<Catalog> {
-        match self.transaction.as_ref().and_then(Transaction::catalog) {
-            Some(catalog) => catalog.clone(),
-            None => self.core.shard.catalog(),
-        }
+        self.kv().map_or_else(|| self.core.shard.catalog(), kv::Transaction::catalog)
     }
 
     /// The version of the committed catalog that the session sees, below any changes of its own.
     pub fn committed_catalog_version(&self) -> u64 {
-        match self.transaction.as_ref().and_then(|open| open.definition.as_ref()) {
-            Some(definition) => definition.base.version(),
+        match self.catalog_change() {
+            Some(change) => change.base.version(),
             None => self.core.shard.transactions().with_catalog(Catalog::version),
         }
     }
 
     /// What everybody has made by now. What this transaction makes has higher numbers until it commits.
     pub fn made_by_now(&self) -> Made {
-        match self.transaction.as_ref().and_then(|open| open.definition.as_ref()) {
-            Some(definition) => Made::by(&definition.base),
+        match self.catalog_change() {
+            Some(change) => Made::by(&change.base),
             None => self.core.shard.transactions().with_catalog(Made::by),
         }
     }
 
     /// What is too new for the transaction's snapshot.
     pub fn newer(&self) -> Newer {
-        let Some(open) = self.transaction.as_ref().filter(|open| open.snapshot.is_some()) else {
+        let Some(open) = self.transaction.as_ref().filter(|open| open.kv.snapshot().is_some()) else {
             return Newer::default();
         };
         let (then, now) = (open.made, self.made_by_now());
@@ -267,8 +279,8 @@ impl Connection {
     /// The part of the context that changes only with settings; made anew when one did.
     pub fn facts(&mut self) -> Arc<SessionFacts> {
         let version = self.settings.version();
-        let is_current = |facts: &SessionFacts| match self.transaction.as_ref().and_then(|open| open.catalog()) {
-            Some(catalog) => Arc::ptr_eq(catalog, &facts.catalog),
+        let is_current = |facts: &SessionFacts| match self.catalog_change() {
+            Some(change) => Arc::ptr_eq(&change.current, &facts.catalog),
             // Without taking a share of it: all cores count its shares in one place.
             None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
         };
@@ -330,9 +342,6 @@ impl Connection {
 impl Drop for Connection {
     fn drop(&mut self) {
         self.core.unregister(self.process_id);
-        if let Some(transaction) = self.transaction.take() {
-            abandon(&self.core, transaction);
-        }
     }
 }
 

@@ -4,7 +4,6 @@
 pub mod cancel;
 pub mod connection;
 pub mod live;
-pub mod refresh;
 pub mod report;
 pub mod settings;
 pub mod shared;

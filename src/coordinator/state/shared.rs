@@ -5,10 +5,7 @@ use super::{
     live::Live,
 };
 use crate::{
-    base::{
-        ids::{ShardId, TabletId, TransactionId},
-        join::join_all,
-    },
+    base::ids::{ShardId, TabletId},
     catalog::Table,
     error::Result,
     observe::metrics::{Gauge, Histogram, ShardRegistry},
@@ -50,8 +47,6 @@ pub struct Core {
     /// Sessions that can be cancelled, by their number on this core.
     sessions: RefCell<BTreeMap<u32, Canceller>>,
     next_session: Cell<u32>,
-    /// Transactions whose commit every participant has on disk, by participant: soon forgotten.
-    pub over: RefCell<BTreeMap<TabletId, Vec<TransactionId>>>,
     /// About how many rows tables have.
     pub live: Rc<Live>,
     /// A tablet that this core has closed a partition of, to hand it over.
@@ -77,7 +72,7 @@ impl Core {
             metrics,
             sessions: RefCell::default(),
             next_session: Cell::new(first_session),
-            over: RefCell::default(),
+
             live: Rc::default(),
             closing: Cell::default(),
             sessions_max: Cell::new(None),
@@ -98,6 +93,7 @@ impl Core {
     /// The node has waited long enough: running statements end with 57P01, new ones are refused.
     pub fn shut_down(&self) {
         self.stopping.set(true);
+        self.shard.kv().begin_shutdown();
         for session in self.sessions.borrow().values() {
             if let Some(cancel) = session.cancel.upgrade() {
                 cancel.request(Reason::Shutdown);
@@ -152,14 +148,4 @@ impl Core {
         sessions.remove(&(process_id as u32 & SESSION_MASK));
         self.metrics.sessions.set(sessions.len() as i64);
     }
-}
-
-/// Awaits all calls at the same time; the first error, after all have answered.
-pub async fn all<T, F: Future<Output = Result<T>>>(calls: Vec<F>) -> Result<Vec<T>> {
-    all_answers(calls).await.into_iter().collect()
-}
-
-/// Awaits all calls at the same time; gives what each came to.
-pub async fn all_answers<T, F: Future<Output = Result<T>>>(calls: Vec<F>) -> Vec<Result<T>> {
-    join_all(calls.into_iter().map(Box::pin).collect()).await
 }

@@ -281,7 +281,13 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::GetStatus),
         Request::of(calls::CancelSession { session: 1, how: Stop { secret: Some(-1), ends: false } }),
         Request::of(calls::InstallLeaderCatalog { catalog: Arc::new(Catalog::bootstrap(1)) }),
-        Request::of(calls::ScanRange { view, start: random.bytes(9), end: Some(random.bytes(9)), limit: 7 }),
+        Request::of(calls::ScanRange {
+            view,
+            start: random.bytes(9),
+            end: Some(random.bytes(9)),
+            limit: 7,
+            owned: Some(span()),
+        }),
         Request::of(calls::AbortWaits {
             waits: vec![WaitsFor { serial: 1, waiter: transaction, holder: TransactionId(1) }],
         }),

@@ -1,0 +1,72 @@
+//! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
+
+use super::visibility::Made;
+use crate::{
+    error::Result,
+    kv::{self, Kv},
+};
+
+/// A session's open transaction.
+pub struct SessionTransaction {
+    pub kv: kv::Transaction,
+    /// The storages and indexes that its snapshot shows.
+    pub made: Made,
+    /// Begun by BEGIN, so that it lasts until COMMIT or ROLLBACK.
+    pub explicit: bool,
+    /// A statement failed: only ROLLBACK (also to a savepoint) is taken.
+    pub failed: bool,
+    /// At the same positions as those of `kv`.
+    savepoints: Vec<Savepoint>,
+    /// What now() says, in microseconds since the Unix epoch.
+    pub started_micros: i64,
+}
+
+struct Savepoint {
+    name: String,
+    /// Portals made since this mark end with it.
+    portals: u64,
+}
+
+impl SessionTransaction {
+    /// Begins an implicit transaction.
+    pub fn begin(kv: &Kv) -> SessionTransaction {
+        SessionTransaction {
+            kv: kv::Transaction::begin(kv),
+            made: Made::default(),
+            explicit: false,
+            failed: false,
+            savepoints: Vec::new(),
+            started_micros: kv.router().env().wall_micros(),
+        }
+    }
+
+    /// Number of savepoints that are set.
+    pub fn savepoints(&self) -> usize {
+        self.savepoints.len()
+    }
+
+    pub fn set_savepoint(&mut self, name: &str, portals: u64) -> Result<()> {
+        self.kv.savepoint()?;
+        self.savepoints.push(Savepoint { name: name.to_string(), portals });
+        Ok(())
+    }
+
+    /// The position of the newest savepoint of a name, and its mark of portals.
+    pub fn find_savepoint(&self, name: &str) -> Option<(usize, u64)> {
+        let position = self.savepoints.iter().rposition(|savepoint| savepoint.name == name)?;
+        Some((position, self.savepoints[position].portals))
+    }
+
+    pub fn release_savepoint(&mut self, position: usize) {
+        self.savepoints.truncate(position);
+        self.kv.release_savepoint(position);
+    }
+
+    /// Also ends the failed state.
+    pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
+        self.savepoints.truncate(position + 1);
+        self.kv.rollback_to_savepoint(position).await?;
+        self.failed = false;
+        Ok(())
+    }
+}

@@ -1,0 +1,298 @@
+//! Committing and rolling back a change of the catalog.
+//!
+//! Such a commit always has two phases: every core installs the new catalog between the decision and its delivery, so that none
+//! admits a writer with the old one. If the outcome is unknown, the table locks stay until the system tablet has resolved it.
+//!
+//! Oids and storages that a rolled-back change has allocated are not reused: clients may have seen the oids, and the trees may hold
+//! aborted rows of the storages. So the catalog's counters alone are committed before its lock is released.
+
+use super::{
+    Transaction,
+    commit::{decide, dismiss_bystanders, outcome_unknown, prepare, prepare_some, resolve_in_background},
+    table_lock::{CATALOG, check_still_held, unlock},
+};
+use crate::{
+    base::{
+        ids::{TabletId, TransactionId},
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    catalog::{self, Catalog, system_tablet},
+    env::TaskClass,
+    error::{Effect, Result},
+    kv::Kv,
+    rpc::calls,
+    txn::{Decision, ReadView},
+};
+use std::{sync::Arc, time::Duration};
+
+/// How long until the system tablet is asked again.
+const RESOLVE_DELAY: Duration = Duration::from_secs(1);
+
+/// A transaction's copy of the catalog.
+#[derive(Clone)]
+pub struct CatalogChange {
+    /// The committed catalog that it was made from.
+    pub base: Arc<Catalog>,
+    /// The catalog as the transaction sees it.
+    pub current: Arc<Catalog>,
+    /// Allocated when `base` was read: a later change of the catalog by another transaction is a conflict.
+    read_at: Timestamp,
+}
+
+impl CatalogChange {
+    /// The caller holds the catalog's lock.
+    pub(super) async fn begin(kv: &Kv) -> Result<CatalogChange> {
+        let read_at = kv.router().tablets().clock().now();
+        // A new leader may have lost the lock of a change that is not decided yet, so this core's catalog may be old. This waits
+        // for the decision.
+        kv.control().refresh_catalog().await?;
+        let base = kv.router().catalog();
+        Ok(CatalogChange { current: base.clone(), base, read_at })
+    }
+}
+
+/// Commits a transaction that changed the catalog.
+pub(super) async fn commit(transaction: &mut Transaction, change: CatalogChange) -> Result<()> {
+    let (kv, id) = (&transaction.kv.clone(), transaction.id);
+    let mut catalog = Catalog::clone(&change.current);
+    catalog.advance();
+    let prepared = prepare_catalog(kv, transaction, &change, &catalog).await;
+    dismiss_bystanders(transaction);
+    let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
+    match prepared {
+        Ok(at) => {
+            let installed = kv.control().install_catalog(&Arc::new(catalog)).await;
+            decide(kv, id, &participants, Decision::Commit(at), true).await;
+            unlock(kv, id, None).await;
+            installed.map_err(|error| error.with_effect(Effect::Unknown))
+        }
+        Err(error) => {
+            if error.effect() == Effect::NotDone {
+                decide(kv, id, &participants, Decision::Abort, true).await;
+                unlock(kv, id, None).await;
+            } else {
+                resolve_in_background(kv, id, participants);
+                let kv = kv.clone();
+                let env = kv.router().env().clone();
+                let resolving = async move { resolve(&kv, id, catalog.version()).await };
+                env.spawn(TaskClass::Background, resolving).detach();
+            }
+            Err(outcome_unknown(error))
+        }
+    }
+}
+
+/// Writes the catalog's rows and prepares everywhere.
+async fn prepare_catalog(
+    kv: &Kv,
+    transaction: &mut Transaction,
+    change: &CatalogChange,
+    catalog: &Catalog,
+) -> Result<Timestamp> {
+    let rows = catalog::differences(Some(&change.base), catalog)?;
+    let kind = |value: Option<Vec<u8>>| value.map_or(WriteKind::Delete, WriteKind::Put);
+    let writes: Vec<Write> = rows.into_iter().map(|(key, value)| Write { key, kind: kind(value) }).collect();
+    let system = system_tablet(catalog);
+    transaction.participants.insert(system);
+    kv.router().call(system, write(transaction, change.read_at, writes)).await?;
+    if kv.router().leaders_can_change() {
+        return prepare_guarded(kv, transaction, change, system).await;
+    }
+    let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
+    prepare(kv, transaction.id, &participants).await
+}
+
+/// Of the catalog's rows; also tells a tablet of the transaction.
+fn write(transaction: &Transaction, snapshot: Timestamp, writes: Vec<Write>) -> calls::BufferWrites {
+    let statement = transaction.statement + 1;
+    calls::BufferWrites {
+        transaction: transaction.id,
+        snapshot,
+        statement,
+        writes,
+        tables: Vec::new(),
+        lock_timeout: None,
+    }
+}
+
+/// Prepares such that nobody has written to a table by the old catalog, though leaders lose their locks when others take over.
+///
+/// The system tablet prepares first. A leader that is elected after that finds the change in flight and admits no new writer until
+/// it is decided; one that was elected before has lost the lock, which is checked next. Only then do the other participants
+/// prepare, so there must be at least one.
+async fn prepare_guarded(
+    kv: &Kv,
+    transaction: &mut Transaction,
+    change: &CatalogChange,
+    system: TabletId,
+) -> Result<Timestamp> {
+    let has_rows = transaction.participants.len() > 1;
+    if !has_rows && let Some(witness) = kv.all_tablets().into_iter().find(|tablet| *tablet != system) {
+        transaction.participants.insert(witness);
+        kv.router().call(witness, write(transaction, change.read_at, Vec::new())).await?;
+    }
+    let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
+    let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
+    let first = prepare_some(kv, transaction.id, &[system], &participants).await?;
+    check_still_held(transaction, &change.base).await?;
+    if let Some(&other) = others.first().filter(|_| has_rows) {
+        // It proposes a later time than it was read at: a node that cannot ask the system tablet must find the commit's time elsewhere.
+        kv.router().tablets().clock().shared().observe(first);
+        let read = calls::GetMany { view: ReadView::at(first), keys: Vec::new() };
+        kv.router().call(other, read).await.map_err(|error| error.with_effect(Effect::NotDone))?;
+    }
+    Ok(first.max(prepare_some(kv, transaction.id, &others, &participants).await?))
+}
+
+/// Finds out whether a change that leads to this version of the catalog was committed, and goes on from there.
+async fn resolve(kv: &Kv, id: TransactionId, version: u64) {
+    let catalog = loop {
+        match decided_catalog(kv, id).await {
+            Ok(catalog) => break catalog,
+            Err(error) => tracing::warn!(%error, transaction = %id, "whether the catalog has changed is not known yet"),
+        }
+        kv.router().env().sleep(RESOLVE_DELAY).await;
+    };
+    // Nobody else has changed it: the lock of the catalog is still ours.
+    let committed = catalog.version() >= version;
+    tracing::info!(transaction = %id, committed, "a change of the catalog is resolved");
+    if let Err(error) = kv.control().install_catalog(&catalog).await {
+        tracing::error!(%error, "a core has an old catalog until the next start");
+    }
+    unlock(kv, id, None).await;
+}
+
+/// The catalog that holds once a transaction is decided on the system tablet: reading its rows waits for that.
+async fn decided_catalog(kv: &Kv, id: TransactionId) -> Result<Arc<Catalog>> {
+    let system = system_tablet(&kv.router().catalog());
+    // If it has not prepared there, it never will.
+    kv.router().call(system, calls::GetOutcome { transaction: id }).await?;
+    kv.router().call(system, calls::LoadCatalog).await
+}
+
+/// Drops all of a transaction's changes of the catalog and releases its locks. Its writes were discarded before.
+pub(super) async fn undo(transaction: &mut Transaction) {
+    if let Some(change) = transaction.catalog_change.take() {
+        // Boxed: every statement that can fail would need room for a commit.
+        Box::pin(retire_ids(&transaction.kv, change)).await;
+    }
+    if !transaction.table_locks.is_empty() {
+        unlock(&transaction.kv, transaction.id, None).await;
+        transaction.table_locks.clear();
+    }
+}
+
+/// Returns to the catalog of the newest savepoint and releases the locks taken since. The writes were discarded before.
+pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
+    let Some(savepoint) = transaction.savepoints.last() else { return };
+    let (Some(saved), Some(change)) = (&savepoint.catalog_change, &mut transaction.catalog_change) else {
+        return undo(transaction).await;
+    };
+    let undone = std::mem::replace(&mut change.current, saved.current.clone());
+    if let Some(current) = change.current.with_counters_of(&undone) {
+        change.current = Arc::new(current);
+    }
+    let since = transaction.table_locks.iter().filter(|(table, by)| **by >= savepoint.statement && **table != CATALOG);
+    for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
+        // A table that the transaction created has no lock on the tablets.
+        if change.base.table(table).is_some() || undone.table(table).is_none() {
+            unlock(&transaction.kv, transaction.id, Some(table)).await;
+        }
+        transaction.table_locks.remove(&table);
+    }
+}
+
+/// Commits the counters of a change that is rolled back. The caller's transaction still holds the catalog's lock.
+async fn retire_ids(kv: &Kv, change: CatalogChange) {
+    let Some(current) = Catalog::with_counters_of(&change.base, &change.current) else { return };
+    if kv.0.is_stopping.get() {
+        return;
+    }
+    let mut transaction = Transaction::begin(kv);
+    transaction.catalog_change = Some(CatalogChange { current: Arc::new(current), ..change });
+    if let Err(error) = transaction.commit().await {
+        // Nothing stored or cached refers to them.
+        tracing::warn!(%error, "the ids of a rolled-back change of the catalog may be given out again");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::ids::{DatabaseId, TableId},
+        catalog::Database,
+        shard::{Shard, tests::together},
+    };
+
+    /// The version of the catalog on each of two cores.
+    async fn versions(shard: &Shard) -> [u64; 2] {
+        let mut versions = [0; 2];
+        for (core, version) in shard.router().cores().zip(&mut versions) {
+            *version = shard.router().call_core(core, calls::GetStatus).await.unwrap().catalog_version;
+        }
+        versions
+    }
+
+    /// A change of the catalog that has transaction, with the lock that keeps others out.
+    async fn begin(shard: &Shard, name: &str) -> (Transaction, CatalogChange, Catalog) {
+        let transaction = Transaction::begin(shard.kv());
+        let lock = calls::LockTable { table: TableId(0), transaction: transaction.id() };
+        shard.router().call(system_tablet(&shard.catalog()), lock).await.unwrap();
+        let base = shard.catalog();
+        let mut catalog = Catalog::clone(&base);
+        catalog.put_database(Database { id: DatabaseId(77), name: name.into() });
+        let (read_at, current) = (shard.sequencer().now(), Arc::new(catalog.clone()));
+        catalog.advance();
+        // These tests end it themselves.
+        (Transaction::empty(shard.kv(), transaction.id(), None), CatalogChange { base, current, read_at }, catalog)
+    }
+
+    #[test]
+    fn a_change_whose_end_is_not_known_is_settled_by_itself() {
+        let dir = tempfile::tempdir().unwrap();
+        together(dir.path().into(), 2, |shard| async move {
+            let kv = shard.kv();
+            shard.control().start_node().await.unwrap();
+            for (prepares, name) in [(true, "new"), (false, "never")] {
+                let (mut transaction, change, catalog) = begin(&shard, name).await;
+                let (id, base) = (transaction.id(), change.base.clone());
+                if prepares {
+                    // Nobody passes the decision on.
+
+                    prepare_catalog(kv, &mut transaction, &change, &catalog).await.unwrap();
+                    assert_eq!(versions(&shard).await, [base.version(); 2]);
+                }
+                resolve(kv, id, catalog.version()).await;
+                let now = if prepares { catalog.version() } else { base.version() };
+                assert_eq!(versions(&shard).await, [now; 2]);
+                assert_eq!(shard.catalog().database(name).is_some(), prepares);
+                // The next one may change it.
+                let (next, ..) = begin(&shard, "next").await;
+                unlock(kv, next.id(), None).await;
+            }
+        });
+    }
+
+    #[test]
+    fn who_waits_for_a_change_sees_it_however_late_its_time_is() {
+        let dir = tempfile::tempdir().unwrap();
+        together(dir.path().into(), 2, |shard| async move {
+            let kv = shard.kv();
+            shard.control().start_node().await.unwrap();
+            let (mut transaction, change, catalog) = begin(&shard, "new").await;
+            let (id, participants) = (transaction.id(), [system_tablet(&catalog)]);
+
+            prepare_catalog(kv, &mut transaction, &change, &catalog).await.unwrap();
+            let deciding = async {
+                // Another participant was asked later.
+                let at = shard.sequencer().next();
+                decide(kv, id, &participants, Decision::Commit(at), true).await;
+            };
+            let (seen, ()) = futures_lite::future::zip(decided_catalog(kv, id), deciding).await;
+            assert_eq!(seen.unwrap().version(), catalog.version());
+            unlock(kv, id, None).await;
+        });
+    }
+}

@@ -1,0 +1,194 @@
+//! One-phase and two-phase commit.
+//!
+//! A transaction that wrote to one tablet commits there, in one log record. One that wrote to several prepares on all of them at
+//! the same time. Once every prepare record is durable, the transaction is committed, at the greatest of the proposed timestamps,
+//! and the caller is answered; the decision follows in the background. This is the parallel commit of CockroachDB, with the list of
+//! participants in every prepare record in place of a record of its own. If one participant refuses, none commits. If one fails to
+//! answer, the caller gets 40003, and the participants are asked until the outcome is known ([`Kv::resolve`]).
+//!
+//! `catalog_change.rs` commits the transactions that changed the catalog.
+
+use super::{Transaction, all, table_lock::unlock};
+use crate::{
+    base::{
+        ids::{TabletId, TransactionId},
+        join::join_all,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    env::TaskClass,
+    error::{Effect, Error, Result},
+    kv::Kv,
+    rpc::calls,
+    txn::Decision,
+};
+use std::{cell::RefCell, collections::BTreeMap, fmt, time::Duration};
+
+/// How long ended transactions are collected before the tablets are told to forget them.
+const FORGET_DELAY: Duration = Duration::from_millis(100);
+/// How often, and how soon again, the coordinator tries to resolve an in-doubt transaction.
+const RESOLVE_TRIES: usize = 10;
+const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
+
+/// Transactions whose commit is durable on every participant, by participant.
+#[derive(Default)]
+pub struct Forgettable(RefCell<BTreeMap<TabletId, Vec<TransactionId>>>);
+
+/// Commits a transaction that changed rows only.
+pub(super) async fn commit_writes(transaction: &Transaction) -> Result<()> {
+    let (kv, id) = (&transaction.kv, transaction.id);
+    dismiss_bystanders(transaction);
+    let committed = match transaction.participants.len() {
+        0 => Ok(()),
+        1 => {
+            let tablet = transaction.participants.first().copied().unwrap_or_default();
+            let committed = kv.router().call(tablet, calls::CommitTransaction { transaction: id }).await;
+            if committed.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
+                resolve_in_background(kv, id, vec![tablet]);
+            }
+            committed.map(|_| ()).map_err(outcome_unknown)
+        }
+        _ => {
+            let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
+            let prepared = prepare(kv, id, &participants).await;
+            match decision(&prepared) {
+                Some(decision) => decide_in_background(kv, id, participants, decision),
+                None => resolve_in_background(kv, id, participants),
+            }
+            prepared.map(|_| ()).map_err(outcome_unknown)
+        }
+    };
+    // Locks of a schema change that did not come about.
+    if !transaction.table_locks.is_empty() {
+        unlock(kv, id, None).await;
+    }
+    committed
+}
+
+/// What the answers of the participants add up to; `None` if that is not known, as some of them may or may not have prepared.
+fn decision(prepared: &Result<Timestamp>) -> Option<Decision> {
+    match prepared {
+        Ok(at) => Some(Decision::Commit(*at)),
+        Err(error) if error.effect() == Effect::NotDone => Some(Decision::Abort),
+        Err(_) => None,
+    }
+}
+
+/// Tells the client that whether its transaction was committed is not known (40003). Other errors stay.
+pub(super) fn outcome_unknown(error: Error) -> Error {
+    if error.effect() == Effect::NotDone {
+        return error;
+    }
+    let told = Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "whether the transaction was committed is not known");
+    let told = told.with_detail(error.message().to_string()).with_effect(Effect::Unknown).with_cause(error);
+    told.with_hint("Look for its changes before running it again.")
+}
+
+/// Resolves an in-doubt transaction. Other transactions wait for its rows until then.
+pub(super) fn resolve_in_background(kv: &Kv, id: TransactionId, participants: Vec<TabletId>) {
+    let resolving = {
+        let kv = kv.clone();
+        async move {
+            // A participant that is unreachable for longer takes the coordinator for dead, and resolves it by itself.
+            for _ in 0..RESOLVE_TRIES {
+                match kv.resolve(id, &participants).await {
+                    Ok(()) => return,
+                    Err(error) => tracing::debug!(%error, transaction = %id, "a transaction is still in doubt"),
+                }
+                kv.router().env().sleep(RESOLVE_PAUSE).await;
+            }
+        }
+    };
+    kv.router().env().spawn(TaskClass::Background, resolving).detach();
+}
+
+/// Tells tablets that know the transaction, but hold nothing of it, that it is over.
+pub(super) fn dismiss_bystanders(transaction: &Transaction) {
+    let bystanders: Vec<TabletId> = transaction.contacted.difference(&transaction.participants).copied().collect();
+    if !bystanders.is_empty() {
+        decide_in_background(&transaction.kv, transaction.id, bystanders, Decision::Abort);
+    }
+}
+
+/// Prepares on every participant; gives the commit timestamp. One that refuses never prepares later, so if any has refused
+/// the error says that nothing was done; if others only failed to answer, that it is not known.
+pub(super) async fn prepare(kv: &Kv, id: TransactionId, participants: &[TabletId]) -> Result<Timestamp> {
+    prepare_some(kv, id, participants, participants).await
+}
+
+/// The same on some of them.
+pub(super) async fn prepare_some(
+    kv: &Kv,
+    id: TransactionId,
+    some: &[TabletId],
+    participants: &[TabletId],
+) -> Result<Timestamp> {
+    let request = || calls::Prepare { transaction: id, participants: participants.to_vec() };
+    let calls = some.iter().map(|&tablet| Box::pin(kv.router().call(tablet, request()))).collect();
+    let (mut latest, mut unknown) = (Timestamp::default(), None);
+    for answer in join_all(calls).await {
+        match answer {
+            Ok(at) => latest = latest.max(at),
+            Err(refused) if refused.effect() == Effect::NotDone => return Err(refused),
+            Err(error) => unknown = Some(error),
+        }
+    }
+    unknown.map_or(Ok(latest), Err)
+}
+
+/// Tells participants the outcome, without the client waiting for it.
+fn decide_in_background(kv: &Kv, id: TransactionId, participants: Vec<TabletId>, decision: Decision) {
+    let telling = {
+        let kv = kv.clone();
+        async move { decide(&kv, id, &participants, decision, false).await }
+    };
+    kv.router().env().spawn(TaskClass::Query, telling).detach();
+}
+
+/// Tells participants the outcome. A commit is forgotten once every one of them has it on disk.
+pub(super) async fn decide(kv: &Kv, id: TransactionId, participants: &[TabletId], decision: Decision, flush: bool) {
+    let request = || calls::Decide { transaction: id, decision, flush };
+    let told = all(participants.iter().map(|&target| kv.router().call(target, request())).collect()).await;
+    match (told, decision) {
+        (Ok(_), Decision::Commit(_)) => forget(kv, id, participants),
+        (Ok(_), Decision::Abort) => {}
+        (Err(error), _) => {
+            log_undelivered(&error, format_args!("the end of transaction {id} did not reach its tablets"))
+        }
+    }
+}
+
+/// Logs that tablets could not be told of the end of a transaction. When they are being closed that is no
+/// failure: the next start resolves it.
+pub(super) fn log_undelivered(error: &Error, what: fmt::Arguments<'_>) {
+    match error.state() {
+        SqlState::ADMIN_SHUTDOWN => tracing::debug!(%error, "{what}"),
+        _ => tracing::error!(%error, "{what}"),
+    }
+}
+
+/// Has the participants forget a transaction, soon and together with others.
+fn forget(kv: &Kv, id: TransactionId, participants: &[TabletId]) {
+    let begins = {
+        let mut over = kv.0.forgettable.0.borrow_mut();
+        let begins = over.is_empty();
+        participants.iter().for_each(|&tablet| over.entry(tablet).or_default().push(id));
+        begins
+    };
+    if !begins {
+        return;
+    }
+    let collector = kv.clone();
+    let telling = async move {
+        collector.router().env().sleep(FORGET_DELAY).await;
+        let over = std::mem::take(&mut *collector.0.forgettable.0.borrow_mut());
+        let calls = over.into_iter();
+        let calls = calls
+            .map(|(tablet, transactions)| collector.router().call(tablet, calls::Forget { transactions }))
+            .collect();
+        if let Err(error) = all(calls).await {
+            log_undelivered(&error, format_args!("ended transactions are remembered until the next start"));
+        }
+    };
+    kv.router().env().spawn(TaskClass::Background, telling).detach();
+}

@@ -1,0 +1,292 @@
+//! A distributed transaction under snapshot isolation, as its coordinating core sees it.
+//!
+//! Writes and row locks are kept by the tablets that own the keys (see `txn`). [`Transaction`] routes reads and writes to them and
+//! keeps what is needed to end the transaction. Writes are grouped into numbered statements, which are the unit of rollback.
+//!
+//! Invariants:
+//! - A tablet is recorded before the first call that could leave a write or a lock there. So every method but `commit` may be
+//!   cancelled by dropping its future, after which the caller rolls back, wholly or to a savepoint.
+//! - A transaction that has changed the catalog holds the catalog's lock until it ends.
+
+mod catalog_change;
+mod commit;
+mod load;
+mod read;
+mod refresh;
+mod scan;
+mod table_lock;
+#[cfg(test)]
+mod tests;
+mod write;
+
+pub use catalog_change::CatalogChange;
+pub(super) use commit::Forgettable;
+pub use load::{InFlight, Loader};
+pub use refresh::{Mark, ReadSet};
+pub use write::WriteBatch;
+
+use self::table_lock::TableLocks;
+use super::{Kv, Registration};
+use crate::{
+    base::{
+        ids::{TableId, TabletId, TransactionId},
+        join::join_all,
+        limits,
+        sqlstate::SqlState,
+    },
+    catalog::{Catalog, Table, system_tablet},
+    env::TaskClass,
+    error::{Error, Result},
+    rpc::calls,
+    txn::{Decision, Snapshot, TableUse},
+};
+use futures_lite::future;
+use std::{collections::BTreeSet, mem::take, ops::RangeInclusive, pin::pin, rc::Rc, sync::Arc, time::Duration};
+
+/// An open transaction. Dropping it rolls it back in the background.
+pub struct Transaction {
+    kv: Kv,
+    id: TransactionId,
+    /// Keeps the tablets from taking the transaction for an orphan. `None` once it has begun to end.
+    registration: Option<Registration>,
+    /// Taken by the first read or write.
+    snapshot: Option<Rc<Snapshot>>,
+    reads: ReadSet,
+    /// Tablets that hold writes, and so take part in the commit.
+    participants: BTreeSet<TabletId>,
+    /// Tablets that may hold locks. Those that are not participants only learn that the transaction has ended.
+    contacted: BTreeSet<TabletId>,
+    /// Number of the running statement.
+    statement: u32,
+    /// Earlier attempts at that statement, by their numbers: rolled back but for their locks (`refresh.rs`).
+    earlier_attempts: Option<RangeInclusive<u32>>,
+    savepoints: Vec<Savepoint>,
+    catalog_change: Option<CatalogChange>,
+    table_locks: TableLocks,
+}
+
+struct Savepoint {
+    /// The first statement after it.
+    statement: u32,
+    catalog_change: Option<CatalogChange>,
+}
+
+impl Transaction {
+    /// Begins a transaction. In a cluster its snapshot may miss recent commits of other nodes unless the caller has brought the
+    /// clock up to date; [`Transaction::begin_current`] does that.
+    pub fn begin(kv: &Kv) -> Transaction {
+        let registration = kv.begin_transaction();
+        Transaction::empty(kv, registration.id(), Some(registration))
+    }
+
+    /// Begins a transaction that sees every commit that was acknowledged before this call, on any node.
+    pub async fn begin_current(kv: &Kv) -> Result<Transaction> {
+        if kv.control().clock_may_lag() {
+            kv.control().catch_up().await?;
+        }
+        Ok(Transaction::begin(kv))
+    }
+
+    fn empty(kv: &Kv, id: TransactionId, registration: Option<Registration>) -> Transaction {
+        Transaction {
+            kv: kv.clone(),
+            id,
+            registration,
+            snapshot: None,
+            reads: ReadSet::default(),
+            participants: BTreeSet::new(),
+            contacted: BTreeSet::new(),
+            statement: 0,
+            earlier_attempts: None,
+            savepoints: Vec::new(),
+            catalog_change: None,
+            table_locks: TableLocks::default(),
+        }
+    }
+
+    /// Its id, unique in the cluster.
+    pub fn id(&self) -> TransactionId {
+        self.id
+    }
+
+    /// Number of the running statement; 0 before the first.
+    pub fn statement(&self) -> u32 {
+        self.statement
+    }
+
+    /// Numbers the statement that is about to write.
+    pub fn begin_statement(&mut self) {
+        self.statement += 1;
+    }
+
+    /// The tablets that hold its writes.
+    pub fn participants(&self) -> &BTreeSet<TabletId> {
+        &self.participants
+    }
+
+    /// Commits: with one log record if one tablet holds all writes, otherwise in two phases. After an error nothing of the
+    /// transaction is left, unless the error is 40003: then the outcome is unknown. The future must be run to its end.
+    pub async fn commit(mut self) -> Result<()> {
+        let _registration = self.registration.take();
+        match self.catalog_change.take() {
+            // Boxed: every commit would have to have room for it.
+            Some(change) => Box::pin(catalog_change::commit(&mut self, change)).await,
+            None => commit::commit_writes(&self).await,
+        }
+    }
+
+    /// Discards the writes and releases all locks.
+    pub async fn rollback(mut self) {
+        let _registration = self.registration.take();
+        self.abort().await;
+    }
+
+    async fn abort(&mut self) {
+        let tablets = self.known_at();
+        self.participants.clear();
+        self.contacted.clear();
+        commit::decide(&self.kv, self.id, &tablets, Decision::Abort, true).await;
+        catalog_change::undo(self).await;
+    }
+
+    /// Sets a savepoint and returns its position among those that are set.
+    pub fn savepoint(&mut self) -> Result<usize> {
+        if self.savepoints.len() >= limits::SAVEPOINTS_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "too many savepoints in a transaction")
+                .with_hint("RELEASE those that are not needed any more."));
+        }
+        self.savepoints.push(Savepoint { statement: self.statement + 1, catalog_change: self.catalog_change.clone() });
+        Ok(self.savepoints.len() - 1)
+    }
+
+    /// Removes a savepoint and those after it. What was written since stays.
+    pub fn release_savepoint(&mut self, position: usize) {
+        self.savepoints.truncate(position);
+    }
+
+    /// Discards the writes, locks and catalog changes since a savepoint, and the later savepoints. The savepoint itself stays.
+    pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
+        let savepoint = self.savepoints.get(position).ok_or_else(|| Error::internal("there is no such savepoint"))?;
+        let statements = savepoint.statement..=self.statement;
+        self.savepoints.truncate(position + 1);
+        self.undo_statements(statements, false).await?;
+        // What was read under the released locks may change from here on.
+        self.reads.give_up();
+        catalog_change::undo_to_savepoint(self).await;
+        Ok(())
+    }
+
+    /// After a failed statement: releases what was written and locked since the last savepoint, or since the beginning, so that
+    /// other transactions need not wait for the client. The caller must roll back before it goes on, wholly or to a savepoint.
+    pub async fn release_after_failure(&mut self) {
+        let Some(savepoint) = self.savepoints.last() else { return self.abort().await };
+        match self.undo_statements(savepoint.statement..=self.statement, false).await {
+            Ok(()) => catalog_change::undo_to_savepoint(self).await,
+            Err(error) => tracing::warn!(%error, "writes of a failed statement stay until their transaction ends"),
+        }
+    }
+
+    /// Every tablet that may know the transaction.
+    fn known_at(&self) -> Vec<TabletId> {
+        self.participants.union(&self.contacted).copied().collect()
+    }
+
+    /// Discards the writes of some statements, and their locks unless these are to be kept.
+    async fn undo_statements(&self, statements: RangeInclusive<u32>, keep_locks: bool) -> Result<()> {
+        let call = || calls::Rollback { transaction: self.id, statements: statements.clone(), keep_locks };
+        all(self.known_at().into_iter().map(|tablet| self.kv.router().call(tablet, call())).collect()).await.map(drop)
+    }
+
+    /// Waits until no other transaction that has written to the table is open; writers then wait until this one ends. The wait
+    /// fails after `timeout` (55P03), or with the error that `interrupt` resolves to.
+    pub async fn lock_table(
+        &mut self,
+        table: TableId,
+        timeout: Option<Duration>,
+        interrupt: impl Future<Output = Error>,
+    ) -> Result<()> {
+        let tablets = self.kv.all_tablets();
+        table_lock::acquire(self, table, &tablets, timeout, interrupt).await
+    }
+
+    /// Records a table that the running statement has created. Nobody else can see it, so it counts as locked.
+    pub fn note_new_table(&mut self, table: TableId) {
+        self.table_locks.insert(table, self.statement);
+    }
+
+    /// Makes the next [`Transaction::lock_table`] of these tables ask every tablet again, because new tablets lack the locks.
+    pub fn invalidate_table_locks(&mut self, tables: &[TableId]) {
+        self.table_locks.retain(|table, _| !tables.contains(table));
+    }
+
+    /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
+    pub fn table_use(&self, table: &Table) -> Option<TableUse> {
+        (!self.table_locks.contains_key(&table.id)).then(|| TableUse::of(table))
+    }
+
+    /// Begins a statement that changes the catalog: locks it as [`Transaction::lock_table`] locks a table, and gives the transaction
+    /// a copy of its own. Tables must be locked first.
+    pub async fn lock_catalog(
+        &mut self,
+        timeout: Option<Duration>,
+        interrupt: impl Future<Output = Error>,
+    ) -> Result<()> {
+        self.begin_statement();
+        let (kv, mut interrupt) = (self.kv.clone(), pin!(interrupt));
+        let system = [system_tablet(&kv.router().catalog())];
+        table_lock::acquire(self, table_lock::CATALOG, &system, timeout, interrupt.as_mut()).await?;
+        let copying = async {
+            // Each time: a read of a table must see all that was written before it was locked.
+            kv.control().catch_up().await?;
+            if self.catalog_change.is_none() {
+                self.catalog_change = Some(CatalogChange::begin(&kv).await?);
+            }
+            Ok(())
+        };
+        future::or(async { Err(interrupt.await) }, copying).await
+    }
+
+    /// Its change of the catalog, once it has locked the catalog.
+    pub fn catalog_change(&self) -> Option<&CatalogChange> {
+        self.catalog_change.as_ref()
+    }
+
+    /// The catalog with the changes of this transaction. Keys are routed by it.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.catalog_change.as_ref().map_or_else(|| self.kv.router().catalog(), |change| change.current.clone())
+    }
+
+    /// The copy of the catalog that the commit installs on every core.
+    pub fn catalog_mut(&mut self) -> Result<&mut Catalog> {
+        let change = self.catalog_change.as_mut();
+        let change = change.ok_or_else(|| Error::internal("the catalog is changed without its lock"))?;
+        Ok(Arc::make_mut(&mut change.current))
+    }
+}
+
+impl Drop for Transaction {
+    fn drop(&mut self) {
+        let Some(registration) = self.registration.take() else { return };
+        if self.participants.is_empty() && self.contacted.is_empty() && self.table_locks.is_empty() {
+            return;
+        }
+        let mut rest = Transaction::empty(&self.kv, self.id, None);
+        (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
+        (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
+        let aborting = async move {
+            rest.abort().await;
+            drop(registration);
+        };
+        self.kv.router().env().spawn(TaskClass::Query, aborting).detach();
+    }
+}
+
+/// The tablet that owns a key.
+fn route(catalog: &Catalog, key: &[u8]) -> Result<TabletId> {
+    catalog.tablet_of_key(key).ok_or_else(|| Error::internal("a key belongs to no tablet"))
+}
+
+/// Awaits all calls at the same time; fails with the first error, after all have answered.
+pub(super) async fn all<T, F: Future<Output = Result<T>>>(calls: Vec<F>) -> Result<Vec<T>> {
+    join_all(calls.into_iter().map(Box::pin).collect()).await.into_iter().collect()
+}

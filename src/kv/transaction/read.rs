@@ -1,0 +1,127 @@
+//! The reads of a transaction, and the snapshot that they see.
+
+use super::{Mark, ReadSet, Transaction, refresh, route, scan};
+use crate::{
+    base::{ids::TabletId, time::Timestamp},
+    catalog::Table,
+    error::Result,
+    rpc::{Reread, calls},
+    txn::{ReadView, Snapshot},
+};
+use std::rc::Rc;
+
+impl Transaction {
+    /// Its snapshot, if it has taken one. The versions that a snapshot sees are kept as long as a clone of it exists.
+    pub fn snapshot(&self) -> Option<&Rc<Snapshot>> {
+        self.snapshot.as_ref()
+    }
+
+    /// What a read sees: the snapshot, which is taken now if there is none, and the writes of the statements so far.
+    pub fn view(&mut self) -> ReadView {
+        let own = self.kv.router().tablets().own();
+        let snapshot = self.snapshot.get_or_insert_with(|| Rc::new(own.begin_snapshot())).timestamp();
+        let transaction = (!self.participants.is_empty()).then_some(self.id);
+        ReadView { snapshot, transaction, statement: self.statement + 1, schema: None }
+    }
+
+    /// The value of a user key.
+    pub async fn get(&mut self, key: Vec<u8>) -> Result<Option<Vec<u8>>> {
+        let (tablet, view) = (route(&self.catalog(), &key)?, self.view());
+        self.get_at(view, tablet, key).await
+    }
+
+    /// The same for a caller that has routed the key. `view` comes from [`Transaction::view`], perhaps with a schema version added.
+    pub async fn get_at(&mut self, view: ReadView, tablet: TabletId, key: Vec<u8>) -> Result<Option<Vec<u8>>> {
+        Ok(match self.kv.router().call(tablet, calls::Get { view, key: key.clone() }).await? {
+            calls::Lookup::Own(value) => value,
+            calls::Lookup::Committed(value) => {
+                self.reads.key(tablet, key);
+                value
+            }
+        })
+    }
+
+    /// Those of the user keys that have a value in `view`, with their values, in the order given. Long values arrive in several
+    /// rounds; `charge` gets the bytes of each and may refuse them.
+    pub async fn get_many(
+        &mut self,
+        view: ReadView,
+        keys: Vec<Vec<u8>>,
+        charge: impl FnMut(usize) -> Result<()>,
+    ) -> Result<Vec<calls::KeyValue>> {
+        let (catalog, mut routed) = (self.catalog(), Vec::with_capacity(keys.len()));
+        for key in keys {
+            let tablet = route(&catalog, &key)?;
+            self.reads.key(tablet, key.clone());
+            routed.push((tablet, key));
+        }
+        let values = self.kv.get_many(view, &routed, charge).await?;
+        Ok(routed.into_iter().zip(values).filter_map(|((_, key), value)| Some((key, value?))).collect())
+    }
+
+    /// The first rows of a table, from all its tablets, whose encoded primary key is at least `start` and less than `end`. The bounds
+    /// have no key prefix; the result has whole user keys, ordered by primary key. Long values end it before `limit` rows, but it is
+    /// empty only at the end of the range. After a scan the snapshot cannot be refreshed.
+    pub async fn scan(
+        &mut self,
+        table: &Table,
+        start: &[u8],
+        end: Option<&[u8]>,
+        limit: usize,
+    ) -> Result<Vec<calls::KeyValue>> {
+        self.reads.give_up();
+        let (view, catalog) = (self.view(), self.catalog());
+        let keyspace = catalog.keyspace(table.keyspace).ok_or_else(scan::no_keyspace)?;
+        scan::Scan { router: self.kv.router(), view, keyspace, table, limit }.run(start, end).await
+    }
+
+    /// For a caller that reads by other means, such as fragments: it must record what it reads.
+    pub fn reads_mut(&mut self) -> &mut ReadSet {
+        &mut self.reads
+    }
+
+    /// Whether it has read nothing yet, so that its snapshot may move without validation.
+    pub fn has_read_nothing(&self) -> bool {
+        self.reads.is_empty()
+    }
+
+    /// Whether a key has the same value now as at the snapshot.
+    pub async fn is_unchanged(&mut self, tablet: TabletId, key: Vec<u8>) -> Result<bool> {
+        let (from, to) = (self.view().snapshot, self.kv.router().tablets().clock().now());
+        self.kv.router().call(tablet, calls::ValidateReads { reads: vec![Reread::Key(key)], from, to }).await
+    }
+
+    /// Where the transaction stands, for [`Transaction::refresh`]. The default mark is its beginning.
+    pub fn mark(&self) -> Mark {
+        refresh::mark(self)
+    }
+
+    /// After a write failed because the snapshot is too old: discards the writes since `mark`, keeps their locks, and moves the
+    /// snapshot to now. Returns false if something that was read before `mark` has changed; the transaction must then fail.
+    ///
+    /// With `without_epoch` the new snapshot may come from the transaction's own tablets while the system tablet does not answer.
+    /// It then need not show recent commits of other tablets.
+    pub async fn refresh(&mut self, mark: Mark, without_epoch: bool) -> Result<bool> {
+        refresh::refresh(self, mark, without_epoch).await
+    }
+
+    /// Between two statements: moves the snapshot to this core's time, unless something that was read has changed.
+    pub async fn move_snapshot_to_now(&mut self) -> Result<bool> {
+        refresh::move_to_now(self).await
+    }
+
+    /// Follows a tablet that has read at a later snapshot, which it may do if [`Transaction::has_read_nothing`].
+    pub fn move_snapshot_to(&mut self, moved: Timestamp) {
+        if let Some(snapshot) = &self.snapshot {
+            self.snapshot = Some(Rc::new(self.kv.router().tablets().own().move_snapshot(snapshot, moved)));
+        }
+    }
+
+    /// After a refreshed statement has succeeded: releases the locks that only its earlier attempts took.
+    pub async fn release_unused_locks(&mut self) {
+        let Some(statements) = self.earlier_attempts.take() else { return };
+        if let Err(error) = self.undo_statements(statements, false).await {
+            tracing::warn!(%error, "locks that are not needed stay until their transaction ends");
+        }
+    }
+}

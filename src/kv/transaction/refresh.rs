@@ -1,0 +1,139 @@
+//! Moving a transaction's snapshot forward, so that a statement that came too late for it runs again instead of failing.
+//!
+//! A statement that is to write a key of which there is a version after the transaction's snapshot cannot: it would undo
+//! what it has not seen (40001). But nobody outside can tell *when* a transaction took its snapshot. If all that the
+//! transaction has read so far is the same at a later one, the transaction is as it would be had it begun there, and the
+//! statement, of which the client has seen nothing, runs again at the later snapshot.
+//!
+//! Why that is snapshot isolation. Let the snapshot move from S to T.
+//! - What was read outside of own writes reads the same at T: it is remembered here and read again at both (`Reread`). When
+//!   more was read than is remembered, the snapshot stays.
+//! - What was read under a lock (an UPDATE by key) has had no newer version when it was read, and none has come since:
+//!   whoever writes it takes the lock first, and who takes none dooms the holder. A rollback to a savepoint gives locks
+//!   back; after one the snapshot stays.
+//! - Own writes lie over both snapshots alike. Each key written had no version after S when it was written, and none has
+//!   come since, for the same reason. So none of them was written by anybody between S and the commit, and so not between T
+//!   and the commit: the first committer wins as ever.
+//! - Every snapshot is one of `Sequencer::last`; what is visible at T is decided when T is drawn, on every core.
+//! - The old snapshot is let go only after the new one is registered, so that what either sees is kept meanwhile.
+//!
+//! The locks of the statement that failed are kept while it runs again, and given back after that where it has not written. So
+//! it meets nobody on those keys the second time; and it does not come with a commit in one go, which would take no lock: of
+//! many who change one row, each would be overtaken by the others.
+//! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
+
+use super::{Transaction, all};
+use crate::{
+    base::{ids::TabletId, limits::READS_REMEMBERED_MAX},
+    control::OVERDUE,
+    error::Result,
+    rpc::{Reread, calls},
+};
+use futures_lite::future;
+use std::{collections::BTreeMap, rc::Rc};
+
+/// What a transaction has read that others may change meanwhile.
+#[derive(Default)]
+pub struct ReadSet {
+    list: Vec<(TabletId, Reread)>,
+    /// More was read than is remembered, or what was read cannot be watched.
+    unknown: bool,
+}
+
+impl ReadSet {
+    /// A row was read by its key.
+    pub(super) fn key(&mut self, tablet: TabletId, key: Vec<u8>) {
+        self.add(tablet, Reread::Key(key));
+    }
+
+    /// Records a read on a tablet.
+    pub fn add(&mut self, tablet: TabletId, read: Reread) {
+        if self.unknown || self.list.len() >= READS_REMEMBERED_MAX {
+            return self.give_up();
+        }
+        self.list.push((tablet, read));
+    }
+
+    /// From here on the snapshot stays.
+    pub fn give_up(&mut self) {
+        self.unknown = true;
+        self.list = Vec::new();
+    }
+
+    /// Forgets what was read since a mark; false if more was read before it than is remembered.
+    fn go_back(&mut self, mark: Mark) -> bool {
+        if mark.reads == 0 && !mark.unknown {
+            *self = ReadSet::default();
+        }
+        self.list.truncate(mark.reads);
+        !self.unknown
+    }
+
+    /// Whether nothing was read.
+    pub fn is_empty(&self) -> bool {
+        self.list.is_empty() && !self.unknown
+    }
+}
+
+/// Where a transaction stood before a statement.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Mark {
+    reads: usize,
+    unknown: bool,
+    statement: u32,
+}
+
+pub(super) fn mark(transaction: &Transaction) -> Mark {
+    let ReadSet { list, unknown } = &transaction.reads;
+    Mark { reads: list.len(), unknown: *unknown, statement: transaction.statement }
+}
+
+/// See [`Transaction::refresh`].
+pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_epoch: bool) -> Result<bool> {
+    if transaction.catalog_change.is_some() || !transaction.reads.go_back(mark) {
+        return Ok(false);
+    }
+    if transaction.snapshot.is_none() {
+        return Ok(true);
+    }
+    let statements = mark.statement + 1..=transaction.statement;
+    transaction.earlier_attempts = Some(statements.clone()).filter(|attempts| !attempts.is_empty());
+    Box::pin(catch_up_with_writes(transaction, without_epoch)).await?;
+    transaction.undo_statements(statements, true).await?;
+    move_to_now(transaction).await
+}
+
+/// Advances the clock past the versions that the transaction's writes have met.
+async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) -> Result<()> {
+    let kv = &transaction.kv;
+    let by_tablets = async {
+        kv.control().without_epoch_for(OVERDUE).await;
+        let tablets = transaction.known_at().into_iter().map(|tablet| (tablet, None));
+        if without_epoch && kv.catch_up_with(tablets).await.is_ok() {
+            return Ok(());
+        }
+        future::pending().await
+    };
+    future::or(kv.control().catch_up(), by_tablets).await
+}
+
+/// See [`Transaction::move_snapshot_to_now`].
+pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
+    let Some(old) = &transaction.snapshot else { return Ok(true) };
+    if transaction.reads.unknown || transaction.catalog_change.is_some() {
+        return Ok(false);
+    }
+    let router = transaction.kv.router();
+    let new = router.tablets().own().begin_snapshot();
+    let (from, to) = (old.timestamp(), new.timestamp());
+    let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
+    for (tablet, read) in &transaction.reads.list {
+        by_tablet.entry(*tablet).or_default().push(read.clone());
+    }
+    let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
+    let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
+    if is_same {
+        transaction.snapshot = Some(Rc::new(new));
+    }
+    Ok(is_same)
+}

@@ -1,0 +1,158 @@
+//! The writes of a transaction.
+//!
+//! Writes are collected by tablet and sent in batches of bounded size; the tablets lock the keys and buffer the writes until the
+//! transaction ends. A transaction whose only writes go to one tablet can instead commit in the same hop.
+
+use super::{
+    Loader, Transaction, all,
+    commit::{dismiss_bystanders, outcome_unknown},
+    route,
+};
+use crate::{
+    base::{ids::TabletId, time::Timestamp, write::Write},
+    catalog::Catalog,
+    error::Result,
+    rpc::calls,
+    txn::TableUse,
+};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// Bytes of writes that are collected for one tablet before they are sent.
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The unsent writes of one statement, by tablet.
+pub struct WriteBatch {
+    catalog: Arc<Catalog>,
+    tables: Vec<TableUse>,
+    pending: BTreeMap<TabletId, Pending>,
+    /// Whether any was sent already.
+    sent: bool,
+}
+
+#[derive(Default)]
+struct Pending {
+    writes: Vec<Write>,
+    bytes: usize,
+}
+
+impl WriteBatch {
+    /// An empty batch that routes keys by `catalog`. For `tables` see [`Transaction::table_use`].
+    pub fn new(catalog: Arc<Catalog>, tables: Vec<TableUse>) -> WriteBatch {
+        WriteBatch { catalog, tables, pending: BTreeMap::new(), sent: false }
+    }
+
+    /// The catalog that it routes by.
+    pub fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// Adds a write. Returns its tablet if the writes for that one should be sent now.
+    pub fn push(&mut self, write: Write) -> Result<Option<TabletId>> {
+        let tablet = route(&self.catalog, &write.key)?;
+        let pending = self.pending.entry(tablet).or_default();
+        pending.bytes += write.key.len() + write.value().map_or(0, <[u8]>::len);
+        pending.writes.push(write);
+        Ok((pending.bytes >= BATCH_BYTES).then_some(tablet))
+    }
+
+    /// Moves its writes into a new bulk load.
+    pub fn take_loader(&mut self) -> Result<Loader> {
+        let mut loader = Loader::new(self.catalog.clone(), self.tables.clone());
+        for pending in std::mem::take(&mut self.pending).into_values() {
+            pending.writes.iter().try_for_each(|write| loader.push_write(write, 0))?;
+        }
+        Ok(loader)
+    }
+
+    /// The only tablet, if nothing was sent and all writes go to one.
+    fn only_tablet(&self) -> Option<TabletId> {
+        match (self.sent, self.pending.len()) {
+            (false, 1) => self.pending.keys().next().copied(),
+            _ => None,
+        }
+    }
+}
+
+impl Transaction {
+    /// Locks keys and buffers writes, as one statement. Fails with 40001 if a key has a version after the snapshot, with 23505 if an
+    /// insert meets a value, and with 55P03 after waiting `lock_timeout` for a lock. For `tables` see [`Transaction::table_use`].
+    pub async fn write(
+        &mut self,
+        tables: Vec<TableUse>,
+        writes: Vec<Write>,
+        lock_timeout: Option<Duration>,
+    ) -> Result<()> {
+        self.begin_statement();
+        let mut batch = WriteBatch::new(self.catalog(), tables);
+        for write in writes {
+            if let Some(full) = batch.push(write)? {
+                self.send(&mut batch, Some(full), lock_timeout).await?;
+            }
+        }
+        self.send(&mut batch, None, lock_timeout).await
+    }
+
+    /// Sends the writes of a batch for one tablet, or for all, as part of the running statement.
+    pub async fn send(
+        &mut self,
+        batch: &mut WriteBatch,
+        only: Option<TabletId>,
+        lock_timeout: Option<Duration>,
+    ) -> Result<()> {
+        let (transaction, snapshot, statement) = (self.id, self.view().snapshot, self.statement);
+        let mut sending = Vec::with_capacity(only.map_or(batch.pending.len(), |_| 1));
+        let mut next = || match only {
+            Some(tablet) => batch.pending.remove_entry(&tablet),
+            None => batch.pending.pop_first(),
+        };
+        while let Some((tablet, Pending { writes, .. })) = next() {
+            self.participants.insert(tablet);
+            let tables = batch.tables.clone();
+            let call = calls::BufferWrites { transaction, snapshot, statement, writes, tables, lock_timeout };
+            sending.push(self.kv.router().call(tablet, call));
+        }
+        batch.sent = true;
+        all(sending).await.map(drop)
+    }
+
+    /// Tries to commit with `batch` as the only writes, in one hop. After true the transaction has ended. After false nothing has
+    /// happened, because several tablets are involved or a key is locked: send the batch and commit. Errors are those of
+    /// [`Transaction::commit`], and this future too must be run to its end.
+    pub async fn try_commit_with(&mut self, batch: &mut WriteBatch) -> Result<bool> {
+        // After a refresh the statement holds row locks, which a commit in one hop would wait for.
+        let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
+        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh) else { return Ok(false) };
+        let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
+        let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables: batch.tables.clone() };
+        if let calls::CommitResult::Locked(writes) =
+            self.kv.router().call(tablet, call).await.map_err(outcome_unknown)?
+        {
+            batch.pending.entry(tablet).or_default().writes = writes;
+            return Ok(false);
+        }
+        // Earlier statements may have locked rows that they then did not change.
+        dismiss_bystanders(self);
+        self.contacted.clear();
+        Ok(true)
+    }
+
+    /// Writes rows that the catalog does not route, such as a tablet's ownership row, as part of the running statement. Fails at once
+    /// (40001) if a key is locked or has changed since `read_at`.
+    pub async fn write_to(&mut self, tablet: TabletId, read_at: Timestamp, writes: Vec<Write>) -> Result<()> {
+        self.participants.insert(tablet);
+        let (transaction, statement, lock_timeout) = (self.id, self.statement, Some(Duration::ZERO));
+        let call =
+            calls::BufferWrites { transaction, snapshot: read_at, statement, writes, tables: Vec::new(), lock_timeout };
+        self.kv.router().call(tablet, call).await
+    }
+
+    /// For a caller that writes by other means, such as fragments: to be called before tablets can lock or write anything.
+    pub fn add_contacted(&mut self, tablets: impl IntoIterator<Item = TabletId>) {
+        self.contacted.extend(tablets);
+    }
+
+    /// For the same caller: these tablets hold writes now.
+    pub fn add_participants(&mut self, tablets: impl IntoIterator<Item = TabletId>) {
+        self.participants.extend(tablets);
+    }
+}
