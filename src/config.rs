@@ -107,7 +107,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "cores",
         flag: "cores",
         value: "NUMBER",
-        help: "Cores to use, one shard on each; fixed at the first start",
+        help: "Cores to use, one shard on each. After a restart with another number, rows move in the background",
         default: "all this process may run on",
     },
     Setting {
@@ -158,7 +158,7 @@ pub const SETTINGS: &[Setting] = &[
         flag: "join",
         value: "ADDRESSES",
         help: "Comma-separated host:port list: all nodes of a new cluster, the same on each; or, with --token, some nodes \
-               of a running cluster. Used at the first start only",
+               of a running cluster. A single node that names only itself grows into a cluster. Ignored on a member",
         default: "none",
     },
     Setting {
@@ -237,6 +237,8 @@ pub struct NodeConfig {
     pub wal_dir: Option<PathBuf>,
     /// Number of shards, each pinned on its own core.
     pub cores: usize,
+    /// `cores` was chosen, even if it equals the default. Only a chosen number changes the shards of an existing data folder.
+    pub cores_are_explicit: bool,
     /// Budget of the whole node.
     pub memory_bytes: u64,
     /// The block cache of the whole node, a part of `memory_bytes`; 0 turns it off. `None`: a third to a half of the budget.
@@ -351,6 +353,16 @@ impl NodeConfig {
         check::check(self, &Machine::read(), &str::to_string)
     }
 
+    /// Whether `cores` was chosen, and not merely taken from the machine.
+    pub(crate) fn has_chosen_cores(&self) -> bool {
+        self.cores_are_explicit || self.cores != Machine::read().cores
+    }
+
+    /// Whether a node with these settings is to be a member of a cluster.
+    pub(crate) fn names_a_cluster(&self) -> bool {
+        self.cluster_nodes.len() > 1 || !self.join.is_empty()
+    }
+
     /// Where PostgreSQL and HTTP are served. Nodes show each other certificates; clients have nothing to show, so they must be of
     /// this machine.
     pub fn client_host(&self) -> IpAddr {
@@ -395,6 +407,7 @@ impl Default for NodeConfig {
             data_dir: "./data".into(),
             wal_dir: None,
             cores: machine.cores,
+            cores_are_explicit: false,
             memory_bytes: machine.memory_for(machine.cores),
             cache_bytes: None,
             replication_factor: 3,

@@ -17,7 +17,7 @@ On shutdown, clients get 5 seconds to finish their transactions; a second signal
 There is no client authentication yet: a node serves clients on loopback only and treats every user as a superuser.
 
 To bootstrap a cluster, start each node with an empty data directory and the same --join list, which names all of them. \
-A list that names only the node itself gives a cluster of one. More nodes can join later with a token \
+A list that names only the node itself gives a cluster of one, also from the data directory of a single node. More nodes can join later with a token \
 (`distdb token create`). Every node of a cluster needs a certificate (`distdb cert`).";
 
 const EXAMPLES: &str = "\

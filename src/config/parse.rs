@@ -98,6 +98,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         data_dir: folder("data_dir")?.unwrap_or(defaults.data_dir),
         wal_dir: folder("wal_dir")?,
         cores,
+        cores_are_explicit: values.contains_key("cores"),
         memory_bytes: values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), size)?,
         cache_bytes: values.get("cache_size").map(size).transpose()?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,

@@ -5,6 +5,7 @@
 //! | File | Mechanism |
 //! |---|---|
 //! | `bootstrap.rs`, [`join`] | how a new cluster's nodes meet, and how a node joins a running cluster |
+//! | `promotion.rs` | the system tablet of a single node that grows into a cluster |
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
 //! | `placement.rs` | moves replicas to where the topology wants them |
@@ -22,6 +23,7 @@ pub mod join;
 mod oracle;
 mod ping;
 mod placement;
+mod promotion;
 mod takeover;
 mod topology;
 pub mod topology_file;
@@ -29,6 +31,7 @@ pub mod topology_file;
 pub use bootstrap::unless_shut_down;
 pub use epochs::OVERDUE;
 pub use ping::Pulse;
+pub use promotion::SystemRows;
 
 use self::{
     catalog_sync::CatalogSync, epochs::Epochs, oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,

@@ -56,7 +56,7 @@ impl Drop for ReservationGuard<'_> {
     }
 }
 
-fn reservation_key() -> Vec<u8> {
+pub(super) fn reservation_key() -> Vec<u8> {
     // The catalog's rows have another index number.
     [&key::prefix(SYSTEM_STORAGE, IndexId(1), PartitionId(0)), &b"epochs"[..]].concat()
 }

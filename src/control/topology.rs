@@ -34,7 +34,7 @@ use std::{
 /// How many concurrent changes a change may lose against.
 const TRIES_MAX: usize = 50;
 
-fn row_key() -> Vec<u8> {
+pub(super) fn row_key() -> Vec<u8> {
     // The catalog's rows and the reservation of epochs have other index numbers.
     [&key::prefix(SYSTEM_STORAGE, IndexId(2), PartitionId(0)), &b"topology"[..]].concat()
 }
@@ -93,7 +93,7 @@ impl TopologyStore {
         if !topology.is_replicated() && !matches!(change, Change::Set { .. } | Change::Resize { .. } | Change::Unpin) {
             let message = "this node is not in a cluster";
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("Bootstrap a cluster with --join and empty data directories; see `distdb start --help`."));
+                .with_hint("To grow it into one, restart it with --certs-dir and --join naming its own address."));
         }
         self.router.call(topology.system_tablet(), calls::ChangeTopology { change }).await
     }

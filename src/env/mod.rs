@@ -297,6 +297,14 @@ impl Env {
         }
     }
 
+    /// Removes an empty folder.
+    pub async fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        match self {
+            Env::Glommio(handle) => handle.remove_dir(path).await,
+            Env::Sim(handle) => handle.remove_dir(path).await,
+        }
+    }
+
     /// Creates a folder and its parents. Each new folder's parent is synced, so the folder itself is durable.
     pub async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         match self {

@@ -1,8 +1,9 @@
 //! The data folder: who it belongs to, and what is in it.
 //!
 //! `NODE` is a label: the node's name, the number of shards that the rows were spread over, and the format of
-//! everything else in the folder. A folder of another node, of another number of shards, or of a newer format is refused by
-//! name, and so is one where the folder of a shard is missing: all of them are there before `NODE` is. So is, before anything
+//! everything else in the folder. It also has the state of a change of the folder's shape (`layout.rs`). A folder of
+//! another node or of a newer format is refused by name,
+//! and so is one where the folder of a shard is missing: all of them are there before `NODE` is. So is, before anything
 //! is changed, a new folder that is not empty, and one whose logs are elsewhere than this start looks for them.
 //!
 //! A folder of an older format is labelled with the current one before anything else in it changes, so that the version that wrote
@@ -13,7 +14,7 @@ use crate::{
     config::NodeConfig,
     env::{self, Env, lock},
     error::{Error, Result},
-    node::label,
+    node::{grow, label},
 };
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -24,25 +25,53 @@ pub const FORMAT: u32 = 2;
 pub const FILE_NAME: &str = "NODE";
 
 /// What the identity file says.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Identity {
-    node_id: String,
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    pub node_id: String,
     format: u32,
-    shards: u16,
+    pub shards: u16,
     /// One of several nodes; which ones is kept beside it.
     #[serde(default)]
-    is_member: bool,
+    pub is_member: bool,
     /// A random number: whether a node that wants to join is the one that asked before.
     #[serde(default)]
-    folder: u64,
-    /// A single node of format 1 whose key-value data may not be in `kv.records` yet.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    is_migrating: bool,
+    pub folder: u64,
+    /// A single node of format 1 whose key-value data may not be in `kv.records` yet. [`finish_migration`] is due once it serves.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_migrating: bool,
+    /// What is left of the conversion into a member of a cluster.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub growth: Option<grow::Step>,
+    /// The number of cores that a change in progress leads to.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub target_cores: Option<u16>,
+    /// The shards from `target_cores` on are empty.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_drained: bool,
+    /// So many directories of shards beyond `shards` are to be removed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub obsolete_shards: u16,
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 impl Identity {
-    fn needs_migration(&self) -> bool {
-        self.is_migrating || (self.format == 1 && !self.is_member)
+    /// The label of a folder that has one.
+    pub async fn read(env: &Env, folder: &Path) -> Result<Identity> {
+        let missing = || Error::corrupt(format!("the file {} is missing", folder.join(FILE_NAME).display()));
+        read_identity(env, folder).await?.ok_or_else(missing)
+    }
+
+    /// Replaces a folder's label, durably.
+    pub async fn write(&self, env: &Env, folder: &Path) -> Result<()> {
+        label::write(env, folder, FILE_NAME, self).await
+    }
+
+    /// The number of cores that the node was last started with.
+    pub fn cores(&self) -> u16 {
+        self.target_cores.unwrap_or(self.shards)
     }
 }
 
@@ -50,16 +79,6 @@ impl Identity {
 #[derive(Deserialize)]
 struct Format {
     format: u32,
-}
-
-/// What the identity file says that others need to know.
-pub struct Opened {
-    pub lock: lock::FolderLock,
-    pub shards: u16,
-    pub is_member: bool,
-    pub folder: u64,
-    /// [`finish_migration`] is due once the node serves.
-    pub is_migrating: bool,
 }
 
 /// What a start that did not come far may have left in a folder, and what file systems put there.
@@ -70,6 +89,11 @@ pub const SHARD_PREFIX: &str = "shard_";
 /// The name of a shard's folder.
 pub fn of_shard(shard: ShardId) -> String {
     format!("{SHARD_PREFIX}{shard}")
+}
+
+/// Where a shard has its temporary files.
+pub fn temporary(config: &NodeConfig, shard: ShardId) -> PathBuf {
+    config.data_dir.join("temporary").join(of_shard(shard))
 }
 
 /// Refuses folders that cannot be this node's. Changes nothing.
@@ -158,45 +182,37 @@ fn resolved(folder: &Path) -> Result<PathBuf> {
     env::folder::resolved(folder).map_err(failed)
 }
 
-/// Makes or opens the data folder, and locks it.
-pub fn open(config: &NodeConfig) -> Result<Opened> {
-    let wanted = Identity {
-        node_id: config.node_id.clone(),
-        format: FORMAT,
-        shards: config.cores as u16,
-        is_member: config.cluster_nodes.len() > 1 || !config.join.is_empty(),
-        folder: 0,
-        is_migrating: false,
-    };
-    let (data, log) = (config.data_dir.clone(), config.wal_dir());
-    let folder = data.clone();
-    let shards = wanted.shards;
-    env::glommio::block_on(move |env| async move { make_folders(&env, &data, &log, shards).await })?;
-    let lock = lock::acquire(&folder)?;
-    let found = env::glommio::block_on(move |env| async move { identify(&env, &folder, wanted).await })?;
+/// Makes or opens the data folder, and locks it. Changes nothing in one that exists.
+pub fn open(config: &NodeConfig) -> Result<(lock::FolderLock, Identity)> {
+    let (making, identifying) = (config.clone(), config.clone());
+    env::glommio::block_on(move |env| async move { make_folders(&env, &making).await })?;
+    let lock = lock::acquire(&config.data_dir)?;
+    let found = env::glommio::block_on(move |env| async move { identify(&env, &identifying).await })?;
     for folder in [&config.data_dir, &config.wal_dir()] {
         check_shards(folder, found.shards)?;
     }
-    let is_migrating = found.needs_migration();
-    let opened = Opened { lock, shards: found.shards, is_member: found.is_member, folder: found.folder, is_migrating };
-    if found.format < FORMAT {
-        tracing::info!("upgrading the data directory from format {} to {FORMAT}", found.format);
-        relabel(&config.data_dir, move |found| Identity { format: FORMAT, is_migrating, ..found })?;
+    Ok((lock, found))
+}
+
+/// Labels a folder of an older format with the current one.
+pub fn upgrade(folder: &Path, found: Identity) -> Result<Identity> {
+    if found.format == FORMAT {
+        return Ok(found);
     }
-    Ok(opened)
+    tracing::info!("upgrading the data directory from format {} to {FORMAT}", found.format);
+    relabel(folder, |found| Identity { format: FORMAT, is_migrating: !found.is_member, ..found })
 }
 
 /// Records that nothing of format 1 is left to migrate.
-pub fn finish_migration(folder: &Path) -> Result<()> {
+pub fn finish_migration(folder: &Path) -> Result<Identity> {
     relabel(folder, |found| Identity { is_migrating: false, ..found })
 }
 
-fn relabel(folder: &Path, change: impl FnOnce(Identity) -> Identity + Send + 'static) -> Result<()> {
+fn relabel(folder: &Path, change: impl FnOnce(Identity) -> Identity + Send + 'static) -> Result<Identity> {
     let folder = folder.to_path_buf();
     env::glommio::block_on(move |env| async move {
-        let missing = || Error::corrupt(format!("the file {} is missing", folder.join(FILE_NAME).display()));
-        let found = read_identity(&env, &folder).await?.ok_or_else(missing)?;
-        label::write(&env, &folder, FILE_NAME, &change(found)).await
+        let changed = change(Identity::read(&env, &folder).await?);
+        changed.write(&env, &folder).await.map(|()| changed)
     })
 }
 
@@ -216,7 +232,8 @@ async fn read_identity(env: &Env, folder: &Path) -> Result<Option<Identity>> {
 
 /// The folders of all shards are there before the data folder is somebody's: where they are missing later, they were lost or are
 /// elsewhere.
-async fn make_folders(env: &Env, data: &Path, log: &Path, shards: u16) -> Result<()> {
+pub async fn make_folders(env: &Env, config: &NodeConfig) -> Result<()> {
+    let (data, log, shards) = (&config.data_dir, &config.wal_dir(), config.cores as u16);
     let mut folders = vec![data.to_path_buf()];
     if env.file_len(&data.join(FILE_NAME)).await.ok().flatten().is_none() {
         folders
@@ -245,59 +262,33 @@ pub async fn shards(env: &Env, folder: &Path) -> Result<Option<u16>> {
     Ok(read_identity(env, folder).await?.map(|found| found.shards))
 }
 
-async fn identify(env: &Env, folder: &Path, wanted: Identity) -> Result<Identity> {
-    if let Some(found) = read_identity(env, folder).await? {
-        check_identity(&found, &wanted, folder)?;
-        return Ok(found);
+/// The label of the data folder, which gets one if it is new.
+pub async fn identify(env: &Env, config: &NodeConfig) -> Result<Identity> {
+    let folder = &config.data_dir;
+    match read_identity(env, folder).await? {
+        Some(found) if found.node_id == config.node_id => Ok(found),
+        Some(Identity { node_id, .. }) => {
+            let folder = folder.display();
+            let message =
+                format!("the data directory {folder} belongs to node \"{node_id}\", not \"{}\"", config.node_id);
+            let hint =
+                format!("Start with --node-id {node_id}, or give this node a directory of its own (--data-dir).");
+            Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
+        }
+        None => {
+            let new = new_identity(env, &config.node_id, config.cores as u16, FORMAT);
+            let new = Identity { is_member: config.names_a_cluster(), ..new };
+            new.write(env, folder).await.map(|()| new)
+        }
     }
-    // TOML has no numbers beyond 63 bits.
-    let wanted = Identity { folder: env.random_u64() >> 1, ..wanted };
-    label::write(env, folder, FILE_NAME, &wanted).await?;
-    Ok(wanted)
 }
 
-fn check_identity(found: &Identity, wanted: &Identity, folder: &Path) -> Result<()> {
-    let folder = folder.display();
-    let refuse = |message: String, hint: String| {
-        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint))
-    };
-    if found.node_id != wanted.node_id {
-        return refuse(
-            format!("the data directory {folder} belongs to node \"{}\", not \"{}\"", found.node_id, wanted.node_id),
-            format!("Start with --node-id {}, or give this node a directory of its own (--data-dir).", found.node_id),
-        );
-    }
-    // The migration reads the trees of a single node, as format 1 has laid them out.
-    if found.needs_migration() && (found.shards != wanted.shards || wanted.is_member) {
-        return refuse(
-            format!("the data directory {folder} must be upgraded before its cores change or it joins a cluster"),
-            format!("Start it once with --cores {} and without --cluster-nodes and --join.", found.shards),
-        );
-    }
-    if found.shards != wanted.shards {
-        return refuse(
-            format!("the data directory {folder} is spread over {} shards, not {}", found.shards, wanted.shards),
-            format!("Start with --cores {}; shards share cores where there are fewer.", found.shards),
-        );
-    }
-    if wanted.is_member && !found.is_member {
-        return refuse(
-            format!("the data directory {folder} belongs to a single node"),
-            "It cannot join a cluster: start without --cluster-nodes and --join, or with another --data-dir.".into(),
-        );
-    }
-    Ok(())
+fn new_identity(env: &Env, node_id: &str, shards: u16, format: u32) -> Identity {
+    // TOML has no numbers beyond 63 bits.
+    Identity { node_id: node_id.to_owned(), format, shards, folder: env.random_u64() >> 1, ..Identity::default() }
 }
 
 /// Makes a folder a node's that has all of its data already, in this format.
 pub async fn adopt(env: &Env, folder: &Path, node_id: &str, shards: u16, format: u32) -> Result<()> {
-    let identity = Identity {
-        node_id: node_id.to_owned(),
-        format,
-        shards,
-        is_member: false,
-        folder: env.random_u64() >> 1,
-        is_migrating: false,
-    };
-    label::write(env, folder, FILE_NAME, &identity).await
+    new_identity(env, node_id, shards, format).write(env, folder).await
 }

@@ -54,13 +54,17 @@ pub mod backup;
 pub(crate) mod call;
 pub(crate) mod client;
 pub(crate) mod cluster;
+mod cores;
 mod door;
-mod folder;
+pub(crate) mod folder;
+pub(crate) mod grow;
 pub mod inspect;
 mod key_value;
 mod label;
+pub(crate) mod layout;
 pub(crate) mod manage;
 mod metrics;
+pub(crate) mod offline;
 mod ports;
 mod progress;
 mod row;
@@ -107,7 +111,7 @@ pub struct Node {
     threads: Vec<ShardThread<Result<()>>>,
     /// The shard of each partition of the key-value namespace.
     key_value_owners: Vec<ShardId>,
-    _lock: FolderLock,
+    _lock: Arc<FolderLock>,
 }
 
 /// What a core tells while it starts.
@@ -125,12 +129,32 @@ impl Node {
         folder::check(&config)?;
         probe(&config)?;
         crate::config::time_zones::load();
-        let folder = folder::open(&config)?;
-        let shards = folder.shards;
-        let config = NodeConfig { cores: usize::from(shards), ..config };
+        let (lock, identity) = folder::open(&config)?;
+        layout::check(&config, &identity)?;
+        let (lock, mut identity) = (Arc::new(lock), folder::upgrade(&config.data_dir, identity)?);
+        if layout::is_changing(&config, &identity) {
+            if identity.is_migrating {
+                // The migration reads the trees of a single node, as format 1 has laid them out.
+                let single = NodeConfig { cores: identity.shards.into(), pg_port: 0, http_port: 0, ..config.clone() };
+                Node::launch(single, &identity, lock.clone())?.stop()?;
+                identity.is_migrating = false;
+            }
+            let config = config.clone();
+            identity = env::glommio::block_on(move |env| async move {
+                let node = offline::Offline { env: &env, config: &config, adjust: &|_| {} };
+                layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
+            })?;
+        }
+        Node::launch(config, &identity, lock)
+    }
+
+    /// Starts the shards of a folder that is ready for them.
+    fn launch(wanted: NodeConfig, folder: &folder::Identity, lock: Arc<FolderLock>) -> Result<Node> {
+        let (shards, cores) = (folder.shards, wanted.cores);
+        let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
         let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
         let registry = Registry::new();
-        let cluster = cluster::Cluster::of(&config, &folder)?.map(Arc::new);
+        let cluster = cluster::Cluster::of(&config, folder)?.map(Arc::new);
         let sequencer = Arc::new(match &cluster {
             None => Sequencer::new(shards),
             Some(cluster) => Sequencer::following(shards, cluster.own().0 as u16),
@@ -139,18 +163,20 @@ impl Node {
         let (commands, receivers): (Vec<_>, Vec<_>) =
             (0..shards).map(|_| queue::bounded::<Command>(COMMANDS_MAX)).unzip();
         let (reports, reported) = mpsc::channel();
-        let mut node = Node { config, commands, threads: Vec::new(), key_value_owners: Vec::new(), _lock: folder.lock };
-        let clients = env::local_parts(node.config.cores);
-        let cores = receivers.into_iter().zip(AtWork::of_cores(shards)).zip(clients);
+        let mut node =
+            Node { config: wanted, commands, threads: Vec::new(), key_value_owners: Vec::new(), _lock: lock };
+        let mut clients = env::local_parts(cores).into_iter();
+        let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         // Several nodes of a cluster may share a machine, each with a part of its processors.
-        let others =
-            node.config.cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
-        let is_crowded =
-            cluster.as_ref().is_some_and(|cluster| cluster.cores_of_machine(node.config.host) > cpus.len());
-        for ((number, mailbox), ((receiver, at_work), local)) in (0..shards).zip(mailboxes).zip(cores) {
+        let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
+        let is_crowded = config.cores > cores
+            || cluster.as_ref().is_some_and(|cluster| cluster.cores_of_machine(config.host) > cpus.len());
+        for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
-                config: node.config.clone(),
+                config: config.clone(),
+                cores: cores as u16,
+                is_resizing: folder.target_cores.is_some(),
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
                 registry: registry.clone(),
@@ -158,9 +184,9 @@ impl Node {
                 receiver,
                 reports: reports.clone(),
                 at_work,
-                local: Some(local),
+                local: clients.next(),
             };
-            let cpu = cpus[(others + usize::from(number)) % cpus.len()];
+            let cpu = cpus[(others + usize::from(number) % cores) % cpus.len()];
             node.spawn(cpu, is_crowded, start, mailbox)?;
         }
         drop(reports);
@@ -184,7 +210,8 @@ impl Node {
             if is_crowded {
                 env.take_turns();
             }
-            let options = serve::shard_options(&start, mailbox);
+            let options =
+                serve::shard_options(&start.config, start.id, &start.sequencer, start.cluster.as_deref(), mailbox);
             serve::run(env, start, options)
         });
         match thread {
@@ -218,7 +245,7 @@ impl Node {
         Ok(())
     }
 
-    /// Number of shards.
+    /// Number of shards. After a restart with fewer cores it includes those that are being drained.
     pub fn shards(&self) -> u16 {
         self.commands.len() as u16
     }
@@ -243,7 +270,7 @@ impl Node {
     /// The same for another database.
     pub fn client_of(&self, database: &str) -> Result<Client> {
         // Sessions spread over the cores.
-        let core = call::next_core(self.commands.len());
+        let core = call::next_core(self.config.cores);
         Client::connect(self.commands[core].clone(), database)
     }
 

@@ -34,13 +34,18 @@ pub fn claim(config: &NodeConfig) -> Result<Vec<HeldPort>> {
     if let Some(path) = config.socket() {
         path_is_free(&path).map_err(|cause| no_socket(&path, cause))?;
     }
+    check_udp(config).map(|()| held)
+}
+
+/// Says which of the cores' ports for other nodes cannot be had.
+pub fn check_udp(config: &NodeConfig) -> Result<()> {
     // The configuration has been checked: there is room for all of them.
     for core in 0..config.cores as u16 {
         let address = SocketAddr::new(config.host, config.port + core);
         port_is_free(address, Transport::Udp)
             .map_err(|cause| taken(address, "other nodes", "--port", Transport::Udp, cause))?;
     }
-    Ok(held)
+    Ok(())
 }
 
 /// Waits until a transport that was closed has let go of the node's first port: quinn does when its last task has ended, and does

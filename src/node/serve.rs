@@ -5,8 +5,9 @@ use super::{
     at_work::AtWork,
     call::Command,
     cluster::{Cluster, Identity},
+    cores::Resizer,
     door::{self, Stage},
-    ports,
+    folder, ports,
 };
 use crate::{
     base::{ids::ShardId, limits},
@@ -41,7 +42,12 @@ const GRACE: Duration = Duration::from_secs(5);
 /// What a core is started with.
 pub struct Start {
     pub id: ShardId,
+    /// Its `cores` is the number of shards that are opened.
     pub config: NodeConfig,
+    /// The number of cores that the node shall have. The shards beyond it are drained, and take no clients.
+    pub cores: u16,
+    /// Whether rows have yet to move to those cores.
+    pub is_resizing: bool,
     pub sequencer: Arc<Sequencer>,
     pub cluster: Option<Arc<Cluster>>,
     pub registry: Registry,
@@ -88,7 +94,7 @@ impl Orders {
 
 /// The life of a core. What goes wrong while starting is reported, later failures are the result.
 pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> {
-    let Start { id, config, cluster, registry, commands, receiver, reports, at_work, local, .. } = start;
+    let Start { id, config, cores, cluster, registry, commands, receiver, reports, at_work, local, .. } = start;
     let mut orders = Orders { receiver, waiting: VecDeque::new() };
     let stage = Rc::new(RefCell::new(Stage::default()));
     let identity = cluster.as_ref().map(|cluster| &cluster.identity);
@@ -130,7 +136,10 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     }
     core.coordinator.keep_figures();
     core.coordinator.reshape();
-    let pg = match core.open_pg(local).await {
+    if id == ShardId(0) {
+        core.resize(cores, start.is_resizing);
+    }
+    let pg = match if id.0 < cores { core.open_pg(local).await } else { Ok(None) } {
         Ok(pg) => pg,
         Err(error) => {
             report_failure(&reports, error)?;
@@ -149,11 +158,15 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
 /// What a shard is made of: its folders, and its part of the node's memory. Of that part the trees get
 /// [`NodeConfig::tree_bytes`], buffered writes of open transactions an eighth, what statements are made of and the rows that they
 /// hold a fifth, and the rest is for connections and the allocator's waste.
-pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
-    let Start { config, id, sequencer, cluster, .. } = start;
-    let (id, cluster) = (*id, cluster.as_deref());
+pub fn shard_options(
+    config: &NodeConfig,
+    id: ShardId,
+    sequencer: &Arc<Sequencer>,
+    cluster: Option<&Cluster>,
+    mailbox: Mailbox,
+) -> shard::Options {
     let share = config.memory_bytes as usize / config.cores;
-    let folder = super::folder::of_shard(id);
+    let folder = folder::of_shard(id);
     let buffers_bytes_max = share / 8;
     // Replicas also keep Raft entries in memory.
     let trees_bytes = if cluster.is_some() { share / 20 * 9 } else { config.tree_bytes() };
@@ -179,7 +192,7 @@ pub fn shard_options(start: &Start, mailbox: Mailbox) -> shard::Options {
         },
         lsm,
         transactions,
-        temporary_folder: config.data_dir.join("temporary").join(folder),
+        temporary_folder: folder::temporary(config, id),
         statements_bytes_max: share / 5,
         replication,
         catalog: Arc::new(cluster.map_or_else(Catalog::default, Cluster::first_catalog)),
@@ -267,6 +280,11 @@ impl Core {
         let leaving = stop_when_removed(self.shard.clone(), commands.to_vec());
         self.shard.tasks().spawn(TaskClass::Background, leaving);
         Ok(())
+    }
+
+    fn resize(&self, cores: u16, is_pending: bool) {
+        let (coordinator, folder) = (self.coordinator.clone(), self.config.data_dir.clone());
+        self.shard.tasks().spawn(TaskClass::Background, Resizer { coordinator, folder, cores, is_pending }.run());
     }
 
     async fn open_pg(&self, local: Option<LocalPart>) -> Result<Option<pg::Server>> {

@@ -6,7 +6,7 @@
 //! (a history has 2000 for each of five workloads), `DISTDB_CRASH_SECONDS` in how much time, `DISTDB_CRASH_POINTS_MIN` how many it
 //! must be by then, and `DISTDB_CRASH_SEED` which history comes first.
 //!
-//! `errors` lets disks fail, `damage` damages files, `cluster` does all that to many nodes.
+//! `errors` lets disks fail, `damage` damages files, `cluster` does all that to many nodes, `scaling` interrupts a node that grows.
 //!
 //! All of them try a few things in a few seconds under `cargo test`. Release builds try as much as a few minutes allow, and so do
 //! others where `DISTDB_THOROUGH` is set.
@@ -14,6 +14,7 @@
 mod cluster;
 mod damage;
 mod errors;
+mod scaling;
 
 use distdb::testing::{
     bank::{self, Mix},

@@ -34,6 +34,7 @@ mod plans;
 mod preemption;
 mod protocol;
 mod pruning;
+mod scaling;
 mod scripts;
 mod shell;
 mod sql;

@@ -64,13 +64,11 @@ fn a_folder_in_use_is_refused_by_name() {
 }
 
 #[test]
-fn a_folder_of_another_node_or_shape_is_refused() {
+fn a_folder_of_another_node_is_refused() {
     let folder = Folder::new();
     drop(folder.start());
     let other = folder.start_with(&["--node-id", "other"]).err().expect("another node's folder is refused");
     assert!(other.contains("belongs to node"), "{other}");
-    let shape = folder.start_with(&["--cores", "1"]).err().expect("another number of shards is refused");
-    assert!(shape.contains("--cores 2"), "{shape}");
 }
 
 #[test]

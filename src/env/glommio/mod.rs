@@ -183,6 +183,11 @@ impl Handle {
         self.0.network.helper.run(move || std::fs::remove_file(path)).await
     }
 
+    pub(super) async fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        let path = path.to_owned();
+        self.0.network.helper.run(move || std::fs::remove_dir(path)).await
+    }
+
     pub(super) async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         let path = path.to_owned();
         self.0.network.helper.run(move || file::create_dir_all(&path)).await

@@ -127,6 +127,14 @@ impl Handle {
         Ok(())
     }
 
+    pub(in crate::env) async fn remove_dir(&self, path: &Path) -> io::Result<()> {
+        if !self.list(path).await?.is_empty() {
+            return Err(io::Error::from(io::ErrorKind::DirectoryNotEmpty));
+        }
+        self.disk().0.state.borrow_mut().folders.remove(path);
+        Ok(())
+    }
+
     pub(in crate::env) async fn create_dir_all(&self, path: &Path) -> io::Result<()> {
         self.start(4, |_| {}).await;
         let mut state = self.disk().0.state.borrow_mut();

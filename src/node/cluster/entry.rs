@@ -32,7 +32,7 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 
 /// The cluster that a node's settings lead to. It may have to wait for others; meanwhile it says so over HTTP, and can be stopped.
 pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result<Topology> {
-    let settings = Settings { reads: config.reads, ..Settings::default() };
+    let settings = settings(config);
     if config.join.is_empty() {
         return listed(config, identity.folder, settings);
     }
@@ -51,6 +51,11 @@ pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result
         }
         Ok(topology)
     })
+}
+
+/// The settings of a cluster that this node begins.
+pub fn settings(config: &NodeConfig) -> Settings {
+    Settings { reads: config.reads, ..Settings::default() }
 }
 
 /// What a new cluster shall begin with by `cluster_nodes`, for a node that has this data folder.
@@ -110,13 +115,14 @@ async fn open(env: &Env, config: &NodeConfig, identity: &Identity, port: u16) ->
     Transport::open(env.clone(), transport::Options { back_off_max: BACK_OFF_MAX, ..options }, Rc::new(Nobody)).await
 }
 
-fn own(config: &NodeConfig, folder: u64) -> Member {
+/// This node as a member.
+pub fn own(config: &NodeConfig, folder: u64) -> Member {
     let (name, cores) = (config.node_id.clone(), config.cores as u16);
     Member { name, host: config.host, port: config.port, cores, draining: 0, is_leaving: false, folder }
 }
 
 /// The address of a node, if it and this one can reach each other at all.
-fn look_up(config: &NodeConfig, node: &NodeAddress) -> Result<SocketAddr> {
+pub fn look_up(config: &NodeConfig, node: &NodeAddress) -> Result<SocketAddr> {
     let address = node.look_up()?;
     // Debian gives a machine's own name a loopback address.
     if address.ip().is_loopback() && !config.host.is_loopback() && address.port() == config.port {

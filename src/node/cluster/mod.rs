@@ -5,7 +5,7 @@
 
 pub mod entry;
 
-use super::folder::{Opened, of_shard};
+use super::folder::{self, of_shard};
 use crate::{
     base::{
         ids::{NodeId, ShardId},
@@ -99,10 +99,23 @@ pub struct Cluster {
 
 impl Cluster {
     /// The cluster that a node is a member of, if it is; joins or begins it if need be.
-    pub fn of(config: &NodeConfig, folder: &Opened) -> Result<Option<Cluster>> {
+    pub fn of(config: &NodeConfig, folder: &folder::Identity) -> Result<Option<Cluster>> {
         if !folder.is_member {
             return Ok(None);
         }
+        let identity = Cluster::identity(config, folder.folder)?;
+        let topology = match known(config)? {
+            Some(topology) => {
+                warn_of_other_nodes(config, &topology);
+                topology
+            }
+            None => entry::first_topology(config, &identity)?,
+        };
+        Cluster::new(config, identity, topology).map(Some)
+    }
+
+    /// Loads the node's certificates. `folder` names its data folder.
+    pub fn identity(config: &NodeConfig, folder: u64) -> Result<Identity> {
         let missing = || {
             Error::new(
                 SqlState::CONFIG_FILE_ERROR,
@@ -112,15 +125,7 @@ impl Cluster {
         };
         let certs_dir = config.certs_dir.as_ref().ok_or_else(missing)?;
         let (credentials, cluster) = certificates::load(certs_dir, &config.node_id)?;
-        let identity = Identity { cluster, folder: folder.folder, credentials: Some(credentials) };
-        let topology = match known(config)? {
-            Some(topology) => {
-                warn_of_other_nodes(config, &topology);
-                topology
-            }
-            None => entry::first_topology(config, &identity)?,
-        };
-        Cluster::new(config, identity, topology).map(Some)
+        Ok(Identity { cluster, folder, credentials: Some(credentials) })
     }
 
     /// The port by which the others know a node, if its cluster has begun. For commands, which run on no core.
@@ -174,7 +179,7 @@ impl Cluster {
         let usual = self.topology.settings.tablets_per_core * usize::from(config.replication_factor);
         let trees = here.max(all.div_ceil(cores.max(1))).max(usual);
         let tree_bytes = memory_bytes / trees.max(1);
-        let dir = config.data_dir.join(of_shard(shard)).join("tablets");
+        let dir = config.data_dir.join(of_shard(shard)).join(replicas::adopt::REPLICAS_DIR);
         replicas::Options {
             node: self.own,
             raft: Arc::new(raft::Options {

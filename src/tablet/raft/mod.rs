@@ -16,6 +16,7 @@
 //! Start with `replica.rs`, then `drive.rs`, `post.rs`, `due.rs`, `keep.rs` and `record.rs`; `send.rs` and `arrive.rs` are the two
 //! ends of a snapshot, `hearsay.rs` is for leaders that hear nothing of the system tablet.
 
+pub mod adopt;
 mod ailing;
 mod arrive;
 mod drive;
@@ -233,6 +234,11 @@ impl Replicas {
 
     async fn start_kept(&self, tablet: TabletId, kept: Kept) -> Result<()> {
         let Kept { incarnation, placed, slot, mut stored, .. } = kept;
+        // Every replica has a tree before its first record. An empty one in its place would claim entries that it lacks.
+        let dir = self.dir_of(tablet, slot);
+        if !lsm::is_tree(&self.0.common.env, &dir).await? {
+            return Err(Error::corrupt(format!("the tree in {} is missing", dir.display())));
+        }
         let beside = self.dir_of(tablet, slot.other());
         if lsm::is_tree(&self.0.common.env, &beside).await? {
             // A snapshot that came too late to be installed, or the state before one.

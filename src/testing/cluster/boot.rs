@@ -6,11 +6,12 @@ use super::{
 };
 use crate::{
     base::ids::{NodeId, ShardId},
-    cluster::{Settings, Topology},
+    cluster::Settings,
     config::NodeConfig,
+    control::topology_file,
     env::{
         Env, TaskClass,
-        queue::{self, Receiver, Sender},
+        queue::{self, Sender},
         sim::Node,
     },
     error::{Error, Result},
@@ -19,6 +20,8 @@ use crate::{
         at_work::AtWork,
         call::{Command, Work},
         cluster::{Cluster, Identity, entry},
+        folder, grow, layout,
+        offline::Offline,
         serve::{self, Start},
     },
     observe::metrics::Registry,
@@ -40,27 +43,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// What all nodes' certificates would name.
 const CLUSTER: &str = "simulated";
 
-/// What a node is told, core by core.
-pub struct Mailboxes {
-    pub senders: Vec<Sender<Command>>,
-    receivers: Vec<Receiver<Command>>,
-}
-
-impl Mailboxes {
-    pub fn new(cores: u16) -> Mailboxes {
-        let (senders, receivers) = (0..cores).map(|_| queue::bounded::<Command>(COMMANDS_MAX)).unzip();
-        Mailboxes { senders, receivers }
-    }
-}
-
 /// A process that begins.
 #[derive(Clone)]
 pub struct Boot {
     pub node: Node,
     pub id: NodeId,
     pub config: NodeConfig,
-    /// Names the data folder.
-    pub folder: u64,
+    /// Those of a cluster that it begins.
+    pub settings: Settings,
+    /// See [`Plan::grows_without_flush`](super::Plan::grows_without_flush).
+    pub grows_without_flush: bool,
     pub sleep_ticks: u32,
     pub adjust: Adjust,
     pub trace: Trace,
@@ -71,32 +63,41 @@ pub struct Boot {
     /// All cores have served, and so many of them have ended since.
     pub has_served: Rc<Cell<bool>>,
     pub ended: Rc<Cell<u16>>,
+    /// Of every shard, once the folder is ready. The node lives as long as they do.
+    pub commands: Rc<RefCell<Vec<Sender<Command>>>>,
 }
 
 impl Boot {
-    fn identity(&self) -> Identity {
-        Identity { cluster: CLUSTER.into(), folder: self.folder, credentials: None }
-    }
-
-    /// Finds the cluster by the addresses of its nodes, and then starts the cores. A new one has these settings.
-    pub async fn join(self, settings: Settings, mailboxes: Mailboxes) {
-        let env = self.node.env();
-        let joining = async {
-            let folder = env.create_dir_all(&self.config.data_dir).await;
-            folder.map_err(|error| Error::io("the data folder cannot be made", error))?;
-            let topology = entry::by_addresses(&env, &self.config, &self.identity(), settings).await?;
-            self.begin(topology, mailboxes)
-        };
-        if let Err(error) = joining.await {
+    /// Runs the start. A failure ends the process.
+    pub async fn run(self) {
+        if let Err(error) = self.start().await {
             self.give_up(&error).await;
         }
     }
 
-    /// Starts the cores of a member.
-    pub fn begin(&self, topology: Topology, mailboxes: Mailboxes) -> Result<()> {
-        let Mailboxes { senders: commands, receivers } = mailboxes;
-        let cores = self.config.cores as u16;
-        let cluster = Arc::new(Cluster::new(&self.config, self.identity(), topology)?);
+    async fn start(&self) -> Result<()> {
+        let (env, config) = (self.node.env(), &self.config);
+        folder::make_folders(&env, config).await?;
+        let mut label = folder::identify(&env, config).await?;
+        if self.grows_without_flush && config.names_a_cluster() && !label.is_member {
+            (label.is_member, label.growth) = (true, Some(grow::Step::Trees));
+        }
+        layout::prepare(&Offline { env: &env, config, adjust: &make_small }, &mut label, self.settings).await?;
+        let config = NodeConfig { cores: label.shards.into(), ..config.clone() };
+        let cluster = if label.is_member { Some(self.find_cluster(&env, &config, label.folder).await?) } else { None };
+        self.begin(config, &label, cluster.map(Arc::new));
+        Ok(())
+    }
+
+    /// The cluster that the node is a member of; it joins or begins one if need be.
+    async fn find_cluster(&self, env: &Env, config: &NodeConfig, folder: u64) -> Result<Cluster> {
+        let identity = Identity { cluster: CLUSTER.into(), folder, credentials: None };
+        let topology = match topology_file::read(env, &config.data_dir).await? {
+            Some(topology) => topology,
+            None if config.join.is_empty() => entry::listed(config, folder, self.settings)?,
+            None => entry::by_addresses(env, config, &identity, self.settings).await?,
+        };
+        let cluster = Cluster::new(config, identity, topology)?;
         if cluster.own() != self.id {
             return Err(Error::internal(format!("it is node {} for the cluster", cluster.own())));
         }
@@ -104,16 +105,29 @@ impl Boot {
             self.trace.note(format!("n{} has joined", self.id));
             self.part.set(Part::Member);
         }
-        let sequencer = Arc::new(Sequencer::following(cores, cluster.own().0 as u16));
+        Ok(cluster)
+    }
+
+    /// Starts the shards.
+    fn begin(&self, config: NodeConfig, label: &folder::Identity, cluster: Option<Arc<Cluster>>) {
+        let cores = label.shards;
+        let (commands, receivers): (Vec<_>, Vec<_>) = (0..cores).map(|_| queue::bounded(COMMANDS_MAX)).unzip();
+        self.commands.replace(commands.clone());
+        let sequencer = Arc::new(match &cluster {
+            None => Sequencer::new(cores),
+            Some(cluster) => Sequencer::following(cores, cluster.own().0 as u16),
+        });
         let (reports, reported) = mpsc::channel();
         let mut envs = Vec::new();
         let each = receivers.into_iter().zip(AtWork::of_cores(cores));
         for ((id, mailbox), (receiver, at_work)) in shard::connect(cores).into_iter().enumerate().zip(each) {
             let start = Start {
                 id: ShardId(id as u16),
-                config: self.config.clone(),
+                config: config.clone(),
+                cores: label.cores(),
+                is_resizing: label.target_cores.is_some(),
                 sequencer: sequencer.clone(),
-                cluster: Some(cluster.clone()),
+                cluster: cluster.clone(),
                 registry: Registry::new(),
                 commands: commands.clone(),
                 receiver,
@@ -121,7 +135,7 @@ impl Boot {
                 at_work,
                 local: None,
             };
-            let mut options = serve::shard_options(&start, mailbox);
+            let mut options = serve::shard_options(&config, start.id, &sequencer, cluster.as_deref(), mailbox);
             make_small(&mut options);
             if let Some(replication) = &mut options.replication {
                 Arc::make_mut(&mut replication.raft).sleep_ticks = self.sleep_ticks;
@@ -145,6 +159,7 @@ impl Boot {
                 return boot.give_up(&error).await;
             }
             boot.has_served.set(true);
+            envs.truncate(boot.config.cores);
             match open_doors(envs, commands).await {
                 Some(found) => {
                     boot.trace.note(format!("n{} serves", boot.id));
@@ -154,7 +169,6 @@ impl Boot {
             }
         };
         self.node.env().spawn(TaskClass::Query, opening).detach();
-        Ok(())
     }
 
     /// Ends the node with all its cores, as `distdb start` ends when it fails.

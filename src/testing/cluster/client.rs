@@ -44,7 +44,7 @@ impl Client {
             Some(only) => only.0 as usize - 1,
             None => self.random.below(machines.all.len() as u64) as usize,
         };
-        let core = self.random.below(machines.cores.into()) as u16;
+        let core = self.random.below(machines.all[chosen].cores.get().into()) as u16;
         self.connection = Connection::open(&self.env, &machines.all[chosen], core);
         self.connection.is_some()
     }

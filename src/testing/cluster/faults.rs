@@ -35,6 +35,8 @@ pub enum Fault {
     DiskFails,
     /// Somebody wants a replica that is there to be elsewhere.
     ReplicaMoves,
+    /// It is killed, and started with another number of cores.
+    CoresChange,
 }
 
 impl Fault {
@@ -55,6 +57,7 @@ impl Fault {
         Fault::DiskFails,
         Fault::ReplicaMoves,
         Fault::ReplicaMoves,
+        Fault::CoresChange,
     ];
 
     /// Each of them once.
@@ -71,6 +74,7 @@ impl Fault {
         Fault::DiskFull,
         Fault::DiskFails,
         Fault::ReplicaMoves,
+        Fault::CoresChange,
     ];
 
     /// As it is counted.
@@ -88,6 +92,7 @@ impl Fault {
             Fault::DiskFull => "disk full",
             Fault::DiskFails => "disk fails",
             Fault::ReplicaMoves => "replica moves",
+            Fault::CoresChange => "cores change",
         }
     }
 }
@@ -210,6 +215,7 @@ impl Nemesis<'_> {
                 }
             }
             Fault::ReplicaMoves => self.move_replica(victim),
+            Fault::CoresChange => self.change_cores(victim),
             Fault::CutOff | Fault::CutOneWay | Fault::CutInPart => self.cut(fault, victim),
             Fault::ClockJumps => {
                 let ahead_micros = self.random.below(20_000_000) as i64 - 10_000_000;
@@ -230,6 +236,17 @@ impl Nemesis<'_> {
                 victim.set_disk_faults(Faults::default());
             }
         }
+    }
+
+    fn change_cores(&mut self, victim: &Machine) {
+        // A node that has not joined yet is refused with another number.
+        if victim.part.get() != Part::Joining {
+            let choices = self.machines.cores + 1;
+            victim.cores.update(|cores| (cores + self.random.below(u64::from(choices) - 1) as u16) % choices + 1);
+        }
+        self.machines.stop(victim, self.random.one_in(2));
+        self.machines.trace.note(format!("n{} is to have {} cores", victim.id, victim.cores.get()));
+        self.start(victim);
     }
 
     fn cut(&mut self, fault: Fault, victim: &Machine) {
@@ -261,7 +278,10 @@ impl Nemesis<'_> {
         }
         let (tablet, from) = there[self.random.below(there.len() as u64) as usize];
         let node = NodeId(1 + self.random.below(self.machines.all.len() as u64) as u32);
-        let to = Seat { node, core: ShardId(self.random.below(self.machines.cores.into()) as u16) };
+        let to = Seat {
+            node,
+            core: ShardId(self.random.below(self.machines.all[node.0 as usize - 1].cores.get().into()) as u16),
+        };
         let trace = self.machines.trace.clone();
         let moving = async move {
             let begun = shard.control().change_topology(Change::Move { tablet, from, to }).await;

@@ -5,7 +5,7 @@
 
 use super::{
     Plan,
-    boot::{Boot, Mailboxes, is_removal},
+    boot::{Boot, is_removal},
     trace::Trace,
 };
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
         sim::{Disk, Faults, Node, Simulation, WallClock},
     },
     error::{Error, Result},
-    node::{call::Command, cluster::entry},
+    node::{call::Command, folder},
     shard,
     testing::random::Random,
 };
@@ -34,6 +34,8 @@ use std::{
 
 /// The first port of each machine; a core has one.
 const PORT: u16 = 5000;
+/// The data folder of each.
+const FOLDER: &str = "/data";
 
 /// Changes what a core is made of before it opens: for controls.
 pub type Adjust = fn(&mut shard::Options);
@@ -60,6 +62,10 @@ pub struct Machines {
     founders: usize,
     /// See [`Plan::by_address`].
     by_address: bool,
+    /// The first one begins as a single node; see [`Plan::restarts`].
+    grows: bool,
+    grows_without_flush: bool,
+    /// What each begins with.
     pub cores: u16,
     /// See [`Plan::sync_latency`].
     sync_latency: Duration,
@@ -72,6 +78,10 @@ pub struct Machines {
 pub struct Machine {
     pub id: NodeId,
     pub address: IpAddr,
+    /// The `--cores` of its next start.
+    pub cores: Cell<u16>,
+    /// It is started without `--join`, as a node outside any cluster.
+    pub is_single: Cell<bool>,
     state: RefCell<State>,
     clock: Cell<WallClock>,
     /// See [`Node::set_drift`].
@@ -95,8 +105,7 @@ struct Process {
     /// See [`Boot`].
     has_served: Rc<Cell<bool>>,
     ended: Rc<Cell<u16>>,
-    /// The node lives as long as they do.
-    commands: Vec<Sender<Command>>,
+    commands: Rc<RefCell<Vec<Sender<Command>>>>,
 }
 
 /// Where clients of a core go.
@@ -110,19 +119,36 @@ impl Machines {
     /// A plan's machines with empty disks, switched off.
     pub fn new(simulation: Simulation, trace: Trace, plan: &Plan) -> Machines {
         let mut random = Random::new(plan.seed, 9);
+        let grows = !plan.restarts.is_empty();
+        let founders = if grows { 1 } else { plan.nodes };
         let all = (1..=plan.nodes + plan.newcomers()).map(|number| Machine {
             id: NodeId(number),
             address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, number as u8)),
+            cores: Cell::new(plan.cores),
+            is_single: Cell::new(grows && number == 1),
             state: RefCell::new(State::Off(Disk::new())),
             clock: Cell::default(),
             drift_micros: random.below(2 * u64::from(plan.drift_micros) + 1) as i32 - i32::from(plan.drift_micros),
-            part: Rc::new(Cell::new(if number <= plan.nodes { Part::Member } else { Part::Outside })),
+            part: Rc::new(Cell::new(if number <= founders { Part::Member } else { Part::Outside })),
             token: RefCell::default(),
             is_tainted: Rc::default(),
         });
-        let Plan { by_address, cores, sync_latency, sleep_ticks, settings, adjust, .. } = *plan;
+        let Plan { by_address, grows_without_flush, cores, sync_latency, sleep_ticks, settings, adjust, .. } = *plan;
         let (all, founders) = (all.collect(), plan.nodes as usize);
-        Machines { simulation, trace, all, founders, by_address, cores, sync_latency, sleep_ticks, settings, adjust }
+        Machines {
+            simulation,
+            trace,
+            all,
+            founders,
+            by_address,
+            grows,
+            grows_without_flush,
+            cores,
+            sync_latency,
+            sleep_ticks,
+            settings,
+            adjust,
+        }
     }
 
     /// The settings of a machine's node.
@@ -130,20 +156,25 @@ impl Machines {
         let founders = &self.all[..self.founders];
         let address = |machine: &Machine| SocketAddr::new(machine.address, PORT).into();
         let nodes = founders.iter().map(|machine| ClusterNode { node_id: machine.name(), address: address(machine) });
-        let is_listed = machine.id.0 as usize <= self.founders && !self.by_address;
+        let is_listed = machine.id.0 as usize <= self.founders && !self.by_address && !self.grows;
+        let join = match machine.id {
+            _ if is_listed || machine.is_single.get() => &[],
+            NodeId(1) if self.grows => &founders[..1],
+            _ => founders,
+        };
         NodeConfig {
             node_id: machine.name(),
             host: machine.address,
             port: PORT,
-            cores: usize::from(self.cores),
-            memory_bytes: u64::from(self.cores) * (64 << 20),
+            cores: usize::from(machine.cores.get()),
+            memory_bytes: u64::from(self.cores.max(machine.cores.get())) * (64 << 20),
             replication_factor: 3,
             cluster_nodes: if is_listed { nodes.collect() } else { Vec::new() },
-            join: if is_listed { Vec::new() } else { founders.iter().map(address).collect() },
+            join: join.iter().map(address).collect(),
             token: machine.token.borrow().clone(),
             // Where there are more nodes than copies, those of one that is away for a moment are made anew.
             replace_after: Duration::from_secs(2),
-            ..NodeConfig::embedded("/data")
+            ..NodeConfig::embedded(FOLDER)
         }
     }
 
@@ -153,19 +184,13 @@ impl Machines {
             State::Off(disk) if machine.takes_part() => disk.clone(),
             _ => return Ok(()),
         };
-        let kept = disk.read(&Path::new("/data").join(topology_file::FILE));
-        let (config, folder) = (self.config(machine), u64::from(machine.id.0));
-        let topology = match kept {
-            Some(bytes) => {
-                Some(topology_file::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged"))?)
-            }
-            None if config.join.is_empty() => Some(entry::listed(&config, folder, self.settings)?),
-            None => None,
-        };
-        if let Some(Err(error)) = topology.as_ref().map(|topology| topology.own(&config.node_id, folder))
+        let kept = disk.read(&Path::new(FOLDER).join(topology_file::FILE));
+        let kept =
+            kept.map(|bytes| topology_file::decode(&bytes).ok_or_else(|| Error::corrupt("the topology is damaged")));
+        if kept.transpose()?.is_some_and(|topology| topology.member(&machine.name()).is_none())
             && machine.part.get() == Part::Leaving
         {
-            self.let_go(machine, error.message());
+            self.let_go(machine, "its topology does not have it");
             return Ok(());
         }
         let node = self.simulation.node(disk);
@@ -177,8 +202,9 @@ impl Machines {
         let boot = Boot {
             node: node.clone(),
             id: machine.id,
-            config,
-            folder,
+            config: self.config(machine),
+            settings: self.settings,
+            grows_without_flush: self.grows_without_flush,
             sleep_ticks: self.sleep_ticks,
             adjust: self.adjust,
             trace: self.trace.clone(),
@@ -187,19 +213,16 @@ impl Machines {
             doors: Rc::default(),
             has_served: Rc::default(),
             ended: Rc::default(),
+            commands: Rc::default(),
         };
-        let mailboxes = Mailboxes::new(self.cores);
         let process = Process {
             node: node.clone(),
             doors: boot.doors.clone(),
             has_served: boot.has_served.clone(),
             ended: boot.ended.clone(),
-            commands: mailboxes.senders.clone(),
+            commands: boot.commands.clone(),
         };
-        match topology {
-            Some(topology) => boot.begin(topology, mailboxes)?,
-            None => node.env().spawn(TaskClass::Query, boot.join(self.settings, mailboxes)).detach(),
-        }
+        node.env().spawn(TaskClass::Query, boot.run()).detach();
         *machine.state.borrow_mut() = State::On(process);
         Ok(())
     }
@@ -255,7 +278,7 @@ impl Machine {
     pub fn has_ended(&self) -> bool {
         match &*self.state.borrow() {
             State::On(process) => {
-                process.has_served.get() && usize::from(process.ended.get()) == process.commands.len()
+                process.has_served.get() && usize::from(process.ended.get()) == process.commands.borrow().len()
             }
             State::Off(_) => false,
         }
@@ -267,6 +290,18 @@ impl Machine {
             State::On(process) if !process.node.is_halted() => process.doors.borrow().get(usize::from(core)).cloned(),
             _ => None,
         }
+    }
+
+    /// The ways to all its cores.
+    pub fn doors(&self) -> impl Iterator<Item = Door> {
+        (0..).map_while(|core| self.door(core))
+    }
+
+    /// Whether its label says that rows have yet to move to the cores that it was started with.
+    pub fn is_resizing(&self) -> bool {
+        let label = self.node().and_then(|node| node.disk().read(&Path::new(FOLDER).join(folder::FILE_NAME)));
+        let label = label.and_then(|bytes| toml::from_str::<folder::Identity>(&String::from_utf8_lossy(&bytes)).ok());
+        label.is_some_and(|label| label.target_cores.is_some() && !label.is_drained)
     }
 
     /// Its process, while it is switched on.

@@ -50,8 +50,12 @@ impl Operator {
         Operator { env: env.clone(), machines: machines.clone(), random }
     }
 
-    /// Runs errands in any order until there is none left, or the faults are over; what was begun then comes to its end.
-    pub async fn run(mut self, mut errands: Vec<Errand>, has_healed: Rc<Cell<bool>>) {
+    /// Has `joins` nodes join. Then it runs errands in any order until there is none left, or the faults are over; what was begun
+    /// then comes to its end.
+    pub async fn run(mut self, joins: u32, mut errands: Vec<Errand>, has_healed: Rc<Cell<bool>>) {
+        for _ in 0..joins {
+            self.let_join().await;
+        }
         while !errands.is_empty() {
             self.env.sleep(Duration::from_millis(self.random.below(2000))).await;
             if has_healed.get() {
@@ -213,11 +217,17 @@ pub fn unfinished(topology: &Topology, machines: &Machines) -> Vec<String> {
         if is_member != (part == Part::Member) || part == Part::Leaving {
             left.push(format!("{name} is {part:?}, and a member: {is_member}"));
         }
+        let cores = topology.member(&name).map(|(_, member)| (member.cores, member.draining));
+        if part == Part::Member
+            && (machine.is_resizing() || cores.is_some_and(|cores| cores != (machine.cores.get(), 0)))
+        {
+            left.push(format!("{name} has not finished the change of its cores to {}", machine.cores.get()));
+        }
         let there = topology.tablets.iter().filter(|(_, tablet)| tablet.places().any(|at| at.seat.node == machine.id));
         if part != Part::Member && there.count() > 0 {
             left.push(format!("{name} is {part:?}, and shall have replicas"));
         }
-        left.extend((0..machines.cores).filter_map(|core| machine.door(core)).flat_map(|door| strays(topology, &door)));
+        left.extend(machine.doors().flat_map(|door| strays(topology, &door)));
     }
     left
 }

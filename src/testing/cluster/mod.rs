@@ -6,6 +6,8 @@
 //! that moves must come to rest, and what is there is compared with what clients were told. The checkers know nothing of the
 //! database but its answers.
 //!
+//! Some runs begin with a single node, which changes its cores and grows into the cluster (`restarts.rs`).
+//!
 //! Start with [`run`]; a failed run is read from its trace.
 
 mod boot;
@@ -20,6 +22,7 @@ mod members;
 mod outage;
 #[cfg(test)]
 mod outage_tests;
+mod restarts;
 #[cfg(test)]
 mod stale_catalog_tests;
 #[cfg(test)]
@@ -32,6 +35,8 @@ mod workload;
 pub use faults::Fault;
 pub use machines::Adjust;
 pub use members::Errand;
+pub use restarts::Restart;
+pub use workload::Tables;
 
 use super::random::Random;
 use crate::{
@@ -39,7 +44,7 @@ use crate::{
     cluster::{Reads, Settings},
     env::{
         Env, TaskClass,
-        sim::{Disk, Simulation},
+        sim::{Disk, Simulation, WallClock},
     },
 };
 use client::Client;
@@ -67,6 +72,12 @@ pub struct Plan {
     pub cores: u16,
     /// They begin with `--join`, not with `--cluster-nodes`.
     pub by_address: bool,
+    /// Unless this is empty, the first node begins alone and is restarted in these ways. The others join it during the faults.
+    pub restarts: Vec<Restart>,
+    /// For a control: the node that grows drops its logs without flushing its trees.
+    pub grows_without_flush: bool,
+    /// How the tables are partitioned.
+    pub tables: Tables,
     pub clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
@@ -114,6 +125,9 @@ impl Plan {
             nodes,
             cores,
             by_address: Random::new(seed, 7).one_in(4),
+            restarts: Vec::new(),
+            grows_without_flush: false,
+            tables: Tables::Default,
             clients,
             sync_latency,
             drift_micros: 10_000,
@@ -128,7 +142,17 @@ impl Plan {
             adjust,
             log,
         };
-        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }
+        if seed < Plan::SMALL_FROM { plan } else { plan.small(random) }.growing()
+    }
+
+    /// Every fourth run begins with a single node, but for the lowest seeds. No node can stay away or lose the system tablet's
+    /// majority then, because the tablets may not have their replicas yet.
+    fn growing(self) -> Plan {
+        let mut random = Random::new(self.seed, 11);
+        if self.seed < 1000 || !random.one_in(4) {
+            return self;
+        }
+        Plan { restarts: Restart::draw(&mut random, self.cores), away: None, outage_after: None, ..self }
     }
 
     /// Far less work: fewer cores and tablets, and faults that follow each other before the cluster has got over them.
@@ -231,13 +255,17 @@ struct Scenario {
 
 impl Scenario {
     async fn run(self) {
+        if !self.plan.restarts.is_empty() {
+            // Set back at the first restart: the cluster's time must go on from the timestamps, not from the wall clock.
+            self.machines.all[0].set_clock(WallClock { ahead_micros: 600_000_000, gains_micros: 0 });
+        }
         for machine in &self.machines.all {
             if let Err(error) = self.machines.start(machine) {
                 return self.trace.violation(format!("n{} cannot be started: {error:?}", machine.id));
             }
         }
         let workload = Rc::new(Workload::new(&self.env, &self.trace));
-        if !self.within(START_MAX, &Workload::setup(), "a new cluster").await {
+        if !self.within(START_MAX, &Workload::setup(self.plan.tables), "a new cluster").await {
             return;
         }
         let mut clients = Vec::new();
@@ -248,9 +276,13 @@ impl Scenario {
         self.trace.note("clients work");
         let reshaping = faults::reshape(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 3));
         let reshaping = self.env.spawn(TaskClass::Query, reshaping);
+        if !restarts::run(&self.env, &self.machines, &self.plan.restarts, Random::new(self.plan.seed, 12)).await {
+            return;
+        }
         let has_healed = Rc::new(Cell::new(false));
-        let operating = (!self.plan.errands.is_empty()).then(|| {
-            let operating = self.operator(5).run(self.plan.errands.clone(), has_healed.clone());
+        let joins = if self.plan.restarts.is_empty() { 0 } else { self.plan.nodes - 1 };
+        let operating = (joins > 0 || !self.plan.errands.is_empty()).then(|| {
+            let operating = self.operator(5).run(joins, self.plan.errands.clone(), has_healed.clone());
             self.env.spawn(TaskClass::Query, operating)
         });
         self.strike().await;

@@ -48,7 +48,7 @@ impl Link for Silencer {
 
 /// Begins an outage on the nodes that serve, or ends it.
 pub fn set(machines: &Machines, is_out: bool) {
-    let doors = machines.all.iter().flat_map(|machine| (0..machines.cores).filter_map(|core| machine.door(core)));
+    let doors = machines.all.iter().flat_map(|machine| machine.doors());
     for door in doors {
         let shard = door.coordinator.shard();
         if let Some((replicas, nodes)) = shard.tablets().raft().zip(shard.router().network().cloned()) {

@@ -1,6 +1,6 @@
 //! Transfers between accounts, each with a receipt.
 
-use super::{Told, number, read};
+use super::{Tables, Told, number, read};
 use crate::testing::cluster::{client::Client, connection::Failure, trace::Trace};
 use std::{cell::RefCell, collections::BTreeMap};
 
@@ -12,11 +12,11 @@ pub struct Accounts {
     told: RefCell<BTreeMap<i64, Told>>,
 }
 
-pub fn setup() -> Vec<String> {
+pub fn setup(tables: Tables) -> Vec<String> {
     let rows: Vec<String> = (0..ACCOUNTS).map(|account| format!("({account}, {OPENING})")).collect();
     vec![
-        "CREATE TABLE IF NOT EXISTS accounts (id INT PRIMARY KEY, balance BIGINT)".into(),
-        "CREATE TABLE IF NOT EXISTS receipts (id INT PRIMARY KEY, payer INT, payee INT, amount BIGINT)".into(),
+        tables.create("accounts", "id", "balance BIGINT", "3,6"),
+        tables.create("receipts", "id", "payer INT, payee INT, amount BIGINT", "200"),
         format!("INSERT INTO accounts VALUES {}", rows.join(", ")),
     ]
 }

@@ -1,6 +1,6 @@
 //! Rows inserted several at a time into a table whose schema changes.
 
-use super::{Told, number, read};
+use super::{Tables, Told, number, read};
 use crate::testing::cluster::{client::Client, connection::Failure, trace::Trace};
 use std::{
     cell::RefCell,
@@ -19,8 +19,8 @@ pub struct Events {
     told: RefCell<BTreeMap<i64, (i64, Told)>>,
 }
 
-pub fn setup() -> Vec<String> {
-    vec!["CREATE TABLE IF NOT EXISTS events (id INT PRIMARY KEY, kind INT, note TEXT)".into()]
+pub fn setup(tables: Tables) -> Vec<String> {
+    vec![tables.create("events", "id", "kind INT, note TEXT", "800,4000")]
 }
 
 pub fn probes() -> Vec<String> {

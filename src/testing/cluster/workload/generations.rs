@@ -1,7 +1,7 @@
 //! A table whose only row is replaced by TRUNCATE and INSERT in one transaction. A node that plans with an outdated catalog reads
 //! the storage that was truncated, and so an older generation.
 
-use super::number;
+use super::{Tables, number};
 use crate::testing::cluster::{client::Client, trace::Trace};
 use std::cell::Cell;
 
@@ -18,8 +18,8 @@ pub struct Generations {
     acknowledged: Cell<i64>,
 }
 
-pub fn setup() -> Vec<String> {
-    vec!["CREATE TABLE IF NOT EXISTS generations (id INT PRIMARY KEY, generation BIGINT)".into()]
+pub fn setup(tables: Tables) -> Vec<String> {
+    vec![tables.create("generations", "id", "generation BIGINT", "1")]
 }
 
 impl Generations {

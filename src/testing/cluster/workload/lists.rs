@@ -1,6 +1,6 @@
 //! Text to which numbers are appended.
 
-use super::{Told, read};
+use super::{Tables, Told, read};
 use crate::{
     base::value::Value,
     node::Rows,
@@ -30,12 +30,9 @@ struct Read {
     who: String,
 }
 
-pub fn setup() -> Vec<String> {
+pub fn setup(tables: Tables) -> Vec<String> {
     let rows: Vec<String> = (0..KEYS).map(|key| format!("({key}, '')")).collect();
-    vec![
-        "CREATE TABLE IF NOT EXISTS lists (k INT PRIMARY KEY, items TEXT)".into(),
-        format!("INSERT INTO lists VALUES {}", rows.join(", ")),
-    ]
+    vec![tables.create("lists", "k", "items TEXT", "1"), format!("INSERT INTO lists VALUES {}", rows.join(", "))]
 }
 
 pub fn probes() -> Vec<String> {

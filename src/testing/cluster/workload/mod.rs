@@ -20,6 +20,26 @@ use super::{client::Client, connection::Failure, trace::Trace};
 use crate::{base::value::Value, env::Env, node::Rows};
 use std::{cell::Cell, rc::Rc, time::Duration};
 
+/// How the tables of a run are partitioned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tables {
+    Default,
+    Range,
+    Ring,
+}
+
+impl Tables {
+    /// The statement that creates a table whose first column is its integer key. `bounds` are for a range table.
+    fn create(self, name: &str, key: &str, columns: &str, bounds: &str) -> String {
+        let placement = match self {
+            Tables::Default => String::new(),
+            Tables::Range => format!(" PARTITION BY RANGE ({key}) WITH (bounds = '{{{bounds}}}')"),
+            Tables::Ring => " WITH (partitioning = 'ring', partitions_per_node = 2)".into(),
+        };
+        format!("CREATE TABLE IF NOT EXISTS {name} ({key} INT PRIMARY KEY, {columns}){placement}")
+    }
+}
+
 /// What a client was told of something it wanted done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Told {
@@ -76,8 +96,9 @@ impl Workload {
     }
 
     /// Statements that make the tables; they may be repeated.
-    pub fn setup() -> Vec<String> {
-        [registers::setup(), lists::setup(), accounts::setup(), events::setup(), generations::setup()].concat()
+    pub fn setup(tables: Tables) -> Vec<String> {
+        let each = [registers::setup, lists::setup, accounts::setup, events::setup, generations::setup];
+        each.iter().flat_map(|setup| setup(tables)).collect()
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.

@@ -1,6 +1,6 @@
 //! Single rows that are read, written, and exchanged when they have a value.
 
-use super::{Told, number, read};
+use super::{Tables, Told, number, read};
 use crate::testing::cluster::{
     client::Client,
     linearizable::{Action, Operation, is_linearizable, stale_read},
@@ -17,12 +17,9 @@ pub struct Registers {
     last: RefCell<BTreeMap<i64, i64>>,
 }
 
-pub fn setup() -> Vec<String> {
+pub fn setup(tables: Tables) -> Vec<String> {
     let rows: Vec<String> = (0..KEYS).map(|key| format!("({key}, 0)")).collect();
-    vec![
-        "CREATE TABLE IF NOT EXISTS registers (k INT PRIMARY KEY, v BIGINT)".into(),
-        format!("INSERT INTO registers VALUES {}", rows.join(", ")),
-    ]
+    vec![tables.create("registers", "k", "v BIGINT", "2"), format!("INSERT INTO registers VALUES {}", rows.join(", "))]
 }
 
 pub fn probes() -> Vec<String> {

@@ -1,0 +1,50 @@
+//! The first rows of the system tablet in a cluster that a single node has grown into.
+
+use super::{oracle, topology};
+use crate::{
+    base::time::Timestamp,
+    catalog::{self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX},
+    cluster::Topology,
+    error::{Error, Result},
+};
+use std::collections::BTreeMap;
+
+/// The rows of a system tablet, by key.
+pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
+
+impl SystemRows {
+    /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.
+    pub fn includes(key: &[u8]) -> bool {
+        key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key()
+    }
+
+    /// The stored topology. A single node has one only once a setting was changed.
+    pub fn topology(&self) -> Result<Option<Topology>> {
+        let decoded = self.0.get(&topology::row_key()).map(|row| rmp_serde::from_slice(row)).transpose();
+        decoded.map_err(|cause| Error::corrupt(format!("the topology cannot be decoded: {cause}")))
+    }
+
+    /// The catalog that the rows make up.
+    pub fn catalog(&self) -> Result<catalog::Catalog> {
+        let rows = self.0.iter().filter(|(key, _)| key.starts_with(&SYSTEM_PREFIX));
+        catalog::from_rows(rows.map(|(key, value)| (key.clone(), value.clone())))
+    }
+
+    /// The rows of a cluster that takes over from a single node, whose timestamps are all at or below `clock`.
+    pub fn promoted(&self, cluster: &Topology, clock: Timestamp) -> Result<SystemRows> {
+        let mut catalog = self.catalog()?;
+        let system = catalog.keyspace(SYSTEM_KEYSPACE).ok_or_else(|| Error::corrupt("the node has no catalog"))?;
+        let system = system.edited(|partitions| partitions[0].tablet = CLUSTER_SYSTEM_TABLET);
+        catalog.put_keyspace(system);
+        // Cores start with a catalog of version 1, and install only newer ones.
+        catalog.advance();
+        let rows = catalog::differences(None, &catalog)?.into_iter();
+        let mut rows: BTreeMap<_, _> = rows.filter_map(|(key, value)| Some((key, value?))).collect();
+        let row = rmp_serde::to_vec_named(cluster);
+        let row = row.map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
+        rows.insert(topology::row_key(), row);
+        // The node's clock may be ahead of the wall clock. Commit timestamps and hidden row ids must go on from it.
+        rows.insert(oracle::reservation_key(), (clock.millis() + 1).to_be_bytes().to_vec());
+        Ok(SystemRows(rows))
+    }
+}

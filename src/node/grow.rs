@@ -1,0 +1,168 @@
+//! Converts the folder of a single node into that of a cluster of one, before the node starts. No row is copied.
+//!
+//! 1. The node recovers and flushes its trees. It is still a single node, and any failure leaves it one.
+//! 2. `NODE` says [`Step::Trees`]. From here on every start finishes the conversion.
+//! 3. The tree of core `n` is renamed to be the replica of tablet `n`. The system tablet gets a tree of its own with the catalog, the
+//!    topology and a reservation of epochs, and `CLUSTER` is written.
+//! 4. `NODE` says [`Step::Logs`].
+//! 5. Tablet 0 deletes its copy of the system rows. Each core gets a new log that starts its Raft groups (`tablet/raft/adopt.rs`).
+//! 6. `NODE` says that nothing is left to do.
+//!
+//! Invariant: a step destroys only what earlier steps have made unnecessary, so it can start over after a crash.
+
+use super::{
+    cluster::entry,
+    folder::Identity,
+    offline::{Offline, system_rows},
+};
+use crate::{
+    base::{
+        ids::{ClusterId, Seat, ShardId, TabletId},
+        sqlstate::SqlState,
+    },
+    catalog::CLUSTER_SYSTEM_TABLET,
+    cluster::{Member, Settings, Topology},
+    config::NodeConfig,
+    control::topology_file,
+    env::Env,
+    error::{Error, Result},
+    replication::raft::ReplicaId,
+    shard,
+    storage::{log::LogPosition, lsm},
+    tablet::{self, raft::adopt},
+    txn::Follower,
+};
+use serde::{Deserialize, Serialize};
+use std::{net::SocketAddr, rc::Rc};
+
+/// The step of an unfinished conversion that is to be done next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Step {
+    Trees,
+    Logs,
+}
+
+/// Whether this start begins or continues a conversion.
+pub fn is_due(config: &NodeConfig, identity: &Identity) -> bool {
+    identity.growth.is_some() || (config.names_a_cluster() && !identity.is_member)
+}
+
+/// Refuses to start a single node with settings that name a cluster other than itself.
+pub fn check(config: &NodeConfig, identity: &Identity) -> Result<()> {
+    if identity.is_member || !config.names_a_cluster() {
+        return Ok(());
+    }
+    let own = SocketAddr::new(config.host, config.port);
+    let mut names_only_itself = config.token.is_empty() && !config.join.is_empty();
+    for address in &config.join {
+        names_only_itself = names_only_itself && entry::look_up(config, address)? == own;
+    }
+    if names_only_itself {
+        return Ok(());
+    }
+    let message = format!("the data directory {} belongs to a single node", config.data_dir.display());
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+        .with_detail("Its rows cannot be merged with those of other nodes.")
+        .with_hint(format!(
+            "To grow it into a cluster, start it with --join {own} alone, and have the others join it with a token \
+             (`distdb token create`). To join another cluster, use an empty --data-dir."
+        )))
+}
+
+/// Does what is left of the conversion. `settings` are those of a new cluster; what was set on the single node overrides them.
+pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings) -> Result<()> {
+    let (env, folder) = (node.env, &node.config.data_dir);
+    if identity.growth.is_none() {
+        tracing::info!("growing the single node into a cluster of one");
+        node.checkpoint(identity.shards).await?.catalog()?;
+        (identity.growth, identity.is_member) = (Some(Step::Trees), true);
+        identity.write(env, folder).await?;
+    }
+    if identity.growth == Some(Step::Trees) {
+        convert_trees(node, identity, settings).await?;
+        identity.growth = Some(Step::Logs);
+        identity.write(env, folder).await?;
+    }
+    replace_logs(node, identity).await?;
+    identity.growth = None;
+    identity.write(env, folder).await
+}
+
+async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settings) -> Result<()> {
+    let (env, shards) = (node.env, node.shard_options(identity.shards));
+    for shard in &shards {
+        adopt::move_tree(env, &shard.lsm.dir, TabletId(shard.id.0.into())).await?;
+    }
+    let first = &shards[0];
+    let tree = open_first_tree(env, first).await?;
+    let clock = first.sequencer.last();
+    let single = system_rows(tree.lsm(), clock).await;
+    tree.lsm().close().await?;
+    let single = single?;
+
+    let mut topology = first_topology(node, identity);
+    topology.settings = match single.topology()? {
+        Some(stored) => {
+            Settings { reads: settings.reads, tablets_per_core: settings.tablets_per_core, ..stored.settings }
+        }
+        None => settings,
+    };
+    let rows = single.promoted(&topology, clock)?;
+    let options = tree_options(first, CLUSTER_SYSTEM_TABLET);
+    lsm::clear(env, &options.dir).await?;
+    let system = Follower::open(env, options, first.sequencer.clone()).await?;
+    system.lsm().apply(rows.0.iter().map(|(key, value)| (&key[..], Some(&value[..]))), clock, LogPosition(1));
+    flush_and_close(system).await?;
+    topology_file::write(env, &node.config.data_dir, &topology).await
+}
+
+fn first_topology(node: &Offline<'_>, identity: &Identity) -> Topology {
+    let member = Member { cores: identity.shards, ..entry::own(node.config, identity.folder) };
+    let id = ClusterId(node.env.random_u64().max(1));
+    Topology::grown(member, identity.shards, node.config.replication_factor.into(), id)
+}
+
+async fn replace_logs(node: &Offline<'_>, identity: &Identity) -> Result<()> {
+    let (env, folder) = (node.env, &node.config.data_dir);
+    let missing = || Error::corrupt(format!("the file {} is missing", folder.join(topology_file::FILE).display()));
+    let topology = topology_file::read(env, folder).await?.ok_or_else(missing)?;
+    let own = topology.own(&identity.node_id, identity.folder)?;
+    for shard in node.shard_options(identity.shards) {
+        if shard.id == ShardId(0) {
+            delete_system_rows(env, &shard).await?;
+        }
+        let places = topology.places_at(Seat { node: own, core: shard.id });
+        let replicas =
+            places.map(|(tablet, _, place)| (tablet, ReplicaId { node: own, incarnation: place.incarnation }));
+        adopt::replace_log(env, shard.lsm, shard.log, &replicas.collect::<Vec<_>>()).await?;
+    }
+    Ok(())
+}
+
+async fn delete_system_rows(env: &Env, first: &shard::Options) -> Result<()> {
+    let tree = open_first_tree(env, first).await?;
+    let rows = system_rows(tree.lsm(), first.sequencer.last()).await?;
+    let (at, position) = (first.sequencer.draw(0), LogPosition(tree.lsm().flushed().0 + 1));
+    tree.lsm().apply(rows.0.keys().map(|key| (&key[..], None)), at, position);
+    flush_and_close(tree).await
+}
+
+/// Opens the tree of tablet 0 in its new place, and advances the sequencer to the node's clock.
+async fn open_first_tree(env: &Env, first: &shard::Options) -> Result<Follower> {
+    let options = tree_options(first, TabletId(0));
+    if !lsm::is_tree(env, &options.dir).await? {
+        return Err(tablet::tree_missing(&options.dir, &first.log.dir));
+    }
+    Follower::open(env, options, first.sequencer.clone()).await
+}
+
+fn tree_options(shard: &shard::Options, tablet: TabletId) -> lsm::Options {
+    let dir = adopt::tree_dir(&shard.lsm.dir, tablet);
+    lsm::Options { dir, retention: Rc::default(), log_bytes_max: u64::MAX, ..shard.lsm.clone() }
+}
+
+async fn flush_and_close(tree: Follower) -> Result<()> {
+    let flushed = tree.lsm().flush_attachment().await;
+    flushed.and(tree.lsm().close().await)
+}
