@@ -186,7 +186,7 @@ impl Resizer {
     }
 
     async fn spread(&mut self) -> Result<()> {
-        self.coordinator.spread_partitions(self.cores).await?;
+        self.coordinator.partitions().spread(self.cores).await?;
         self.finish().await
     }
 

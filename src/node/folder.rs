@@ -1,10 +1,11 @@
 //! The data folder: who it belongs to, and what is in it.
 //!
 //! `NODE` is a label: the node's name, the number of shards that the rows were spread over, and the format of
-//! everything else in the folder. It also has the state of a change of the folder's shape (`layout.rs`). A folder of
-//! another node or of a newer format is refused by name,
-//! and so is one where the folder of a shard is missing: all of them are there before `NODE` is. So is, before anything
-//! is changed, a new folder that is not empty, and one whose logs are elsewhere than this start looks for them.
+//! everything else in the folder. It also has the state of a change of the folder's shape (`layout.rs`).
+//!
+//! A folder of another node or of a newer format is refused by name, and so is one where the folder of a shard is missing: all of them
+//! are there before `NODE` counts them. So is, before anything is changed, a new folder that is not empty, and one whose logs are
+//! elsewhere than this start looks for them.
 //!
 //! A folder of an older format is labelled with the current one before anything else in it changes, so that the version that wrote
 //! it refuses it from then on.
@@ -28,7 +29,7 @@ pub const FILE_NAME: &str = "NODE";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
     pub node_id: String,
-    format: u32,
+    pub format: u32,
     pub shards: u16,
     /// One of several nodes; which ones is kept beside it.
     #[serde(default)]

@@ -15,7 +15,18 @@ const GROWTH: Restart = Restart { cores: 2, grows: true, stop_at: None, awaits_r
 fn plan(cores: u16, restarts: Vec<Restart>) -> Plan {
     let plan = Plan::of(Plan::SMALL_FROM + seed());
     let (errands, tables) = (Vec::new(), Tables::Default);
-    Plan { nodes: 1, cores, restarts, faults: 0, errands, away: None, outage_after: None, tables, ..plan }
+    Plan {
+        nodes: 1,
+        cores,
+        restarts,
+        faults: 0,
+        errands,
+        away: None,
+        outage_after: None,
+        tables,
+        repartitions: false,
+        ..plan
+    }
 }
 
 fn count(outcome: &Outcome, what: &str) -> u64 {

@@ -227,6 +227,10 @@ pub fn unfinished(topology: &Topology, machines: &Machines) -> Vec<String> {
         if part != Part::Member && there.count() > 0 {
             left.push(format!("{name} is {part:?}, and shall have replicas"));
         }
+        let catalog = machine.door(0).filter(|_| part == Part::Member).map(|door| door.coordinator.shard().catalog());
+        if catalog.is_some_and(|catalog| catalog.keyspaces().any(|keyspace| keyspace.is_changing())) {
+            left.push(format!("{name} knows of partitions that have yet to move or merge"));
+        }
         left.extend(machine.doors().flat_map(|door| strays(topology, &door)));
     }
     left

@@ -22,6 +22,7 @@ mod members;
 mod outage;
 #[cfg(test)]
 mod outage_tests;
+mod repartition;
 mod restarts;
 #[cfg(test)]
 mod stale_catalog_tests;
@@ -78,6 +79,8 @@ pub struct Plan {
     pub grows_without_flush: bool,
     /// How the tables are partitioned.
     pub tables: Tables,
+    /// Their partitions are split, merged and rebalanced meanwhile.
+    pub repartitions: bool,
     pub clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
@@ -127,7 +130,8 @@ impl Plan {
             by_address: Random::new(seed, 7).one_in(4),
             restarts: Vec::new(),
             grows_without_flush: false,
-            tables: Tables::Default,
+            tables: Plan::tables(seed),
+            repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             clients,
             sync_latency,
             drift_micros: 10_000,
@@ -181,6 +185,12 @@ impl Plan {
     fn outage_after(seed: u64) -> Option<Duration> {
         let mut random = Random::new(seed, 10);
         (seed >= 1000 && random.one_in(5)).then(|| Duration::from_millis(random.below(2000)))
+    }
+
+    /// A third of the runs each, but for the lowest seeds.
+    fn tables(seed: u64) -> Tables {
+        let kinds = [Tables::Default, Tables::Range, Tables::Ring];
+        kinds[if seed < 1000 { 0 } else { Random::new(seed, 13).below(3) as usize }]
     }
 
     /// Machines that join.
@@ -276,6 +286,10 @@ impl Scenario {
         self.trace.note("clients work");
         let reshaping = faults::reshape(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 3));
         let reshaping = self.env.spawn(TaskClass::Query, reshaping);
+        let repartitioning = self.plan.repartitions.then(|| {
+            let acting = repartition::run(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 15));
+            self.env.spawn(TaskClass::Query, acting)
+        });
         if !restarts::run(&self.env, &self.machines, &self.plan.restarts, Random::new(self.plan.seed, 12)).await {
             return;
         }
@@ -287,7 +301,9 @@ impl Scenario {
         });
         self.strike().await;
         self.trace.note("all has healed");
-        reshaping.cancel().await;
+        for task in repartitioning.into_iter().chain([reshaping]) {
+            task.cancel().await;
+        }
         has_healed.set(true);
         if let Some(operating) = operating
             && self.env.timeout(HEALED_MAX, operating).await.is_none()

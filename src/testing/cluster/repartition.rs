@@ -1,0 +1,48 @@
+//! An operator who splits, merges and rebalances the partitions of the workload's tables, at any node.
+
+use super::machines::{Door, Machines};
+use crate::{
+    coordinator::{PartitionAction, TableName},
+    env::{Env, TaskClass},
+    testing::random::Random,
+};
+use std::{rc::Rc, time::Duration};
+
+/// Each table, with a bound of the keys that it soon has.
+const TABLES: [(&str, u64); 6] =
+    [("registers", 5), ("lists", 3), ("accounts", 8), ("receipts", 500), ("events", 4000), ("generations", 3)];
+/// Actions name partitions below this number. Those that a table does not have are refused.
+const PIDS: u64 = 3;
+
+/// Begins an action now and then, for as long as this runs.
+pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random) {
+    loop {
+        env.sleep(Duration::from_millis(random.below(1500))).await;
+        let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
+        let Some(Door { env: core, coordinator }) =
+            doors.get(random.below(doors.len().max(1) as u64) as usize).cloned()
+        else {
+            continue;
+        };
+        let ((table, keys), pid) = (TABLES[random.below(TABLES.len() as u64) as usize], random.below(PIDS) as usize);
+        let (what, action) = match random.below(8) {
+            0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),
+            3 => ("partitions split", PartitionAction::Split { pid, key: Some(random.below(keys).to_string()) }),
+            4..7 => ("partitions merged", PartitionAction::Merge { pids: [pid, pid + 1] }),
+            _ => ("tables rebalanced", PartitionAction::Rebalance),
+        };
+        let trace = machines.trace.clone();
+        let acting = async move {
+            let begun = coordinator.partitions().run(&TableName::table(table), action.clone(), false).await;
+            trace.count(what, u64::from(begun.is_ok()));
+            match begun {
+                Err(error) if error.state().as_str().starts_with("XX") => {
+                    trace.violation(format!("{action:?} of {table}: {error:?}"));
+                }
+                Err(error) => trace.note(format!("{action:?} of {table}: {error}")),
+                Ok(_) => trace.note(format!("{action:?} of {table}: begun")),
+            }
+        };
+        core.spawn(TaskClass::Query, acting).detach();
+    }
+}
