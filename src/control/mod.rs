@@ -25,6 +25,8 @@ mod ping;
 mod placement;
 mod promotion;
 mod takeover;
+#[cfg(test)]
+mod tests;
 mod topology;
 pub mod topology_file;
 
@@ -135,7 +137,7 @@ impl Control {
         }
     }
 
-    /// Placement and heartbeats are rare and their futures large, so they are boxed: epochs are frequent.
+    /// Rare calls with large futures are boxed, or every request for an epoch would pay for their size.
     async fn execute(&self, system: &Tablet, request: ControlRequest) -> Result<ControlReply> {
         let Inner { router, oracle, topology, .. } = &*self.0;
         match request {

@@ -74,6 +74,13 @@ pub(crate) async fn open_alone(env: &Env, dir: PathBuf) -> Shard {
     open(env, 0, mailbox, &node).await
 }
 
+/// All shards of a node, on the caller's thread.
+pub(crate) async fn open_cores(env: &Env, dir: PathBuf, count: u16) -> Vec<Shard> {
+    let node = Node { dir, sequencer: Arc::new(Sequencer::new(count)), count, encode_all: false };
+    let opening = (0..).zip(connect(count)).map(|(id, mailbox)| Box::pin(open(env, id, mailbox, &node)));
+    crate::base::join::join_all(opening.collect()).await
+}
+
 /// Runs a test on the only shard of a node.
 pub(crate) fn alone<F: Future<Output = ()> + 'static>(dir: PathBuf, test: impl FnOnce(Shard) -> F + Send + 'static) {
     block_on(move |env| async move {
