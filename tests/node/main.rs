@@ -30,6 +30,7 @@ mod machine;
 mod membership;
 mod memory;
 mod operation;
+mod partitions;
 mod plans;
 mod preemption;
 mod protocol;

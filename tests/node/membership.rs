@@ -24,7 +24,7 @@ pub fn distdb(node: &Node, arguments: &[&str]) -> Result<String, String> {
 }
 
 /// Has a fourth node with one core join the cluster.
-fn join(plan: &Plan, name: &str, token: &str) -> Result<Node, String> {
+pub fn join(plan: &Plan, name: &str, token: &str) -> Result<Node, String> {
     let (port, at) = (free_ports(1).to_string(), format!("127.0.0.1:{}", plan.ports[1]));
     let (data, certs) = (plan.folder.path().join(name), plan.folder.path().join("certs"));
     let certs = certs.display().to_string();
