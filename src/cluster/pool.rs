@@ -33,6 +33,11 @@ impl Topology {
         Pool { copies: factor.filter(|factor| usize::from(*factor) != self.copies), is_ring }
     }
 
+    /// The pool of a tablet; the default one if this topology does not know the tablet.
+    pub fn pool_of(&self, tablet: TabletId) -> Pool {
+        self.tablets.get(&tablet).map(|tablet| tablet.pool).unwrap_or_default()
+    }
+
     /// The replication factor of tables that declare none.
     pub fn default_copies(&self) -> usize {
         self.copies.max(1)

@@ -18,7 +18,7 @@ use crate::{
     tablet::Tablet,
     txn::{ReadView, Whole},
 };
-use std::{ops::Bound, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc, time::Duration};
 
 /// How long a statement waits for the current catalog before it goes on with the one it has. Rows are served without the system
 /// tablet, and tablets reject an outdated plan in any case.
@@ -83,11 +83,14 @@ impl CatalogSync {
         Ok(())
     }
 
-    pub async fn install(&self, catalog: &Arc<Catalog>) -> Result<()> {
+    pub async fn install(&self, catalog: &Arc<Catalog>, involved: &BTreeSet<TabletId>) -> Result<()> {
         self.install_on_node(catalog).await?;
         if !self.push_to_others(catalog).await {
             // Leaders admit writers by the catalog that they have.
-            for tablet in catalog.tablets() {
+            let topology = self.router.topology();
+            let is_needed =
+                |tablet: &TabletId| involved.contains(tablet) || topology.pool_of(*tablet) == Default::default();
+            for tablet in catalog.tablets().into_iter().filter(is_needed) {
                 self.router.call(tablet, calls::InstallLeaderCatalog { catalog: catalog.clone() }).await?;
             }
         }

@@ -39,6 +39,7 @@ use self::{
     catalog_sync::CatalogSync, epochs::Epochs, oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
 };
 use crate::{
+    base::ids::TabletId,
     base::{
         ids::{NodeId, ShardId},
         time::Timestamp,
@@ -230,9 +231,14 @@ impl Control {
         self.0.epochs.has_missed_catalog()
     }
 
-    /// Installs a catalog on every core that can be reached; the others get it later. Every tablet's leader has it on return.
-    pub async fn install_catalog(&self, catalog: &Arc<Catalog>) -> Result<()> {
-        self.0.catalogs.install(catalog).await
+    /// Installs a catalog on every core that can be reached; the others get it later. On return the leaders of
+    /// the default pool's tablets have it, and those of the tablets that the change involves.
+    pub async fn install_catalog(
+        &self,
+        catalog: &Arc<Catalog>,
+        involved: &std::collections::BTreeSet<TabletId>,
+    ) -> Result<()> {
+        self.0.catalogs.install(catalog, involved).await
     }
 
     /// Installs the stored catalog on this core. Waits for a change that is being committed.

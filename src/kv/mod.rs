@@ -24,8 +24,11 @@ use self::{
     transaction::{Forgettable, all},
 };
 use crate::{
+    base::ids::TableId,
     base::ids::{ShardId, TabletId, TransactionId},
+    catalog::Catalog,
     catalog::system_tablet,
+    cluster::Pool,
     control::Control,
     env::{TaskClass, Tasks},
     error::Result,
@@ -136,10 +139,16 @@ impl Kv {
         self.0.is_stopping.set(true);
     }
 
-    /// Every tablet there is, ascending.
-    pub fn all_tablets(&self) -> Vec<TabletId> {
-        let local = self.router().topology().local_tablets();
-        local.into_iter().chain(self.router().catalog().tablets()).collect::<BTreeSet<_>>().into_iter().collect()
+    /// The tablets that a schema change has to reach: those of the default pool, and of the pools in which a table lies. So a
+    /// table that has lost its only replica does not block changes of other tables.
+    pub fn tablets_for_change(&self, table: Option<TableId>, catalog: &Catalog) -> BTreeSet<TabletId> {
+        let topology = self.router().topology();
+        let keyspace = table.and_then(|table| catalog.keyspace(catalog.table(table)?.keyspace));
+        let own =
+            keyspace.into_iter().flat_map(|keyspace| keyspace.tablets()).map(|(tablet, _)| topology.pool_of(tablet));
+        let pools: BTreeSet<Pool> = own.chain([Pool::default()]).collect();
+        let all = topology.local_tablets().into_iter().chain(catalog.tablets());
+        all.filter(|tablet| pools.contains(&topology.pool_of(*tablet))).collect()
     }
 
     /// Advances the clock without the system tablet, so that new snapshots see what these tablets have acknowledged, each of one key

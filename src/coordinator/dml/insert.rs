@@ -51,10 +51,19 @@ fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context
     }
     let mut pending = batch_for(execution.connection, table);
     let layout = layout(pending.catalog(), table)?;
-    for write in layout.insert(&values, row_id_nearby(execution, table, &layout, pending.catalog())?)? {
+    let writes = layout.insert(&values, row_id_nearby(execution, table, &layout, pending.catalog())?)?;
+    count_row(execution, pending.catalog(), table, &writes);
+    for write in writes {
         pending.push(write)?;
     }
     Ok(pending)
+}
+
+/// Counts the insertion of a row, whose own write is the first.
+pub fn count_row(execution: &Execution<'_>, catalog: &Catalog, table: &Table, writes: &[Write]) {
+    if let Some(row) = writes.first() {
+        execution.connection.core.shard.kv().ops().record(catalog, table, &row.key);
+    }
 }
 
 async fn insert_many(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
@@ -90,7 +99,9 @@ async fn insert_rows(
                 1 => row_id_nearby(execution, table, &layout, &catalog)?,
                 _ => execution.connection.core.row_id(table),
             };
-            for write in layout.insert(&values, row_id)? {
+            let writes = layout.insert(&values, row_id)?;
+            count_row(execution, &catalog, table, &writes);
+            for write in writes {
                 outlet.push(write)?;
             }
             if let Outlet::Many(loader) = outlet

@@ -57,7 +57,8 @@ async fn change_rows(
     let moves = matches!(kind(), ModifyKind::Update { assignments } if assignments.iter().any(|(at, _)| is_key(at)));
     if moves || table.indexes.iter().any(|index| index.is_global()) {
         // A fragment may send rows with another key, and entries of global indexes, to their shards itself.
-        execution.transaction().add_contacted(core.shard.kv().all_tablets());
+        // It routes them by its own catalog, which may be newer, so any tablet of the pool may be reached.
+        execution.transaction().add_contacted(core.shard.kv().tablets_for_change(Some(table.id), &catalog));
     }
     let (patience, time_left, watched) =
         (execution.connection.lock_timeout(), execution.connection.time_left(), execution.state.watch.is_some());
@@ -87,6 +88,7 @@ async fn change_rows(
     if let Some((tablet, key)) =
         execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
     {
+        core.shard.kv().ops().record(&catalog, table, &key);
         execution.transaction().add_contacted([tablet]);
         let change = calls::ChangeRow { key, change: Box::new(request(Default::default())) };
         let changing = core.shard.router().call(tablet, change);

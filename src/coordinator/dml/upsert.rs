@@ -132,6 +132,7 @@ async fn upsert_part(
     for row in 0..part.rows {
         let values = stored_values(upsert.table, part, row);
         let writes = upsert.layout.insert(&values, execution.connection.core.row_id(upsert.table))?;
+        super::insert::count_row(execution, &execution.connection.catalog(), upsert.table, &writes);
         proposed.push(Proposed { values, writes });
     }
     let keys = proposed.iter().flat_map(|proposed| upsert.unique_keys(&proposed.writes));

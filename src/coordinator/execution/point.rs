@@ -16,7 +16,12 @@ use std::sync::Arc;
 
 /// Reads one row; the batch has one row or none.
 pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context: &Arc<Context>) -> Result<Batch> {
-    let find = || locate(&read.table, &read.key, &execution.connection.catalog(), context);
+    let find = || {
+        let catalog = execution.connection.catalog();
+        let found = locate(&read.table, &read.key, &catalog, context)?;
+        found.iter().for_each(|(_, key)| execution.connection.core.shard.kv().ops().record(&catalog, &read.table, key));
+        Ok(found)
+    };
     let Some((tablet, user_key)) = execution.connection.preemptible().run_for(&read.key, find).await? else {
         return Ok(read.no_rows());
     };

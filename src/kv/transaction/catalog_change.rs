@@ -24,7 +24,7 @@ use crate::{
     rpc::calls,
     txn::{Decision, ReadView},
 };
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// How long until the system tablet is asked again.
 const RESOLVE_DELAY: Duration = Duration::from_secs(1);
@@ -62,20 +62,21 @@ pub(super) async fn commit(transaction: &mut Transaction, change: CatalogChange)
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     match prepared {
         Ok(at) => {
-            let installed = kv.control().install_catalog(&Arc::new(catalog)).await;
+            let involved = &transaction.lock_tablets | &transaction.participants;
+            let installed = kv.control().install_catalog(&Arc::new(catalog), &involved).await;
             decide(kv, id, &participants, Decision::Commit(at), true).await;
-            unlock(kv, id, None).await;
+            unlock(kv, id, &transaction.lock_tablets, None).await;
             installed.map_err(|error| error.with_effect(Effect::Unknown))
         }
         Err(error) => {
             if error.effect() == Effect::NotDone {
                 decide(kv, id, &participants, Decision::Abort, true).await;
-                unlock(kv, id, None).await;
+                unlock(kv, id, &transaction.lock_tablets, None).await;
             } else {
                 resolve_in_background(kv, id, participants);
-                let kv = kv.clone();
+                let (kv, involved) = (kv.clone(), &transaction.lock_tablets | &transaction.participants);
                 let env = kv.router().env().clone();
-                let resolving = async move { resolve(&kv, id, catalog.version()).await };
+                let resolving = async move { resolve(&kv, id, catalog.version(), &involved).await };
                 env.spawn(TaskClass::Background, resolving).detach();
             }
             Err(outcome_unknown(error))
@@ -128,7 +129,9 @@ async fn prepare_guarded(
     system: TabletId,
 ) -> Result<Timestamp> {
     let has_rows = transaction.participants.len() > 1;
-    if !has_rows && let Some(witness) = kv.all_tablets().into_iter().find(|tablet| *tablet != system) {
+    if !has_rows
+        && let Some(witness) = kv.tablets_for_change(None, &change.base).into_iter().find(|tablet| *tablet != system)
+    {
         transaction.participants.insert(witness);
         kv.router().call(witness, write(transaction, change.read_at, Vec::new())).await?;
     }
@@ -146,7 +149,7 @@ async fn prepare_guarded(
 }
 
 /// Finds out whether a change that leads to this version of the catalog was committed, and goes on from there.
-async fn resolve(kv: &Kv, id: TransactionId, version: u64) {
+async fn resolve(kv: &Kv, id: TransactionId, version: u64, involved: &BTreeSet<TabletId>) {
     let catalog = loop {
         match decided_catalog(kv, id).await {
             Ok(catalog) => break catalog,
@@ -157,10 +160,10 @@ async fn resolve(kv: &Kv, id: TransactionId, version: u64) {
     // Nobody else has changed it: the lock of the catalog is still ours.
     let committed = catalog.version() >= version;
     tracing::info!(transaction = %id, committed, "a change of the catalog is resolved");
-    if let Err(error) = kv.control().install_catalog(&catalog).await {
+    if let Err(error) = kv.control().install_catalog(&catalog, involved).await {
         tracing::error!(%error, "a core has an old catalog until the next start");
     }
-    unlock(kv, id, None).await;
+    unlock(kv, id, involved, None).await;
 }
 
 /// The catalog that holds once a transaction is decided on the system tablet: reading its rows waits for that.
@@ -178,7 +181,7 @@ pub(super) async fn undo(transaction: &mut Transaction) {
         Box::pin(retire_ids(&transaction.kv, change)).await;
     }
     if !transaction.table_locks.is_empty() {
-        unlock(&transaction.kv, transaction.id, None).await;
+        unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, None).await;
         transaction.table_locks.clear();
     }
 }
@@ -197,7 +200,7 @@ pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
         // A table that the transaction created has no lock on the tablets.
         if change.base.table(table).is_some() || undone.table(table).is_none() {
-            unlock(&transaction.kv, transaction.id, Some(table)).await;
+            unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, Some(table)).await;
         }
         transaction.table_locks.remove(&table);
     }
@@ -264,13 +267,13 @@ mod tests {
                     prepare_catalog(kv, &mut transaction, &change, &catalog).await.unwrap();
                     assert_eq!(versions(&shard).await, [base.version(); 2]);
                 }
-                resolve(kv, id, catalog.version()).await;
+                resolve(kv, id, catalog.version(), &[TabletId(0)].into()).await;
                 let now = if prepares { catalog.version() } else { base.version() };
                 assert_eq!(versions(&shard).await, [now; 2]);
                 assert_eq!(shard.catalog().database(name).is_some(), prepares);
                 // The next one may change it.
                 let (next, ..) = begin(&shard, "next").await;
-                unlock(kv, next.id(), None).await;
+                unlock(kv, next.id(), &[TabletId(0)].into(), None).await;
             }
         });
     }
@@ -292,7 +295,7 @@ mod tests {
             };
             let (seen, ()) = futures_lite::future::zip(decided_catalog(kv, id), deciding).await;
             assert_eq!(seen.unwrap().version(), catalog.version());
-            unlock(kv, id, None).await;
+            unlock(kv, id, &[TabletId(0)].into(), None).await;
         });
     }
 }

@@ -60,7 +60,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<()> {
     };
     // Locks of a schema change that did not come about.
     if !transaction.table_locks.is_empty() {
-        unlock(kv, id, None).await;
+        unlock(kv, id, &transaction.lock_tablets, None).await;
     }
     committed
 }

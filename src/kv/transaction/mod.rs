@@ -63,6 +63,8 @@ pub struct Transaction {
     savepoints: Vec<Savepoint>,
     catalog_change: Option<CatalogChange>,
     table_locks: TableLocks,
+    /// The tablets that were asked for any of them.
+    lock_tablets: BTreeSet<TabletId>,
 }
 
 struct Savepoint {
@@ -101,6 +103,7 @@ impl Transaction {
             savepoints: Vec::new(),
             catalog_change: None,
             table_locks: TableLocks::default(),
+            lock_tablets: BTreeSet::new(),
         }
     }
 
@@ -205,7 +208,7 @@ impl Transaction {
         timeout: Option<Duration>,
         interrupt: impl Future<Output = Error>,
     ) -> Result<()> {
-        let tablets = self.kv.all_tablets();
+        let tablets = Vec::from_iter(self.kv.tablets_for_change(Some(table), &self.kv.router().catalog()));
         table_lock::acquire(self, table, &tablets, timeout, interrupt).await
     }
 
@@ -272,6 +275,7 @@ impl Drop for Transaction {
         }
         let mut rest = Transaction::empty(&self.kv, self.id, None);
         (rest.participants, rest.contacted) = (take(&mut self.participants), take(&mut self.contacted));
+        rest.lock_tablets = take(&mut self.lock_tablets);
         (rest.table_locks, rest.catalog_change) = (take(&mut self.table_locks), self.catalog_change.take());
         let aborting = async move {
             rest.abort().await;

@@ -40,6 +40,7 @@ pub(super) async fn acquire(
     }
     // Before the first call, so that the lock is also released if this future is dropped.
     transaction.table_locks.insert(table, transaction.statement);
+    transaction.lock_tablets.extend(tablets);
     let (kv, id) = (&transaction.kv, transaction.id);
     let taking = future::or(async { Err(interrupt.await) }, take(kv, table, id, tablets));
     let taken = match timeout {
@@ -47,7 +48,7 @@ pub(super) async fn acquire(
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
     };
     if taken.is_err() {
-        unlock(kv, id, Some(table)).await;
+        unlock(kv, id, &transaction.lock_tablets, Some(table)).await;
         transaction.table_locks.remove(&table);
     }
     taken
@@ -97,17 +98,18 @@ async fn drain(kv: &Kv, table: TableId, transaction: TransactionId, tablets: &[T
 /// Makes sure that nobody has written to the tables that a transaction changes since it locked them. A tablet that has
 /// another leader since has lost the lock.
 pub(super) async fn check_still_held(transaction: &Transaction, before: &Catalog) -> Result<()> {
-    let (kv, tablets) = (&transaction.kv, transaction.kv.all_tablets());
+    let kv = &transaction.kv;
     for table in transaction.table_locks.keys().copied().filter(|table| before.table(*table).is_some()) {
+        let tablets = Vec::from_iter(kv.tablets_for_change(Some(table), before));
         drain(kv, table, transaction.id, &tablets).await.map_err(|error| error.with_effect(Effect::NotDone))?;
     }
     Ok(())
 }
 
 /// Releases the table locks of a transaction, that of one table or all.
-pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, only: Option<TableId>) {
+pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, tablets: &BTreeSet<TabletId>, only: Option<TableId>) {
     let request = || calls::UnlockTable { transaction, only };
-    let calls = kv.all_tablets().into_iter().map(|tablet| kv.router().call(tablet, request())).collect();
+    let calls = tablets.iter().map(|&tablet| kv.router().call(tablet, request())).collect();
     if let Err(error) = all(calls).await {
         log_undelivered(&error, format_args!("a lock of transaction {transaction} could not be released"));
     }

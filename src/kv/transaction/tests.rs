@@ -37,7 +37,7 @@ impl Fixture {
             true => ["", "k025", "k050", "k075"].map(|start| start.as_bytes().to_vec()).to_vec(),
             false => partitioner.equal_intervals(4),
         };
-        let (tablets, buckets) = (kv.all_tablets(), partitioner.buckets());
+        let (tablets, buckets) = (kv.router().topology().local_tablets(), partitioner.buckets());
         let partitions = starts.into_iter().zip(tablets.iter().cycle());
         let partitions = partitions.map(|(start, tablet)| Partition::new(start, *tablet)).collect();
         let mut transaction = Transaction::begin(&kv);
