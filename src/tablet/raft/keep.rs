@@ -1,7 +1,7 @@
 //! How much of the core's log replicas need, and letting go of the rest.
 //!
 //! A replica needs the entries that its tree does not have durably, and what it must not forget: term, vote, members. When
-//! the log has grown, or its device is full, trees that hold it back are written out; then every replica writes a new
+//! the log has grown, the trees that need its older half are flushed; when its device is full, all are. Then every replica writes a new
 //! beginning, behind which it needs nothing older than its first entry that is not in tables; and when these are durable the
 //! log lets go.
 
@@ -19,20 +19,25 @@ pub async fn run(replicas: Replicas) {
     loop {
         env.sleep(replicas.0.options.keep_every).await;
         let log = &replicas.0.log;
-        if log.statistics().kept_bytes <= replicas.0.options.kept_bytes_max && !log.wants_release() {
-            continue;
-        }
-        if let Err(error) = replicas.let_go().await {
+        let kept_bytes_max = replicas.0.options.kept_bytes_max;
+        let before = match log.wants_release() {
+            true => log.end(),
+            false if log.statistics().kept_bytes <= kept_bytes_max => continue,
+            false => LogPosition(log.end().0.saturating_sub(kept_bytes_max / 2)),
+        };
+        if let Err(error) = replicas.let_go(before).await {
             tracing::warn!(%error, "the log is kept for now");
         }
     }
 }
 
 impl Replicas {
-    /// Lets go of what no replica needs any more; an error if that cannot be said.
-    pub(super) async fn let_go(&self) -> Result<()> {
+    /// Flushes the trees that need the log before a position, and truncates the log as far as no replica needs it any more. Fails
+    /// if that cannot be told.
+    pub(super) async fn let_go(&self, before: LogPosition) -> Result<()> {
         for replica in self.all() {
-            let Some(lsm) = replica.lsm() else { continue };
+            let is_recent = replica.needs_log_from(replica.applied_durably()).is_some_and(|from| from >= before);
+            let Some(lsm) = replica.lsm().filter(|_| !is_recent) else { continue };
             // Who should say that a decision may be forgotten may never do so.
             if replica.carry_decided() {
                 lsm.flush_attachment().await?;
@@ -40,7 +45,7 @@ impl Replicas {
                 lsm.flush().await?;
             }
         }
-        if self.0.home.needed_from().is_some() {
+        if self.0.home.needed_from().is_some_and(|from| from < before) {
             self.0.home.lsm().flush().await?;
         }
         if !self.0.out_of_service.borrow().is_empty() {

@@ -43,6 +43,8 @@ pub struct Replica {
     reads: RefCell<Reads>,
     /// Where in the core's log writes begin, by the index of their first entry.
     pub placed: RefCell<VecDeque<(u64, LogPosition)>>,
+    /// Entries up to this index were truncated from the core's log.
+    truncated: Cell<u64>,
     /// It gets ready to serve.
     pub is_preparing: Cell<bool>,
     pub witnesses: RefCell<Witnesses>,
@@ -112,6 +114,7 @@ impl Replica {
             elected: Cell::new(None),
             reads: RefCell::default(),
             placed: RefCell::default(),
+            truncated: Cell::new(0),
             is_preparing: Cell::new(false),
             witnesses: RefCell::default(),
             slot: Cell::new(slot),
@@ -420,13 +423,14 @@ impl Replica {
 
     /// Where the core's log is needed from, for entries behind `index`; `None`: not at all.
     pub fn needs_log_from(&self, index: u64) -> Option<LogPosition> {
-        let placed = self.placed.borrow();
+        let (placed, index) = (self.placed.borrow(), index.max(self.truncated.get()));
         let write = placed.iter().rposition(|(first, _)| *first <= index + 1).unwrap_or(0);
         placed.get(write).map(|(_, position)| *position)
     }
 
     /// Forgets where entries up to `index` are.
     pub fn forget_placed(&self, index: u64) {
+        self.truncated.set(index);
         let mut placed = self.placed.borrow_mut();
         while placed.get(1).is_some_and(|(next, _)| *next <= index + 1) {
             placed.pop_front();

@@ -379,7 +379,7 @@ fn a_replica_that_could_not_write_says_nothing_until_it_starts_again() {
         cluster.nodes[&victim].0.disk().set_faults(Faults::default());
         cluster.pass(Duration::from_millis(500));
         let replicas = cluster.nodes[&victim].1.tablets().raft().unwrap().clone();
-        let let_go = cluster.run(async move { replicas.let_go().await });
+        let let_go = cluster.run(async move { replicas.let_go(log::LogPosition(u64::MAX)).await });
         assert!(let_go.is_err(), "seed {seed}: the log let go of what the next start needs");
         let disk = cluster.crash(victim);
         cluster.boot(victim, disk);
@@ -502,4 +502,24 @@ fn what_a_majority_acknowledged_is_kept_and_read() {
         (acknowledged, reads, dropped) = (acknowledged + one.0, reads + one.1, dropped + one.2);
     }
     assert!(acknowledged > 50 && reads > 20 && dropped > 20, "{acknowledged} {reads} {dropped}");
+}
+
+#[test]
+fn truncating_the_log_flushes_only_the_trees_that_need_its_old_part() {
+    let cluster = Cluster::new(1, u64::MAX, 1 << 20);
+    cluster.pass(Duration::from_secs(2));
+    let (_, replicas) = leaders(&cluster.network).pop().unwrap();
+    cluster.run(async move {
+        let (transactions, log) = (replicas.transactions(TABLET).unwrap(), replicas.0.log.clone());
+        replicas.let_go(log.end()).await.unwrap();
+        let (before, flushes) = (log.end(), transactions.lsm().statistics().flushes);
+        let write = Write { key: user_key("recent"), kind: WriteKind::Put(vec![1]) };
+        transactions.commit_one(Timestamp::MAX, vec![write], &[]).await.unwrap();
+        replicas.let_go(before).await.unwrap();
+        assert_eq!(transactions.lsm().statistics().flushes, flushes);
+        assert!(super::read_needed(replicas.env(), &replicas.0.options.dir).await.unwrap() <= Some(before));
+        replicas.let_go(log.end()).await.unwrap();
+        assert_eq!(transactions.lsm().statistics().flushes, flushes + 1);
+        assert!(super::read_needed(replicas.env(), &replicas.0.options.dir).await.unwrap() > Some(before));
+    });
 }
