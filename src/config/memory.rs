@@ -51,7 +51,7 @@ mod tests {
         };
         assert_eq!(
             [None, Some(0), Some(64), Some(320)].map(mib),
-            [[110, 66, 55], [0, 66, 55], [32, 66, 55], [160, 16, 55]]
+            [[110, 66, 44], [0, 66, 44], [32, 66, 44], [160, 16, 44]]
         );
         let refusal = with(Some(321)).check().unwrap_err();
         assert_eq!(refusal.message(), "cache_size: 321MiB does not fit into a memory budget of 640MiB");

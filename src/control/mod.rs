@@ -10,6 +10,8 @@
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
 //! | `placement.rs` | moves replicas to where the topology wants them |
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
+//! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
+//! | `compaction.rs` | compaction on request, on all cores |
 //! | `takeover.rs` | what an elected replica learns before it serves |
 //! | `catalog_sync.rs` | stores, distributes and refreshes the catalog |
 //!
@@ -17,8 +19,10 @@
 
 mod bootstrap;
 mod catalog_sync;
+mod compaction;
 mod epochs;
 mod heartbeat;
+mod horizon;
 pub mod join;
 mod oracle;
 mod ping;
@@ -36,16 +40,20 @@ pub use ping::Pulse;
 pub use promotion::SystemRows;
 
 use self::{
-    catalog_sync::CatalogSync, epochs::Epochs, oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
+    catalog_sync::CatalogSync, compaction::Compactions, epochs::Epochs, horizon::Horizon, oracle::Oracle, ping::Pings,
+    takeover::Takeover, topology::TopologyStore,
 };
 use crate::{
     base::ids::TabletId,
     base::{
-        ids::{NodeId, ShardId},
+        ids::{NodeId, ShardId, StorageId},
         time::Timestamp,
     },
     catalog::Catalog,
-    cluster::{Change, Reads, Topology},
+    cluster::{
+        Change, Reads, Topology,
+        proto::{CompactionRequest, SnapshotReports},
+    },
     env::{TaskClass, Tasks},
     error::{Error, Result},
     rpc::{
@@ -56,10 +64,14 @@ use crate::{
     txn::Waiting,
 };
 use std::{
+    collections::BTreeSet,
     rc::Rc,
     sync::{Arc, OnceLock},
     time::Duration,
 };
+
+/// How long a requested compaction waits for the system tablet.
+const COMPACTION_EPOCH_WAIT: Duration = Duration::from_secs(2);
 
 /// One core's part of the control plane. Cheap to clone.
 #[derive(Clone)]
@@ -73,6 +85,8 @@ struct Inner {
     takeover: Rc<Takeover>,
     topology: Rc<TopologyStore>,
     pings: Rc<Pings>,
+    horizon: Rc<Horizon>,
+    compactions: Compactions,
 }
 
 impl Control {
@@ -81,8 +95,9 @@ impl Control {
         let (catalogs, epochs) = (CatalogSync::new(router.clone()), Rc::new(Epochs::new(router.clone())));
         let takeover = Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone()));
         let topology = Rc::new(TopologyStore::new(router.clone(), catalogs.clone()));
-        let (oracle, pings) = Default::default();
-        Control(Rc::new(Inner { router, catalogs, oracle, epochs, takeover, topology, pings }))
+        let horizon = Horizon::new(router.clone());
+        let (oracle, pings, compactions) = Default::default();
+        Control(Rc::new(Inner { router, catalogs, oracle, epochs, takeover, topology, pings, horizon, compactions }))
     }
 
     /// Makes this core part of a cluster: waits for its bootstrap, hosts the core's replicas and starts the background tasks. The
@@ -100,6 +115,7 @@ impl Control {
         }
         if router.core() == ShardId(0) {
             tasks.spawn(TaskClass::Background, heartbeat::run(topology.clone(), network.clone()));
+            tasks.spawn(TaskClass::Replication, self.0.horizon.clone().run());
             tasks.spawn(TaskClass::Replication, pings.clone().run(topology.clone(), network));
         }
         Ok(())
@@ -208,6 +224,36 @@ impl Control {
     /// Makes snapshots that begin from now on see everything that any node acknowledged before the call.
     pub async fn catch_up(&self) -> Result<()> {
         self.0.epochs.catch_up().await
+    }
+
+    /// Brings the clocks of all reachable nodes up to this node's. A snapshot that is open here then also keeps the versions of
+    /// any timestamp that one of them hands out later.
+    pub async fn share_clock(&self) {
+        self.0.horizon.exchange_with_all().await;
+    }
+
+    /// Handles [`calls::ExchangeSnapshotReports`].
+    pub fn exchange_snapshot_reports(&self, reports: &SnapshotReports) -> SnapshotReports {
+        self.0.horizon.record(reports);
+        self.0.horizon.reports()
+    }
+
+    /// Flushes and compacts these storages, or everything, on every replica, and waits for it. What no snapshot can see is removed.
+    /// Returns the nodes that could not be reached.
+    pub async fn compact(&self, storages: Option<&[StorageId]>) -> Result<BTreeSet<NodeId>> {
+        // Without a new epoch the horizon may stay behind the latest writes, which is no reason to fail.
+        let caught_up = async { self.catch_up().await.is_ok() };
+        let overdue = async {
+            self.without_epoch_for(COMPACTION_EPOCH_WAIT).await;
+            false
+        };
+        futures_lite::future::or(caught_up, overdue).await;
+        compaction::on_all_cores(&self.0.router, &self.0.horizon, storages).await
+    }
+
+    /// Handles [`calls::Compact`].
+    pub async fn poll_compaction(&self, request: CompactionRequest) -> Result<bool> {
+        self.0.compactions.poll(&self.0.router, request).await
     }
 
     /// Whether a snapshot may miss acknowledged writes unless [`Control::catch_up`] precedes it.

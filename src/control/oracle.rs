@@ -116,7 +116,8 @@ impl Oracle {
 
 /// The limit up to which former leaders may have allocated epochs.
 async fn stored_reservation(system: &Tablet) -> Result<u64> {
-    let view = ReadView::at(system.transactions.sequencer().last());
+    let snapshot = system.transactions.begin_snapshot();
+    let view = ReadView::at(snapshot.timestamp());
     let stored = system.transactions.get(&view, &reservation_key()).await.map_err(|failure| system.error(failure))?;
     Ok(stored.and_then(|bytes| bytes.try_into().ok()).map_or(0, u64::from_be_bytes))
 }

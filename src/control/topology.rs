@@ -107,7 +107,8 @@ impl TopologyStore {
         let (env, own) = (self.router.env(), self.router.node());
         let now = u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0);
         for _ in 0..TRIES_MAX {
-            let at = system.transactions.sequencer().last();
+            let snapshot = system.transactions.begin_snapshot();
+            let at = snapshot.timestamp();
             let before = self.stored(system, at).await?;
             let Some(after) = before.changed(change, now)? else { return Ok(before) };
             match after.check_reach(change, &self.heartbeats.silent(&before, own, env.now())) {

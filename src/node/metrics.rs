@@ -50,6 +50,13 @@ const FIGURES: &[Figure] = &[
     ("block_cache_limit_bytes", "Capacity of the block cache", |status| status.lsm.cache_bytes_max),
     ("block_cache_hits_total", "Block cache hits", |status| status.lsm.cache_hits),
     ("block_cache_misses_total", "Block cache misses", |status| status.lsm.cache_misses),
+    ("resident_bytes", "Bytes of tables with engine = 'memory'", |status| status.lsm.resident_bytes),
+    ("resident_limit_bytes", "Bytes that tables with engine = 'memory' may take", |status| {
+        status.lsm.resident_bytes_max
+    }),
+    ("skipped_versions_total", "Old versions and tombstones that scans stepped over", |status| {
+        status.lsm.skipped_entries
+    }),
     ("table_versions", "Versions of rows and index entries in SSTables", |status| status.lsm.entries),
     ("table_tombstones", "Tombstones in SSTables", |status| status.lsm.tombstones),
     ("table_read_bytes_total", "Bytes read from SSTables", |status| status.lsm.disk_bytes_read),

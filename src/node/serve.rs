@@ -134,6 +134,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Some(Command::Serve) => {}
         _ => return core.shard.close().await,
     }
+    core.shard.tablets().own().lsm().memory().load_resident().await;
     core.coordinator.keep_figures();
     core.coordinator.reshape();
     if id == ShardId(0) {

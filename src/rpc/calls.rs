@@ -19,7 +19,7 @@ use crate::{
     catalog::Catalog,
     cluster::{
         Change, Topology,
-        proto::{CoreReport, Proto, RowCounts},
+        proto::{CompactionRequest, CoreReport, Proto, RowCounts, SnapshotReports},
     },
     env::queue::{Receiver, Sender},
     rpc::{FragmentRequest, Reread, Status, Summary},
@@ -137,6 +137,10 @@ family! {
     46 HoldFiles { orders: NodeLocal<Receiver<()>>, reports: NodeLocal<Sender<HoldReport>> } -> (), once;
     /// The state of the core's replicas, and its operations by partition.
     120 GetReport -> Proto<CoreReport>, idempotent;
+    /// Delivers what a node knows of all nodes' snapshots to the first core, which replies with what it knows.
+    140 ExchangeSnapshotReports { reports: Proto<SnapshotReports> } -> Proto<SnapshotReports>, idempotent;
+    /// Flushes and compacts the core's trees. Replies within a second whether that is done; if not, it is to be sent again.
+    141 Compact { request: Proto<CompactionRequest> } -> bool, idempotent;
 }
 
 /// A field that has no encoding, so that its call cannot leave the node.

@@ -184,6 +184,9 @@ impl Shard {
                 let is_newer = |topology: &Arc<Topology>| topology.version > call.topology && self.id() == ShardId(0);
                 CoreReply::Ping(Some(self.router().topology()).filter(is_newer))
             }
+            CoreRequest::ExchangeSnapshotReports(call) => {
+                CoreReply::ExchangeSnapshotReports(Proto(self.control().exchange_snapshot_reports(&call.reports.0)))
+            }
             CoreRequest::AbortWaits(call) => {
                 self.kv().abort_waits(&call.waits);
                 CoreReply::AbortWaits(())
@@ -221,6 +224,7 @@ impl Shard {
                     self.tablets().raft().ok_or_else(|| Error::internal("a single node was sent a tablet snapshot"))?;
                 replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
             }
+            CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;
                 Ok(CoreReply::ReportRowCounts(()))

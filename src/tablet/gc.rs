@@ -1,4 +1,4 @@
-//! Garbage collection of dropped tables, truncated tables and dropped indexes.
+//! Garbage collection of dropped tables, truncated tables and dropped indexes; and of old versions on request.
 //!
 //! Each LSM tree is compared with the catalog, whether its tablet is led here or elsewhere. So a schema change need not notify
 //! the trees, and neither a crash nor a lagging replica keeps rows for ever.
@@ -11,6 +11,7 @@ use crate::{
         ids::{IndexId, StorageId},
         time::Timestamp,
     },
+    error::Result,
     storage::lsm::{Gone, Lsm},
 };
 use std::{
@@ -21,6 +22,10 @@ use std::{
 
 /// How often the trees are compared with the catalog.
 const INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a requested compaction waits for followers to apply the entries that they have, and how often it looks.
+const APPLY_WAIT: Duration = Duration::from_secs(2);
+const APPLY_POLL: Duration = Duration::from_millis(10);
 
 /// A storage, or one of its indexes.
 type Part = (StorageId, Option<IndexId>);
@@ -36,6 +41,28 @@ impl TabletSet {
             self.env().sleep(INTERVAL).await;
             self.mark_dropped(&mut dropped);
         }
+    }
+
+    /// Removes from every tree the versions of these storages, or of all, that the horizon has passed.
+    pub async fn vacuum(&self, storages: Option<&[StorageId]>) -> Result<()> {
+        let (env, replicas) = (self.env(), self.raft().map(|replicas| replicas.all()).unwrap_or_default());
+        // A follower hears late that the last entries are committed.
+        let ends: Vec<u64> = replicas.iter().map(|replica| replica.group.borrow().status().last.index.0).collect();
+        let until = env.now() + APPLY_WAIT;
+        while env.now() < until && replicas.iter().zip(&ends).any(|(replica, end)| replica.applied() < *end) {
+            env.sleep(APPLY_POLL).await;
+        }
+        // These pass the node's horizon on to the trees.
+        replicas.iter().for_each(|replica| replica.tend(env.now()));
+        self.led().iter().for_each(|tablet| tablet.transactions.tick());
+        for tree in self.trees() {
+            match tree.vacuum(storages).await {
+                // Its replica has moved away, or was replaced by a tablet snapshot.
+                Err(_) if tree.is_closed() => {}
+                outcome => outcome?,
+            }
+        }
+        Ok(())
     }
 
     /// Tells every tree what no snapshot can read any more, and records what is to follow.

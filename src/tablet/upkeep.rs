@@ -56,6 +56,7 @@ impl TabletSet {
         if troubles.is_empty() {
             troubles.extend(trees.iter().find_map(Lsm::compaction_failure).map(|failure| stuck(&failure)));
         }
+        troubles.extend(self.own().lsm().memory().overflow());
         troubles
     }
 

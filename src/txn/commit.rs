@@ -58,6 +58,7 @@ impl Transactions {
     ) -> Result<Whole, Failure> {
         writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
+        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
         self.admit_snapshot(snapshot)?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;

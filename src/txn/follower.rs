@@ -75,6 +75,9 @@ impl Follower {
             sequencer.observe(*version);
             retention.provisional.borrow_mut().set(*version, *resolution);
         }
+        // The files lack versions that older snapshots see, whatever this node's own horizon is.
+        sequencer.observe(lsm.stored_horizon());
+        retention.horizon.set(retention.horizon.get().max(lsm.stored_horizon()));
         let flushed = lsm.flushed();
         let end = attachment.needed_from(flushed);
         let open = RefCell::new(attachment.open);

@@ -363,12 +363,22 @@ async fn times_of_several_nodes(env: Env) {
     commit(&transactions, &journal, &env, 5).await;
     assert_eq!(everything(&transactions).await[0].1, [5], "the later commit is the earlier one");
     // What was replaced long ago may be gone.
+    let is_refused = async |transactions: &Transactions| match transactions.get(&view, &user_key("key")).await {
+        Err(Failure::Error(error)) => error.state().as_str() == "72000",
+        _ => false,
+    };
     common.sequencer.observe(Timestamp::from_millis(1_000_000_000));
     transactions.tick();
-    let Err(Failure::Error(error)) = transactions.get(&view, &user_key("key")).await else {
-        panic!("too old a snapshot")
-    };
-    assert_eq!(error.state().as_str(), "72000");
+    assert!(!is_refused(&transactions).await, "time alone does not move the horizon");
+    common.sequencer.advance_horizon(Timestamp::from_millis(4_000));
+    assert!(is_refused(&transactions).await);
+    transactions.tick();
+    transactions.lsm().vacuum(None).await.unwrap();
+    transactions.lsm().close().await.unwrap();
+    // A node that has heard of no horizon opens the files, as after a restart or a tablet snapshot.
+    let (common, follower) = replica_with(&env, "/node", Sequencer::following(1, 4)).await;
+    let transactions = follower.lead(&common, Journal::Replicated(Replicated::new(0, Box::new(entries))));
+    assert!(common.sequencer.horizon() < view.snapshot && is_refused(&transactions).await);
 }
 
 #[test]

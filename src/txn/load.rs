@@ -150,6 +150,7 @@ impl Transactions {
         for entry in pack.iter() {
             self.check_size(entry.key, entry.value).map_err(|failure| failure.of_row(entry.row))?;
         }
+        self.check_resident(pack.iter().map(|entry| (entry.key, entry.value)))?;
         if self.0.journal.is_replicated() {
             // What goes past the journal goes past the replicas.
             self.admit(writer, tables).await?;

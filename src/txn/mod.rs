@@ -98,12 +98,12 @@ pub use write::Writer;
 
 use crate::{
     base::{
-        ids::{ShardId, TableId, TransactionId},
+        ids::{ShardId, StorageId, TableId, TransactionId},
         limits,
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Engine},
     env::{Env, signal::Signal},
     error::Error,
     storage::lsm::Lsm,
@@ -283,7 +283,14 @@ impl Transactions {
         if catalog.version() >= current.version() {
             // A copy of the core's own: every statement takes and gives back shares of it, and of one for all cores each would
             // count them in the same cache line.
-            *current = Arc::new(Catalog::clone(&catalog));
+            let before = std::mem::replace(&mut *current, Arc::new(Catalog::clone(&catalog)));
+            // A storage keeps its engine, and its number is never used again: only the new ones need a look.
+            let memory = self.0.lsm.memory();
+            let new = (before.storages_end().0..catalog.storages_end().0).map(StorageId);
+            let is_resident = |storage: &StorageId| {
+                catalog.table_of_storage(*storage).is_some_and(|table| table.engine == Engine::Memory)
+            };
+            memory.set_resident(memory.resident_storages().into_iter().chain(new).filter(is_resident).collect());
         }
     }
 
@@ -308,9 +315,10 @@ impl Transactions {
         if !self.0.sequencer.follows() {
             return Ok(());
         }
-        if snapshot < self.0.retained.retention.horizon.get() {
+        // The tree's is later if its files came from another replica; the node's is later until the next tick.
+        if snapshot < self.0.retained.retention.horizon.get().max(self.0.sequencer.horizon()) {
             let error = Error::new(SqlState::SNAPSHOT_TOO_OLD, "snapshot too old");
-            let error = error.with_detail("In a cluster a transaction can read for some minutes after it began.");
+            let error = error.with_detail("Its node was out of reach for too long, and old row versions were removed.");
             return Err(error.with_hint("Run the transaction again.").into());
         }
         self.0.sequencer.saw(snapshot);

@@ -63,7 +63,7 @@ impl Transactions {
     /// Begins to read a range. Its keys lie in one storage, the one of its lower bound.
     pub async fn scan(&self, view: ReadView, range: Range, direction: Direction) -> Scan {
         // From here on nothing is committed below the snapshot.
-        let admitted = self.admit_snapshot(view.snapshot);
+        self.0.sequencer.saw(view.snapshot);
         let bound = match (&range.0, &range.1) {
             (Bound::Included(bound) | Bound::Excluded(bound), _) => Some(bound),
             (Bound::Unbounded, Bound::Included(bound) | Bound::Excluded(bound)) => Some(bound),
@@ -73,8 +73,8 @@ impl Transactions {
             self.wait_for_commits(&view, storage).await;
         }
         let cursor = self.0.lsm.cursor(self.tree_view(&view), range.clone(), direction);
-        // After the wait: the end of leading lets those go who wait for commits.
-        let refusal = match admitted.and_then(|()| self.check_leads()) {
+        // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
+        let refusal = match self.admit_snapshot(view.snapshot).and_then(|()| self.check_leads()) {
             Err(Failure::Error(error)) => Some(error),
             _ => None,
         };

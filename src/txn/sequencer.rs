@@ -5,7 +5,8 @@
 //!
 //! Invariants:
 //! - [`Sequencer::draw`] gives every timestamp once, in increasing order over all cores.
-//! - [`Sequencer::horizon`] is never above a snapshot that is open, nor above one that will be taken later.
+//! - [`Sequencer::oldest_snapshot`] is never above a snapshot that is open on this node, nor above one that it will take later.
+//! - On a single node that is the [`Sequencer::horizon`]. In a cluster the horizon is the least of all live nodes.
 
 use super::waits::Waits;
 use crate::base::{ids::ShardId, limits::OWN_EPOCHS_MAX, time::Timestamp};
@@ -16,10 +17,6 @@ use std::{
 
 /// What a slot holds while its core has no snapshot open.
 const NO_SNAPSHOT: u64 = u64::MAX;
-
-/// How long replaced versions are kept where other nodes may read them. The clock of a busy cluster runs ahead of the wall's
-/// by a few times.
-const KEPT_MILLIS: u64 = 30 * 60 * 1000;
 
 /// A value on a cache line of its own, so that cores do not slow each other down.
 #[repr(align(128))]
@@ -39,6 +36,8 @@ pub struct Sequencer {
     handed_at_millis: AtomicU64,
     /// By core: a lower bound of its open snapshots, or [`NO_SNAPSHOT`].
     oldest: Box<[Padded]>,
+    /// The last horizon that the nodes of a cluster have agreed on.
+    cluster_horizon: Padded,
     waits: Waits,
 }
 
@@ -66,6 +65,7 @@ impl Sequencer {
             handed,
             handed_at_millis,
             oldest,
+            cluster_horizon: Padded(AtomicU64::new(0)),
             waits: Waits::default(),
         }
     }
@@ -136,7 +136,7 @@ impl Sequencer {
 
     /// Registers the core as reading from about now on and gives the snapshot.
     ///
-    /// The slot is stored first, then comes a fence, then the snapshot is read; [`Sequencer::horizon`] reads `last`, fences,
+    /// The slot is stored first, then comes a fence, then the snapshot is read; [`Sequencer::oldest_snapshot`] reads `last`, fences,
     /// and then reads the slots. Of two fences one comes first. If ours does, the horizon sees our slot, which is not above
     /// our snapshot. If the other does, we read `last` after it did, so our snapshot is not below its `last`, which
     /// bounds its result. Either way the horizon is not above the snapshot.
@@ -166,13 +166,28 @@ impl Sequencer {
         self.follows
     }
 
-    /// The oldest timestamp that anybody reads at or will read at: versions that were already replaced then may go. Of several
-    /// nodes none knows what the others read at: there it lies some time back, and who reads below it is refused.
+    /// The oldest timestamp that any reader uses or will use: versions that were already replaced then may go. In a cluster, a
+    /// node that has been silent for long does not count, and its readers are refused.
     pub fn horizon(&self) -> Timestamp {
-        let last = self.last.0.load(Ordering::SeqCst);
-        if self.follows {
-            return Timestamp::from_millis(Timestamp(last).millis().saturating_sub(KEPT_MILLIS));
+        if !self.follows {
+            return self.oldest_snapshot();
         }
+        match self.cluster_horizon.0.load(Ordering::Acquire) {
+            // No version is this old, but compaction waits for a horizon other than `MIN`.
+            0 => self.oldest_snapshot().min(Timestamp(1)),
+            horizon => Timestamp(horizon),
+        }
+    }
+
+    /// No live node of the cluster reads below `horizon` any more.
+    pub fn advance_horizon(&self, horizon: Timestamp) {
+        self.observe(horizon);
+        self.cluster_horizon.0.fetch_max(horizon.0, Ordering::AcqRel);
+    }
+
+    /// A lower bound of the snapshots that are open on this node, and of all that it will take.
+    pub fn oldest_snapshot(&self) -> Timestamp {
+        let last = self.last.0.load(Ordering::SeqCst);
         fence(Ordering::SeqCst);
         let oldest = self.oldest.iter().map(|slot| slot.0.load(Ordering::Acquire)).min().unwrap_or(NO_SNAPSHOT);
         Timestamp(last.min(oldest))
@@ -314,6 +329,17 @@ mod tests {
         drop(second);
         drop(again);
         assert_eq!(sequencer.horizon(), sequencer.last());
+    }
+
+    #[test]
+    fn in_a_cluster_the_horizon_moves_only_when_it_is_told_to() {
+        let sequencer = Sequencer::following(1, 2);
+        assert_eq!(sequencer.horizon(), Timestamp::MIN);
+        sequencer.observe(Timestamp::from_millis(1_000_000_000));
+        assert_eq!((sequencer.horizon(), sequencer.oldest_snapshot()), (Timestamp(1), sequencer.last()));
+        sequencer.advance_horizon(Timestamp(70));
+        sequencer.advance_horizon(Timestamp(60));
+        assert_eq!(sequencer.horizon(), Timestamp(70));
     }
 
     #[test]

@@ -125,6 +125,7 @@ impl Transactions {
     pub async fn write(&self, writer: &Writer, writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
         writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
+        self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
         for (number, write) in writes.into_iter().enumerate() {
@@ -395,6 +396,16 @@ impl Transactions {
     /// While memtables cannot be written out (the disk is full) nothing more is taken in, so that memory stays bounded.
     pub(super) fn check_space(&self) -> Result<(), Failure> {
         self.0.lsm.failure().map_or(Ok(()), |error| Err(error.into()))
+    }
+
+    /// Fails with 53200 if the writes would take the core's memory tables beyond their bound.
+    #[inline]
+    pub(super) fn check_resident<'w>(
+        &self,
+        writes: impl Iterator<Item = (&'w [u8], Option<&'w [u8]>)>,
+    ) -> Result<(), Failure> {
+        let memory = self.0.lsm.memory();
+        if memory.has_resident() { Ok(memory.admit_writes(writes)?) } else { Ok(()) }
     }
 
     /// The view that the tree is read with.

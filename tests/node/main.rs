@@ -40,6 +40,7 @@ mod scripts;
 mod shell;
 mod sql;
 mod start;
+mod storage;
 mod subqueries;
 mod unread;
 mod upsert;

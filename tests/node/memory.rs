@@ -25,7 +25,7 @@ fn fill(client: &mut Client) {
 }
 
 /// A figure of all cores together.
-fn figure(node: &Node, name: &str) -> u64 {
+pub fn figure(node: &Node, name: &str) -> u64 {
     let (_, page) = node.http("GET", "/metrics");
     let values = page.lines().filter(|line| line.starts_with(&format!("distdb_{name}{{")));
     values.map(|line| line.rsplit(' ').next().and_then(|value| value.parse::<u64>().ok()).expect(line)).sum()

@@ -72,3 +72,38 @@ pub struct Median {
     #[prost(bytes = "bytes", optional, tag = "1")]
     pub position: ::core::option::Option<::prost::bytes::Bytes>,
 }
+/// What one node knows about the snapshots of all nodes, its own first (src/control/horizon.rs).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SnapshotReports {
+    /// The sender's last timestamp.
+    #[prost(fixed64, tag = "1")]
+    pub clock: u64,
+    #[prost(message, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<SnapshotReport>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SnapshotReport {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// No snapshot of the node, open or future, is older.
+    #[prost(fixed64, tag = "2")]
+    pub oldest: u64,
+    /// Grows with each report that the node makes, so that a relayed report shows whether the node is alive.
+    #[prost(uint64, tag = "3")]
+    pub serial: u64,
+}
+/// Starts a compaction of all trees of a core, or asks whether it is over (src/control/compaction.rs).
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CompactionRequest {
+    /// The same in each repetition.
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    /// A horizon that holds for all nodes; 0 if none is known.
+    #[prost(fixed64, tag = "2")]
+    pub horizon: u64,
+    /// Compacts everything, whatever `storages` lists.
+    #[prost(bool, tag = "3")]
+    pub all: bool,
+    #[prost(uint32, repeated, tag = "4")]
+    pub storages: ::prost::alloc::vec::Vec<u32>,
+}

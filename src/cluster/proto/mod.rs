@@ -7,7 +7,10 @@
 #[allow(clippy::all, reason = "generated")]
 mod generated;
 
-pub use generated::{CoreReport, Median, MedianRequest, PartitionOps, ReplicaReport, RowCounts, StorageRowCounts};
+pub use generated::{
+    CompactionRequest, CoreReport, Median, MedianRequest, PartitionOps, ReplicaReport, RowCounts, SnapshotReport,
+    SnapshotReports, StorageRowCounts,
+};
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.
 #[derive(Clone, Debug, Default, PartialEq)]

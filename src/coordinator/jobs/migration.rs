@@ -85,6 +85,8 @@ impl Migration<'_> {
     pub async fn run(&self) -> Result<()> {
         // Keeps the tombstones that later passes must see.
         let _snapshot = self.core.shard.begin_snapshot();
+        // The passes go by the source's clock, which must not be behind that snapshot.
+        self.core.shard.control().share_clock().await;
         let token = self.announce().await?;
         let mut since = self.copy(token, Timestamp::MIN).await?;
         for _ in 1..SWITCH_TRIES_MAX {

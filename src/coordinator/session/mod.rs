@@ -13,6 +13,7 @@ mod retry;
 mod run;
 mod scroll;
 mod utility;
+mod vacuum;
 
 use crate::{
     base::{

@@ -6,6 +6,7 @@ use super::{
     prepared::Prepared,
     protocol::Started,
     run::Run,
+    vacuum::vacuum,
 };
 use crate::{
     base::{
@@ -82,11 +83,15 @@ pub(super) async fn run_utility(
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
-        // Old versions are collected by compaction.
-        Utility::Vacuum { analyze: false, .. } | Utility::Accepted(_) => {}
-        Utility::Vacuum { tables, analyze: true, verbose } | Utility::Analyze { tables, verbose } => {
-            analyze(&mut session.execution(), tables, *verbose).await?;
+        Utility::Accepted(_) => {}
+        Utility::Vacuum { tables, analyze: and_analyze, verbose } => {
+            // Boxed: every utility statement would have to have room for it.
+            Box::pin(vacuum(&mut session.execution(), tables)).await?;
+            if *and_analyze {
+                analyze(&mut session.execution(), tables, *verbose).await?;
+            }
         }
+        Utility::Analyze { tables, verbose } => analyze(&mut session.execution(), tables, *verbose).await?,
     }
     session.finish_command().await?;
     done(tag_of(utility))

@@ -164,4 +164,7 @@ record!(Lsm {
     throttled_micros,
     disk_bytes_read,
     disk_bytes_written,
+    resident_bytes,
+    resident_bytes_max,
+    skipped_entries,
 });

@@ -17,7 +17,7 @@ use crate::{
     },
     cluster::{
         Change, Member, Topology,
-        proto::{Proto, RowCounts, StorageRowCounts},
+        proto::{CompactionRequest, Proto, RowCounts, SnapshotReport, SnapshotReports, StorageRowCounts},
     },
     error::Error,
     rpc::{
@@ -297,6 +297,12 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             }),
         }),
         Request::of(calls::ReportRowCounts),
+        Request::of(calls::ExchangeSnapshotReports {
+            reports: Proto(SnapshotReports { clock: 9, nodes: vec![SnapshotReport { node: 1, oldest: 8, serial: 7 }] }),
+        }),
+        Request::of(calls::Compact {
+            request: Proto(CompactionRequest { id: 9, horizon: 8, all: false, storages: vec![100, 101] }),
+        }),
         Request::of(calls::FirstKeys { from: random.bytes(9), limit: 5, at: snapshot }),
     ]
 }

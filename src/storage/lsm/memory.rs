@@ -21,6 +21,8 @@ use std::{
 /// Scans may read this far ahead in total even without a cache.
 const AHEAD_BYTES_MIN: usize = 1 << 20;
 
+const RESIDENT_HINT: &str = "Delete rows and run VACUUM, use the default engine, or give the node more --memory.";
+
 /// Bytes that one tree holds, or all trees together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
@@ -84,6 +86,11 @@ impl SharedMemory {
         }
     }
 
+    /// What [`SharedMemory::set_resident`] was given last.
+    pub fn resident_storages(&self) -> BTreeSet<StorageId> {
+        self.resident.borrow().clone()
+    }
+
     /// Whether any storage is resident.
     #[inline]
     pub fn has_resident(&self) -> bool {
@@ -102,7 +109,7 @@ impl SharedMemory {
         let detail = format!("They take {used} of the {} bytes that this core has for them.", self.resident_bytes_max);
         Err(Error::new(SqlState::OUT_OF_MEMORY, "out of memory for tables with engine = 'memory'")
             .with_detail(detail)
-            .with_hint("Delete rows and run VACUUM, use the default engine, or give the node more --memory."))
+            .with_hint(RESIDENT_HINT))
     }
 
     pub(super) fn resident(&self) -> Ref<'_, BTreeSet<StorageId>> {
@@ -114,11 +121,38 @@ impl SharedMemory {
         self.usage.get().resident > self.resident_bytes_max / 4 * 3
     }
 
-    /// Changes the count of pinned bytes. They displace cached blocks once both together pass twice the resident bound: a
-    /// compaction holds its inputs and its outputs for a moment.
+    /// The ceiling for pinned blocks. It is above the bound because a compaction holds its inputs and its outputs for a moment.
+    fn pinned_bytes_max(&self) -> usize {
+        self.resident_bytes_max / 2 * 5
+    }
+
+    /// Whether more blocks may be pinned. Data can pass the bound unchecked: on a follower, or after a restart with less memory.
+    pub(super) fn may_pin(&self) -> bool {
+        self.pinned_bytes.get() < self.pinned_bytes_max()
+    }
+
+    /// Whether blocks that found no room earlier would all fit now.
+    pub(super) fn may_pin_again(&self) -> bool {
+        self.pinned_bytes.get().max(self.usage.get().resident) <= self.resident_bytes_max / 8 * 9
+    }
+
+    /// An error that says so if some resident data is read from the disk for lack of memory.
+    pub fn overflow(&self) -> Option<Error> {
+        let is_partial =
+            |engine: &Rc<Engine>| engine.current().version.tables().any(|table| table.resident.borrow().is_partial());
+        (self.has_resident() && self.trees().iter().any(is_partial)).then(|| {
+            Error::new(
+                SqlState::OUT_OF_MEMORY,
+                "tables with engine = 'memory' do not fit, and are partly read from disk",
+            )
+            .with_hint(RESIDENT_HINT)
+        })
+    }
+
+    /// Changes the count of pinned bytes. They displace cached blocks once both together pass the ceiling.
     pub(super) fn update_pinned(&self, change: impl FnOnce(usize) -> usize) {
         self.pinned_bytes.update(change);
-        let total = self.cache_bytes.max(2 * self.resident_bytes_max);
+        let total = self.cache_bytes.max(self.pinned_bytes_max());
         self.cache.set_displaced((self.cache_bytes + self.pinned_bytes.get()).saturating_sub(total));
     }
 

@@ -464,11 +464,6 @@ impl Lsm {
         self.engine().statistics()
     }
 
-    /// Old versions and tombstones that finished cursors have stepped over.
-    pub fn skipped_entries(&self) -> u64 {
-        self.engine().cleanup.skipped_total.get()
-    }
-
     /// Why flushing does not get on, if it does not: writes should be refused with it.
     pub fn failure(&self) -> Option<Error> {
         self.engine().failure.borrow().clone()

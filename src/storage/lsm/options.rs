@@ -29,7 +29,8 @@ pub struct Options {
     pub memtables_max: usize,
     /// Uncompressed blocks, index parts and filters kept in memory.
     pub cache_bytes: usize,
-    /// The bound on the data of resident storages. Their blocks displace cached ones once both together take twice as much.
+    /// The bound on the data of resident storages. Pinned and cached blocks together take at most 2.5 times as much, or
+    /// `cache_bytes` if that is more.
     pub resident_bytes_max: usize,
     /// The cache and the budgets that the tree shares with others. `None`: it has its own, of the sizes above.
     pub shared: Option<Rc<SharedMemory>>,
@@ -72,7 +73,7 @@ impl Options {
             log_bytes_max: u64::MAX,
             memtables_max,
             cache_bytes,
-            resident_bytes_max: cache_bytes / 2,
+            resident_bytes_max: cache_bytes / 5 * 2,
             shared: None,
             block_bytes: 8 << 10,
             restart_interval: 4,

@@ -38,6 +38,8 @@ pub struct PinnedBlocks {
     /// Ascending by offset.
     blocks: Vec<(u64, Rc<Block>)>,
     bytes: usize,
+    /// About what the blocks would take that found no room.
+    missing_bytes: usize,
     memory: Option<Rc<SharedMemory>>,
 }
 
@@ -55,8 +57,14 @@ impl PinnedBlocks {
         Some(self.blocks[at].1.clone())
     }
 
+    /// The table's resident data, pinned or not.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.missing_bytes
+    }
+
+    /// Whether some blocks found no room.
+    pub fn is_partial(&self) -> bool {
+        self.missing_bytes > 0
     }
 
     fn charge(&mut self, bytes: usize) {
@@ -98,7 +106,8 @@ fn storages_within(table: &Table) -> Vec<StorageId> {
 }
 
 fn is_pinned(table: &Table) -> bool {
-    table.resident.borrow().storages == storages_within(table)
+    let pinned = table.resident.borrow();
+    pinned.storages == storages_within(table) && !(pinned.is_partial() && table.store().memory.may_pin_again())
 }
 
 /// Pins the blocks that the resident storages need of a table, and unpins all others. A table that cannot be read is left
@@ -137,6 +146,12 @@ async fn load(table: &Table, pinned: &mut PinnedBlocks) -> Result<()> {
     }
     let mut rest = &missing[..];
     while let Some(first) = rest.first() {
+        if !table.store().memory.may_pin() {
+            let stored: u64 = rest.iter().map(|handle| u64::from(handle.len)).sum();
+            let expansion = (table.meta.properties.raw_bytes as f64 / table.meta.file_bytes as f64).max(1.0);
+            pinned.missing_bytes = (stored as f64 * expansion) as usize;
+            break;
+        }
         let known = table.resident.borrow().block(first.offset);
         let adjacent = rest.windows(2).take(READ_BLOCKS - 1).take_while(|pair| pair[0].end() == pair[1].offset).count();
         let loaded = match known {
@@ -161,10 +176,16 @@ fn with_neighbours(ranges: &[(Vec<u8>, Vec<u8>)], count: usize, piece_for: impl 
 impl Engine {
     /// Brings the pinned blocks of all current tables in line with the resident storages.
     pub async fn load_resident(&self) {
+        // Tables may come meanwhile that were pinned for an earlier set of storages.
+        let mut visited = BTreeSet::new();
         loop {
-            let stale = self.current().version.tables().find(|table| !is_pinned(table)).cloned();
+            let is_stale = |table: &&Rc<Table>| !is_pinned(table) && !visited.contains(&table.meta.number);
+            let stale = self.current().version.tables().find(is_stale).cloned();
             let Some(table) = stale.filter(|_| !self.closing.get()) else { return };
             pin(&table).await;
+            if table.resident.borrow().is_partial() {
+                visited.insert(table.meta.number);
+            }
             self.update_usage();
         }
     }

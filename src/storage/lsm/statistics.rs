@@ -5,7 +5,7 @@ use super::engine::Engine;
 use super::throttle::Debt;
 use std::collections::BTreeSet;
 
-/// Figures for metrics and budgets; bytes are memory unless they say disk. Limits, the cache and read-ahead are
+/// Figures for metrics and budgets; bytes are memory unless they say disk. Limits, the cache, read-ahead and resident data are
 /// those of all trees that share their memory with this one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Statistics {
@@ -39,6 +39,11 @@ pub struct Statistics {
     pub throttled_micros: u64,
     pub disk_bytes_read: u64,
     pub disk_bytes_written: u64,
+    /// Data of resident storages, and its bound.
+    pub resident_bytes: u64,
+    pub resident_bytes_max: u64,
+    /// Old versions and tombstones that finished cursors have stepped over.
+    pub skipped_entries: u64,
 }
 
 impl Statistics {
@@ -50,6 +55,7 @@ impl Statistics {
         self.level_zero_depth = self.level_zero_depth.max(other.level_zero_depth);
         self.memtable_bytes += other.memtable_bytes;
         self.sealed_memtables += other.sealed_memtables;
+        self.skipped_entries += other.skipped_entries;
         self.metadata_bytes += other.metadata_bytes;
         self.entries += other.entries;
         self.tombstones += other.tombstones;
@@ -101,6 +107,9 @@ impl Engine {
             throttled_micros: self.counters.throttled_micros.get(),
             disk_bytes_read: self.store.bytes_read.get(),
             disk_bytes_written: self.store.bytes_written.get(),
+            resident_bytes: memory.resident_bytes() as u64,
+            resident_bytes_max: memory.resident_bytes_max() as u64,
+            skipped_entries: self.cleanup.skipped_total.get(),
         }
     }
 }

@@ -29,6 +29,8 @@ mod stale_catalog_tests;
 #[cfg(test)]
 mod statement_tests;
 #[cfg(test)]
+mod storage_tests;
+#[cfg(test)]
 mod tests;
 mod trace;
 mod workload;

@@ -117,7 +117,8 @@ fn may_gain_by_waiting(engine: &Engine) -> bool {
         at_rest: true,
         damaged: engine.store.damaged(),
     };
-    engine.store.has_garbage() || pick(&engine.state.borrow(), &at_last, &engine.options).is_some()
+    let waits_for_memory = engine.current().version.tables().any(|table| table.resident.borrow().is_partial());
+    waits_for_memory || engine.store.has_garbage() || pick(&engine.state.borrow(), &at_last, &engine.options).is_some()
 }
 
 /// Looks at the tree and at what became of the provisional versions in its tables. `None` while nobody has set the horizon.

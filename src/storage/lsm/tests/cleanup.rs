@@ -17,8 +17,8 @@ fn options() -> Options {
 
 /// Rows of storage 1 at a snapshot, and the dead entries passed on the way.
 async fn rows_and_skips(lsm: &Lsm, at: u64, direction: Direction) -> (usize, u64) {
-    let before = lsm.skipped_entries();
-    (scan(lsm, 1, at, direction).await.len(), lsm.skipped_entries() - before)
+    let before = lsm.statistics().skipped_entries;
+    (scan(lsm, 1, at, direction).await.len(), lsm.statistics().skipped_entries - before)
 }
 
 fn update_often(lsm: &Lsm, rows: u64, times: u64) {

@@ -158,3 +158,23 @@ fn resident_data_is_bounded_and_deletes_make_room() {
         admit(1, Some(ROW)).unwrap();
     });
 }
+
+/// A follower applies whatever its leader has accepted.
+#[test]
+fn data_beyond_the_ceiling_is_read_from_the_disk_until_there_is_room() {
+    simulated(|env| async move {
+        let options = Options { resident_bytes_max: 200 << 10, cache_bytes: 0, ..Options::new("/lsm", 32 << 20) };
+        options.retention.horizon.set(Timestamp(2));
+        let lsm = open(&env, &options).await;
+        lsm.memory().set_resident([StorageId(1), StorageId(2)].into());
+        write_rows(&lsm, 1, 0..10_000, Some(ROW), 2);
+        write_rows(&lsm, 2, 0..100, Some(ROW), 2);
+        lsm.vacuum(None).await.unwrap();
+        assert!(lsm.memory().resident_bytes() > 1 << 20 && lsm.memory().overflow().is_some());
+        assert!(bytes_read_for(&lsm, 2, 100).await > 0);
+        lsm.memory().set_resident([StorageId(2)].into());
+        env.sleep(Duration::from_secs(30)).await;
+        assert!(lsm.memory().overflow().is_none());
+        assert_eq!(bytes_read_for(&lsm, 2, 100).await, 0);
+    });
+}

@@ -1,0 +1,179 @@
+//! The MVCC horizon of a cluster: the oldest snapshot of any live node.
+//!
+//! Once a second the first core of each node exchanges reports with the first core of every other node. A report is a lower bound of
+//! a node's open and future snapshots, so it stays true however late it arrives. The exchange also carries the clock, which lets
+//! the bound of an idle node advance, and the reports of third nodes, which covers a broken link between two of them.
+//!
+//! A node that has been silent for [`SILENT_ROUNDS`] no longer holds the horizon, and its readers get 72000. Silence is counted in
+//! rounds and only while a majority is heard, so a node that was paused or cut off does not take the others for dead.
+
+use crate::{
+    base::{
+        ids::{NodeId, Seat, ShardId},
+        join::join_all,
+        time::Timestamp,
+    },
+    cluster::proto::{Proto, SnapshotReport, SnapshotReports},
+    env::TaskClass,
+    error::Result,
+    rpc::{Router, calls},
+};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
+
+const ROUND: Duration = Duration::from_secs(1);
+const SILENT_ROUNDS: u32 = 30;
+/// A node that was heard within so many rounds counts towards the majority.
+const RECENT_ROUNDS: u32 = 3;
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Peer {
+    oldest: Timestamp,
+    serial: u64,
+    silent_rounds: u32,
+}
+
+/// The latest report of each other node.
+#[derive(Default)]
+struct Peers(BTreeMap<NodeId, Peer>);
+
+impl Peers {
+    /// A direct report always shows that its node is alive: serials may start lower after a restart.
+    fn record(&mut self, report: &SnapshotReport, is_direct: bool) {
+        let peer = self.0.entry(NodeId(report.node)).or_default();
+        peer.oldest = peer.oldest.max(Timestamp(report.oldest));
+        if is_direct || report.serial > peer.serial {
+            (peer.serial, peer.silent_rounds) = (peer.serial.max(report.serial), 0);
+        }
+    }
+
+    fn live(&self) -> impl Iterator<Item = (NodeId, Peer)> {
+        self.0.iter().filter(|(_, peer)| peer.silent_rounds < SILENT_ROUNDS).map(|(node, peer)| (*node, *peer))
+    }
+
+    /// Ends a round, and returns the least bound of the live nodes. A member that has never reported holds it at the beginning.
+    fn end_round(&mut self, others: &[NodeId]) -> Timestamp {
+        for node in others {
+            self.0.entry(*node).or_default();
+        }
+        let recent = others.iter().filter(|node| self.0[*node].silent_rounds < RECENT_ROUNDS).count();
+        let has_majority = 2 * (recent + 1) > others.len() + 1;
+        for peer in self.0.values_mut().filter(|peer| has_majority || peer.silent_rounds < RECENT_ROUNDS) {
+            peer.silent_rounds = peer.silent_rounds.saturating_add(1);
+        }
+        self.0.retain(|node, peer| peer.silent_rounds < SILENT_ROUNDS || others.contains(node));
+        self.live().map(|(_, peer)| peer.oldest).min().unwrap_or(Timestamp::MAX)
+    }
+}
+
+/// One core's part in the exchange. Only the first core is called, and only its reports of other nodes are used.
+pub(super) struct Horizon {
+    router: Router,
+    peers: RefCell<Peers>,
+}
+
+impl Horizon {
+    pub fn new(router: Router) -> Rc<Horizon> {
+        Rc::new(Horizon { router, peers: RefCell::default() })
+    }
+
+    /// Advances the node's horizon until it is cancelled.
+    pub async fn run(self: Rc<Self>) {
+        let (env, sequencer) = (self.router.env(), self.router.tablets().clock().shared());
+        loop {
+            let others = self.others();
+            let bound = self.peers.borrow_mut().end_round(&others).min(sequencer.oldest_snapshot());
+            for node in others {
+                let horizon = self.clone();
+                env.spawn(TaskClass::Replication, async move { horizon.exchange(node).await }).detach();
+            }
+            env.sleep(ROUND).await;
+            // A round late, so that a timestamp taken from any node's clock stays readable for a moment without a snapshot guard.
+            sequencer.advance_horizon(bound);
+        }
+    }
+
+    /// Exchanges reports with all other nodes now, which also brings their clocks up to this node's. Returns the horizon that
+    /// follows from their replies, unless one of them does not reply.
+    pub async fn exchange_with_all(&self) -> Option<Timestamp> {
+        let exchanges = self.others().into_iter().map(|node| Box::pin(self.exchange(node)));
+        let bounds = join_all(exchanges.collect()).await;
+        let own = self.router.tablets().clock().shared().oldest_snapshot();
+        bounds.into_iter().try_fold(own, |least, bound| Some(least.min(bound.ok()?)))
+    }
+
+    fn others(&self) -> Vec<NodeId> {
+        self.router.topology().members.keys().copied().filter(|node| *node != self.router.node()).collect()
+    }
+
+    /// Returns the other node's bound.
+    async fn exchange(&self, node: NodeId) -> Result<Timestamp> {
+        let call = calls::ExchangeSnapshotReports { reports: Proto(self.reports()) };
+        let Proto(reply) = self.router.call_urgent(Seat { node, core: ShardId(0) }, call).await??;
+        self.record(&reply);
+        Ok(reply.nodes.first().map_or(Timestamp::MIN, |report| Timestamp(report.oldest)))
+    }
+
+    /// Takes in another node's reports.
+    pub fn record(&self, reports: &SnapshotReports) {
+        self.router.tablets().clock().shared().saw(Timestamp(reports.clock));
+        let is_other = |report: &SnapshotReport| {
+            NodeId(report.node) != self.router.node() && u64::from(report.node) < Timestamp::NODES_MAX
+        };
+        let mut peers = self.peers.borrow_mut();
+        for (number, report) in reports.nodes.iter().enumerate().filter(|(_, report)| is_other(report)) {
+            peers.record(report, number == 0);
+        }
+    }
+
+    /// This node's report, and those that it relays.
+    pub fn reports(&self) -> SnapshotReports {
+        let sequencer = self.router.tablets().clock().shared();
+        let serial = u64::try_from(self.router.env().wall_micros()).unwrap_or(0);
+        let own = Peer { oldest: sequencer.oldest_snapshot(), serial, silent_rounds: 0 };
+        let peers = self.peers.borrow();
+        let all = std::iter::once((self.router.node(), own)).chain(peers.live());
+        let nodes = all.map(|(node, peer)| SnapshotReport { node: node.0, oldest: peer.oldest.0, serial: peer.serial });
+        SnapshotReports { clock: sequencer.last().0, nodes: nodes.collect() }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const OTHERS: [NodeId; 2] = [NodeId(2), NodeId(3)];
+
+    fn report(node: u32, oldest: u64, serial: u64) -> SnapshotReport {
+        SnapshotReport { node, oldest, serial }
+    }
+
+    /// The bound after 40 rounds in which node 2 reports 100 and relays what `relayed` gives for node 3.
+    fn bound_after(relayed: impl Fn(u64) -> Option<SnapshotReport>) -> Timestamp {
+        let mut peers = Peers::default();
+        let rounds = (1..=40).map(|round| {
+            peers.record(&report(2, 100, round), true);
+            relayed(round).iter().for_each(|report| peers.record(report, false));
+            peers.end_round(&OTHERS)
+        });
+        let bounds: Vec<Timestamp> = rounds.collect();
+        assert!(bounds[..25].iter().all(|bound| *bound <= Timestamp(7)), "{bounds:?}");
+        bounds[39]
+    }
+
+    #[test]
+    fn a_node_holds_the_horizon_as_long_as_new_reports_of_it_arrive() {
+        assert_eq!(bound_after(|round| Some(report(3, 7, round))), Timestamp(7));
+        assert_eq!(bound_after(|_| Some(report(3, 7, 1))), Timestamp(100), "the same report again is no sign of life");
+        assert_eq!(bound_after(|_| None), Timestamp(100));
+    }
+
+    #[test]
+    fn a_node_that_hears_no_majority_gives_nobody_up() {
+        let mut peers = Peers::default();
+        peers.record(&report(2, 100, 1), true);
+        peers.record(&report(3, 7, 1), true);
+        assert!((0..100).all(|_| peers.end_round(&OTHERS) == Timestamp(7)));
+        peers.record(&report(2, 200, 2), true);
+        assert_eq!(peers.end_round(&OTHERS), Timestamp(7), "node 3 gets time to be heard, too");
+    }
+}
