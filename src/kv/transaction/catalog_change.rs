@@ -22,7 +22,7 @@ use crate::{
     error::{Effect, Result},
     kv::Kv,
     rpc::calls,
-    txn::{Decision, ReadView},
+    txn::{Decision, ReadView, Snapshot},
 };
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -36,14 +36,14 @@ pub struct CatalogChange {
     pub base: Arc<Catalog>,
     /// The catalog as the transaction sees it.
     pub current: Arc<Catalog>,
-    /// Allocated when `base` was read: a later change of the catalog by another transaction is a conflict.
-    read_at: Timestamp,
+    /// Taken when `base` was read: a later change of the catalog by another transaction is a conflict.
+    read_at: Snapshot,
 }
 
 impl CatalogChange {
     /// The caller holds the catalog's lock.
     pub(super) async fn begin(kv: &Kv) -> Result<CatalogChange> {
-        let read_at = kv.router().tablets().clock().now();
+        let read_at = kv.router().tablets().own().begin_snapshot();
         // A new leader may have lost the lock of a change that is not decided yet, so this core's catalog may be old. This waits
         // for the decision.
         kv.control().refresh_catalog().await?;
@@ -96,7 +96,7 @@ async fn prepare_catalog(
     let writes: Vec<Write> = rows.into_iter().map(|(key, value)| Write { key, kind: kind(value) }).collect();
     let system = system_tablet(catalog);
     transaction.participants.insert(system);
-    kv.router().call(system, write(transaction, change.read_at, writes)).await?;
+    kv.router().call(system, write(transaction, change.read_at.timestamp(), writes)).await?;
     if kv.router().leaders_can_change() {
         return prepare_guarded(kv, transaction, change, system).await;
     }
@@ -133,7 +133,7 @@ async fn prepare_guarded(
         && let Some(witness) = kv.tablets_for_change(None, &change.base).into_iter().find(|tablet| *tablet != system)
     {
         transaction.participants.insert(witness);
-        kv.router().call(witness, write(transaction, change.read_at, Vec::new())).await?;
+        kv.router().call(witness, write(transaction, change.read_at.timestamp(), Vec::new())).await?;
     }
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
@@ -246,7 +246,7 @@ mod tests {
         let base = shard.catalog();
         let mut catalog = Catalog::clone(&base);
         catalog.put_database(Database { id: DatabaseId(77), name: name.into() });
-        let (read_at, current) = (shard.sequencer().now(), Arc::new(catalog.clone()));
+        let (read_at, current) = (shard.begin_snapshot(), Arc::new(catalog.clone()));
         catalog.advance();
         // These tests end it themselves.
         (Transaction::empty(shard.kv(), transaction.id(), None), CatalogChange { base, current, read_at }, catalog)
