@@ -11,10 +11,10 @@ use super::state::{
     shared::Core,
 };
 use crate::{
-    base::ids::KeyspaceId,
+    base::{ids::KeyspaceId, sqlstate::SqlState},
     catalog::{Catalog, Table, repartition},
     cluster::{self, Job, Topology},
-    error::Result,
+    error::{Effect, Error, Result},
 };
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
@@ -45,11 +45,15 @@ impl Partitions {
 
     /// Flushes and compacts a table, or all tables, on every replica.
     pub async fn compact(&self, name: &TableName) -> Result<()> {
-        let tables = match name {
+        let storages = match name {
             TableName::Unspecified => None,
-            name => Some(self.resolve(name).await?.1),
+            name => Some(vec![self.resolve(name).await?.1.storage]),
         };
-        Err(crate::error::Error::unsupported(format!("compacting {}", tables.is_some())))
+        let control = self.0.shard.control();
+        let Some(node) = control.compact(storages.as_deref()).await?.pop_first() else { return Ok(()) };
+        let message = format!("node \"{}\" cannot be reached", control.topology().name_of(node));
+        let error = Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_effect(Effect::Unknown);
+        Err(error.with_hint("The replicas on reachable nodes were compacted. Repeat the request when it is back."))
     }
 
     async fn resolve(&self, name: &TableName) -> Result<(Arc<Catalog>, Arc<Table>)> {
