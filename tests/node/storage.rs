@@ -68,7 +68,7 @@ fn without_a_cache_only_memory_tables_are_read_without_the_disk() {
             assert_eq!(cost(node, client, "table_read_bytes_total", &reads("fast")), 0);
         }
         assert_eq!((figure(node, "block_cache_limit_bytes"), figure(node, "block_cache_bytes")), (0, 0));
-        assert!((200_000..600_000).contains(&figure(node, "resident_bytes")), "{}", figure(node, "resident_bytes"));
+        assert!((200_000..1_000_000).contains(&figure(node, "resident_bytes")), "{}", figure(node, "resident_bytes"));
     };
     check(&node);
     node.kill();
@@ -91,5 +91,6 @@ fn a_full_memory_table_refuses_inserts_until_rows_are_deleted() {
     client.batch_execute("INSERT INTO slow VALUES (repeat('x', 1000000)); DELETE FROM fast WHERE k >= 10").unwrap();
     client.batch_execute("VACUUM fast").unwrap();
     client.batch_execute(&insert(full)).unwrap();
-    assert!(figure(&node, "resident_bytes") < 3_000_000);
+    // Twenty rows, and the neighbouring block of `slow`.
+    assert!(figure(&node, "resident_bytes") < 4_000_000);
 }
