@@ -18,7 +18,7 @@ use std::{
 };
 
 /// Fewer dead entries than this are not worth a flush.
-const DEAD_ENTRIES_MIN: u64 = 4096;
+const DEAD_ENTRIES_MIN: u64 = 1024;
 /// Key ranges that are tracked at once.
 const RANGES_MAX: usize = 64;
 /// A range is compacted only if it accounts for one in so many of the skipped entries.
