@@ -5,14 +5,7 @@
 //! runs a few calls of each kind, so that it never rots. The hash at the end of a line is of what was read: it must be
 //! the same in every run.
 
-use distdb::{
-    Result,
-    base::{ids::ShardId, key::partition_of},
-    catalog::KEY_VALUE_KEYSPACE,
-    config::NodeConfig,
-    node::Node,
-    shard::Shard,
-};
+use distdb::{Result, base::ids::ShardId, config::NodeConfig, node::Node, shard::Shard};
 use std::{
     path::PathBuf,
     time::{Duration, Instant},
@@ -51,11 +44,7 @@ async fn run(shard: &Shard, time: Duration) -> Result<Vec<String>> {
 
 /// Keys that this core owns; with one core, all.
 fn own_keys(shard: &Shard) -> Vec<[u8; 8]> {
-    let catalog = shard.catalog();
-    let owners =
-        catalog.keyspace(KEY_VALUE_KEYSPACE).map(|keyspace| keyspace.partitions().to_vec()).unwrap_or_default();
-    let own = |key: &[u8; 8]| owners[usize::from(partition_of(key, owners.len() as u16).0)].tablet == shard.home();
-    (0..KEYS).map(u64::to_be_bytes).filter(own).collect()
+    (0..KEYS).map(u64::to_be_bytes).filter(|key| shard.owns(key)).collect()
 }
 
 async fn fill(shard: &Shard, keys: &[[u8; 8]]) -> Result<String> {

@@ -12,6 +12,12 @@ pub const COMPUTED_BYTES_MAX: usize = 4 << 20;
 pub const COMPUTED_ROW_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 /// Longest encoded key, in bytes. A longer primary or index key is refused with 54000.
 pub const KEY_BYTES_MAX: usize = 16 << 10;
+/// Longest key of the key-value calls, before it is encoded.
+pub const RECORD_KEY_BYTES_MAX: usize = KEY_BYTES_MAX - 8;
+/// Longest encoded key of the built-in table `kv.records`: encoding doubles each zero byte.
+pub const RECORD_ENCODED_KEY_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
+/// Bytes by which a row of that table may be longer than others: beside the longest value it has the key and some headers.
+pub const RECORD_OVERHEAD_BYTES_MAX: usize = KEY_BYTES_MAX + 32;
 /// Longest encoded row, in bytes.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
 /// Bytes of memory that an array or a parsed `jsonb` value may take while it is built.

@@ -12,6 +12,7 @@ mod duplicate;
 mod keyspace;
 mod map;
 mod partitioner;
+mod records;
 pub mod repartition;
 pub mod ring;
 mod statistics;
@@ -21,6 +22,9 @@ pub use descriptor::{Column, Database, Engine, Index, IndexColumn, PrimaryKey, S
 pub use duplicate::{duplicate_key, show_value};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use partitioner::Partitioner;
+#[cfg(test)]
+pub use records::without_records;
+pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 
@@ -40,17 +44,15 @@ pub const SYSTEM_KEYSPACE: KeyspaceId = KeyspaceId(1);
 pub const CLUSTER_SYSTEM_TABLET: TabletId = TabletId::FIRST_REPLICATED;
 /// The keyspace of SQL tables made without options.
 pub const SQL_KEYSPACE: KeyspaceId = KeyspaceId(2);
-/// The keyspace of the key-value namespace.
+/// The keyspace of the built-in table `kv.records`.
 pub const KEY_VALUE_KEYSPACE: KeyspaceId = KeyspaceId(3);
 /// Where the catalog's own rows lie.
 pub const SYSTEM_STORAGE: StorageId = StorageId(1);
-/// Where the key-value namespace lies.
+/// Where format 1 kept the keys and values of the key-value calls, as plain bytes.
 pub const KEY_VALUE_STORAGE: StorageId = StorageId(2);
 
 /// Partitions per core that a SQL keyspace starts with.
 pub const SQL_PARTITIONS_PER_SHARD: u16 = 4;
-/// Partitions of the key-value namespace.
-const KEY_VALUE_PARTITIONS: u16 = 128;
 /// The first id that users' objects get, as in PostgreSQL.
 const FIRST_USER_OID: u32 = 16_384;
 /// The first storage of users' tables; those below are the system's own.
@@ -67,6 +69,8 @@ pub struct Catalog {
     tables: Map<TableId, Arc<Table>>,
     /// Of tables that were analyzed.
     statistics: Map<TableId, Arc<TableStatistics>>,
+    /// Which table the key-value calls use.
+    records: Option<Arc<RecordsEntry>>,
     /// Derived: tables and their indexes by name.
     relations: Map<SchemaId, Map<Arc<str>, Relation>>,
     /// Derived: schemas by name.
@@ -87,7 +91,8 @@ pub enum Relation {
 }
 
 impl Catalog {
-    /// The catalog of a new node with `shards` cores: the databases `distdb` and `postgres`, each with a schema `public`.
+    /// The catalog of a new node with `shards` cores: the databases `distdb` and `postgres`, each with a schema `public`, and
+    /// the table `kv.records`.
     pub fn bootstrap(shards: u16) -> Catalog {
         let tablets = (0..shards).map(|shard| TabletId(shard.into())).collect();
         Catalog::spread(TabletId(0), tablets, usize::from(SQL_PARTITIONS_PER_SHARD) * usize::from(shards))
@@ -110,15 +115,14 @@ impl Catalog {
             header: Header { version: 1, next_oid: FIRST_USER_OID, next_storage: FIRST_USER_STORAGE.0 },
             ..Catalog::default()
         };
-        let buckets = KEY_VALUE_PARTITIONS;
         catalog.put_keyspace(Keyspace::hashed(SYSTEM_KEYSPACE, "system", 1, 1, &[system]));
         catalog.put_keyspace(Keyspace::hashed(SQL_KEYSPACE, "sql", 1, sql_partitions, &tablets));
-        catalog.put_keyspace(Keyspace::hashed(KEY_VALUE_KEYSPACE, "key_value", buckets, buckets.into(), &tablets));
         for (database, name, schema) in [(5, "postgres", 2200), (6, "distdb", 2201)] {
             let (id, schema) = (DatabaseId(database), SchemaId(schema));
             catalog.databases.insert(id, Arc::new(Database { id, name: name.into() }));
             catalog.put_schema(Schema { id: schema, database: id, name: "public".into() });
         }
+        catalog.put_records(DatabaseId(6), &tablets, false);
         catalog
     }
 
@@ -218,11 +222,11 @@ impl Catalog {
         self.tables.values()
     }
 
-    /// The tables of a schema, oldest first.
+    /// The tables of a schema but the built-in one, oldest first.
     pub fn tables_of(&self, schema: SchemaId) -> Vec<TableId> {
         let relations = self.relations.get(&schema).into_iter().flat_map(|names| names.values());
         let tables = relations.filter_map(|relation| match relation {
-            Relation::Table(id) => Some(*id),
+            Relation::Table(id) => self.table(*id).filter(|table| !self.is_built_in(table)).map(|table| table.id),
             Relation::Index(..) => None,
         });
         let mut tables: Vec<TableId> = tables.collect();
@@ -237,7 +241,10 @@ impl Catalog {
 
     /// Whether a storage was a table's once and is none's any more. Of one that is newer than this catalog nobody can say so.
     pub fn is_gone(&self, storage: StorageId) -> bool {
-        (FIRST_USER_STORAGE..self.storages_end()).contains(&storage) && self.storages.get(&storage).is_none()
+        match storage < FIRST_USER_STORAGE {
+            true => self.is_built_in_storage_gone(storage),
+            false => storage < self.storages_end() && self.storages.get(&storage).is_none(),
+        }
     }
 
     /// What a name in a schema stands for.
@@ -300,7 +307,6 @@ impl Catalog {
     pub fn tablet_of_key(&self, key: &[u8]) -> Option<TabletId> {
         match key::split(key)? {
             (SYSTEM_STORAGE, _, bucket, _) => self.tablet_of(SYSTEM_KEYSPACE, bucket),
-            (KEY_VALUE_STORAGE, _, bucket, _) => self.tablet_of(KEY_VALUE_KEYSPACE, bucket),
             _ => self.position_of_key(key).map(|(keyspace, position)| keyspace.tablet_at(&position)),
         }
     }
@@ -320,6 +326,7 @@ impl Catalog {
         let schemas: Vec<SchemaId> = self.schemas(id).map(|schema| schema.id).collect();
         schemas.into_iter().for_each(|schema| self.remove_schema(schema));
         self.databases.remove(&id);
+        self.rehome_records(id);
     }
 
     /// Adds or replaces a schema.
@@ -329,10 +336,12 @@ impl Catalog {
         self.schemas.insert(schema.id, Arc::new(schema));
     }
 
-    /// Removes a schema and its tables.
+    /// Removes a schema and its tables. The built-in table stays, and so does its schema.
     pub fn remove_schema(&mut self, id: SchemaId) {
         self.tables_of(id).into_iter().for_each(|table| self.remove_table(table));
-        self.forget_schema(id);
+        if !self.release_schema(id) {
+            self.forget_schema(id);
+        }
     }
 
     fn forget_schema(&mut self, id: SchemaId) {

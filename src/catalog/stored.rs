@@ -34,6 +34,8 @@ enum Kind {
     Table = 4,
     /// With the number of its table.
     Statistics = 5,
+    /// One row, which format 1 lacks.
+    Records = 6,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -53,6 +55,9 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     compare(&mut rows, Kind::Keyspace, &old.keyspaces, &new.keyspaces, |id: &KeyspaceId| id.0)?;
     compare(&mut rows, Kind::Table, &old.tables, &new.tables, |id: &TableId| id.0)?;
     compare(&mut rows, Kind::Statistics, &old.statistics, &new.statistics, |id: &TableId| id.0)?;
+    if old.records != new.records {
+        rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
+    }
     Ok(rows)
 }
 
@@ -90,6 +95,7 @@ pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<C
             kind if kind == Kind::Keyspace as u8 => catalog.put_keyspace(decode::<Keyspace>(&value)?),
             kind if kind == Kind::Table as u8 => catalog.put_table(decode::<Table>(&value)?),
             kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(&value)?),
+            kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(&value)?)),
             other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
         }
     }

@@ -3,13 +3,14 @@
 //! [`Kv`] holds one core's part of them. A [`Transaction`] reads, writes and commits through it (`transaction/`).
 //! It registers the transactions that the core coordinates (`registry.rs`), resolves in-doubt
 //! transactions (`in_doubt.rs`), aborts orphaned ones (`liveness.rs`, `orphans.rs`), and detects deadlocks that span nodes
-//! (`deadlocks.rs`). It does not know SQL.
+//! (`deadlocks.rs`). [`records`] has the key-value calls. It does not know SQL.
 
 mod deadlocks;
 mod in_doubt;
 mod liveness;
 mod ops;
 mod orphans;
+pub mod records;
 mod registry;
 mod transaction;
 
@@ -20,6 +21,7 @@ pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Transactio
 use self::{
     liveness::Liveness,
     orphans::Orphans,
+    records::RecordCache,
     registry::Registry,
     transaction::{Forgettable, all},
 };
@@ -51,6 +53,7 @@ struct Inner {
     ops: OpCounts,
     forgettable: Forgettable,
     is_stopping: Cell<bool>,
+    records: RecordCache,
 }
 
 impl Kv {
@@ -66,6 +69,7 @@ impl Kv {
             orphans,
             forgettable: Forgettable::default(),
             is_stopping: Cell::new(false),
+            records: RecordCache::default(),
         }))
     }
 
@@ -85,6 +89,10 @@ impl Kv {
     /// The operations by key that this core has coordinated.
     pub fn ops(&self) -> &OpCounts {
         &self.0.ops
+    }
+
+    fn record_cache(&self) -> &RecordCache {
+        &self.0.records
     }
 
     /// The core's control plane.

@@ -1,4 +1,4 @@
-//! Keys and values from any thread: each call goes to the core that owns the key, and waits for it.
+//! The key-value calls from any thread. Each goes to the core that leads its key, or from any core to the node that does.
 //!
 //! Who wants to save that way runs a closure there ([`Node::run_on`]) with the calls of [`Shard`](crate::shard::Shard) whose
 //! names begin with `local`. Writes are durable when a call returns. None of this may be called from a core itself.
@@ -10,22 +10,17 @@ impl Node {
     /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref().to_vec();
-        self.run_on(self.owner_of(&key), |coordinator| async move { coordinator.shard().local_get(&key).await })?
+        self.run_on(self.core_for(&key), |coordinator| async move { coordinator.read_key(&key).await })?
     }
 
     /// Writes a value, whatever was there.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Result<()> {
-        let (key, value) = (key.as_ref().to_vec(), value.as_ref().to_vec());
-        self.run_on(
-            self.owner_of(&key),
-            |coordinator| async move { coordinator.shard().local_put(&key, &value).await },
-        )?
+        self.batch([(key, Some(value))])
     }
 
     /// Removes a key; it is no error if there is none.
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Result<()> {
-        let key = key.as_ref().to_vec();
-        self.run_on(self.owner_of(&key), |coordinator| async move { coordinator.shard().local_delete(&key).await })?
+        self.batch([(key, None::<&[u8]>)])
     }
 
     /// Writes values and removes keys (`None`), all or nothing, wherever the keys lie; of two changes of one key the last
@@ -39,15 +34,22 @@ impl Node {
         let changes = changes.map(|(key, value)| (key.as_ref().to_vec(), value.map(|value| value.as_ref().to_vec())));
         let changes: Vec<Change> = changes.collect();
         let Some((first, _)) = changes.first() else { return Ok(()) };
-        self.run_on(self.owner_of(first), |coordinator| async move { coordinator.write_keys(changes).await })?
+        self.run_on(self.core_for(first), |coordinator| async move { coordinator.write_keys(changes).await })?
     }
 
     /// The first keys from `from` on in the order of their bytes, `limit` at most, with their values, all as of one moment.
     pub fn scan(&self, from: impl AsRef<[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = from.as_ref().to_vec();
-        let core = ShardId(call::next_core(self.commands.len()) as u16);
         let first =
-            self.run_on(core, move |coordinator| async move { coordinator.first_keys(from, limit).await })??;
+            self.run_on(self.any_core(), move |coordinator| async move { coordinator.first_keys(from, limit).await })??;
         Ok(first.into_iter().collect())
+    }
+
+    fn core_for(&self, key: &[u8]) -> ShardId {
+        self.routes.core_of(key).unwrap_or_else(|| self.any_core())
+    }
+
+    fn any_core(&self) -> ShardId {
+        ShardId(call::next_core(self.commands.len()) as u16)
     }
 }

@@ -64,9 +64,11 @@ mod label;
 pub(crate) mod layout;
 pub(crate) mod manage;
 mod metrics;
+pub(crate) mod migrate;
 pub(crate) mod offline;
 mod ports;
 mod progress;
+mod routes;
 mod row;
 pub(crate) mod serve;
 mod tables;
@@ -77,8 +79,7 @@ pub use progress::{Progress, Watch};
 pub use row::Row;
 
 use crate::{
-    base::{ids::ShardId, key::partition_of, sqlstate::SqlState},
-    catalog::KEY_VALUE_KEYSPACE,
+    base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
     coordinator::Coordinator,
     env::{
@@ -109,8 +110,7 @@ pub struct Node {
     config: NodeConfig,
     commands: Vec<Sender<Command>>,
     threads: Vec<ShardThread<Result<()>>>,
-    /// The shard of each partition of the key-value namespace.
-    key_value_owners: Vec<ShardId>,
+    routes: Arc<routes::Routes>,
     _lock: Arc<FolderLock>,
 }
 
@@ -163,8 +163,13 @@ impl Node {
         let (commands, receivers): (Vec<_>, Vec<_>) =
             (0..shards).map(|_| queue::bounded::<Command>(COMMANDS_MAX)).unzip();
         let (reports, reported) = mpsc::channel();
-        let mut node =
-            Node { config: wanted, commands, threads: Vec::new(), key_value_owners: Vec::new(), _lock: lock };
+        let mut node = Node {
+            config: wanted,
+            commands,
+            threads: Vec::new(),
+            routes: Arc::new(routes::Routes::new(sequencer.clone())),
+            _lock: lock,
+        };
         let mut clients = env::local_parts(cores).into_iter();
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         // Several nodes of a cluster may share a machine, each with a part of its processors.
@@ -194,13 +199,11 @@ impl Node {
         if folder.is_migrating {
             folder::finish_migration(&node.config.data_dir)?;
         }
-        let (catalog, topology) = node.run_on(ShardId(0), |coordinator| async move {
-            (coordinator.shard().catalog(), coordinator.shard().control().topology())
+        let routes = node.routes.clone();
+        node.run_on(ShardId(0), |coordinator| async move {
+            let shard = coordinator.shard();
+            shard.tasks().spawn(env::TaskClass::Query, routes.follow(shard.router().clone()));
         })?;
-        let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE);
-        let missing = || Error::corrupt("the catalog has no key-value namespace");
-        let tablets = keyspace.ok_or_else(missing)?.partitions().iter().map(|partition| partition.tablet);
-        node.key_value_owners = tablets.filter_map(|tablet| topology.local_core(tablet)).collect();
         Ok(node)
     }
 
@@ -250,11 +253,10 @@ impl Node {
         self.commands.len() as u16
     }
 
-    /// The shard that owns a key of the key-value namespace: the one to give to [`Node::run_on`]. In a cluster, where there is
-    /// none, it is one that says so.
+    /// The core to give to [`Node::run_on`] for the shard-local calls on a key: the one that leads the key's tablet, if this node
+    /// does. The answer changes when partitions or replicas move. It asks no core, so any thread may call it.
     pub fn owner_of(&self, key: &[u8]) -> ShardId {
-        let partition = partition_of(key, self.key_value_owners.len().max(1) as u16);
-        self.key_value_owners.get(usize::from(partition.0)).copied().unwrap_or_default()
+        self.routes.core_of(key).unwrap_or_default()
     }
 
     /// The settings it runs with.

@@ -274,6 +274,7 @@ impl Core {
     /// The first core's part of the start: when every shard has recovered, the catalog goes to all, and then they serve.
     async fn lead_start(&self, commands: &[Sender<Command>]) -> Result<()> {
         self.shard.control().start_node().await?;
+        Box::pin(super::migrate::run(&self.shard)).await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.
             let _ = core.send(Command::Serve).await;

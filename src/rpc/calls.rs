@@ -131,8 +131,6 @@ family! {
     43 AddRowCounts { counts: Proto<RowCounts> } -> (), once;
     /// Makes the core send [`AddRowCounts`] to all cores now.
     44 ReportRowCounts -> (), once;
-    /// The core's first keys of the key-value namespace, at the timestamp of an open snapshot.
-    45 FirstKeys { from: Vec<u8>, limit: usize, at: Timestamp } -> Vec<KeyValue>, idempotent;
     /// Starts [`TabletSet::hold_files`](crate::tablet::TabletSet::hold_files).
     46 HoldFiles { orders: NodeLocal<Receiver<()>>, reports: NodeLocal<Sender<HoldReport>> } -> (), once;
     /// The state of the core's replicas, and its operations by partition.

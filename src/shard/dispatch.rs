@@ -229,10 +229,6 @@ impl Shard {
                 self.report_row_counts().await;
                 Ok(CoreReply::ReportRowCounts(()))
             }
-            CoreRequest::FirstKeys(call) => {
-                let first = self.local_first(&call.from, call.limit, call.at).await?;
-                Ok(CoreReply::FirstKeys(first.into_iter().collect()))
-            }
             _ => Err(Error::internal("a core call has no handler")),
         }
     }

@@ -1,87 +1,26 @@
-//! The key-value namespace on the own core: the library's calls without a hop, and without a copy where it can be avoided.
+//! The shard-local key-value calls of the library: no hop to another core, and no copy where it can be avoided.
 //!
-//! Keys lie in [`KEY_VALUE_STORAGE`], in the partition that the key hashes to. Writes are blind: the last one wins; a batch is
-//! atomic. Each is durable when its call returns, but for [`Shard::local_batch_unsynced`]. What another core owns is refused.
+//! They work on the rows of `kv.records` whose tablets this core leads, and fail with 55000 for others. Writes are blind: the last
+//! one wins. A batch is atomic, and durable when its call returns, except with [`Shard::local_batch_unsynced`]. Writes also fail
+//! with 55000 if the table has an index or a further column. [`records`] does the work.
 
 use super::Shard;
 use crate::{
     base::{
-        ids::{IndexId, PartitionId, TabletId},
-        key::{self, PREFIX_BYTES},
-        limits,
-        sqlstate::SqlState,
+        ids::{PartitionId, TabletId},
         time::Timestamp,
-        write::{Write, WriteKind, check_key_bytes, check_row_bytes},
+        write::Write,
     },
-    catalog::{KEY_VALUE_KEYSPACE, KEY_VALUE_STORAGE},
-    error::{Error, Result},
-    storage::lsm::Direction,
-    txn::{Look, ReadView},
+    error::Result,
+    kv::records::{self, Change},
 };
-use std::{
-    collections::BTreeMap,
-    ops::{Bound, Range},
-};
-
-/// Keys up to this length are put together on the stack.
-const SHORT_KEY_BYTES: usize = 120;
-/// How many rows a scan gives before it lets others have their turn.
-const ROWS_BETWEEN_YIELDS: usize = 16;
-
-/// A user key, on the stack if it is short.
-enum UserKey {
-    Short([u8; SHORT_KEY_BYTES + PREFIX_BYTES], usize),
-    Long(Vec<u8>),
-}
-
-impl UserKey {
-    fn bytes(&self) -> &[u8] {
-        match self {
-            UserKey::Short(bytes, length) => &bytes[..*length],
-            UserKey::Long(bytes) => bytes,
-        }
-    }
-
-    /// With a new value, or none to remove it.
-    fn into_write(self, value: Option<&[u8]>) -> Write {
-        let key = match self {
-            UserKey::Long(bytes) => bytes,
-            short => short.bytes().to_vec(),
-        };
-        Write { key, kind: value.map_or(WriteKind::Delete, |value| WriteKind::Put(value.to_vec())) }
-    }
-}
-
-/// A new value, if it is not too long.
-fn checked(value: Option<&[u8]>) -> Result<Option<&[u8]>> {
-    check_row_bytes(value.map_or(0, <[u8]>::len), limits::ROW_BYTES_MAX)?;
-    Ok(value)
-}
-
-fn check_length(key: &[u8]) -> Result<()> {
-    check_key_bytes(key.len(), limits::KEY_BYTES_MAX - PREFIX_BYTES)
-}
-
-/// The user keys of a partition from `from` to `to`, which is not among them, or to its end.
-fn user_range(partition: PartitionId, from: &[u8], to: Option<&[u8]>) -> Result<Range<Vec<u8>>> {
-    check_length(from)?;
-    check_length(to.unwrap_or_default())?;
-    if to.is_some_and(|to| to < from) {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "the range of keys ends before it begins")
-            .with_hint("Give the lesser key first; the other one is not part of the range."));
-    }
-    let prefix = key::prefix(KEY_VALUE_STORAGE, IndexId::PRIMARY, partition);
-    let end = to.map(|to| [&prefix, to].concat()).or_else(|| key::prefix_end(&prefix));
-    let end = end.ok_or_else(|| Error::internal("the key-value namespace has no end"))?;
-    Ok([&prefix, from].concat()..end)
-}
+use std::collections::BTreeMap;
 
 impl Shard {
-    /// The partition of the key-value namespace that a key lies in.
+    /// The hash bucket that a key is stored under. It does not change when partitions are split, merged or moved.
     pub fn key_value_partition(&self, key: &[u8]) -> PartitionId {
-        let catalog = self.catalog();
-        let partitions = catalog.keyspace(KEY_VALUE_KEYSPACE).map_or(1, |keyspace| keyspace.partitioner().buckets());
-        key::partition_of(key, partitions)
+        // The calls that take the bucket report what is wrong.
+        records::layout(self.kv()).and_then(|layout| layout.bucket_of(key)).unwrap_or_default()
     }
 
     /// The longest row or value that this node stores.
@@ -89,96 +28,27 @@ impl Shard {
         self.transactions().row_bytes_max()
     }
 
-    /// Whether this core owns a key of the namespace.
+    /// Whether this core leads the tablet of a key now.
     pub fn owns(&self, key: &[u8]) -> bool {
-        self.place_of(key).is_ok_and(|(owner, _)| self.is_own(owner))
+        let tablet = records::layout(self.kv()).and_then(|layout| layout.tablet_of(key));
+        tablet.is_ok_and(|tablet| self.tablets().peek(tablet).is_some())
     }
 
-    /// The user key of a key of the namespace, if this core owns it.
-    fn own_key(&self, key: &[u8]) -> Result<UserKey> {
-        let (owner, user_key) = self.place_of(key)?;
-        self.check_own("key", owner)?;
-        Ok(user_key)
-    }
-
-    /// Fails in a cluster, where keys and values without a table cannot be had.
+    /// Fails if the key-value calls cannot be used. In release 0.1.0 that was so in a cluster.
+    #[doc(hidden)]
     pub fn check_alone(&self) -> Result<()> {
-        self.tablets().local_id().map(drop).ok_or_else(|| Error::unsupported("the key-value namespace in a cluster"))
+        records::layout(self.kv()).map(drop)
     }
 
-    /// Whether a tablet is this core's own tree.
-    fn is_own(&self, tablet: TabletId) -> bool {
-        self.tablets().local_id() == Some(tablet)
-    }
-
-    fn check_own(&self, what: &str, owner: TabletId) -> Result<()> {
-        if self.is_own(owner) {
-            return Ok(());
-        }
-        self.check_alone()?;
-        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("the {what} is owned by another core"))
-            .with_detail(format!("This is shard {}; the owner is tablet {owner}.", self.id()))
-            .with_hint(format!("Run the call on the core that owns the {what}.")))
-    }
-
-    /// Fails if this core does not own a partition.
-    fn check_partition(&self, partition: PartitionId) -> Result<()> {
-        let owner = self.transactions().with_catalog(|catalog| catalog.tablet_of(KEY_VALUE_KEYSPACE, partition));
-        let missing = || {
-            let message = format!("the key-value namespace has no partition {partition}");
-            Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-        };
-        self.check_own("partition", owner.ok_or_else(missing)?)
-    }
-
-    /// A change of a key of any core as a transaction makes it, and who owns the key.
+    /// The write that changes a key of any core, and the tablet that takes it. It does not maintain indexes.
     pub fn key_value_write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(TabletId, Write)> {
-        let (owner, user_key) = self.place_of(key)?;
-        Ok((owner, user_key.into_write(checked(value)?)))
+        records::check_value(self.kv(), value)?;
+        records::writable_layout(self.kv())?.write(key, value)
     }
 
-    /// Who owns a key, and its user key.
-    fn place_of(&self, key: &[u8]) -> Result<(TabletId, UserKey)> {
-        check_length(key)?;
-        let partition = self.transactions().with_catalog(|catalog| {
-            let keyspace = catalog.keyspace(KEY_VALUE_KEYSPACE)?;
-            let position = keyspace.partitioner().position(key);
-            Some((position.bucket(), keyspace.tablet_at(&position)))
-        });
-        let Some((partition, owner)) = partition else {
-            return Err(Error::internal("the key-value namespace is not in the catalog"));
-        };
-        let prefix = key::prefix(KEY_VALUE_STORAGE, IndexId::PRIMARY, partition);
-        let user_key = if key.len() <= SHORT_KEY_BYTES {
-            let mut bytes = [0; SHORT_KEY_BYTES + PREFIX_BYTES];
-            bytes[..PREFIX_BYTES].copy_from_slice(&prefix);
-            bytes[PREFIX_BYTES..][..key.len()].copy_from_slice(key);
-            UserKey::Short(bytes, PREFIX_BYTES + key.len())
-        } else {
-            UserKey::Long([&prefix, key].concat())
-        };
-        Ok((owner, user_key))
-    }
-
-    /// Gives the value of a key to `read` where it lies, without copying it.
+    /// Gives the value of a key to `read`. On a single node it is not copied.
     pub async fn local_get_with<R>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        let user_key = self.own_key(key)?;
-        let view = ReadView::at(self.sequencer().now());
-        let mut read = Some(read);
-        let once = |value: &[u8]| read.take().map(|read| read(value));
-        match self.transactions().look_with(&view, user_key.bytes(), once) {
-            Ok(Look::Value(value) | Look::Own(value)) => return Ok(value.flatten()),
-            Ok(Look::Wait(_) | Look::Read) => {}
-            Err(failure) => return Err(self.tablets().error(failure)),
-        }
-        let Some(read) = read else { return Ok(None) };
-        // It takes longer, so what the snapshot needs must be kept.
-        let snapshot = self.begin_snapshot();
-        let view = ReadView::at(snapshot.timestamp());
-        self.transactions()
-            .get_with(&view, user_key.bytes(), read)
-            .await
-            .map_err(|failure| self.tablets().error(failure))
+        records::get_here(self.kv(), key, read).await
     }
 
     /// A copy of a key's value.
@@ -188,18 +58,18 @@ impl Shard {
 
     /// Writes a value.
     pub async fn local_put(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        self.local_batch([(key, Some(value))]).await
+        records::write_here(self.kv(), &[(key, Some(value))]).await
     }
 
     /// Removes a key.
     pub async fn local_delete(&self, key: &[u8]) -> Result<()> {
-        self.local_batch([(key, None)]).await
+        records::write_here(self.kv(), &[(key, None)]).await
     }
 
     /// Writes values and removes keys (`None`), all or nothing. All keys must be this core's; of two changes of one key the
     /// last counts.
-    pub async fn local_batch<'a>(&self, changes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>) -> Result<()> {
-        self.write_synced(self.own_changes(changes)?).await
+    pub async fn local_batch<'a>(&self, changes: impl IntoIterator<Item = Change<'a>>) -> Result<()> {
+        records::write_here(self.kv(), &Vec::from_iter(changes)).await
     }
 
     /// The same **without waiting for the device: what it acknowledges can be lost.**
@@ -209,126 +79,52 @@ impl Shard {
     /// a sync): on each core the latest ones, and never a part of a batch. For what can be had again, as a cache; everything
     /// else is for [`Shard::local_batch`].
     ///
+    /// It waits for the sync after all in a cluster, for a long batch, and while the table is locked or a key is being moved.
+    ///
     /// [`SOON`]: crate::storage::log::SOON
-    pub async fn local_batch_unsynced<'a>(
-        &self,
-        changes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-    ) -> Result<()> {
-        let changes = self.own_changes(changes)?;
-        let keys_and_values = changes.iter().map(|(key, value)| (key.bytes(), *value));
-        let written = self.transactions().write_ahead(keys_and_values).await;
-        match written.map_err(|failure| self.tablets().error(failure))? {
-            true => Ok(()),
-            false => self.write_synced(changes).await,
-        }
+    pub async fn local_batch_unsynced<'a>(&self, changes: impl IntoIterator<Item = Change<'a>>) -> Result<()> {
+        records::write_unsynced_here(self.kv(), changes.into_iter()).await
     }
 
-    fn own_changes<'a>(
-        &self,
-        changes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
-    ) -> Result<Vec<(UserKey, Option<&'a [u8]>)>> {
-        changes.into_iter().map(|(key, value)| Ok((self.own_key(key)?, checked(value)?))).collect()
-    }
-
-    /// Removes all keys of one partition from `from` to `to`, which stays, or to the partition's end. The partition must be this
-    /// core's.
+    /// Removes all keys of one bucket from `from` to `to`, which stays, or to the bucket's end. The bucket must be this core's.
+    /// Rows that SQL has stored under these keys with a clustering key are removed too.
     ///
     /// It costs as much as to remove one key, however many there are; what they take on disk is free when compaction has come
-    /// by. Until then the range is remembered: of [`DELETED_RANGES_MAX`](limits::DELETED_RANGES_MAX) on a core further ones
-    /// wait, and fail with 53400 when transactions or scans that are open for long keep it from getting on. So this is for
-    /// many keys; few are removed with [`Shard::local_batch`].
+    /// by. Until then the range is remembered: of [`DELETED_RANGES_MAX`](crate::base::limits::DELETED_RANGES_MAX) in a tablet
+    /// further ones wait, and fail with 53400 when transactions or scans that are open for long keep it from getting on. So this
+    /// is for many keys; few are removed with [`Shard::local_batch`].
     ///
-    /// It comes after whatever is there, as other writes do. While somebody is in the middle of a batch for the namespace that is
-    /// too long for one record, it fails with 40001: try again then.
+    /// It is ordered after the existing versions, as other writes are. It fails with 40001 while the bucket is being moved or is
+    /// spread over several tablets, and while a transaction that is too long for one log record is writing to the table.
     pub async fn local_delete_range(&self, partition: PartitionId, from: &[u8], to: Option<&[u8]>) -> Result<()> {
-        self.local_replace_range(partition, from, to, std::iter::empty()).await
+        records::replace_range_here(self.kv(), partition, (from, to), &[]).await
     }
 
-    /// The same, and then writes values and removes keys (`None`) as [`Shard::local_batch`] does, all or nothing.
+    /// The same, and then writes values and removes keys (`None`) of the same tablet, all or nothing.
     pub async fn local_replace_range<'a>(
         &self,
         partition: PartitionId,
         from: &[u8],
         to: Option<&[u8]>,
-        changes: impl IntoIterator<Item = (&'a [u8], Option<&'a [u8]>)>,
+        changes: impl IntoIterator<Item = Change<'a>>,
     ) -> Result<()> {
-        self.check_partition(partition)?;
-        let keys = user_range(partition, from, to)?;
-        let changes = self.own_changes(changes)?;
-        if keys.is_empty() {
-            return self.write_synced(changes).await;
-        }
-        let writes = changes.into_iter().map(|(key, value)| key.into_write(value));
-        self.transactions().delete_range(keys, writes.collect()).await.map_err(|failure| self.tablets().error(failure))
+        records::replace_range_here(self.kv(), partition, (from, to), &Vec::from_iter(changes)).await
     }
 
-    async fn write_synced(&self, changes: Vec<(UserKey, Option<&[u8]>)>) -> Result<()> {
-        let writes = changes.into_iter().map(|(key, value)| key.into_write(value));
-        self.transactions().commit_blind(writes.collect()).await.map_err(|failure| self.tablets().error(failure))
-    }
-
-    /// Calls `visit` for each key of one partition from `from` on, in key order, until it gives false. The partition must be
-    /// this core's.
+    /// Calls `visit` for each key of one bucket from `from` on, in key order and at one snapshot, until it gives false. The bucket
+    /// must be this core's. If a split has spread it over several cores, any of them reads all of it.
     pub async fn local_scan(
         &self,
         partition: PartitionId,
         from: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<()> {
-        self.check_partition(partition)?;
-        let snapshot = self.begin_snapshot();
-        self.scan_partition(partition, snapshot.timestamp(), from, visit).await
+        records::scan_here(self.kv(), partition, from, visit).await
     }
 
     /// The first keys of this core from `from` on, `limit` at most, with their values as they were at the time of a snapshot
-    /// that is open.
+    /// that is open. Fails with 40001 if keys have moved here since then.
     pub async fn local_first(&self, from: &[u8], limit: usize, at: Timestamp) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
-        let catalog = self.catalog();
-        let owners =
-            (0..).map(PartitionId).map_while(|bucket| Some((bucket, catalog.tablet_of(KEY_VALUE_KEYSPACE, bucket)?)));
-        let own = owners.filter(|(_, owner)| self.is_own(*owner));
-        let mut first = BTreeMap::new();
-        for (partition, _) in own {
-            let visit = |key: &[u8], value: &[u8]| {
-                let is_full = first.len() >= limit;
-                if is_full && first.last_key_value().is_none_or(|(last, _): (&Vec<u8>, _)| key > last.as_slice()) {
-                    return false;
-                }
-                first.insert(key.to_vec(), value.to_vec());
-                if is_full {
-                    first.pop_last();
-                }
-                true
-            };
-            self.scan_partition(partition, at, from, visit).await?;
-        }
-        Ok(first)
-    }
-
-    async fn scan_partition(
-        &self,
-        partition: PartitionId,
-        at: Timestamp,
-        from: &[u8],
-        mut visit: impl FnMut(&[u8], &[u8]) -> bool,
-    ) -> Result<()> {
-        let prefix = key::prefix(KEY_VALUE_STORAGE, IndexId::PRIMARY, partition);
-        let end = key::prefix_end(&prefix).map_or(Bound::Unbounded, Bound::Excluded);
-        let view = ReadView::at(at);
-        let range = (Bound::Included([&prefix, from].concat()), end);
-        let mut scan = self.transactions().scan(view, range, Direction::Forward).await;
-        let mut rows = 0usize;
-        while scan.next().await.map_err(|failure| self.tablets().error(failure))? {
-            let user_key = scan.key().get(PREFIX_BYTES..).unwrap_or_default();
-            if !visit(user_key, scan.value()) {
-                return Ok(());
-            }
-            rows += 1;
-            // It looks at the clock, which costs as much as a row.
-            if rows.is_multiple_of(ROWS_BETWEEN_YIELDS) {
-                self.env().yield_if_needed().await;
-            }
-        }
-        Ok(())
+        records::first_here(self.kv(), from, limit, at).await
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     base::{
         ids::{IndexId, PartitionId},
         key,
-        limits::ROW_BYTES_MAX,
+        limits::{KEY_BYTES_MAX, RECORD_ENCODED_KEY_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, ROW_BYTES_MAX},
         row,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
@@ -112,10 +112,11 @@ impl<'a> Layout<'a> {
 
     /// The same for a row that is to be written. The tablet checks its size again, but a longer one may not even get there.
     fn encode_checked(&self, values: &[Value]) -> Result<Vec<u8>> {
+        let bytes_max = ROW_BYTES_MAX + if self.table.has_record_limits() { RECORD_OVERHEAD_BYTES_MAX } else { 0 };
         // Long strings are refused before they are copied.
-        check_row_bytes(row::string_bytes(values), ROW_BYTES_MAX)?;
+        check_row_bytes(row::string_bytes(values), bytes_max)?;
         let row = self.encode(values);
-        check_row_bytes(row.len(), ROW_BYTES_MAX)?;
+        check_row_bytes(row.len(), bytes_max)?;
         Ok(row)
     }
 
@@ -186,12 +187,13 @@ pub fn row_key_of(table: &Table, buckets: u16, columns: &[u8]) -> Result<Vec<u8>
 
 fn assemble(table: &Table, index: IndexId, partition: PartitionId, columns: &[u8]) -> Result<Vec<u8>> {
     let length = key::PREFIX_BYTES + columns.len();
-    if length > crate::base::limits::KEY_BYTES_MAX {
+    let length_max = if table.has_record_limits() { RECORD_ENCODED_KEY_BYTES_MAX } else { KEY_BYTES_MAX };
+    if length > length_max {
         return Err(Error::new(
             SqlState::PROGRAM_LIMIT_EXCEEDED,
             format!("key of table \"{}\" has {length} bytes", table.name),
         )
-        .with_detail(format!("The maximum is {} bytes.", crate::base::limits::KEY_BYTES_MAX))
+        .with_detail(format!("The maximum is {length_max} bytes."))
         .with_hint("Index a shorter column, or a hash of the value."));
     }
     let mut bytes = Vec::with_capacity(length);

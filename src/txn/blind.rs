@@ -4,50 +4,131 @@
 //! in the same step: others see what a crash may take back. The tree does not: a memtable goes into tables only when the
 //! device has all records that it was made of ([`flush_when_durable`]), so what a crash leaves is what the log says.
 
-use super::{Failure, Transactions, Whole, failure::stale, gate::Gate, record::Encoder, state::Counters, write::Tried};
+use super::{
+    Failure, ReadView, TableUse, Transactions, Whole,
+    failure::stale,
+    gate::Gate,
+    record::Encoder,
+    state::Counters,
+    write::{Obstacle, Tried},
+};
 use crate::{
-    base::{time::Timestamp, write::Write},
+    base::{
+        key,
+        limits::{RECORD_ENCODED_KEY_BYTES_MAX, RECORD_OVERHEAD_BYTES_MAX, ROW_BYTES_MAX},
+        sqlstate::SqlState,
+        time::Timestamp,
+        write::Write,
+    },
+    error::Error,
     storage::{log::Log, lsm::Lsm},
 };
-use std::rc::Rc;
+use std::{rc::Rc, time::Duration};
+
+/// How long a blind commit waits for a table lock or a closed partition. It has no session that could cancel the wait.
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl Transactions {
-    /// Commits writes; of several of one key the last counts. Returns when they are durable.
-    pub async fn commit_blind(&self, mut writes: Vec<Write>) -> Result<(), Failure> {
+    /// Commits writes that belong to no table; of several of one key the last counts. Returns when they are durable.
+    pub async fn commit_blind(&self, writes: Vec<Write>) -> Result<(), Failure> {
+        self.commit_blind_rows(writes, &[]).await
+    }
+
+    /// The same for rows that were encoded for these versions of their tables. It waits for table locks and closed partitions, and
+    /// fails with 40001 if a table has changed or a row's position is not owned here.
+    pub async fn commit_blind_rows(&self, mut writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
         keep_last(&mut writes);
         let bytes: usize = writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
-        if bytes > self.0.options.buffer_bytes_max {
-            return self.commit_buffered(writes).await;
-        }
         self.check_space()?;
         self.0.journal.room().await;
         self.0.lsm.throttle().await;
+        let mut deadline = None;
         loop {
-            match self.try_commit_one(Timestamp::MAX, &mut writes, &[])? {
+            if let Some(gate) = self.admission_gate(writes.iter().map(|write| write.key.as_slice()), tables)? {
+                self.await_admission(&gate, &mut deadline).await?;
+                continue;
+            }
+            if bytes > self.0.options.buffer_bytes_max {
+                return self.commit_buffered(writes, tables).await;
+            }
+            match self.try_commit_one(Timestamp::MAX, &mut writes, tables)? {
                 Tried::Done(ticket) => return self.applied(ticket).await.map(drop),
                 Tried::Wait(obstacle) => self.wait(obstacle).await?,
-                Tried::Read => return self.commit_buffered(writes).await,
+                Tried::Read => return self.commit_buffered(writes, tables).await,
             }
         }
     }
 
-    async fn commit_buffered(&self, writes: Vec<Write>) -> Result<(), Failure> {
-        match self.commit_one(Timestamp::MAX, writes, &[]).await? {
+    async fn commit_buffered(&self, writes: Vec<Write>, tables: &[TableUse]) -> Result<(), Failure> {
+        match self.commit_one(Timestamp::MAX, writes, tables).await? {
             Whole::Committed(_) => Ok(()),
             Whole::Locked(_) => Err(stale()),
         }
     }
 
+    /// What a blind commit of these keys must wait for: a table lock, a closed partition, or a change of ownership.
+    pub(super) fn admission_gate<'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k [u8]>,
+        tables: &[TableUse],
+    ) -> Result<Option<Gate>, Failure> {
+        self.check_leads()?;
+        if let Some(Obstacle::Fence { gone, .. }) = self.check_tables(None, tables)? {
+            return Ok(Some(gone));
+        }
+        // The catalog names the target of a move a moment before that tablet's own row does.
+        self.check_places_of(keys, Timestamp::MAX).or_else(|moved| self.ownership_change().map(Some).ok_or(moved))
+    }
+
+    /// The gate of a commit in flight that changes the ownership row.
+    pub(super) fn ownership_change(&self) -> Option<Gate> {
+        self.commit_before(&ReadView::at(Timestamp::MAX), &super::ownership::row_key())
+    }
+
+    /// Waits for such a gate. All waits of one commit share `deadline`, which the first one sets.
+    pub(super) async fn await_admission(&self, gate: &Gate, deadline: &mut Option<Duration>) -> Result<(), Failure> {
+        Counters::count(&self.0.statistics.lock_waits);
+        let now = self.0.env.now();
+        let left = deadline.get_or_insert(now + ADMISSION_WAIT_MAX).saturating_sub(now);
+        let opened = if left.is_zero() { None } else { Box::pin(self.0.env.timeout(left, gate.wait())).await };
+        opened.ok_or_else(|| {
+            let error = Error::new(SqlState::LOCK_NOT_AVAILABLE, "the table has been locked for too long");
+            error.with_hint("End the transaction that is changing the table, and try again.").into()
+        })
+    }
+
+    /// Makes unsynced writes durable. A schema change needs that before it reads the table: otherwise a crash could keep the index
+    /// entry that it wrote on one core and lose the row on another.
+    pub(super) async fn sync_writes_ahead(&self) -> Result<(), Failure> {
+        let journal = &self.0.journal;
+        if !journal.is_replicated() && journal.durable_end() < journal.end() {
+            journal.write_out();
+            journal.durable(journal.end()).await?;
+        }
+        Ok(())
+    }
+
+    /// The longest key and row if the key is one of the built-in table `kv.records`.
+    #[cold]
+    pub(super) fn record_limits(&self, key: &[u8]) -> Option<(usize, usize)> {
+        let catalog = self.0.catalog.borrow();
+        catalog.table_of_storage(key::split(key)?.0).filter(|table| table.has_record_limits())?;
+        // A value of format 1 is migrated even if the node had more memory when it was written.
+        let is_copying = catalog.records_entry().is_some_and(|entry| entry.is_copying);
+        let value_bytes_max = if is_copying { ROW_BYTES_MAX } else { self.row_bytes_max() };
+        Some((RECORD_ENCODED_KEY_BYTES_MAX, value_bytes_max + RECORD_OVERHEAD_BYTES_MAX))
+    }
+
     /// Writes values and removes keys (`None`); of several changes of one key the last counts. Returns when they are in the log,
-    /// on their way to the device. Gives false, and has done nothing, where only [`Transactions::commit_blind`] can.
+    /// on their way to the device. Gives false, and has done nothing, where only [`Transactions::commit_blind_rows`] can.
     pub async fn write_ahead<'w>(
         &self,
         changes: impl ExactSizeIterator<Item = (&'w [u8], Option<&'w [u8]>)> + Clone,
+        tables: &[TableUse],
     ) -> Result<bool, Failure> {
         let bytes: usize = changes.clone().map(|(key, value)| key.len() + value.map_or(0, <[u8]>::len)).sum();
         let is_long = bytes > self.0.options.buffer_bytes_max;
-        let may_meet_open = !self.0.retained.retention.provisional.borrow().is_empty();
-        if is_long || may_meet_open || self.0.journal.is_replicated() {
+        if is_long || self.0.journal.is_replicated() {
             return Ok(false);
         }
         self.check_space()?;
@@ -55,6 +136,11 @@ impl Transactions {
         self.0.lsm.throttle().await;
         while let Some(gate) = self.changing(changes.clone().map(|(key, _)| key)) {
             gate.wait().await;
+        }
+        // After the last wait, so that none of this changes before the write.
+        let may_meet_open = !self.0.retained.retention.provisional.borrow().is_empty();
+        if may_meet_open || self.admission_gate(changes.clone().map(|(key, _)| key), tables)?.is_some() {
+            return Ok(false);
         }
         self.write_now(changes)?;
         Ok(true)

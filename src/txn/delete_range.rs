@@ -4,9 +4,11 @@
 //! transactions that have written there and not begun to commit, and waits for those that have promised to. Where a point write
 //! looks for a key, this looks for its storage: open transactions that have spilled writes of it into the tree are a conflict
 //! (40001), for only the tree knows of which keys these are.
+//!
+//! The range takes every key between its bounds, without a look at any. So all its positions must be owned here, and at rest.
 
 use super::{
-    Failure, Transactions,
+    Failure, Span, TableUse, Transactions,
     applying::Work,
     blind::keep_last,
     commit::{Ticket, changes_of},
@@ -31,8 +33,14 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 impl Transactions {
     /// Deletes all user keys of a range that lies in one storage, then makes other writes there, all or nothing; of several of
-    /// one key the last counts. Returns when that is durable.
-    pub async fn delete_range(&self, keys: Range<Vec<u8>>, mut writes: Vec<Write>) -> Result<(), Failure> {
+    /// one key the last counts. Returns when that is durable. `span` has the positions of all rows that the range may have.
+    pub async fn delete_range(
+        &self,
+        keys: Range<Vec<u8>>,
+        mut writes: Vec<Write>,
+        span: &Span,
+        tables: &[TableUse],
+    ) -> Result<(), Failure> {
         keep_last(&mut writes);
         let bytes: usize = writes.iter().map(|write| write.key.len() + write.value().map_or(0, <[u8]>::len)).sum();
         if bytes > self.0.options.buffer_bytes_max {
@@ -41,17 +49,40 @@ impl Transactions {
         let Some((storage, ..)) = key::split(&keys.start) else {
             return Err(Error::internal("a range of keys without a storage").into());
         };
+        let mut deadline = None;
         loop {
             self.room_for_range().await?;
             self.check_space()?;
             self.0.journal.room().await;
             self.0.lsm.throttle().await;
+            let gate = self.admission_gate(writes.iter().map(|write| write.key.as_slice()), tables)?;
+            if let Some(gate) = gate.or_else(|| self.ownership_change()) {
+                self.await_admission(&gate, &mut deadline).await?;
+                continue;
+            }
+            self.check_at_rest(span)?;
             match self.try_delete_range(storage, &keys, &mut writes)? {
                 Tried::Done(ticket) => return self.applied(ticket).await.map(drop),
                 Tried::Wait(obstacle) => self.wait(obstacle).await?,
                 Tried::Read => {}
             }
         }
+    }
+
+    /// Fails unless all these positions are owned here, and none is being moved.
+    fn check_at_rest(&self, span: &Span) -> Result<(), Failure> {
+        let catalog = self.catalog();
+        let moving = catalog.keyspace(span.keyspace).map(|map| map.positions(|_, it| it.target.is_some()));
+        let is_kept_off = self.ownership_now().is_some_and(|row| {
+            row.is_unreadable()
+                || row.closed().is_some_and(|closed| closed.overlaps(span))
+                || row.current(span.keyspace).is_some_and(|now| !now.owned.covers(&span.positions))
+        });
+        if is_kept_off || moving.is_none_or(|moving| moving.overlaps(&span.positions)) {
+            let error = Error::new(SqlState::SERIALIZATION_FAILURE, "the partition is being moved");
+            return Err(self.conflicts(error.with_hint("Try again when the move is over.").into()));
+        }
+        Ok(())
     }
 
     /// Waits until the tree may have another range.

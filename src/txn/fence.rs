@@ -361,6 +361,7 @@ impl Transactions {
             Counters::count(&self.0.statistics.lock_waits);
             waiting.wait(holders, &gate).await?;
         }
+        self.sync_writes_ahead().await?;
         self.note_drained(table);
         Ok(())
     }

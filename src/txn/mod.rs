@@ -50,6 +50,7 @@ mod image;
 mod journal;
 mod load;
 mod locks;
+mod newest_catalog;
 mod obstacle;
 mod ownership;
 mod pages;
@@ -78,6 +79,7 @@ pub use follower::Follower;
 pub use guard::Writers;
 pub use journal::{Group, Journal, Replicated};
 pub use load::LoadStep;
+pub use newest_catalog::NewestCatalog;
 #[doc(hidden)]
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
 pub use ownership::{MigrationToken, Ownership, Span};
@@ -279,6 +281,7 @@ impl Transactions {
 
     /// Makes a catalog the current one, unless the current one is newer.
     pub fn install_catalog(&self, catalog: Arc<Catalog>) {
+        self.0.sequencer.newest_catalog().offer(&catalog);
         let mut current = self.0.catalog.borrow_mut();
         if catalog.version() >= current.version() {
             // A copy of the core's own: every statement takes and gives back shares of it, and of one for all cores each would

@@ -15,7 +15,7 @@ use crate::{
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, FIRST_USER_STORAGE},
+    catalog::{Catalog, RECORDS_STORAGE},
 };
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -57,7 +57,7 @@ impl Transactions {
     pub async fn page(&self, wanted: &Wanted) -> Result<Page, Failure> {
         let at = self.settled_until().await?;
         let mut filling = Filling { page: Page { writes: Vec::new(), next: None, at }, bytes: 0, keys_seen: 0 };
-        let mut from = wanted.from.clone().max(index_start(FIRST_USER_STORAGE, IndexId::PRIMARY));
+        let mut from = wanted.from.clone().max(index_start(RECORDS_STORAGE, IndexId::PRIMARY));
         while let Some(next) = self.read_range(wanted, from, &mut filling).await? {
             from = next;
             self.0.env.yield_if_needed().await;

@@ -39,6 +39,7 @@ pub struct Sequencer {
     /// The last horizon that the nodes of a cluster have agreed on.
     cluster_horizon: Padded,
     waits: Waits,
+    newest_catalog: super::NewestCatalog,
 }
 
 impl Sequencer {
@@ -67,7 +68,13 @@ impl Sequencer {
             oldest,
             cluster_horizon: Padded(AtomicU64::new(0)),
             waits: Waits::default(),
+            newest_catalog: Default::default(),
         }
+    }
+
+    /// The newest catalog that any core of the node has installed.
+    pub fn newest_catalog(&self) -> &super::NewestCatalog {
+        &self.newest_catalog
     }
 
     /// The node was handed the epoch that begins with `first`, or hears that another one was; `now` is of the monotonic clock.

@@ -389,8 +389,12 @@ impl Transactions {
     /// Every new write passes here before it is buffered or logged, from any caller. Rows that were acknowledged before (in
     /// recovery, on followers, in a partition that moves) do not.
     pub(super) fn check_size(&self, key: &[u8], value: Option<&[u8]>) -> Result<(), Failure> {
-        check_key_bytes(key.len(), KEY_BYTES_MAX)?;
-        Ok(check_row_bytes(value.map_or(0, <[u8]>::len), self.row_bytes_max())?)
+        let (row_bytes, mut limits) = (value.map_or(0, <[u8]>::len), (KEY_BYTES_MAX, self.row_bytes_max()));
+        if key.len() > limits.0 || row_bytes > limits.1 {
+            limits = self.record_limits(key).unwrap_or(limits);
+        }
+        check_key_bytes(key.len(), limits.0)?;
+        Ok(check_row_bytes(row_bytes, limits.1)?)
     }
 
     /// While memtables cannot be written out (the disk is full) nothing more is taken in, so that memory stays bounded.

@@ -17,6 +17,8 @@ const PATIENCE: Duration = Duration::from_secs(300);
 /// Ports of tests: below those that the system gives to sockets that ask for none, so nobody gets one between here and the
 /// start of its node.
 const PORTS: std::ops::Range<u16> = 10_000..32_000;
+/// Those that the clusters in `tests/formats` remember.
+const FIXTURE_PORTS: std::ops::Range<u16> = 23_900..23_940;
 
 /// A folder that outlives the processes that use it.
 pub struct Folder {
@@ -83,7 +85,7 @@ pub fn free_ports(count: u16) -> u16 {
         }
         let end = first + count;
         *next = Some(end);
-        if (first..end).all(is_free) {
+        if (first..end).all(|port| !FIXTURE_PORTS.contains(&port) && is_free(port)) {
             return first;
         }
         first = end;

@@ -57,6 +57,21 @@ pub fn encode_text(text: &str, out: &mut Vec<u8>) {
     escaped(text.as_bytes(), out);
 }
 
+/// Writes an ascending key column of type `bytea` to the front of `out`, and returns its length. Panics unless `out` has room for
+/// twice the bytes and three more.
+#[inline]
+pub fn write_bytes(bytes: &[u8], out: &mut [u8]) -> usize {
+    out[0] = PRESENT;
+    let mut at = 1;
+    for &byte in bytes {
+        // Without a branch, as keys made of numbers have zeros in no regular order. The next byte overwrites a needless escape.
+        out[at..at + 2].copy_from_slice(&[byte, ESCAPED_ZERO]);
+        at += 1 + usize::from(byte == 0);
+    }
+    out[at..at + 2].copy_from_slice(&TERMINATOR);
+    at + 2
+}
+
 /// Adds a key column from a row of a batch, without making a [`Value`] for the common types.
 pub fn encode_column_value(
     column: &Column,

@@ -24,7 +24,7 @@ mod encode;
 mod tests;
 
 pub use decode::{decode_value, skip_value};
-pub use encode::{encode_column_value, encode_text, encode_value};
+pub use encode::{encode_column_value, encode_text, encode_value, write_bytes};
 
 use super::ids::{IndexId, PartitionId, StorageId};
 

@@ -20,6 +20,7 @@ pub struct RowReader<'a> {
 
 impl<'a> RowReader<'a> {
     /// Reads the head of a row.
+    #[inline]
     pub fn new(bytes: &'a [u8]) -> Result<RowReader<'a>> {
         let (cursor, columns, version) = head(bytes).ok_or_else(broken)?;
         Ok(RowReader { cursor, columns, version })
@@ -45,6 +46,18 @@ impl<'a> RowReader<'a> {
             cursor.skip().ok_or_else(broken)?;
         }
         value(&mut cursor, data_type).map(Some).ok_or_else(broken)
+    }
+
+    /// The first columns where they lie, which must be of type `bytea`. `None` stands for NULL and for a column that the row lacks.
+    #[inline]
+    pub fn leading_bytes<const N: usize>(&self) -> Result<[Option<&'a [u8]>; N]> {
+        let (mut cursor, mut found) = (self.cursor, [None; N]);
+        for column in found.iter_mut().take(self.columns) {
+            if !cursor.nil() {
+                *column = Some(cursor.binary().ok_or_else(broken)?);
+            }
+        }
+        Ok(found)
     }
 
     /// All columns, in order; columns that the row is too short for get their `missing` value.

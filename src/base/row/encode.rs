@@ -74,6 +74,12 @@ impl RowEncoder<'_> {
         string(text, self.out);
     }
 
+    /// The next column, of type `bytea`.
+    #[inline]
+    pub fn push_bytes(&mut self, bytes: &[u8]) {
+        binary(bytes, self.out);
+    }
+
     /// The next column, from a row of a batch's column.
     pub fn push_from(&mut self, column: &Column, row: usize) {
         if column.is_null(row) {

@@ -194,6 +194,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Bytes.
+    #[inline]
     pub fn binary(&mut self) -> Option<&'a [u8]> {
         let marker = self.peek()?;
         self.at += 1;

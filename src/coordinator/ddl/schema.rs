@@ -26,6 +26,7 @@ pub fn create_database(execution: &mut Execution<'_>, name: &str) -> Result<()> 
     catalog.put_database(Database { id: database, name: name.to_string() });
     let id = SchemaId(catalog.next_oid());
     catalog.put_schema(Schema { id, database, name: "public".into() });
+    catalog.return_records_to(database);
     Ok(())
 }
 
@@ -53,8 +54,13 @@ pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists:
 
 pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: bool) -> Result<()> {
     let database = execution.connection.database;
-    if execution.connection.catalog().resolve_schema(database, name).is_some() || system::namespace_oid(name).is_some()
+    let existing = execution.connection.catalog().resolve_schema(database, name).map(|schema| schema.id);
+    if let Some(id) = existing
+        && execution.connection.catalog_mut()?.claim_schema(id)
     {
+        return Ok(());
+    }
+    if existing.is_some() || system::namespace_oid(name).is_some() {
         let message = format!("schema \"{name}\" already exists");
         if if_not_exists {
             skipping(execution, SqlState::DUPLICATE_SCHEMA, format!("{message}, skipping"));

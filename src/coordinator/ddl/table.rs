@@ -21,6 +21,13 @@ use crate::{
 };
 
 pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {
+    let names = create.columns.iter().map(|column| column.name.as_str());
+    if execution.connection.catalog().displaces_records(create.schema, &create.name, names)
+        && let Some(name) = execution.connection.catalog_mut()?.rename_records()
+    {
+        let message = format!("the built-in table of the key-value calls is renamed to \"{name}\"");
+        execution.connection.notice(Error::new(SqlState::SUCCESSFUL_COMPLETION, message));
+    }
     if execution.connection.catalog().relation(create.schema, &create.name).is_some() {
         if create.if_not_exists {
             let message = format!("relation \"{}\" already exists, skipping", create.name);

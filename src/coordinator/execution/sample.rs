@@ -32,7 +32,7 @@ pub async fn catalog_with_sizes(execution: &mut Execution<'_>) -> Result<Catalog
     let counts_all = !execution.connection.core.shard.router().has_other_nodes()
         && execution.connection.kv().is_none_or(|open| open.participants().is_empty());
     let mut unknown = Vec::new();
-    for table in current.tables() {
+    for table in current.user_tables() {
         let rows = execution.connection.core.live.rows(&current, table);
         match (current.statistics(table).filter(|known| known.rows > 0.0), rows) {
             (Some(known), Some(rows)) if rows != known.rows => {

@@ -37,7 +37,7 @@ pub fn start_auto_analyze(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, report_row_counts(Rc::downgrade(core))).detach();
     if core.shard.id() == ShardId(0) {
-        let unknown = catalog.tables().filter(|table| catalog.statistics(table).is_none());
+        let unknown = catalog.user_tables().filter(|table| catalog.statistics(table).is_none());
         let unknown = unknown.map(|table| table.id).collect();
         env.spawn(TaskClass::Background, keep_statistics(Rc::downgrade(core), unknown)).detach();
     }
@@ -56,7 +56,7 @@ async fn keep_statistics(core: Weak<Core>, mut unknown: Vec<TableId>) {
         let catalog = here.shard.catalog();
         let now = env.now();
         let is_due = |table: &&Arc<Table>| unknown.contains(&table.id) || live.is_due(&catalog, table);
-        let due: Vec<TableId> = catalog.tables().filter(is_due).map(|table| table.id).collect();
+        let due: Vec<TableId> = catalog.user_tables().filter(is_due).map(|table| table.id).collect();
         let pauses = |table: &TableId| analyzed.get(table).is_some_and(|at| now < *at + PAUSE);
         let (later, ready): (Vec<TableId>, Vec<TableId>) = due.into_iter().partition(pauses);
         for table in ready {

@@ -33,6 +33,9 @@ impl TableName {
         };
         let (found, shown) = match self {
             TableName::Unspecified => return TableName::Namespace("records".into()).resolve(catalog),
+            TableName::Namespace(name) if name == "records" => {
+                (catalog.records_table().cloned(), format!("namespace \"{name}\""))
+            }
             TableName::Namespace(name) => (find(DEFAULT_DATABASE, "kv", name), format!("namespace \"{name}\"")),
             TableName::Table { database, name } => {
                 let database = database.as_deref().unwrap_or(DEFAULT_DATABASE);

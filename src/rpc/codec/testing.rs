@@ -303,7 +303,6 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::Compact {
             request: Proto(CompactionRequest { id: 9, horizon: 8, all: false, storages: vec![100, 101] }),
         }),
-        Request::of(calls::FirstKeys { from: random.bytes(9), limit: 5, at: snapshot }),
     ]
 }
 

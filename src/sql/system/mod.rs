@@ -43,13 +43,14 @@ struct View<'a> {
 impl<'a> View<'a> {
     /// Schemas of the database, but for the system's own.
     fn schemas(&self) -> impl Iterator<Item = &'a Arc<Schema>> {
-        self.catalog.schemas(self.database)
+        let catalog = self.catalog;
+        catalog.schemas(self.database).filter(|schema| !catalog.is_built_in_schema(schema.id))
     }
 
     /// Tables of the database, with their schemas.
     fn tables(&self) -> impl Iterator<Item = (&'a Arc<Schema>, &'a Arc<Table>)> {
         let (catalog, database) = (self.catalog, self.database);
-        catalog.tables().filter_map(move |table| {
+        catalog.user_tables().filter_map(move |table| {
             let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
             Some((schema, table))
         })

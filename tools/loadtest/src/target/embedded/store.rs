@@ -11,15 +11,12 @@ use crate::{
 };
 use distdb::{
     Error, Result as DistdbResult,
-    base::{
-        ids::{PartitionId, ShardId},
-        key::partition_of,
-    },
-    catalog::KEY_VALUE_KEYSPACE,
+    base::ids::{PartitionId, ShardId},
     env::{
         TaskClass,
         queue::{self, Receiver, Sender},
     },
+    kv::records::RecordLayout,
     node::Node,
     shard::Shard,
 };
@@ -55,7 +52,8 @@ struct Envelope {
 #[derive(Clone)]
 pub struct Store {
     cores: Vec<Sender<Envelope>>,
-    /// The core of each partition.
+    layout: Arc<RecordLayout>,
+    /// The core of each bucket. Nothing moves them during a run.
     owners: Arc<Vec<ShardId>>,
 }
 
@@ -68,14 +66,16 @@ pub struct Session {
 impl Store {
     /// Starts a task on each core.
     pub fn open(node: &Node) -> DistdbResult<Store> {
-        let owners = node.run_on(ShardId(0), |coordinator| async move {
-            let catalog = coordinator.shard().catalog();
-            catalog.keyspace(KEY_VALUE_KEYSPACE).map(|keyspace| {
-                let tablets = keyspace.partitions().iter().map(|partition| partition.tablet);
-                tablets.filter_map(|tablet| tablet.home_shard()).collect::<Vec<_>>()
-            })
-        })?;
-        let owners = owners.ok_or_else(|| Error::internal("there is no key-value namespace"))?;
+        let (layout, owners) = node.run_on(ShardId(0), |coordinator| async move {
+            let shard = coordinator.shard();
+            let layout = RecordLayout::resolve(&shard.catalog())?;
+            let core = |bucket| shard.router().local_core(layout.tablet_of_bucket(bucket)?);
+            let owners: Option<Vec<ShardId>> = layout.buckets().map(core).collect();
+            Ok::<_, Error>((
+                layout,
+                owners.ok_or_else(|| Error::internal("a bucket of kv.records is on no single core"))?,
+            ))
+        })??;
         let mut cores = Vec::new();
         for number in 0..node.shards() {
             let (sender, receiver) = queue::bounded(CALLS_MAX);
@@ -86,7 +86,7 @@ impl Store {
             })?;
             cores.push(sender);
         }
-        Ok(Store { cores, owners: Arc::new(owners) })
+        Ok(Store { cores, layout: Arc::new(layout), owners: Arc::new(owners) })
     }
 
     pub fn session(&self, plan: &Arc<Plan>) -> Session {
@@ -94,7 +94,8 @@ impl Store {
     }
 
     fn partition(&self, id: u64) -> PartitionId {
-        partition_of(&id.to_be_bytes(), self.owners.len() as u16)
+        // It fails only for keys that are too long.
+        self.layout.bucket_of(&id.to_be_bytes()).unwrap_or_default()
     }
 
     fn owner(&self, partition: PartitionId) -> ShardId {

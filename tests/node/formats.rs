@@ -1,0 +1,182 @@
+//! The data folders in `tests/formats`, which earlier builds wrote: each opens whole, can be written to, and opens again.
+
+use crate::harness::{Folder, Node};
+use distdb::Config;
+use postgres::SimpleQueryMessage;
+use serde::Deserialize;
+use std::{
+    path::{Path, PathBuf},
+    process::{Command, Output},
+    thread,
+};
+
+/// The file `expected.json` of a fixture.
+#[derive(Deserialize)]
+struct Expected {
+    nodes: Vec<Member>,
+    queries: Vec<Query>,
+    /// All keys and values of the key-value calls, in order and in hexadecimal.
+    records: Vec<(String, String)>,
+}
+
+#[derive(Deserialize)]
+struct Member {
+    name: String,
+    data: String,
+    cores: usize,
+    flags: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct Query {
+    sql: String,
+    /// With `|` between the values.
+    rows: Vec<String>,
+}
+
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats")
+}
+
+fn unpack(name: &str) -> (Folder, Expected) {
+    let folder = Folder::new();
+    let status = Command::new("tar").arg("-xf").arg(fixtures().join(name)).arg("-C").arg(folder.path()).status();
+    assert!(status.expect("tar runs").success(), "{name}");
+    let expected = serde_json::from_slice(&std::fs::read(folder.path().join("expected.json")).unwrap()).unwrap();
+    (folder, expected)
+}
+
+fn start(folder: &Path, members: &[Member]) -> Vec<Node> {
+    let start_one = |member: &Member| {
+        let cores = member.cores.to_string();
+        let flags = member.flags.iter().map(String::as_str).chain(["--node-id", &member.name, "--cores", &cores]);
+        // Its flags have paths within the fixture.
+        let enter = format!("cd '{}';", folder.display());
+        Node::start_under(&enter, folder.join(&member.data), &Vec::from_iter(flags))
+            .unwrap_or_else(|log| panic!("{log}"))
+    };
+    thread::scope(|scope| {
+        let starting: Vec<_> = members.iter().map(|member| scope.spawn(|| start_one(member))).collect();
+        starting.into_iter().map(|node| node.join().unwrap()).collect()
+    })
+}
+
+fn rows(node: &Node, sql: &str) -> Vec<String> {
+    let messages = node.connect().simple_query(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    let rows = messages.iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => {
+            Some(Vec::from_iter((0..row.len()).map(|at| row.get(at).unwrap_or_default())).join("|"))
+        }
+        _ => None,
+    });
+    rows.collect()
+}
+
+fn distdb(arguments: &[&str], data: &Path) -> Output {
+    Command::new(env!("CARGO_BIN_EXE_distdb")).args(arguments).arg("--data-dir").arg(data).output().unwrap()
+}
+
+fn label(data: &Path) -> String {
+    std::fs::read_to_string(data.join("NODE")).unwrap()
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .filter_map(|digit| char::from_digit(digit.into(), 16))
+        .collect()
+}
+
+fn inspect_and_scrub(folder: &Path, expected: &Expected) {
+    for data in expected.nodes.iter().map(|member| folder.join(&member.data)) {
+        for arguments in [&["scrub"][..], &["inspect", "memtable"], &["inspect", "sstable"]] {
+            let output = distdb(arguments, &data);
+            assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+        }
+    }
+}
+
+fn exercise(name: &str) {
+    let (folder, expected) = unpack(name);
+    inspect_and_scrub(folder.path(), &expected);
+    for is_restart in [false, true] {
+        let nodes = start(folder.path(), &expected.nodes);
+        let (first, last) = (&nodes[0], &nodes[nodes.len() - 1]);
+        if is_restart {
+            assert_eq!(rows(first, "SELECT * FROM added; DROP TABLE added"), ["1"], "{name}");
+        }
+        for Query { sql, rows: wanted } in &expected.queries {
+            assert_eq!(&rows(if is_restart { last } else { first }, sql), wanted, "{name}: {sql}");
+        }
+        let table = if name.contains("own-records") { "kv.records_1" } else { "kv.records" };
+        rows(last, &format!("INSERT INTO {table} VALUES ('new', '', 'row')"));
+        assert_eq!(
+            rows(first, &format!("DELETE FROM {table} WHERE partition_key = 'new' RETURNING value")),
+            ["\\x726f77"]
+        );
+        if !is_restart {
+            rows(last, "CREATE TABLE added (id int PRIMARY KEY); INSERT INTO added VALUES (1)");
+        }
+        nodes.into_iter().for_each(Node::kill);
+    }
+    inspect_and_scrub(folder.path(), &expected);
+    for member in &expected.nodes {
+        let label = label(&folder.path().join(&member.data));
+        assert!(label.contains("format = 2") && !label.contains("is_migrating"), "{name}: {label}");
+    }
+    if let [member] = &expected.nodes[..] {
+        compare_records(name, &folder.path().join(&member.data), member, &expected.records);
+    }
+}
+
+fn compare_records(name: &str, data: &Path, member: &Member, expected: &[(String, String)]) {
+    let (node_id, cores) = (member.name.clone(), member.cores);
+    let node =
+        distdb::Node::start(Config { node_id, cores, memory_bytes: 256 << 20, ..Config::embedded(data) }).unwrap();
+    let found = node.scan("", usize::MAX).unwrap();
+    assert!(found.iter().map(|(key, value)| (hex(key), hex(value))).eq(expected.iter().cloned()), "{name}");
+    for (key, value) in found {
+        assert!(node.get(&key).unwrap() == Some(value), "{name}: {}", hex(&key));
+    }
+    node.stop().unwrap();
+}
+
+/// One after the other, because the clusters have the same ports.
+#[test]
+fn every_fixture_opens_whole() {
+    let names = std::fs::read_dir(fixtures()).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
+    let mut names: Vec<String> = names.filter(|name| name.ends_with(".tar.xz")).collect();
+    names.sort();
+    assert!(names.iter().any(|name| name.starts_with("1-")), "there is no fixture of format 1");
+    names.iter().for_each(|name| exercise(name));
+}
+
+#[test]
+fn a_refused_start_leaves_a_folder_in_its_format() {
+    let (folder, _) = unpack("1-own-records.tar.xz");
+    let data = folder.path().join("data");
+    let before = label(&data);
+    assert!(folder.start_with(&["--node-id", "other"]).is_err());
+    assert_eq!(label(&data), before);
+}
+
+#[test]
+fn a_folder_is_migrated_before_its_cores_change() {
+    for cores in [1, 3] {
+        let (folder, mut expected) = unpack("1-key-value.tar.xz");
+        let member = Member { cores, ..expected.nodes.remove(0) };
+        compare_records("with other cores", &folder.path().join(&member.data), &member, &expected.records);
+    }
+}
+
+#[test]
+fn a_newer_format_is_refused_whatever_else_its_label_says() {
+    let (folder, _) = unpack("1-own-records.tar.xz");
+    let data = folder.path().join("data");
+    std::fs::write(data.join("NODE"), "format = 3\n").unwrap();
+    let refused = folder.start_with(&[]).err().unwrap();
+    assert!(refused.contains("has format 3; this distdb reads up to 2"), "{refused}");
+    let scrubbed = distdb(&["scrub"], &data);
+    assert!(!scrubbed.status.success() && String::from_utf8_lossy(&scrubbed.stderr).contains("has format 3"));
+}
