@@ -2,7 +2,7 @@
 //!
 //! A statement changes a copy of the catalog that belongs to its transaction; the commit makes it everybody's (see
 //! `kv/transaction/catalog_change.rs`). Each existing table that is changed is fenced on every core: writers that have begun finish first, others wait
-//! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`table_lock.rs`). New storages
+//! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`kv/transaction/table_lock.rs`). New storages
 //! are filled under the same transaction: a crash or a rollback leaves nothing behind.
 
 mod alter;

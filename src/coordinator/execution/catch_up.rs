@@ -4,7 +4,7 @@
 //! As a rule the leader of the system tablet is asked (`control::oracle`), once for all statements that wait on a core. While it does
 //! not answer, those are asked that the statement will read: the leader of its only row, or those of all tablets. A snapshot for which
 //! not all were asked *lags*: it may lack something of the rest. So before its transaction reads more, that is asked about, too, and
-//! if it has changed the snapshot moves (`refresh.rs`), or the statement fails (40001).
+//! if it has changed the snapshot moves (`kv/transaction/refresh.rs`), or the statement fails (40001).
 
 use super::{
     Execution,

@@ -46,7 +46,8 @@ pub async fn statement_context(
     }
     for (number, subplan) in statement.subplans.iter().enumerate() {
         let value = match subplan.runs {
-            SubplanRuns::Once => match run_once(execution, subplan, &context).await {
+            // Boxed: it holds a whole query, and most statements have no subquery.
+            SubplanRuns::Once => match Box::pin(run_once(execution, subplan, &context)).await {
                 Err(error) if depends_on_data(&error) => {
                     Arc::make_mut(&mut context).subplan_errors.push((number, error));
                     Value::Null

@@ -2,7 +2,7 @@
 //!
 //! - A read is planned again if a tablet rejects its plan as outdated. In autocommit it also starts over when a tablet changes
 //!   its leader. Neither happens on a single node.
-//! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`refresh.rs`). In
+//! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`kv/transaction/refresh.rs`). In
 //!   autocommit it also starts over as a new transaction, for example after a deadlock or while a tablet is being split.
 
 use super::Session;

@@ -4,7 +4,7 @@
 //! together as long as the table's storage is older than the snapshot. TRUNCATE and a change of the primary key put a new storage
 //! in place of the old one, and so does a table of the same name in place of one that was dropped; an older snapshot would show
 //! nothing there. So such a table is read at a later snapshot only: the transaction's moves on, if all that it has read is the same
-//! there (`refresh.rs`), or the statement fails (40001).
+//! there (`kv/transaction/refresh.rs`), or the statement fails (40001).
 //!
 //! An index that was made since has no entries for the snapshot either. Statements find their rows without it.
 //!
