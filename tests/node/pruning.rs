@@ -1,7 +1,7 @@
 //! Statements run fragments only on the partitions that can have their rows.
 
 use crate::{
-    cluster::{NODES, Plan},
+    cluster::{NODES, Plan, ask},
     harness::{Folder, Node},
     plans::rows,
     sql::state,
@@ -10,23 +10,22 @@ use postgres::Client;
 
 /// How many fragments the first exchange of a statement ran.
 fn fragments(client: &mut Client, statement: &str) -> usize {
-    let shown = rows(client, &format!("EXPLAIN ANALYZE {statement}"));
+    let shown = ask(client, |client| client.query(&format!("EXPLAIN ANALYZE {statement}"), &[]));
+    let shown: Vec<String> = shown.iter().map(|row| row.get(0)).collect();
     let count = shown.iter().find_map(|line| line.trim().strip_prefix("Fragments: "));
     count.unwrap_or_else(|| panic!("{shown:#?}")).parse().unwrap()
 }
 
 fn check_fragments(client: &mut Client) {
-    client
-        .batch_execute(
-            "CREATE TABLE r (a int PRIMARY KEY, b int) PARTITION BY RANGE (a) WITH (bounds = '{100,200,300,400}');
+    let setup = "CREATE TABLE r (a int PRIMARY KEY, b int) PARTITION BY RANGE (a) WITH (bounds = '{100,200,300,400}');
              CREATE TABLE h (a int, b int, c int, d int, PRIMARY KEY (a, b)) PARTITION BY HASH (a);
              CREATE INDEX ON h USING hash (c);
              CREATE INDEX ON h (d);
              INSERT INTO r SELECT n, n FROM generate_series(0, 499) n;
-             INSERT INTO h SELECT n % 5, n, n / 2, n / 2 FROM generate_series(0, 999) n",
-        )
-        .unwrap();
-    client.batch_execute("ANALYZE").unwrap();
+             INSERT INTO h SELECT n % 5, n, n / 2, n / 2 FROM generate_series(0, 999) n";
+    for statements in [setup, "ANALYZE"] {
+        ask(client, |client| client.batch_execute(statements));
+    }
     for (statement, expected) in [
         ("SELECT * FROM r WHERE a >= 100 AND a < 200", 1),
         ("SELECT * FROM r WHERE a >= 100 AND a <= 200", 2),
