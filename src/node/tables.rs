@@ -27,7 +27,7 @@ impl Client {
         self.execute(&format!("CREATE TABLE {} ({})", identifier(table), parts.join(", ")), &[]).map(drop)
     }
 
-    /// Makes an index; its method is `btree`.
+    /// Makes an index. The method is `btree`, or `hash` for a global index.
     pub fn create_index(&mut self, index: &str, table: &str, columns: &[&str], method: &str) -> Result<()> {
         let (index, table, method) = (identifier(index), identifier(table), identifier(method));
         self.execute(&format!("CREATE INDEX {index} ON {table} USING {method} ({})", names(columns)), &[]).map(drop)

@@ -277,6 +277,7 @@ mod tests {
         assert_eq!(ownership.abandoned(), std::slice::from_ref(&span));
         ownership.prepare(TabletId(0), SQL_KEYSPACE, &catalog, Timestamp(60));
         ownership.expect_copy(MigrationToken(7), &span);
+        let ownership = committed(&ownership, 70);
         assert_eq!((owned_at(&ownership, 49), ownership.abandoned()), (None, Vec::new()));
     }
 

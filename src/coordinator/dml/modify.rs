@@ -53,11 +53,8 @@ async fn change_rows(
     execution.connection.begin_statement();
 
     let core = execution.connection.core.clone();
-    let is_key = |position: &usize| table.key_positions().any(|key| key == *position);
-    let moves = matches!(kind(), ModifyKind::Update { assignments } if assignments.iter().any(|(at, _)| is_key(at)));
-    if moves || table.indexes.iter().any(|index| index.is_global()) {
-        // A fragment may send rows with another key, and entries of global indexes, to their shards itself.
-        // It routes them by its own catalog, which may be newer, so any tablet of the pool may be reached.
+    if writes_to_other_tablets(table, &kind()) {
+        // A fragment routes those writes by its own catalog, which may be newer, so any tablet of the pool may be reached.
         execution.transaction().add_contacted(core.shard.kv().tablets_for_change(Some(table.id), &catalog));
     }
     let (patience, time_left, watched) =
@@ -110,6 +107,14 @@ async fn change_rows(
         .await
         .map_err(|error| execution.connection.named(error))?;
     end_rows(execution, streams, table, input, context).await
+}
+
+/// Whether a fragment may itself send rows with a new key, or entries of global indexes, to other tablets.
+fn writes_to_other_tablets(table: &Table, kind: &ModifyKind) -> bool {
+    let is_key = |position: &usize| table.key_positions().any(|key| key == *position);
+    let changes_key =
+        matches!(kind, ModifyKind::Update { assignments } if assignments.iter().any(|(at, _)| is_key(at)));
+    changes_key || table.indexes.iter().any(|index| index.is_global())
 }
 
 /// Waits for all fragments, and writes what they leave to others.

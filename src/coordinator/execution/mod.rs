@@ -35,7 +35,7 @@ use std::sync::Arc;
 /// Between the seeds of two statements: odd, so that none comes twice.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
-/// How often a read is tried when partitions get other leaders meanwhile. Each try waits for them by itself.
+/// How often a read is tried when partitions move or get other leaders meanwhile. Each try waits for the leaders by itself.
 pub const READ_TRIES_MAX: u32 = 5;
 
 /// The state of the running statement. It lasts from one message of the client to the next: rows are fetched, and COPY data

@@ -1,7 +1,7 @@
 //! When a statement that failed is run again. The client has seen nothing of it at that point.
 //!
 //! - A read is planned again if a tablet rejects its plan as outdated. In autocommit it also starts over when a tablet changes
-//!   its leader. Neither happens on a single node.
+//!   its leader or a partition has moved.
 //! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`kv/transaction/refresh.rs`). In
 //!   autocommit it also starts over as a new transaction, for example after a deadlock or while a tablet is being split.
 
@@ -30,8 +30,8 @@ pub(super) struct Retry {
 
 impl Retry {
     pub fn of_read(execution: &Execution<'_>) -> Retry {
-        let tries = if execution.connection.core.shard.router().leaders_can_change() { READ_TRIES_MAX } else { 1 };
-        Retry { is_read: true, is_autocommit: execution.is_autocommit(), tries_left: tries - 1, mark: Mark::default() }
+        let (is_autocommit, mark) = (execution.is_autocommit(), Mark::default());
+        Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, mark }
     }
 
     pub fn of_change(execution: &Execution<'_>) -> Retry {
