@@ -11,6 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const OPERATIONS_MAX: u64 = 20_000;
 
 const GROWTH: Restart = Restart { cores: 2, grows: true, stop_at: None, awaits_resize: false };
+const FEWER: Restart = Restart { cores: 1, grows: false, stop_at: None, awaits_resize: true };
 
 fn plan(cores: u16, restarts: Vec<Restart>) -> Plan {
     let plan = Plan::of(Plan::SMALL_FROM + seed());
@@ -68,17 +69,18 @@ fn adding_a_core_may_stop_at_any_disk_operation() {
 
 #[test]
 fn removing_a_core_may_stop_at_any_disk_operation() {
-    let fewer = Restart { cores: 1, grows: false, stop_at: None, awaits_resize: true };
     // The first restart drains the shard, and the second removes it.
     for interrupted in [0, 1] {
-        stop_everywhere(2, &[fewer, fewer, Restart { cores: 1, ..GROWTH }], interrupted);
+        stop_everywhere(2, &[FEWER, FEWER, Restart { cores: 1, ..GROWTH }], interrupted);
     }
 }
 
 /// The control.
 #[test]
 fn growth_that_drops_the_logs_without_a_flush_is_caught() {
-    let outcome = run(&Plan { grows_without_flush: true, ..plan(2, vec![GROWTH]) });
-    assert_ne!(outcome.violations, Vec::<String>::new(), "what was only in the logs was not missed");
-    println!("{:#?}", outcome.violations);
+    // Removing a shard flushes the catalog, so the node starts, and only the checkers can tell what is missing.
+    let restarts = vec![FEWER, FEWER, Restart { cores: 1, ..GROWTH }];
+    let violations = run(&Plan { grows_without_flush: true, ..plan(2, restarts) }).violations;
+    let is_loss = |violation: &String| violation.contains("told Done") || violation.contains("acknowledged before");
+    assert!(violations.iter().any(is_loss), "what was only in the log was not missed: {violations:#?}");
 }
