@@ -185,6 +185,9 @@ fn fields_of(utility: &Utility) -> Vec<Field> {
     match utility {
         Utility::Show(Some(name)) if name == "jobs" => ["job", "state"].map(text_field).into(),
         Utility::Show(Some(name)) => vec![text_field(shown_name(name))],
+        Utility::ShowListing(listing) => {
+            super::system::show::columns(listing).iter().copied().map(text_field).collect()
+        }
         Utility::Show(None) => ["name", "setting", "description"].map(text_field).into(),
         _ => Vec::new(),
     }

@@ -40,6 +40,7 @@ pub enum Utility {
     Reset(Option<String>),
     /// SHOW ALL is `None`.
     Show(Option<String>),
+    ShowListing(Listing),
     Copy(Copy),
     /// PREPARE name (types) AS statement text.
     Prepare {
@@ -167,6 +168,17 @@ pub enum CopyFormat {
     Text,
     Csv,
     Binary,
+}
+
+/// What a SHOW lists from the catalog.
+#[derive(Clone, Debug)]
+pub enum Listing {
+    Databases,
+    /// Without a schema, all tables of the session's database.
+    Tables {
+        schema: Option<String>,
+    },
+    CreateTable(TableId),
 }
 
 /// Options of COPY, defaults filled in.

@@ -40,6 +40,7 @@ mod pruning;
 mod scaling;
 mod scripts;
 mod shell;
+mod show;
 mod sql;
 mod start;
 mod storage;

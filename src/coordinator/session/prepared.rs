@@ -140,7 +140,7 @@ impl Prepared {
             Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE 0",
             Body::Delete(_) | Body::ChangeFound(_) => "DELETE 0",
             Body::Explain(_) => "EXPLAIN",
-            Body::Utility(Utility::Show(_)) => "SHOW",
+            Body::Utility(Utility::Show(_) | Utility::ShowListing(_)) => "SHOW",
             Body::Utility(Utility::Fetch { .. }) => "FETCH 0",
             _ => "SELECT 0",
         }

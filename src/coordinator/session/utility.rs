@@ -21,7 +21,7 @@ use crate::{
         self,
         expr::cast::{CastContext, cast_context},
         parse::{Tree, UtilityTree},
-        utility::{Isolation, TransactionModes, Utility},
+        utility::{Isolation, Listing, TransactionModes, Utility},
     },
 };
 use std::rc::Rc;
@@ -55,6 +55,7 @@ pub(super) async fn run_utility(
         Utility::Reset(None) => reset_all(session),
         Utility::Reset(Some(name)) => set_setting(session, name, None, false)?,
         Utility::Show(name) => return show(session, name.as_deref(), prepared),
+        Utility::ShowListing(listing) => return show_listing(session, listing, prepared),
         Utility::Copy(copy) => return session.begin_copy(copy, values).await,
         Utility::Prepare { name, types, statement } => {
             let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
@@ -73,10 +74,7 @@ pub(super) async fn run_utility(
         Utility::Close(None) => session.portals.clear(),
         Utility::Close(Some(name)) => close_cursor(session, name)?,
         Utility::Deallocate(None) => session.forget_statements(),
-        Utility::Deallocate(Some(name)) => {
-            session.find_statement(name)?;
-            session.close_statement(name);
-        }
+        Utility::Deallocate(Some(name)) => deallocate(session, name)?,
         Utility::Discard => discard(session)?,
         Utility::Vacuum { .. } if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) => {
             let message = "VACUUM cannot run inside a transaction block";
@@ -95,6 +93,12 @@ pub(super) async fn run_utility(
     }
     session.finish_command().await?;
     done(tag_of(utility))
+}
+
+fn deallocate(session: &mut Session, name: &str) -> Result<()> {
+    session.find_statement(name)?;
+    session.close_statement(name);
+    Ok(())
 }
 
 fn begin_block(session: &mut Session, modes: TransactionModes) -> Result<()> {
@@ -265,6 +269,12 @@ fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Resul
         }
         Some(name) => vec![vec![session.connection.settings.show(name)?]],
     };
+    text_rows(session, rows, prepared.fields().len(), "SHOW");
+    Ok(Started::Rows(prepared.shared_fields()))
+}
+
+fn show_listing(session: &mut Session, listing: &Listing, prepared: &Prepared) -> Result<Started> {
+    let rows = sql::system::show::rows(listing, &session.connection.catalog(), session.connection.database)?;
     text_rows(session, rows, prepared.fields().len(), "SHOW");
     Ok(Started::Rows(prepared.shared_fields()))
 }

@@ -10,7 +10,7 @@ use crate::{
     sql::{
         names,
         parse::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
-        utility::{AnalyzeTable, Utility},
+        utility::{AnalyzeTable, Listing, Utility},
     },
 };
 use sqlparser::ast;
@@ -26,6 +26,12 @@ impl Binder<'_> {
             UtilityTree::SetTransaction { session: false, modes } => Utility::SetTransaction(*modes),
             UtilityTree::SetTransaction { session: true, modes } => Utility::SetSessionCharacteristics(*modes),
             UtilityTree::Show(name) => Utility::Show(name.clone()),
+            UtilityTree::ShowDatabases => Utility::ShowListing(Listing::Databases),
+            UtilityTree::ShowTables { schema } => Utility::ShowListing(Listing::Tables { schema: schema.clone() }),
+            UtilityTree::ShowCreateTable(tree) => {
+                let name = self.name(tree)?;
+                Utility::ShowListing(Listing::CreateTable(self.table(&name)?.id))
+            }
             UtilityTree::Reset(name) => Utility::Reset(name.clone()),
             UtilityTree::Declare { name, scroll, statement } => {
                 Utility::Declare { name: name.clone(), scroll: *scroll, statement: statement.clone() }

@@ -174,6 +174,17 @@ impl Reader<'_, '_> {
 
     pub(super) fn show(&mut self) -> Result<UtilityTree> {
         self.parser.next_token();
+        if self.accept_keyword("databases") {
+            return Ok(UtilityTree::ShowDatabases);
+        }
+        if self.accept_keyword("tables") {
+            let schema = if self.accept("from") { Some(self.identifier()?) } else { None };
+            return Ok(UtilityTree::ShowTables { schema });
+        }
+        if self.accept_keyword("create") {
+            self.expect_word("table")?;
+            return self.checked(|parser| parser.parse_object_name(false)).map(UtilityTree::ShowCreateTable);
+        }
         self.shown().map(UtilityTree::Show)
     }
 

@@ -66,6 +66,11 @@ pub enum UtilityTree {
     Close(Option<String>),
     /// `None` is ALL.
     Show(Option<String>),
+    ShowDatabases,
+    ShowTables {
+        schema: Option<String>,
+    },
+    ShowCreateTable(ast::ObjectName),
     Reset(Option<String>),
     Deallocate(Option<String>),
     Discard,

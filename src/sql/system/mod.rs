@@ -13,6 +13,7 @@ mod information;
 pub(crate) mod placement;
 pub(crate) mod privileges;
 mod relations;
+pub(crate) mod show;
 mod statistics;
 mod types;
 

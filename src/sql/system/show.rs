@@ -1,0 +1,114 @@
+//! The rows of SHOW DATABASES, SHOW TABLES and SHOW CREATE TABLE.
+
+use super::{constraints, relations};
+use crate::{
+    base::{ids::DatabaseId, key, sqlstate::SqlState, text},
+    catalog::{Catalog, Engine, Keyspace, Partitioner, SQL_KEYSPACE, Schema, Table},
+    error::{Error, Result},
+    sql::{names::quote, utility::Listing},
+};
+
+/// The names of the result's columns, which are all text.
+pub fn columns(listing: &Listing) -> &'static [&'static str] {
+    match listing {
+        Listing::Databases => &["database_name"],
+        Listing::Tables { .. } => &["schema_name", "table_name"],
+        Listing::CreateTable(_) => &["table_name", "create_statement"],
+    }
+}
+
+/// The rows for a session in this database, sorted.
+pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Result<Vec<Vec<String>>> {
+    let mut rows: Vec<Vec<String>> = match listing {
+        Listing::Databases => catalog.databases().map(|database| vec![database.name.clone()]).collect(),
+        Listing::Tables { schema: wanted } => {
+            if let Some(name) = wanted.as_ref().filter(|name| catalog.resolve_schema(database, name).is_none()) {
+                let error = Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"));
+                return Err(error.with_hint("SHOW TABLES FROM takes a schema that holds users' tables."));
+            }
+            let is_wanted = |schema: &Schema| wanted.as_ref().is_none_or(|name| *name == schema.name);
+            let tables = catalog.tables().filter_map(|table| Some((catalog.schema(table.schema)?, table)));
+            let tables = tables.filter(|(schema, _)| schema.database == database && is_wanted(schema));
+            tables.map(|(schema, table)| vec![schema.name.clone(), table.name.clone()]).collect()
+        }
+        Listing::CreateTable(id) => {
+            let row = catalog.table(*id).and_then(|table| {
+                let (schema, keyspace) = (catalog.schema(table.schema)?, catalog.keyspace(table.keyspace)?);
+                Some(vec![table.name.clone(), definition(schema, table, keyspace)])
+            });
+            vec![row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, "the table has been dropped"))?]
+        }
+    };
+    rows.sort();
+    Ok(rows)
+}
+
+/// The statements that create the table and its indexes.
+fn definition(schema: &Schema, table: &Table, keyspace: &Keyspace) -> String {
+    let columns = table.live_columns().map(|(_, column)| {
+        let not_null = if column.not_null { " NOT NULL" } else { "" };
+        // Operators such as AND and IS need the parentheses here, and the stored text may lack them.
+        let default = column.default.as_ref().map(|default| match default.contains(' ') {
+            true => format!(" DEFAULT ({default})"),
+            false => format!(" DEFAULT {default}"),
+        });
+        format!("\n    {} {}{not_null}{}", quote(&column.name), column.data_type.name(), default.unwrap_or_default())
+    });
+    let keys = constraints::keys(table).into_iter().map(|key| {
+        let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
+        format!("\n    CONSTRAINT {} {kind} ({})", quote(&key.name), column_list(table, key.columns.into_iter()))
+    });
+    let items: Vec<String> = columns.chain(keys).collect();
+    let mut text = format!("CREATE TABLE {}.{} ({}\n)", quote(&schema.name), quote(&table.name), items.join(","));
+    let is_range = keyspace.partitioner().is_ordered();
+    if is_range || table.partition_columns.is_some() {
+        let strategy = if is_range { "RANGE" } else { "HASH" };
+        text.push_str(&format!(" PARTITION BY {strategy} ({})", column_list(table, table.partition_positions())));
+    }
+    let options = options(table, keyspace);
+    if !options.is_empty() {
+        text.push_str(&format!(" WITH ({})", options.join(", ")));
+    }
+    let indexes = table.indexes.iter().filter(|index| !index.constraint);
+    for index in indexes.filter_map(|index| relations::definition_of(schema, table, index.oid)) {
+        text.push_str(&format!(";\n{index}"));
+    }
+    text + ";"
+}
+
+fn column_list(table: &Table, positions: impl Iterator<Item = usize>) -> String {
+    positions.map(|position| relations::column_name(table, position)).collect::<Vec<_>>().join(", ")
+}
+
+/// The options that are not implied. The number of partitions and the bounds are the current ones.
+fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
+    let mut options = Vec::new();
+    match keyspace.partitioner() {
+        _ if keyspace.id == SQL_KEYSPACE => {}
+        Partitioner::Hash { .. } => options.push(format!("partitions = {}", keyspace.partitions().len())),
+        Partitioner::Ring { tokens_per_node, .. } => {
+            options.push(format!("partitioning = 'ring', partitions_per_node = {tokens_per_node}"));
+        }
+        Partitioner::Range => options.extend(bounds(table, keyspace).map(|bounds| format!("bounds = {bounds}"))),
+    }
+    options.extend(keyspace.replication.factor.map(|factor| format!("replication_factor = {factor}")));
+    match table.engine {
+        Engine::Lsm => {}
+        Engine::Memory => options.push("engine = 'memory'".into()),
+    }
+    options
+}
+
+/// The bounds that were declared or split by hand, as `ARRAY[…]`. The option takes only values of the first partition column.
+fn bounds(table: &Table, keyspace: &Keyspace) -> Option<String> {
+    let data_type = table.columns.get(table.partition_positions().next()?)?.data_type;
+    let chosen = keyspace.partitions().iter().skip(1).filter(|it| !it.is_automatic && !it.is_merging);
+    let literals = chosen.filter_map(|partition| {
+        let mut rest = partition.start.as_slice();
+        let value = key::decode_value(&mut rest, data_type, false).ok()?;
+        let is_declarable = rest.is_empty() && !value.is_null() && !data_type.array;
+        is_declarable.then(|| format!("'{}'", text::to_text(&value, data_type.with_modifier(-1)).replace('\'', "''")))
+    });
+    let literals: Vec<String> = literals.collect();
+    (!literals.is_empty()).then(|| format!("ARRAY[{}]", literals.join(", ")))
+}
