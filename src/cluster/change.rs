@@ -1,7 +1,7 @@
 //! What can be done to a topology. Each change is checked against the picture as it is when it is made, and refused with the
 //! reason and a hint if it cannot be.
 
-use super::{Member, Place, Pool, Seat, Tablet, Token, Topology, copies_of};
+use super::{Member, Pool, Seat, Tablet, Token, Topology, copies_of};
 use crate::{
     base::{
         ids::{ClusterId, NodeId, TabletId},
@@ -114,7 +114,7 @@ impl Topology {
                 let is_wanted = |id: &(NodeId, u32)| tablet.wanted.iter().any(|place| place.id() == *id);
                 if voters.len() == tablet.wanted.len() && voters.iter().all(is_wanted) {
                     tablet.going.clear();
-                    tablet.is_growing = false;
+                    (tablet.is_growing, tablet.is_in_first_move) = (false, false);
                 }
             }
         }
@@ -239,8 +239,8 @@ impl Topology {
         if tablet.places().any(|place| place.seat.node == to.node) {
             return Err(has_one(id));
         }
-        tablet.wanted.push(Place { seat: to, incarnation: tablet.next_incarnation });
-        tablet.next_incarnation += 1;
+        let place = tablet.new_place(to);
+        tablet.wanted.push(place);
         tablet.is_growing = true;
         Ok(())
     }
@@ -260,10 +260,7 @@ impl Topology {
         let coming = match tablet.going.iter().position(|place| place.seat == to) {
             // It is there still, with all that it has promised.
             Some(at) => tablet.going.remove(at),
-            None => {
-                tablet.next_incarnation += 1;
-                Place { seat: to, incarnation: tablet.next_incarnation - 1 }
-            }
+            None => tablet.new_place(to),
         };
         let gone = std::mem::replace(&mut tablet.wanted[place], coming);
         tablet.going.push(gone);

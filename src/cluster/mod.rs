@@ -171,6 +171,9 @@ pub struct Tablet {
     pub is_growing: bool,
     /// Of the next replica.
     next_incarnation: u32,
+    /// Its first move has not ended, so its group may not have started yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_in_first_move: bool,
     /// Its weight in splits and merges of whole tablets; 0 once it has been merged away.
     #[serde(default)]
     pub partitions: u16,
@@ -199,6 +202,7 @@ impl Tablet {
             going: Vec::new(),
             is_growing: false,
             next_incarnation: 1,
+            is_in_first_move: false,
             partitions,
             filled_from: None,
             emptied_into: None,
@@ -216,6 +220,18 @@ impl Tablet {
     /// Whether its replicas are those that it began with.
     pub fn is_as_founded(&self) -> bool {
         self.next_incarnation == 1
+    }
+
+    /// The voters that its group starts with, for as long as all of them are listed. A founder must start as a voter even if it
+    /// first hears of the tablet during a move: a group of learners would never elect a leader.
+    pub fn founders(&self) -> impl Iterator<Item = &Place> {
+        self.places().filter(|place| place.incarnation == 0 && (self.is_as_founded() || self.is_in_first_move))
+    }
+
+    fn new_place(&mut self, seat: Seat) -> Place {
+        self.is_in_first_move |= self.is_as_founded();
+        self.next_incarnation += 1;
+        Place { seat, incarnation: self.next_incarnation - 1 }
     }
 
     /// The node of the replica that should lead.

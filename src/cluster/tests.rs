@@ -272,3 +272,16 @@ fn a_topology_comes_back_from_its_bytes() {
     let packed = rmp_serde::to_vec_named(&script.topology).unwrap();
     assert_eq!(rmp_serde::from_slice::<Topology>(&packed).unwrap(), script.topology);
 }
+
+#[test]
+fn founders_stay_known_until_the_first_move_has_ended() {
+    let (tablet, seat) = (TabletId(70_000), |node| Seat { node: NodeId(node), core: ShardId(0) });
+    let founders = |topology: &Topology, tablet| topology.tablets[&tablet].founders().count();
+    let first = Topology::first(vec![member("a", 1, 1), member("b", 1, 2), member("c", 1, 3)], [tablet], 2);
+    let moving = first.changed(&Change::Move { tablet, from: seat(1), to: seat(3) }, NOW).unwrap().unwrap();
+    let voters = moving.tablets[&tablet].wanted.iter().map(Place::id).collect();
+    let moved = moving.changed(&Change::Settle { tablet, voters }, NOW).unwrap().unwrap();
+    assert_eq!([&first, &moving, &moved].map(|topology| founders(topology, tablet)), [2, 2, 0]);
+    // Its tablets have data, so they have no replica that may start empty.
+    assert_eq!(founders(&Topology::grown(member("a", 1, 1), 1, 3, ClusterId(1)), TabletId(0)), 0);
+}

@@ -101,9 +101,9 @@ async fn place(replicas: &Replicas, network: &Network, topology: &Topology, seat
         if replicas.replica(id).is_some() || network.has_left() {
             continue;
         }
-        let all: Vec<ReplicaId> = tablet.places().map(|place| id_of(place.id())).collect();
-        if tablet.is_as_founded() {
-            replicas.host(id, &all).await?;
+        if tablet.founders().any(|founder| founder == place) {
+            let founders: Vec<ReplicaId> = tablet.founders().map(|founder| id_of(founder.id())).collect();
+            replicas.host(id, &founders).await?;
             // Else who started first would lead nearly all, and handing over is slow on purpose.
             if let Some(replica) = replicas.replica(id).filter(|_| tablet.wanted.first() != Some(place)) {
                 replica.group.borrow_mut().hold_back();
@@ -111,7 +111,8 @@ async fn place(replicas: &Replicas, network: &Network, topology: &Topology, seat
             continue;
         }
         // Who comes later must not take itself for a voter before the group says so.
-        let others: Vec<ReplicaId> = all.into_iter().filter(|member| *member != id_of(place.id())).collect();
+        let others: Vec<ReplicaId> =
+            tablet.places().filter(|other| *other != place).map(|other| id_of(other.id())).collect();
         replicas.host_learner(id, place.incarnation, &others).await?;
     }
     Ok(())
