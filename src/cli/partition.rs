@@ -16,7 +16,10 @@ Examples:
 
 http://127.0.0.1:8000/cluster lists all partitions and replicas. The cluster rebalances automatically and may
 move other replicas in response. It splits partitions until it has about four per core, and merges them when
-it has more than eight per core.";
+it has more than eight per core.
+
+These commands act on tablets, which hold parts of many tables. To split or move one table, see
+docs/managing-partitions.md.";
 
 /// The arguments of `partition`.
 #[derive(Args)]

@@ -124,7 +124,9 @@ impl Load {
         let cores: usize = staying.map(|member| usize::from(member.cores.saturating_sub(member.draining))).sum();
         let count = with_tables.clone().count();
         let is_too_many = count > TOO_MANY * topology.settings.tablets_per_core * cores;
-        let is_enough = count >= topology.settings.tablets_per_core * self.cores.len();
+        // Spare tablets only serve to balance nodes, so a node that grew into a cluster of one keeps its rows where they are.
+        let per_core = if topology.members.len() == 1 { 1 } else { topology.settings.tablets_per_core };
+        let is_enough = count >= per_core * self.cores.len();
         if topology.is_reshaping() || (is_enough && !is_too_many) {
             return None;
         }

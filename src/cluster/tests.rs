@@ -285,3 +285,12 @@ fn founders_stay_known_until_the_first_move_has_ended() {
     // Its tablets have data, so they have no replica that may start empty.
     assert_eq!(founders(&Topology::grown(member("a", 1, 1), 1, 3, ClusterId(1)), TabletId(0)), 0);
 }
+
+#[test]
+fn a_node_that_grew_into_a_cluster_of_one_moves_no_rows() {
+    let mut topology = Topology::grown(member("a", 2, 1), 2, 3, Topology::default().id);
+    let next = |topology: &Topology| plan(topology, &BTreeSet::new(), &BTreeSet::new());
+    assert!(next(&topology).is_none());
+    topology.members.insert(NodeId(2), member("b", 2, 2));
+    assert!(next(&topology).is_some());
+}
