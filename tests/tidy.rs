@@ -91,8 +91,19 @@ pub const ONLY: &[(&str, &[&str], &str)] = &[
 ];
 
 /// What may lie at the top of the repository, dot-files aside.
-pub const TOP: &[&str] =
-    &["Cargo.toml", "Cargo.lock", "LICENSE", "README.md", "src", "proto", "benches", "docs", "tests", "tools"];
+pub const TOP: &[&str] = &[
+    "Cargo.toml",
+    "Cargo.lock",
+    "LICENSE",
+    "README.md",
+    "build.rs",
+    "src",
+    "proto",
+    "benches",
+    "docs",
+    "tests",
+    "tools",
+];
 
 #[test]
 fn the_tree_is_tidy() {
