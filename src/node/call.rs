@@ -5,6 +5,7 @@ use crate::{
     coordinator::Coordinator,
     env::queue::{Sender, TrySendError},
     error::{Effect, Error, Result},
+    server::http,
 };
 use std::{
     future::Future,
@@ -23,6 +24,10 @@ pub enum Command {
     Run(Work),
     /// The catalog is there: open the doors.
     Serve,
+    /// The first core serves: open the HTTP listener. Before that, `/ready` on another core would say yes too early.
+    ListenHttp,
+    /// For the first core: a command that another core's HTTP listener has received, and where its result goes.
+    Manage(http::Command, Sender<Result<serde_json::Value>>),
     Stop,
 }
 

@@ -3,12 +3,15 @@
 //! It is alive as long as it can say anything; whether it serves statements is another question, and how far it has come answers
 //! it. So who restarts nodes that do not answer leaves one alone that reads its log, or waits for others.
 
-use super::{backup::Holds, manage, metrics};
+use super::{backup::Holds, call, manage, metrics};
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
     coordinator::Coordinator,
-    env::{Env, process_id},
+    env::{
+        Env, process_id,
+        queue::{self, Sender},
+    },
     error::Error,
     observe::metrics::Registry,
     rpc::Status,
@@ -35,7 +38,7 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The first core, if it can be asked.
+    /// This core, if it can be asked.
     fn shard(&self) -> Option<&Shard> {
         match self {
             Stage::Opening | Stage::Meeting(_) | Stage::Joining(_) => None,
@@ -163,6 +166,21 @@ pub fn answers(
             Box::pin(async move { metrics::text(&registry, &stage.statuses().await) })
         }),
     }
+}
+
+/// Has the first core carry out the commands of these answers, because it keeps the holds of backups.
+pub fn forward_commands(answers: Answers, first_core: Sender<call::Command>) -> Answers {
+    let run = move |command| -> LocalFuture<crate::Result<Value>> {
+        let first_core = first_core.clone();
+        Box::pin(async move {
+            let ((sender, mut receiver), mut results) = (queue::bounded(1), Vec::new());
+            if first_core.send(call::Command::Manage(command, sender)).await.is_ok() {
+                receiver.recv_many(&mut results).await;
+            }
+            results.pop().unwrap_or_else(|| Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the node is stopping")))
+        })
+    };
+    Answers { run: Box::new(run), ..answers }
 }
 
 /// What is true of a node at every stage.

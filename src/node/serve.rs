@@ -103,6 +103,8 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         Ok(http) => http,
         Err(error) => return report_failure(&reports, error),
     };
+    let answers = (id != ShardId(0) && id.0 < cores)
+        .then(|| door::forward_commands(http_answers(&env, &config, identity, &registry, &stage), commands[0].clone()));
     let waits_for_cluster = id == ShardId(0) && cluster.is_some();
     let refusing = match if waits_for_cluster { refuse_clients(&env, &config, &stage).await } else { Ok(None) } {
         Ok(refusing) => refusing,
@@ -124,7 +126,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     }
     let coordinator = Coordinator::new(shard.clone(), Metrics::new(&registry.shard(id.0)));
     stage.replace(Stage::Waiting(shard.clone()));
-    let core = Core { env, config, shard, coordinator, stage, http };
+    let mut core = Core { env, config, shard, coordinator, stage, http };
     if id == ShardId(0)
         && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands)).await
     {
@@ -149,10 +151,14 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     };
     stop_refusing(refusing).await;
     core.stage.replace(Stage::Serving(core.coordinator.clone()));
+    for other in commands.iter().skip(1).filter(|_| id == ShardId(0)) {
+        // A core that failed has reported it; its queue is closed.
+        let _ = other.send(Command::ListenHttp).await;
+    }
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
     drop(reports);
-    core.serve(&mut orders).await;
+    core.serve(&mut orders, answers).await;
     core.close(pg, at_work).await
 }
 
@@ -221,7 +227,7 @@ fn report_failure(reports: &mpsc::Sender<Report>, error: Error) -> Result<()> {
     Ok(())
 }
 
-/// The door for HTTP. A port of 0 leaves a door shut: a node inside another program needs none.
+/// The HTTP listener of a node that is starting.
 pub(super) async fn open_http(
     env: &Env,
     config: &NodeConfig,
@@ -229,13 +235,33 @@ pub(super) async fn open_http(
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<http::Server>> {
+    listen_http(env, config, http_answers(env, config, identity, registry, stage)).await
+}
+
+fn http_answers(
+    env: &Env,
+    config: &NodeConfig,
+    identity: Option<&Identity>,
+    registry: &Registry,
+    stage: &Rc<RefCell<Stage>>,
+) -> http::Answers {
+    let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
+    door::answers(stage, env, registry.clone(), config, certificate_until)
+}
+
+/// Opens nothing if the port is 0: a node inside another program needs no listener.
+async fn listen_http(env: &Env, config: &NodeConfig, answers: http::Answers) -> Result<Option<http::Server>> {
     if config.http_port == 0 {
         return Ok(None);
     }
-    let address = SocketAddr::new(config.client_host(), config.http_port);
-    let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
-    let answers = door::answers(stage, env, registry.clone(), config, certificate_until);
-    http::Server::open(env, answers, http::Options::at(address)).await.map(Some)
+    let defaults = http::Options::at(SocketAddr::new(config.client_host(), config.http_port));
+    let descriptors = crate::env::probe::open_files_max() as usize / 8 / config.cores;
+    let options = http::Options {
+        connections_max: descriptors.clamp(64, 1024),
+        body_bytes_max: config.memory_bytes as usize / config.cores / 8,
+        ..defaults
+    };
+    http::Server::open(env, answers, options).await.map(Some)
 }
 
 /// Answers PostgreSQL clients with 57P03 while the node waits for its cluster, which can take any time. A single node does not:
@@ -311,17 +337,30 @@ impl Core {
         pg::Server::open(&self.env, self.coordinator.clone(), options, local).await.map(Some)
     }
 
-    /// Runs commands until the node is told to stop.
-    async fn serve(&self, orders: &mut Orders) {
+    /// Runs commands until the node is told to stop. `answers` are for an HTTP listener that this core has yet to open.
+    async fn serve(&mut self, orders: &mut Orders, mut answers: Option<http::Answers>) {
         loop {
             let stopped = async {
                 self.env.shutdown_requested().await;
                 None
             };
-            match futures_lite::future::or(orders.next(), stopped).await {
+            let command = futures_lite::future::or(orders.next(), stopped).await;
+            match command {
                 Some(Command::Run(work)) => {
                     let future = work(self.coordinator.clone());
                     self.env.spawn(TaskClass::Query, future).detach();
+                }
+                Some(Command::ListenHttp) => {
+                    let Some(answers) = answers.take() else { continue };
+                    match listen_http(&self.env, &self.config, answers).await {
+                        Ok(http) => self.http = http,
+                        Err(error) => tracing::error!(%error, "this core serves no HTTP"),
+                    }
+                }
+                Some(Command::Manage(command, results)) => {
+                    let Some(running) = self.http.as_ref().map(|http| http.run(command)) else { continue };
+                    let answering = async move { drop(results.try_send(running.await)) };
+                    self.env.spawn(TaskClass::Query, answering).detach();
                 }
                 Some(Command::Serve) => {}
                 Some(Command::Stop) | None => return,
@@ -332,9 +371,16 @@ impl Core {
     /// The reverse of the start.
     async fn close(self, pg: Option<pg::Server>, at_work: AtWork) -> Result<()> {
         self.stage.replace(Stage::Stopping(self.shard.clone()));
+        let until = self.env.now() + GRACE;
+        if let Some(http) = &self.http {
+            http.drain(GRACE).await;
+        }
         match pg {
-            Some(pg) => pg.stop(GRACE, || self.coordinator.shut_down()).await,
+            Some(pg) => pg.stop(until.saturating_sub(self.env.now()), || self.coordinator.shut_down()).await,
             None => self.coordinator.shut_down(),
+        }
+        if let Some(http) = &self.http {
+            http.finish().await;
         }
         // Sessions of other cores may go on reading and writing here.
         at_work.end().await;

@@ -1,15 +1,6 @@
-//! Requests that change something.
-//!
-//! Nobody proves who he is yet, so only programs on this machine may ask, and no web page in somebody's browser: a page can
-//! send neither the header that is wanted here nor, under a name of its own, the right Host.
+//! The commands that `distdb token`, `node`, `partition`, `setting` and `backup` send to a node.
 
-use hyper::{HeaderMap, header::HOST};
-use std::net::IpAddr;
-
-/// The header that a command must have.
-const HEADER: &str = "x-distdb-command";
-
-/// What can be asked for. The doors know the words, the node what they mean.
+/// A command. The listener parses it and the node carries it out.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// `POST /cluster/token`
@@ -62,22 +53,6 @@ impl Command {
     }
 }
 
-/// Whether a request comes from a program that means it.
-pub(super) fn is_meant(headers: &HeaderMap) -> bool {
-    has_local_host(headers) && headers.contains_key(HEADER)
-}
-
-/// Whether `Host` is `localhost` or an IP address. A web page that points its own name at this machine (DNS rebinding) sends
-/// that name.
-pub(super) fn has_local_host(headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    let name = match host.rsplit_once(':') {
-        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
-        _ => host,
-    };
-    name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -104,22 +79,5 @@ mod tests {
         ] {
             assert_eq!(Command::parse(path, query), None, "{path}?{query}");
         }
-    }
-
-    #[test]
-    fn pages_of_others_are_refused() {
-        let headers = |host: &str, meant: bool| {
-            let mut headers = HeaderMap::new();
-            headers.insert(HOST, host.parse().unwrap());
-            if meant {
-                headers.insert(HEADER, "1".parse().unwrap());
-            }
-            headers
-        };
-        for host in ["127.0.0.1:8000", "localhost", "localhost:1", "[::1]:8000"] {
-            assert!(is_meant(&headers(host, true)), "{host}");
-            assert!(!is_meant(&headers(host, false)), "{host}");
-        }
-        assert!(!is_meant(&headers("evil.example:8000", true)) && !is_meant(&HeaderMap::new()));
     }
 }

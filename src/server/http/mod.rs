@@ -1,24 +1,29 @@
-//! HTTP/1.1: health, readiness and metrics, and the JSON API ([`api`]).
+//! The HTTP/1.1 listener: the JSON API, the console's files, and health, readiness and metrics.
 //!
-//! hyper speaks the protocol on the streams of `env` ([`stream`]); [`routes`] answers; [`serve`] owns the connections.
-//! What the answers say comes from closures in [`Answers`], so that this folder knows nothing of the node.
+//! [`serve`] accepts connections and [`connection`] drives hyper on each. [`table`] finds the route of a request and [`access`]
+//! checks where it comes from. A handler in [`routes`] then turns a [`request::Request`] into a [`response::Response`]. What only
+//! the node knows comes from the closures in [`Answers`].
 //!
-//! There are neither TLS nor credentials yet, so it listens on loopback only, and keeps web pages from changing anything
-//! ([`command`], [`api`]).
+//! There are neither TLS nor credentials yet, so it listens on loopback only and refuses the requests of foreign web pages.
 //!
-//! Invariants: a request is bounded in bytes, in headers and in time; a connection that sends nothing is let
-//! go; every answer, also to nonsense, has a status that fits and, where a person reads it, a JSON body that says why.
+//! Invariants: a request is bounded in bytes, headers and time; a handler runs to its end even if its client disconnects; every
+//! error has a JSON body with a SQLSTATE.
 
-mod api;
+mod access;
+mod budget;
 mod command;
+mod connection;
+mod context;
 mod parameters;
-mod partitions;
+mod request;
+mod response;
 mod routes;
 mod serve;
 mod stream;
+mod table;
 
 pub use command::Command;
-pub use routes::{Answers, LocalFuture};
+pub use context::{Answers, LocalFuture};
 pub use serve::{Options, Server};
 
 #[cfg(test)]

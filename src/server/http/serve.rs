@@ -1,59 +1,60 @@
-//! Accepts HTTP connections on one core and drives hyper on each.
-//!
-//! hyper's own timers want clocks that may cross threads, so time is kept here: a watch beside each connection lets it
-//! go when no request has been completed for too long, which covers a head that dribbles in, a client that says nothing,
-//! and one that does not read its answer.
+//! Accepts HTTP connections on one core. Every core has a listener on the same port, and the kernel spreads connections over them.
 
-use super::{api, partitions::Route};
 use super::{
-    routes::{Answers, answer},
-    stream::Stream,
+    budget::Budget,
+    command::Command,
+    connection,
+    context::{Answers, Context, LocalFuture},
+    routes,
+    table::Table,
 };
 use crate::{
     base::sqlstate::SqlState,
     env::{Env, Socket, Task, TaskClass},
     error::{Error, Result},
 };
-use bytes::Bytes;
-use futures_lite::future::or;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
-use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
-use hyper::{StatusCode, body::Body};
+use serde_json::Value;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
-    convert::Infallible,
     net::SocketAddr,
     rc::Rc,
     time::Duration,
 };
 
-/// Connections of one core; more are closed at once.
-const CONNECTIONS_MAX: usize = 256;
-/// Bytes of a request's head.
-const HEAD_BYTES_MAX: usize = 16 << 10;
-const HEADERS_MAX: usize = 64;
-/// Bodies hold only parameters, the longest of which is a key.
-const BODY_BYTES_MAX: usize = 256 << 10;
 /// How long a failing listener rests.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// How long handlers may take to end after their statements were cancelled.
+const FINISH_MAX: Duration = Duration::from_secs(2);
 
-/// What a door for HTTP needs to know.
-#[derive(Clone, Debug)]
+/// The settings of one core's listener.
+#[derive(Clone, Copy, Debug)]
 pub struct Options {
     pub address: SocketAddr,
-    /// How long a connection may take to send a request, and may rest between two.
+    /// How long a client may take to send its first request. Bodies get this time too, and more if they are large.
     pub idle_time_max: Duration,
+    /// How long a connection may rest between two requests.
+    pub keep_alive_max: Duration,
+    /// Further connections are closed at once.
+    pub connections_max: usize,
+    /// Memory for large bodies.
+    pub body_bytes_max: usize,
 }
 
 impl Options {
     /// The defaults for an address.
     pub fn at(address: SocketAddr) -> Options {
-        Options { address, idle_time_max: Duration::from_secs(10) }
+        Options {
+            address,
+            idle_time_max: Duration::from_secs(10),
+            keep_alive_max: Duration::from_secs(120),
+            connections_max: 256,
+            body_bytes_max: 128 << 20,
+        }
     }
 }
 
-/// The open door of one core.
+/// The listener of one core.
 pub struct Server {
     address: SocketAddr,
     accepting: Task<()>,
@@ -61,14 +62,15 @@ pub struct Server {
 }
 
 /// The tasks of all connections, by number.
-#[derive(Default)]
 struct Connections {
+    context: Rc<Context>,
+    options: Options,
     next: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, Task<()>>>,
 }
 
 impl Server {
-    /// Opens the door.
+    /// Starts to listen.
     pub async fn open(env: &Env, answers: Answers, options: Options) -> Result<Server> {
         if !options.address.ip().is_loopback() {
             let message = format!("cannot listen on {}: there are no credentials yet", options.address);
@@ -77,13 +79,15 @@ impl Server {
         let doing = format!("cannot listen for HTTP on {}", options.address);
         let listener = env.listen(options.address).await.map_err(|cause| Error::io(&doing, cause))?;
         let address = listener.local_addr().map_err(|cause| Error::io(&doing, cause))?;
-        let (connections, answers) = (Rc::new(Connections::default()), Rc::new(answers));
+        let (table, budget) = (Table::new(routes::groups())?, Budget::new(options.body_bytes_max));
+        let context = Rc::new(Context::new(env, answers, table, budget));
+        let connections = Rc::new(Connections { context, options, next: Cell::new(0), tasks: RefCell::default() });
         let accepting = {
             let (env, connections) = (env.clone(), connections.clone());
             env.clone().spawn(TaskClass::Query, async move {
                 loop {
                     match listener.accept().await {
-                        Ok(stream) => connections.start(&env, stream, answers.clone(), options.idle_time_max),
+                        Ok(socket) => connections.start(socket),
                         Err(error) => {
                             tracing::warn!(%error, "cannot accept an HTTP connection");
                             env.sleep(ACCEPT_PAUSE).await;
@@ -100,31 +104,45 @@ impl Server {
         self.address
     }
 
-    /// Takes no more connections and ends those that are open: answers are short, and nobody loses anything.
+    /// Carries out a command that another core has received.
+    pub fn run(&self, command: Command) -> LocalFuture<Result<Value>> {
+        (self.connections.context.answers.run)(command)
+    }
+
+    /// Waits until no handler is running, for `grace` at most.
+    pub async fn drain(&self, grace: Duration) {
+        let context = &self.connections.context;
+        context.env.timeout(grace, context.until_idle()).await;
+    }
+
+    /// Waits briefly for the last handlers and drops what handlers have kept. Call it once the coordinator has shut down, while
+    /// the other cores still answer.
+    pub async fn finish(&self) {
+        self.drain(FINISH_MAX).await;
+        self.connections.context.clear_states();
+    }
+
+    /// Closes the listener and its connections.
     pub async fn stop(self) {
         self.accepting.cancel().await;
-        let tasks = std::mem::take(&mut *self.connections.tasks.borrow_mut());
-        for (_, task) in tasks {
+        for (_, task) in self.connections.tasks.take() {
             task.cancel().await;
         }
+        self.connections.context.clear_states();
     }
 }
 
 impl Connections {
-    fn start(self: &Rc<Self>, env: &Env, stream: Socket, answers: Rc<Answers>, idle_time_max: Duration) {
-        if self.tasks.borrow().len() >= CONNECTIONS_MAX {
+    fn start(self: &Rc<Self>, socket: Socket) {
+        if self.tasks.borrow().len() >= self.options.connections_max {
             return;
         }
-        let number = self.next.get();
-        self.next.set(number + 1);
+        let number = self.next.replace(self.next.get() + 1);
         let place = Place { connections: self.clone(), number };
-        let task = {
-            let env = env.clone();
-            env.clone().spawn(TaskClass::Query, async move {
-                let _place = place;
-                serve(&env, stream, &answers, idle_time_max).await;
-            })
-        };
+        let task = self.context.env.spawn(TaskClass::Query, async move {
+            connection::serve(&place.connections.context, &place.connections.options, socket).await;
+            drop(place);
+        });
         self.tasks.borrow_mut().insert(number, task);
     }
 }
@@ -143,74 +161,5 @@ impl Drop for Place {
         {
             task.detach();
         }
-    }
-}
-
-/// Whether a request is being worked on, or since when none is.
-#[derive(Clone, Copy)]
-enum Phase {
-    Answering,
-    Waiting(Duration),
-}
-
-async fn serve(env: &Env, stream: Socket, answers: &Answers, idle_time_max: Duration) {
-    if let Err(error) = stream.set_nodelay(true) {
-        tracing::debug!(%error, "cannot set TCP_NODELAY");
-    }
-    let phase = Cell::new(Phase::Waiting(env.now()));
-    let service = service_fn(|request: Request<Incoming>| {
-        let phase = &phase;
-        async move {
-            let (head, body) = request.into_parts();
-            // Still waiting, so that the idle timeout ends a body that never arrives.
-            let body = if Route::of(head.uri.path()).is_some() { read_body(body).await } else { Ok(Bytes::new()) };
-            phase.set(Phase::Answering);
-            let response = match body {
-                Ok(body) => answer(answers, &head, &body).await,
-                Err((status, error)) => api::failure(status, &error),
-            };
-            phase.set(Phase::Waiting(env.now()));
-            Ok::<Response<Full<Bytes>>, Infallible>(response)
-        }
-    });
-    let mut builder = http1::Builder::new();
-    builder.max_buf_size(HEAD_BYTES_MAX).max_headers(HEADERS_MAX).half_close(false);
-    let connection = async {
-        if let Err(error) = builder.serve_connection(Stream::new(stream), service).await {
-            tracing::debug!(%error, "an HTTP connection failed");
-        }
-    };
-    or(connection, watch(env, &phase, idle_time_max)).await;
-}
-
-async fn read_body(body: Incoming) -> Result<Bytes, (StatusCode, Error)> {
-    let too_large = || {
-        let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the body of the request is too large");
-        (StatusCode::PAYLOAD_TOO_LARGE, error.with_hint(format!("Send at most {BODY_BYTES_MAX} bytes.")))
-    };
-    if body.size_hint().lower() > BODY_BYTES_MAX as u64 {
-        return Err(too_large());
-    }
-    match Limited::new(body, BODY_BYTES_MAX).collect().await {
-        Ok(collected) => Ok(collected.to_bytes()),
-        Err(cause) if cause.is::<LengthLimitError>() => Err(too_large()),
-        Err(cause) => {
-            let error = Error::new(SqlState::PROTOCOL_VIOLATION, "the body of the request cannot be read");
-            Err((StatusCode::BAD_REQUEST, error.with_detail(cause.to_string())))
-        }
-    }
-}
-
-/// Resolves when a connection has waited too long.
-async fn watch(env: &Env, phase: &Cell<Phase>, idle_time_max: Duration) {
-    loop {
-        let left = match phase.get() {
-            Phase::Answering => idle_time_max,
-            Phase::Waiting(since) => (since + idle_time_max).saturating_sub(env.now()),
-        };
-        if left.is_zero() {
-            return;
-        }
-        env.sleep(left).await;
     }
 }

@@ -11,7 +11,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-const SCRATCH_BYTES: usize = 4 << 10;
+const SCRATCH_BYTES: usize = 16 << 10;
 
 /// A stream that hyper can drive.
 pub(super) struct Stream<S> {

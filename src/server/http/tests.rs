@@ -21,7 +21,9 @@ async fn open(env: &Env, ready: Rc<Cell<bool>>, idle_time_max: Duration) -> Serv
         }),
     };
     let address = SocketAddr::from(([127, 0, 0, 1], 0));
-    Server::open(env, answers, Options { idle_time_max, ..Options::at(address) }).await.unwrap()
+    Server::open(env, answers, Options { idle_time_max, keep_alive_max: idle_time_max, ..Options::at(address) })
+        .await
+        .unwrap()
 }
 
 /// Sends bytes and reads until the server closes.

@@ -1,0 +1,90 @@
+//! Which requests a route accepts, judged by their headers.
+//!
+//! There are no credentials, so the listener must keep out the web pages that run in a browser on the same machine. A page of
+//! another origin is known by `Origin`, and one that points its own name at this machine (DNS rebinding) by `Host`.
+
+use crate::{
+    base::sqlstate::SqlState,
+    error::{Error, Result},
+};
+use hyper::{
+    HeaderMap,
+    header::{HOST, HeaderValue, ORIGIN},
+};
+use std::net::IpAddr;
+
+/// The header that the `distdb` command sends. A web page cannot add it to a request for another origin.
+const COMMAND_HEADER: &str = "x-distdb-command";
+
+/// Who may call a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    /// Any request: probes and scrapers use host names of their own.
+    Anyone,
+    /// `Host` is `localhost` or an IP address, and `Origin` is absent or this listener.
+    Local,
+    /// As `Local`, with the command header.
+    Command,
+}
+
+impl Access {
+    /// Fails with 42501 if the request is not accepted.
+    pub fn check(self, headers: &HeaderMap) -> Result<()> {
+        let refuse =
+            |message: &str, hint: &str| Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint(hint));
+        if self == Access::Anyone {
+            Ok(())
+        } else if !has_local_host(headers) {
+            refuse("this route is not served under this host name", "Use localhost or an IP address in the URL.")
+        } else if is_cross_origin(headers) {
+            refuse(
+                "this route is not served to web pages of other origins",
+                "Send the request without an Origin header.",
+            )
+        } else if self == Access::Command && !headers.contains_key(COMMAND_HEADER) {
+            refuse("this request is accepted only from the `distdb` command", "See `distdb --help`.")
+        } else {
+            Ok(())
+        }
+    }
+}
+
+fn has_local_host(headers: &HeaderMap) -> bool {
+    let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
+    let name = match host.rsplit_once(':') {
+        Some((name, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => name,
+        _ => host,
+    };
+    name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
+}
+
+fn is_cross_origin(headers: &HeaderMap) -> bool {
+    let host = headers.get(HOST).map(HeaderValue::as_bytes);
+    headers.get_all(ORIGIN).iter().any(|origin| origin.as_bytes().strip_prefix(b"http://") != host)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn foreign_pages_are_refused() {
+        let accepted = |pairs: &[(&'static str, &str)]| {
+            let mut headers = HeaderMap::new();
+            for (name, value) in pairs {
+                headers.insert(*name, value.parse().unwrap());
+            }
+            [Access::Anyone, Access::Local, Access::Command].map(|access| access.check(&headers).is_ok())
+        };
+        let command = (COMMAND_HEADER, "1");
+        for host in ["127.0.0.1:8000", "localhost", "localhost:1", "[::1]:8000"] {
+            assert_eq!(accepted(&[("host", host), command]), [true; 3], "{host}");
+            assert_eq!(accepted(&[("host", host), ("origin", &format!("http://{host}"))]), [true, true, false]);
+            for origin in ["null", "http://localhost:2", "http://other.example"] {
+                assert_eq!(accepted(&[("host", host), ("origin", origin), command]), [true, false, false]);
+            }
+        }
+        assert_eq!(accepted(&[("host", "other.example:8000"), command]), [true, false, false]);
+        assert_eq!(accepted(&[command]), [true, false, false]);
+    }
+}

@@ -1,0 +1,43 @@
+//! The routes behind the `distdb` commands. Whatever the node refuses is 409, as in the first release.
+
+use crate::{
+    error::Result,
+    server::http::{
+        access::Access,
+        command::Command,
+        parameters::invalid,
+        request::Request,
+        response::Response,
+        table::{Group, Route},
+    },
+};
+use hyper::StatusCode;
+
+const PATHS: &[&str] = &[
+    "/cluster/token",
+    "/cluster/remove",
+    "/cluster/move",
+    "/cluster/split",
+    "/cluster/merge",
+    "/cluster/set",
+    "/cluster/reset",
+    "/files/hold",
+    "/files/keep",
+    "/files/release",
+];
+
+pub(super) fn group() -> Group {
+    let routes = PATHS.iter().map(|path| Route::post(path, run).with_access(Access::Command));
+    Group { routes: routes.collect(), openapi: include_str!("commands.json") }
+}
+
+async fn run(request: Request) -> Result<Response> {
+    let (path, query) = (request.uri().path(), request.uri().query().unwrap_or_default());
+    let command = Command::parse(path, query).ok_or_else(|| {
+        invalid(format!("a parameter of {path} is missing or not valid"), "/openapi.json lists the parameters.")
+    })?;
+    match (request.answers().run)(command).await {
+        Ok(done) => Response::json(&done),
+        Err(error) => Ok(Response::error(StatusCode::CONFLICT, &error)),
+    }
+}

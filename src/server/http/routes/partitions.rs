@@ -1,0 +1,90 @@
+//! The routes that show and change how tables are partitioned.
+
+use crate::{
+    coordinator::{PartitionAction, TableName},
+    error::Result,
+    server::http::{
+        parameters::{Parameters, invalid},
+        request::Request,
+        response::Response,
+        table::{Group, Route},
+    },
+};
+use serde_json::json;
+
+pub(super) fn group() -> Group {
+    let routes = vec![
+        Route::get("/cluster/partitions", list),
+        Route::get("/cluster/locate", locate),
+        Route::get("/cluster/jobs", jobs),
+        Route::post("/cluster/actions/split_partition", |request| act(request, split)),
+        Route::post("/cluster/actions/merge_partitions", |request| act(request, merge)),
+        Route::post("/cluster/actions/transfer_partition", |request| act(request, transfer)),
+        Route::post("/cluster/actions/rebalance", |request| act(request, |_| Ok(PartitionAction::Rebalance))),
+        Route::post("/cluster/actions/compact", compact),
+    ];
+    Group { routes, openapi: include_str!("partitions.json") }
+}
+
+async fn list(request: Request) -> Result<Response> {
+    let table = only_table_name(&request)?;
+    let (version, list) = request.coordinator()?.partitions().list(&table).await?;
+    Response::json(&json!({ "version": version, "partitions": list }))
+}
+
+async fn locate(request: Request) -> Result<Response> {
+    let mut parameters = request.parameters()?;
+    let (table, key) = (table_name(&mut parameters)?, parameters.required("key")?);
+    parameters.finish()?;
+    Response::json(&request.coordinator()?.partitions().locate(&table, &key).await?)
+}
+
+async fn jobs(request: Request) -> Result<Response> {
+    let table = only_table_name(&request)?;
+    Response::json(&json!({ "jobs": request.coordinator()?.partitions().jobs(&table).await? }))
+}
+
+async fn compact(request: Request) -> Result<Response> {
+    let table = only_table_name(&request)?;
+    request.coordinator()?.partitions().compact(&table).await?;
+    Response::json(&json!({}))
+}
+
+/// Starts the action that `parse` reads from the parameters.
+async fn act(request: Request, parse: fn(&mut Parameters) -> Result<PartitionAction>) -> Result<Response> {
+    let mut parameters = request.parameters()?;
+    let (table, action, wait) = (table_name(&mut parameters)?, parse(&mut parameters)?, parameters.flag("wait")?);
+    parameters.finish()?;
+    Response::json(&json!({ "jobs": [request.coordinator()?.partitions().run(&table, action, wait).await?] }))
+}
+
+fn split(parameters: &mut Parameters) -> Result<PartitionAction> {
+    Ok(PartitionAction::Split { pid: parameters.number("pid")?, key: parameters.text("split_key")? })
+}
+
+fn merge(parameters: &mut Parameters) -> Result<PartitionAction> {
+    Ok(PartitionAction::Merge { pids: [parameters.number("pid1")?, parameters.number("pid2")?] })
+}
+
+fn transfer(parameters: &mut Parameters) -> Result<PartitionAction> {
+    let (pid, from, to) = (parameters.number("pid")?, parameters.required("src")?, parameters.required("dst")?);
+    Ok(PartitionAction::Transfer { pid, from, to })
+}
+
+/// The table of a request that takes no other parameters.
+pub(super) fn only_table_name(request: &Request) -> Result<TableName> {
+    let mut parameters = request.parameters()?;
+    let table = table_name(&mut parameters)?;
+    parameters.finish().map(|()| table)
+}
+
+/// Takes the parameters `table`, `namespace` and `database`.
+pub(super) fn table_name(parameters: &mut Parameters) -> Result<TableName> {
+    match (parameters.text("table")?, parameters.text("namespace")?, parameters.text("database")?) {
+        (Some(name), None, database) => Ok(TableName::Table { database, name }),
+        (None, Some(name), None) => Ok(TableName::Namespace(name)),
+        (None, None, None) => Ok(TableName::Unspecified),
+        (Some(_), Some(_), _) => Err(invalid("both table and namespace are given", "Give one of them.")),
+        (None, _, Some(_)) => Err(invalid("database is given without table", "Namespaces are in the database distdb.")),
+    }
+}

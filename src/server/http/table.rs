@@ -1,0 +1,122 @@
+//! The route table. Dispatch, `405` with its `Allow` header, and the OpenAPI document all come from it.
+
+use super::{
+    access::Access,
+    context::{LocalFuture, Running},
+    parameters::shorten,
+    request::Request,
+    response::Response,
+};
+use crate::{
+    base::sqlstate::SqlState,
+    error::{Error, Result},
+};
+use hyper::{
+    Method, StatusCode,
+    header::{ALLOW, HeaderValue},
+    http::request::Parts,
+};
+use std::collections::BTreeMap;
+
+/// The routes of one file, with their part of the OpenAPI document.
+pub(super) struct Group {
+    pub routes: Vec<Route>,
+    /// A JSON object with `paths` and, optionally, `components`.
+    pub openapi: &'static str,
+}
+
+/// A method and a path with their handler.
+pub(super) struct Route {
+    pub method: Method,
+    /// As OpenAPI writes it: `{name}` stands for one segment.
+    pub path: &'static str,
+    access: Access,
+    handler: Box<dyn Fn(Request, Running) -> LocalFuture<Result<Response>>>,
+}
+
+impl Route {
+    pub fn new<F>(method: Method, path: &'static str, handler: impl Fn(Request) -> F + Copy + 'static) -> Route
+    where
+        F: Future<Output = Result<Response>> + 'static,
+    {
+        let handler = move |request, running: Running| -> LocalFuture<Result<Response>> {
+            Box::pin(async move {
+                let _running = running;
+                handler(request).await
+            })
+        };
+        Route { method, path, access: Access::Local, handler: Box::new(handler) }
+    }
+
+    /// A route for GET, which also answers HEAD.
+    pub fn get<F>(path: &'static str, handler: impl Fn(Request) -> F + Copy + 'static) -> Route
+    where
+        F: Future<Output = Result<Response>> + 'static,
+    {
+        Route::new(Method::GET, path, handler)
+    }
+
+    pub fn post<F>(path: &'static str, handler: impl Fn(Request) -> F + Copy + 'static) -> Route
+    where
+        F: Future<Output = Result<Response>> + 'static,
+    {
+        Route::new(Method::POST, path, handler)
+    }
+
+    /// Replaces the default, [`Access::Local`].
+    pub fn with_access(self, access: Access) -> Route {
+        Route { access, ..self }
+    }
+
+    pub fn start(&self, request: Request, running: Running) -> LocalFuture<Result<Response>> {
+        (self.handler)(request, running)
+    }
+}
+
+/// All routes, by path.
+pub(super) struct Table(matchit::Router<Vec<Route>>);
+
+impl Table {
+    /// Fails if two routes would take the same request.
+    pub fn new(groups: Vec<Group>) -> Result<Table> {
+        let mut by_path: BTreeMap<&str, Vec<Route>> = BTreeMap::new();
+        for route in groups.into_iter().flat_map(|group| group.routes) {
+            let routes = by_path.entry(route.path).or_default();
+            if routes.iter().any(|other| other.method == route.method) {
+                return Err(Error::internal(format!("{} {} has two handlers", route.method, route.path)));
+            }
+            routes.push(route);
+        }
+        let mut router = matchit::Router::new();
+        for (path, routes) in by_path {
+            router.insert(path, routes).map_err(|cause| Error::internal(format!("cannot route {path}: {cause}")))?;
+        }
+        Ok(Table(router))
+    }
+
+    /// The route of a request, or its refusal: 404, 405 or 403.
+    pub fn find(&self, head: &Parts) -> Result<&Route, Response> {
+        let path = head.uri.path();
+        let Ok(matchit::Match { value: routes, .. }) = self.0.at(path) else {
+            let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("there is no {}", shorten(path)));
+            return Err(error.with_hint("/openapi.json lists all routes; the console is at /.").into());
+        };
+        let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
+        let route = routes.iter().find(|route| route.method == *method).ok_or_else(|| wrong_method(head, routes))?;
+        route.access.check(&head.headers).map_err(|error| Response::error(StatusCode::FORBIDDEN, &error))?;
+        Ok(route)
+    }
+}
+
+fn wrong_method(head: &Parts, routes: &[Route]) -> Response {
+    let names =
+        routes.iter().map(|route| if route.method == Method::GET { "GET, HEAD" } else { route.method.as_str() });
+    let allowed = names.collect::<Vec<_>>().join(", ");
+    let message = format!("{} does not take {}", shorten(head.uri.path()), shorten(head.method.as_str()));
+    let error = Error::new(SqlState::PROTOCOL_VIOLATION, message).with_hint(format!("It takes {allowed}."));
+    let response = Response::error(StatusCode::METHOD_NOT_ALLOWED, &error);
+    match HeaderValue::try_from(allowed) {
+        Ok(allowed) => response.with_header(ALLOW, allowed),
+        Err(_) => response,
+    }
+}
