@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
 # Measures the figures of docs/performance.md against PostgreSQL 15, in one run, and prints the ratios.
 #
-#   benches/compare.sh [--seconds N] [--memory-mib N] [--only select,insert,tpcb,copy,beside,group,local,memory,idle] [--keep]
+#   benches/compare.sh [--seconds N] [--memory-mib N] [--keep]
+#                      [--only select,insert,tpcb,copy,beside,group,range,updated,tables,local,memory,idle]
 #
 # It starts PostgreSQL (Debian's package, defaults but for shared_buffers) and target/dist/distdb, each in a new folder
 # on the same file system and on a loopback port of its own, shows every command and its output, and ends both.
 # Both are up all the time; only one is asked at a time. Durability is on: synchronous_commit, fsync; distdb knows no other way.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-seconds=30 memory_mib=1024 only=select,insert,tpcb,copy,beside,group,local,memory,idle keep=
+seconds=30 memory_mib=1024 only=select,insert,tpcb,copy,beside,group,range,updated,tables,local,memory,idle keep=
 while [ $# -gt 0 ]; do
   case $1 in
     --seconds) seconds=$2; shift 2 ;;
@@ -199,6 +200,51 @@ bench_local() {
   note "shard-local get, per core" - "$(sed -nE 's/^.*get.* ([0-9]+)\/s.*$/\1/p' "$work/local" | head -1)" "gets/s" ">1000000"
 }
 
+bench_range() {
+  local rows columns="id bigint PRIMARY KEY, value text NOT NULL"
+  for rows in 1000000 10000000; do
+    title "20 rows in key order from a range table of $rows rows in four partitions: prepared, 16 clients"
+    quietly "$pg_port" sql -c "CREATE TABLE bench_range ($columns)"
+    quietly "$dd_port" sql -c "CREATE TABLE bench_range ($columns) PARTITION BY RANGE (id)
+      WITH (bounds = '{$((rows / 4)),$((rows / 2)),$((rows * 3 / 4))}')"
+    seq -f '%.0f	twenty bytes of text' "$rows" > "$work/rows"
+    both timed sql -c "\\copy bench_range FROM '$work/rows'" -c "VACUUM ANALYZE bench_range"
+    printf '%s\n' "\\set id random(1, $rows)" "SELECT * FROM bench_range WHERE id >= :id ORDER BY id LIMIT 20" > "$work/range.sql"
+    by_turns tps -n -f "$work/range.sql" -M prepared -c 16 -j 2
+    note "ordered range, $((rows / 1000000)) M rows" "$theirs" "$ours" "tps" 1x "$ratio"
+    both sql -c "DROP TABLE bench_range"
+  done
+}
+
+bench_updated() {
+  title "a scan of 100 rows, 50 seconds after 1 000 updates of each, against an untouched table"
+  local table ratios=
+  export PGHOST=127.0.0.1 PGUSER=postgres PGDATABASE=distdb PGPORT=$dd_port
+  for table in fresh updated; do
+    sql -c "CREATE TABLE bench_$table (id int PRIMARY KEY, n int)" -c "INSERT INTO bench_$table VALUES $(seq -s, -f '(%.0f,0)' 100)"
+    echo "SELECT sum(n) FROM bench_$table" > "$work/$table.sql"
+  done
+  echo "UPDATE bench_updated SET n = n + 1" > "$work/update.sql"
+  tps -n -f "$work/update.sql" -t 1000
+  sleep 50
+  for _ in 1 2 3 4 5; do
+    for table in fresh updated; do ratios+="$(tps -n -f "$work/$table.sql" -M prepared -T 1 2> /dev/null | tail -n 1) "; done
+    ratios+=$'\n'
+  done
+  note "scan after updates" - "$(awk 'NF { print $1 / $2 }' <<< "$ratios" | median)" "x fresh" "<2"
+}
+
+bench_tables() {
+  title "CREATE TABLE: the tenth thousand against the first"
+  local thousand times=()
+  for thousand in $(seq 0 9); do
+    seq -f "CREATE TABLE bench_${thousand}_%.0f (id int PRIMARY KEY, value text);" 1000 > "$work/tables.sql"
+    times+=("$(quietly "$dd_port" timed sql -f "$work/tables.sql")")
+  done
+  echo "seconds for each thousand: ${times[*]}"
+  note "CREATE TABLE at 10 000 tables" - "$(awk "BEGIN { print ${times[9]} / ${times[0]} }")" "x the first" "<1.5"
+}
+
 bench_idle() {
   title "idle node"
   local before after ticks
@@ -242,7 +288,10 @@ if want insert; then bench_insert; fi
 if want copy || want group; then bench_copy; fi
 if want group; then bench_group; fi
 if want beside; then bench_beside; fi
+if want range; then bench_range; fi
+if want updated; then bench_updated; fi
 if want idle; then bench_idle; fi
+if want tables; then bench_tables; fi
 if want memory; then bench_memory; fi
 stop_distdb
 if want local; then bench_local; fi
