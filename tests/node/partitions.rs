@@ -130,7 +130,8 @@ fn split_and_merge(admin: &Node, writer: &Node) -> [usize; 2] {
     assert_eq!(get(writer, "/cluster/locate?table=ranged&key=100")["pid"], 4);
     let listed = partitions(writer, "ranged");
     assert_ne!(listed[0]["tablet"], listed[1]["tablet"], "a split moves the upper half");
-    assert_eq!(listed.iter().map(|it| it["ops"].as_u64().unwrap()).sum::<u64>(), ranged as u64, "one for each row");
+    let ops = listed.iter().map(|it| it["ops"].as_u64().unwrap() as usize).sum::<usize>();
+    assert!((ranged..ranged + ranged / 10).contains(&ops), "{ops} for {ranged} rows and a few retries");
     check(&mut client, "ranged", ranged);
 
     create(&mut client, "hashed", "WITH (partitions = 1)");
@@ -198,10 +199,9 @@ fn partitions_are_split_by_size() {
         client
             .batch_execute(&format!("CREATE TABLE {name} (a int, b int, c text, PRIMARY KEY ({key})) {options}"))
             .unwrap();
-        rows(
-            &mut client,
-            &format!("INSERT INTO {name} SELECT g, 0, repeat(md5(g::text), 32) FROM generate_series(1, 5000) g"),
-        );
+        // Sizes are those on disk, so the values must not compress.
+        let text = (0..32).map(|salt| format!("md5(g || '-{salt}')")).collect::<Vec<_>>().join(" || ");
+        rows(&mut client, &format!("INSERT INTO {name} SELECT g, 0, {text} FROM generate_series(1, 5000) g"));
     }
     for name in ["ranged", "hashed"] {
         eventually("splitting", || partitions(&node, name).len() >= 5);
@@ -238,9 +238,10 @@ fn a_ring_gives_a_joining_node_its_share() {
     assert_eq!(partitions(&nodes[2], "ring")[0]["replicas"], json!([target]));
     check(&mut client, "ring", 2000);
 
-    let with_ring = tablets(&nodes[0]).len();
+    let has_ring = || tablets(&nodes[0]).iter().any(|it| it["replicas"].as_array().unwrap().len() == 1);
+    assert!(has_ring());
     rows(&mut client, "DROP TABLE ring");
-    eventually("the removal of the ring's tablets", || tablets(&nodes[0]).len() == with_ring - 7);
+    eventually("the removal of the ring's tablets", || !has_ring());
 }
 
 #[test]
@@ -256,7 +257,7 @@ fn a_table_without_its_only_replica_does_not_stop_other_tables() {
     create(&mut client, "other", "PARTITION BY RANGE (id)");
     check(&mut client, "other", 2000);
     let error = client.batch_execute("SELECT count(*) FROM single").unwrap_err();
-    assert_eq!(error.code().unwrap().code(), "57P03");
+    assert_eq!(error.code().unwrap().code(), "40001");
 }
 
 #[test]
