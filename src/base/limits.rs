@@ -130,6 +130,14 @@ pub const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 /// Bytes of buffered writes of one transaction on one shard; beyond it they go to the LSM as provisional versions.
 /// They are applied in one go, so this also bounds how long a core is busy with one commit.
 pub const TRANSACTION_BUFFER_BYTES_MAX: usize = 1 << 20;
+/// Memory of the explicit row locks of one transaction on one tablet. Their keys must fit its prepare record.
+pub const LOCKED_BYTES_MAX: usize = 8 << 20;
+/// Key-value transactions that are open on one node.
+pub const RECORD_TRANSACTIONS_MAX: usize = 4096;
+/// Keys that one of them reads or writes.
+pub const RECORD_TRANSACTION_KEYS_MAX: usize = 50_000;
+/// Memory of its keys and buffered values: there is room for the longest value.
+pub const RECORD_TRANSACTION_BYTES_MAX: usize = ROW_BYTES_MAX + (1 << 20);
 /// Deleted ranges of keys that a tree keeps until compaction has removed what they delete. Who deletes a further one waits, and
 /// fails in the end (53400): every read of a key looks through them.
 pub const DELETED_RANGES_MAX: usize = 128;

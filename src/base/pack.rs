@@ -57,7 +57,7 @@ impl Pack {
         self.entries += 1;
     }
 
-    /// Adds a write that stands alone.
+    /// Adds a write that stands alone, and is no lock.
     pub fn push_write(&mut self, write: &Write, row: u64) {
         self.push(&write.key, write.value(), matches!(write.kind, WriteKind::Insert(_)), row);
     }

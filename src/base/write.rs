@@ -44,14 +44,17 @@ pub enum WriteKind {
     Insert(Vec<u8>),
     /// Leaves a tombstone.
     Delete,
+    /// Changes nothing, but locks the key until the transaction has ended. Like a write, it fails if the key has changed since the
+    /// snapshot. The key need not have a value.
+    Lock,
 }
 
 impl Write {
-    /// The value that will be there, `None` after a delete.
+    /// The value that is written; `None` for a delete and for a lock.
     pub fn value(&self) -> Option<&[u8]> {
         match &self.kind {
             WriteKind::Put(value) | WriteKind::Insert(value) => Some(value),
-            WriteKind::Delete => None,
+            WriteKind::Delete | WriteKind::Lock => None,
         }
     }
 }

@@ -16,18 +16,21 @@ mod transaction;
 
 pub use ops::OpCounts;
 pub use registry::Registration;
-pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Transaction, WriteBatch};
+pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Scan, Transaction, WriteBatch};
 
 use self::{
     liveness::Liveness,
     orphans::Orphans,
     records::RecordCache,
     registry::Registry,
-    transaction::{Forgettable, all},
+    transaction::{Forgettable, all, outcome_unknown},
 };
 use crate::{
-    base::ids::TableId,
-    base::ids::{ShardId, TabletId, TransactionId},
+    base::{
+        ids::{ShardId, TableId, TabletId, TransactionId},
+        time::Timestamp,
+        write::Write,
+    },
     catalog::Catalog,
     catalog::system_tablet,
     cluster::Pool,
@@ -36,7 +39,7 @@ use crate::{
     error::Result,
     rpc::{Network, Router, calls},
     transport::Peer,
-    txn::{ReadView, SchemaVersion, Transactions, WaitsFor},
+    txn::{ReadView, SchemaVersion, TableUse, Transactions, WaitsFor},
 };
 use std::{cell::Cell, collections::BTreeSet, rc::Rc};
 
@@ -157,6 +160,25 @@ impl Kv {
         let pools: BTreeSet<Pool> = own.chain([Pool::default()]).collect();
         let all = topology.local_tablets().into_iter().chain(catalog.tablets());
         all.filter(|tablet| pools.contains(&topology.pool_of(*tablet))).collect()
+    }
+
+    /// Makes new snapshots see everything that was acknowledged before this call, and fetches a catalog that this core has missed.
+    pub async fn catch_up(&self) -> Result<()> {
+        self.control().catch_up().await?;
+        if self.control().has_missed_catalog() {
+            self.control().refresh_catalog().await?;
+        }
+        Ok(())
+    }
+
+    /// Commits one write after whatever its key holds, in one hop. `None` if nothing was done, because the key or its table is
+    /// locked, or its partition is closed.
+    pub async fn commit_blind(&self, tablet: TabletId, table: TableUse, write: Write) -> Result<Option<Timestamp>> {
+        let call = calls::CommitOne { snapshot: Timestamp::MAX, writes: vec![write], tables: vec![table] };
+        Ok(match self.router().call(tablet, call).await.map_err(outcome_unknown)? {
+            calls::CommitResult::Committed(at) => Some(at),
+            calls::CommitResult::Locked(_) => None,
+        })
     }
 
     /// Advances the clock without the system tablet, so that new snapshots see what these tablets have acknowledged, each of one key

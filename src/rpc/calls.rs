@@ -7,7 +7,7 @@
 //! | control | a tablet, usually the system tablet | below | `control/mod.rs` |
 //! | core | a core | below | `shard/dispatch.rs` |
 
-pub use crate::tablet::calls::{CommitResult, KeyValue, Lookup};
+pub use crate::tablet::calls::{CommitResult, KeyValue, Lookup, Version};
 
 use super::codec::calls::encode_calls;
 use crate::{

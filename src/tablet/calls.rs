@@ -95,6 +95,10 @@ macro_rules! tablet_calls {
         /// `limit`; it is empty only at the end of the range. Fails unless the tablet owned the positions `owned` at the
         /// snapshot; entries at other positions are not filtered out.
         41 ScanRange { view: ReadView, start: Vec<u8>, end: Option<Vec<u8>>, limit: u32, owned: Option<Span> } -> Vec<KeyValue>, idempotent;
+        /// Reads the committed value of a user key, with the timestamp of its commit.
+        160 GetVersion { view: ReadView, key: Vec<u8> } -> Option<(Vec<u8>, Timestamp)>, repeatable;
+        /// [`ScanRange`] with the timestamp of each value.
+        161 ScanVersions { view: ReadView, start: Vec<u8>, end: Vec<u8>, limit: u32, owned: Span } -> Vec<Version>, idempotent;
     } };
 }
 
@@ -104,6 +108,9 @@ tablet_calls!(define_calls);
 
 /// A key and its value.
 pub type KeyValue = (Vec<u8>, Vec<u8>);
+
+/// A key and its value, and when that was committed.
+pub type Version = (KeyValue, Timestamp);
 
 /// The reply to [`Get`]. `None` means that the key has no value.
 #[derive(Debug)]
@@ -137,6 +144,8 @@ impl TabletRequest {
             Self::Get(_)
                 | Self::GetMany(_)
                 | Self::ScanRange(_)
+                | Self::GetVersion(_)
+                | Self::ScanVersions(_)
                 | Self::GetOutcome(_)
                 | Self::GetOwnership(_)
                 | Self::ReadPage(_)
@@ -161,6 +170,8 @@ impl TabletRequest {
         match self {
             Self::Get(Get { view, .. })
             | Self::GetMany(GetMany { view, .. })
+            | Self::GetVersion(GetVersion { view, .. })
+            | Self::ScanVersions(ScanVersions { view, .. })
             | Self::ScanRange(ScanRange { view, .. }) => view.snapshot,
             Self::BufferWrites(BufferWrites { transaction, .. }) | Self::Load(Load { transaction, .. }) => {
                 Timestamp(transaction.0)

@@ -2,13 +2,13 @@
 
 use super::{
     Tablet,
-    calls::{self, CommitResult, KeyValue, Lookup, TabletReply, TabletRequest},
+    calls::{self, CommitResult, Lookup, TabletReply, TabletRequest, Version},
     report::find_median,
 };
 use crate::{
     base::{pack::Pack, time::Timestamp, write::Write},
     error::{Error, Result},
-    storage::lsm::Direction,
+    storage::lsm::{Direction, ValueRef},
     txn::{Decision, Failure, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
 };
 use futures_lite::future;
@@ -28,12 +28,16 @@ pub enum Started {
     LockingTable(Waiting),
 }
 
-impl calls::ScanRange {
+impl calls::ScanVersions {
     /// Whether a reply may have ended before the end of the range.
-    pub fn may_have_more(reply: &[KeyValue], limit: u32) -> bool {
-        let bytes: usize = reply.iter().map(|(key, value)| key.len() + value.len()).sum();
+    pub fn may_have_more(reply: &[Version], limit: u32) -> bool {
+        let bytes: usize = reply.iter().map(|((key, value), _)| key.len() + value.len()).sum();
         reply.len() >= limit as usize || bytes >= SCAN_REPLY_BYTES
     }
+}
+
+fn copy(version: ValueRef) -> (Vec<u8>, Timestamp) {
+    (version.to_vec(), version.timestamp())
 }
 
 impl Tablet {
@@ -53,6 +57,14 @@ impl Tablet {
                     Look::Value(value) => done(TabletReply::Get(Lookup::Committed(value))),
                     Look::Own(value) => done(TabletReply::Get(Lookup::Own(value))),
                     Look::Wait(_) | Look::Read => Started::Waiting(request),
+                }
+            }
+            TabletRequest::GetVersion(ref call)
+                if !self.is_replicated() && matches!(transactions.try_check_read(&call.view, &call.key), Ok(true)) =>
+            {
+                match transactions.look_version(&call.view, &call.key)? {
+                    Some(version) => done(TabletReply::GetVersion(version.map(copy))),
+                    None => Started::Waiting(request),
                 }
             }
             TabletRequest::BufferWrites(call) => {
@@ -130,7 +142,16 @@ impl Tablet {
                 Ok(TabletReply::Get(Lookup::Committed(value)))
             }
             TabletRequest::GetMany(call) => self.read(&call.view, call.keys).await.map(TabletReply::GetMany),
-            TabletRequest::ScanRange(call) => Box::pin(self.scan(call)).await.map(TabletReply::ScanRange),
+            TabletRequest::GetVersion(call) => self.read_version(call).await.map(TabletReply::GetVersion),
+            TabletRequest::ScanRange(call) => {
+                let versions = Box::pin(self.scan(call)).await?;
+                Ok(TabletReply::ScanRange(versions.into_iter().map(|(row, _)| row).collect()))
+            }
+            TabletRequest::ScanVersions(calls::ScanVersions { view, start, end, limit, owned }) => {
+                let call = calls::ScanRange { view, start, end: Some(end), limit, owned: Some(owned) };
+                let versions = Box::pin(self.scan(call)).await?;
+                transactions.check_schema(&view, &[]).await.map(|()| TabletReply::ScanVersions(versions))
+            }
             TabletRequest::LatestTimestamp(call) => {
                 Box::pin(self.latest_timestamp(call.key)).await.map(TabletReply::LatestTimestamp)
             }
@@ -189,20 +210,28 @@ impl Tablet {
 
     async fn read(&self, view: &ReadView, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>, Failure> {
         let values = self.transactions.get_many(view, &keys).await?;
-        // Checked afterwards: rows that have moved away meanwhile would look absent.
-        self.transactions.check_read(view, &keys).await?;
-        self.transactions.check_schema(view, &[]).await?;
-        self.recheck_lease().await?;
-        Ok(values)
+        self.check_read(view, &keys).await.map(|()| values)
     }
 
-    async fn scan(&self, call: calls::ScanRange) -> Result<Vec<KeyValue>, Failure> {
+    async fn read_version(&self, call: calls::GetVersion) -> Result<Option<(Vec<u8>, Timestamp)>, Failure> {
+        let version = self.transactions.get_version(&call.view, &call.key).await?.map(copy);
+        self.check_read(&call.view, &[call.key]).await.map(|()| version)
+    }
+
+    /// Follows a read of keys: rows that have moved away meanwhile would look absent.
+    async fn check_read(&self, view: &ReadView, keys: &[Vec<u8>]) -> Result<(), Failure> {
+        self.transactions.check_read(view, keys).await?;
+        self.transactions.check_schema(view, &[]).await?;
+        Ok(self.recheck_lease().await?)
+    }
+
+    async fn scan(&self, call: calls::ScanRange) -> Result<Vec<Version>, Failure> {
         let range = (Bound::Included(call.start), call.end.map_or(Bound::Unbounded, Bound::Excluded));
         let mut scan = self.transactions.scan(call.view, range, Direction::Forward).await;
         let (mut rows, mut bytes) = (Vec::new(), 0);
         while rows.len() < call.limit as usize && bytes < SCAN_REPLY_BYTES && scan.next().await? {
             bytes += scan.key().len() + scan.value().len();
-            rows.push((scan.key().to_vec(), scan.value().to_vec()));
+            rows.push(((scan.key().to_vec(), scan.value().to_vec()), scan.timestamp()));
         }
         if let Some(owned) = &call.owned {
             // Checked afterwards, as for a read of keys.

@@ -70,6 +70,7 @@ impl Written {
             WriteKind::Insert(_) => counts.inserted += 1,
             WriteKind::Put(_) => counts.updated += 1,
             WriteKind::Delete => counts.deleted += 1,
+            WriteKind::Lock => {}
         }
     }
 }

@@ -11,6 +11,7 @@ use super::{
     gate::Gate,
     pending::{Pending, key_hash, storages_of},
     record::Encoder,
+    row_locks::excludes_blind_commit,
     spill::pairs,
     state::{Counters, Open, State},
     write::{Obstacle, Tried, doom},
@@ -49,7 +50,7 @@ pub(super) struct Ticket {
 
 impl Transactions {
     /// A whole transaction, which takes no locks and does not wait for any. With `snapshot` = [`Timestamp::MAX`] its writes
-    /// come after whatever is there, and locks do not concern it.
+    /// come after whatever is there, and only explicit locks (`row_locks.rs`) concern it.
     pub async fn commit_one(
         &self,
         snapshot: Timestamp,
@@ -85,8 +86,11 @@ impl Transactions {
     /// Whether an open transaction holds one of the keys' locks.
     fn is_locked(&self, snapshot: Timestamp, writes: &[Write]) -> bool {
         let state = self.0.state.borrow();
-        let held = |write: &Write| state.locks.holder(key_hash(&write.key)).is_some();
-        snapshot != Timestamp::MAX && !state.locks.is_empty() && writes.iter().any(held)
+        let held = |write: &Write| match snapshot {
+            Timestamp::MAX => excludes_blind_commit(&state, &write.key),
+            _ => state.locks.holder(key_hash(&write.key)).is_some(),
+        };
+        !state.locks.is_empty() && writes.iter().any(held)
     }
 
     /// The long way, which does not wait for open transactions either.
@@ -141,7 +145,7 @@ impl Transactions {
         let ordinary = self.0.retained.retention.provisional.borrow().is_empty();
         for write in writes.iter() {
             let insert = matches!(write.kind, WriteKind::Insert(_));
-            if blind && !insert && ordinary {
+            if blind && !insert && ordinary || self.is_ignored(write) {
                 continue;
             }
             match self.0.lsm.newest_cached(&write.key)? {
@@ -221,7 +225,7 @@ impl Transactions {
         drop(state);
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
         let changes = open.buffer.into_writes();
-        if changes.is_empty() && versions.is_empty() {
+        if changes.is_empty() && versions.is_empty() && !self.must_prove(&open.locked) {
             // Nothing is left to make durable.
             return Ok(Tried::Done(Ticket { at: self.0.sequencer.last(), end: LogPosition::default() }));
         }
@@ -379,10 +383,11 @@ impl Transactions {
 /// What writes come to.
 pub(super) fn changes_of(writes: Vec<Write>) -> Changes {
     let change = |write: Write| match write.kind {
-        WriteKind::Put(value) | WriteKind::Insert(value) => (write.key, Some(value)),
-        WriteKind::Delete => (write.key, None),
+        WriteKind::Put(value) | WriteKind::Insert(value) => Some((write.key, Some(value))),
+        WriteKind::Delete => Some((write.key, None)),
+        WriteKind::Lock => None,
     };
-    writes.into_iter().map(change).collect()
+    writes.into_iter().filter_map(change).collect()
 }
 
 fn has_duplicates(writes: &[Write]) -> bool {

@@ -52,6 +52,7 @@ pub struct Found {
     pub participants: Vec<TabletId>,
     pub versions: Vec<Timestamp>,
     pub changes: Changes,
+    pub locked: Vec<Vec<u8>>,
     /// Not after the start of its record.
     pub start: LogPosition,
     pub end: LogPosition,
@@ -97,10 +98,10 @@ impl Follower {
         let (start, record) = (self.flushed, Record::decode(&bytes)?);
         self.retained.sequencer.observe(record.newest());
         let transaction = match record {
-            Record::Prepare { transaction, proposed, participants, versions, writes } => {
+            Record::Prepare { transaction, proposed, participants, versions, locked, writes } => {
                 let changes = owned(writes);
                 self.retained.note_end(&versions);
-                let found = Found { proposed, participants, versions, changes, start, end: start };
+                let found = Found { proposed, participants, versions, changes, locked, start, end: start };
                 self.prepared.insert(transaction, found);
                 transaction
             }
@@ -171,11 +172,12 @@ impl Follower {
                     self.lsm.apply(writes.iter(), at, end);
                 }
             }
-            Record::Prepare { transaction, proposed, participants, versions, writes } => {
+            Record::Prepare { transaction, proposed, participants, versions, locked, writes } => {
                 self.end_open(Some(transaction), &versions, in_tables);
                 self.retained.note_prepare(start, transaction);
                 let changes = owned(writes);
-                self.prepared.insert(transaction, Found { proposed, participants, versions, changes, start, end });
+                self.prepared
+                    .insert(transaction, Found { proposed, participants, versions, changes, locked, start, end });
             }
             Record::Decided { transaction, decision } => self.decide(transaction, decision, end),
             Record::Forgotten { transactions } => {

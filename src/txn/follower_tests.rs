@@ -37,7 +37,7 @@ const KEYS: u64 = 24;
 
 /// Entries in the order in which they were proposed; the first has index 1.
 #[derive(Clone, Default)]
-struct Entries(Rc<RefCell<Vec<Vec<u8>>>>);
+pub(super) struct Entries(pub Rc<RefCell<Vec<Vec<u8>>>>);
 
 impl Group for Entries {
     fn propose(&self, record: Vec<u8>) -> Result<u64> {
@@ -48,15 +48,15 @@ impl Group for Entries {
     fn hurry(&self) {}
 }
 
-fn user_key(name: &str) -> Vec<u8> {
+pub(super) fn user_key(name: &str) -> Vec<u8> {
     [&key::prefix(StorageId(100), IndexId::PRIMARY, PartitionId(0)), name.as_bytes()].concat()
 }
 
-fn put(name: String, value: Vec<u8>) -> Write {
+pub(super) fn put(name: String, value: Vec<u8>) -> Write {
     Write { key: user_key(&name), kind: WriteKind::Put(value) }
 }
 
-async fn replica(env: &Env, dir: &str) -> (Common, Follower) {
+pub(super) async fn replica(env: &Env, dir: &str) -> (Common, Follower) {
     replica_with(env, dir, Sequencer::new(1)).await
 }
 
@@ -180,7 +180,7 @@ async fn keep_some(env: &Env, journal: &Replicated, entries: &Entries, random: &
     kept
 }
 
-async fn apply(follower: &mut Follower, entries: &Entries, range: std::ops::Range<u64>) {
+pub(super) async fn apply(follower: &mut Follower, entries: &Entries, range: std::ops::Range<u64>) {
     for index in range {
         let record = entries.0.borrow()[index as usize].clone();
         follower.apply(LogPosition(index + 1), &record).unwrap();
@@ -387,7 +387,7 @@ fn what_is_committed_after_a_read_is_later_than_its_snapshot_on_any_node() {
 }
 
 /// Runs on a simulated node until it is done.
-fn simulate<F: Future<Output = ()> + 'static>(work: impl FnOnce(Env) -> F) {
+pub(super) fn simulate<F: Future<Output = ()> + 'static>(work: impl FnOnce(Env) -> F) {
     let simulation = Simulation::new(1);
     let node = simulation.node(Disk::new());
     let ended = simulation.block_on(&node.env(), STEPS_MAX, work(node.env()));
@@ -395,7 +395,7 @@ fn simulate<F: Future<Output = ()> + 'static>(work: impl FnOnce(Env) -> F) {
 }
 
 /// From now on all entries are there to stay soon.
-fn keep_all(env: &Env, journal: &Rc<Replicated>, entries: &Entries) {
+pub(super) fn keep_all(env: &Env, journal: &Rc<Replicated>, entries: &Entries) {
     let (clock, journal, entries) = (env.clone(), journal.clone(), entries.clone());
     let keeping = async move {
         loop {
@@ -407,7 +407,7 @@ fn keep_all(env: &Env, journal: &Rc<Replicated>, entries: &Entries) {
 }
 
 /// Leads from the beginning, and has all entries kept.
-fn lead(env: &Env, common: &Common, follower: Follower) -> (Entries, Transactions) {
+pub(super) fn lead(env: &Env, common: &Common, follower: Follower) -> (Entries, Transactions) {
     let entries = Entries::default();
     let journal = Replicated::new(0, Box::new(entries.clone()));
     let transactions = follower.lead(common, Journal::Replicated(journal.clone()));

@@ -191,7 +191,7 @@ impl Transactions {
                 || ownership.since(keyspace, open.first_snapshot).is_some_and(|all| all.is_empty() || differ(all))
         };
         let mut spilled = open.spilled_storages.iter().filter_map(|storage| self.keyspace_of(*storage));
-        if spilled.any(has_changed) || self.check_places_of(open.buffer.keys(), open.first_snapshot)?.is_some() {
+        if spilled.any(has_changed) || self.check_places_of(open.keys(), open.first_snapshot)?.is_some() {
             return Err(self.conflicts(conflict()));
         }
         Ok(())
@@ -206,7 +206,7 @@ impl Transactions {
         let is_in = |storage: StorageId| self.keyspace_of(storage) == Some(keyspace);
         let state = self.0.state.borrow();
         let of_transaction = |open: &Open| {
-            let mut buffered = open.buffer.keys().filter_map(key::split).map(|(storage, ..)| storage);
+            let mut buffered = open.keys().filter_map(key::split).map(|(storage, ..)| storage);
             match open.spilled_storages.iter().copied().any(is_in) || open.load.bytes() > 0 {
                 true => Writers::Large,
                 false if buffered.any(is_in) => Writers::Small,

@@ -45,8 +45,14 @@ impl Transactions {
         for (transaction, prepared) in state.prepared.iter().chain(deciding) {
             if prepared.end <= kept {
                 let (participants, versions) = (&prepared.participants, &prepared.versions);
-                let record =
-                    promise(*transaction, prepared.pending.proposed, participants, versions, &prepared.changes);
+                let record = promise(
+                    *transaction,
+                    prepared.pending.proposed,
+                    participants,
+                    versions,
+                    &prepared.changes,
+                    &prepared.locked,
+                );
                 prepares.insert((prepared.start, *transaction), Some(record));
             }
         }
@@ -70,7 +76,14 @@ impl Follower {
         self.retained.carry(&self.decided);
         let mut prepares = self.retained.prepares.borrow_mut();
         for (transaction, found) in &self.prepared {
-            let record = promise(*transaction, found.proposed, &found.participants, &found.versions, &found.changes);
+            let record = promise(
+                *transaction,
+                found.proposed,
+                &found.participants,
+                &found.versions,
+                &found.changes,
+                &found.locked,
+            );
             prepares.insert((found.start, *transaction), Some(record));
         }
     }
@@ -94,8 +107,9 @@ fn promise(
     participants: &[TabletId],
     versions: &[Timestamp],
     changes: &Changes,
+    locked: &[Vec<u8>],
 ) -> Rc<[u8]> {
     let mut record = Vec::new();
-    Encoder::prepare(&mut record, transaction, proposed, participants, versions).writes(pairs(changes));
+    Encoder::prepare(&mut record, transaction, proposed, participants, versions).locks(locked).writes(pairs(changes));
     record.into()
 }

@@ -14,6 +14,7 @@
 //! Invariants:
 //! - Between a transaction's write of a key and its commit nobody else commits the key: its lock keeps others off, and a
 //!   commit that takes none dooms it. Locks only spare conflicts; they may be lost.
+//! - The same holds for a key that a transaction has locked without writing it (`row_locks.rs`).
 //! - Who commits gives its locks back in the step in which its keys become pending: the next holder waits for the commit
 //!   to be durable before it reads or writes the key.
 //! - Who changes a table waits for those who have written to it, and keeps others from beginning to (`fence.rs`).
@@ -58,6 +59,9 @@ mod pending;
 mod read;
 mod record;
 mod recover;
+#[cfg(test)]
+mod row_lock_tests;
+mod row_locks;
 mod sample;
 mod scan;
 mod schema;
@@ -174,6 +178,9 @@ pub struct Options {
     /// Deliberately broken: reads are served whatever schema they were planned with. A control.
     #[doc(hidden)]
     pub trust_read_schemas: bool,
+    /// Deliberately broken: explicit row locks are neither checked nor taken. A control.
+    #[doc(hidden)]
+    pub ignore_row_locks: bool,
 }
 
 impl Default for Options {
@@ -189,6 +196,7 @@ impl Default for Options {
             acknowledge_before_sync: false,
             write_anywhere: false,
             trust_read_schemas: false,
+            ignore_row_locks: false,
         }
     }
 }

@@ -68,6 +68,33 @@ impl Transactions {
         })
     }
 
+    /// The committed version of a key that a view sees, if that takes no waiting.
+    pub fn look_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<Option<ValueRef>>, Failure> {
+        self.check_leads()?;
+        self.admit_snapshot(view.snapshot)?;
+        if self.commit_before(view, key).is_some() {
+            return Ok(None);
+        }
+        Ok(match self.0.lsm.get_cached(&self.tree_view(view), key)? {
+            Cached::Found(value) => Some(Some(value)),
+            Cached::Absent => Some(None),
+            Cached::Unknown => None,
+        })
+    }
+
+    /// The same in any case.
+    pub async fn get_version(&self, view: &ReadView, key: &[u8]) -> Result<Option<ValueRef>, Failure> {
+        loop {
+            if let Some(version) = self.look_version(view, key)? {
+                return Ok(version);
+            }
+            let Some(gate) = self.commit_before(view, key) else { break };
+            Counters::count(&self.0.statistics.waits);
+            gate.wait().await;
+        }
+        Ok(self.0.lsm.get(&self.tree_view(view), key).await?)
+    }
+
     /// A copy of a key's value.
     pub async fn get(&self, view: &ReadView, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
         self.get_with(view, key, <[u8]>::to_vec).await

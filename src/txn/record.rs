@@ -11,9 +11,12 @@
 //! 4 Provisional  transaction · at · writes
 //! 5 Forgotten    count, then each transaction
 //! 6 Loaded       number of the tree's manifest · its length
+//! 7 DeleteRange  at · start · end · writes
+//! 8 Prepare      transaction · proposed · participants · versions · locked · writes
 //!
 //! versions       count, then each timestamp
 //! participants   count, then each tablet as LEB128
+//! locked         count, then each: key length · key
 //! writes         count, then each: key length · key · value length + 1 (0: deleted) · value
 //! ```
 //!
@@ -46,6 +49,8 @@ pub enum Record<'a> {
         proposed: Timestamp,
         participants: Vec<TabletId>,
         versions: Vec<Timestamp>,
+        /// Keys that it has locked without writing them.
+        locked: Vec<Vec<u8>>,
         writes: Writes<'a>,
     },
     /// What became of a prepared transaction.
@@ -80,6 +85,7 @@ const PROVISIONAL: u8 = 4;
 const FORGOTTEN: u8 = 5;
 const LOADED: u8 = 6;
 const DELETE_RANGE: u8 = 7;
+const PREPARE_WITH_LOCKS: u8 = 8;
 
 /// Writes records into a buffer that is used again and again.
 pub struct Encoder<'a>(&'a mut Vec<u8>);
@@ -124,6 +130,16 @@ impl<'a> Encoder<'a> {
         participants.iter().for_each(|shard| encoder.count(u64::from(shard.0)));
         encoder.versions(versions);
         encoder
+    }
+
+    /// Adds locked keys to a [`Record::Prepare`], before its writes.
+    pub fn locks(mut self, keys: &[Vec<u8>]) -> Encoder<'a> {
+        if !keys.is_empty() {
+            self.0[1] = PREPARE_WITH_LOCKS;
+            self.count(keys.len() as u64);
+            keys.iter().for_each(|key| self.key(key));
+        }
+        self
     }
 
     /// Writes a whole [`Record::Decided`].
@@ -228,11 +244,12 @@ fn decode(bytes: &[u8]) -> Option<Record<'_>> {
     }
     let record = match input.byte()? {
         COMMIT => Record::Commit { at: input.timestamp()?, versions: input.versions()?, writes: input.writes()? },
-        PREPARE => Record::Prepare {
+        kind @ (PREPARE | PREPARE_WITH_LOCKS) => Record::Prepare {
             transaction: TransactionId(input.integer()?),
             proposed: input.timestamp()?,
             participants: input.participants()?,
             versions: input.versions()?,
+            locked: if kind == PREPARE { Vec::new() } else { input.keys()? },
             writes: input.writes()?,
         },
         DECIDED => {
@@ -330,6 +347,10 @@ impl<'a> Input<'a> {
         self.bytes(length)
     }
 
+    fn keys(&mut self) -> Option<Vec<Vec<u8>>> {
+        (0..self.count()?).map(|_| self.key().map(<[u8]>::to_vec)).collect()
+    }
+
     fn write(&mut self) -> Option<(&'a [u8], Option<&'a [u8]>)> {
         let key = self.key()?;
         let value = match self.count()? {
@@ -402,6 +423,9 @@ mod tests {
         all.push(buffer.clone());
         Encoder::delete_range(&mut buffer, at, b"from", &[0xFE; 300]).writes(WRITES.into_iter());
         all.push(buffer.clone());
+        let locked = [b"held".to_vec(), vec![0; 200]];
+        Encoder::prepare(&mut buffer, transaction, at, &[TabletId(1)], &[]).locks(&locked).writes(WRITES.into_iter());
+        all.push(buffer.clone());
         all
     }
 
@@ -416,6 +440,8 @@ mod tests {
         };
         assert_eq!(participants, [TabletId(0), TabletId(700)]);
         assert_eq!(writes.len(), 3);
+        let Record::Prepare { locked, writes, .. } = Record::decode(&all[9]).unwrap() else { panic!("not a prepare") };
+        assert_eq!((locked, writes.len()), (vec![b"held".to_vec(), vec![0; 200]], 3));
         let aborted = Record::Decided { transaction: TransactionId(77), decision: Decision::Abort };
         assert_eq!(Record::decode(&all[4]).unwrap(), aborted);
         let forgotten = Record::Forgotten { transactions: vec![TransactionId(77), TransactionId(300)] };

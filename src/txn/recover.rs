@@ -15,6 +15,7 @@ use super::{
     gate::Gate,
     pending::{Pending, storages_of},
     record::Decision,
+    row_locks::pending_keys,
 };
 use crate::{
     base::{
@@ -44,7 +45,7 @@ impl Transactions {
     ) {
         self.0.state.borrow_mut().decided = decided;
         for (transaction, found) in prepared {
-            let mut storages = storages_of(found.changes.iter().map(|(key, _)| key.as_slice()), &[]);
+            let mut storages = storages_of(pending_keys(&found.changes, &found.locked), &[]);
             if !found.versions.is_empty() {
                 storages = self.all_storages();
             }
@@ -57,7 +58,7 @@ impl Transactions {
                 range: None,
                 done: Gate::default(),
             });
-            self.add_prepared(pending, found.participants, found.versions, found.changes, found.start, found.end);
+            self.add_prepared(pending, found);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::{Failure, ReadView, Transactions, buffer::Own};
 use crate::{
-    base::key,
+    base::{key, time::Timestamp},
     error::Error,
     storage::lsm::{self, Cursor, Direction},
 };
@@ -202,6 +202,11 @@ impl Scan {
             Some(overlay) if self.from_overlay => &overlay.current.1,
             _ => self.cursor.value(),
         }
+    }
+
+    /// When the current entry was committed; [`Timestamp::MAX`] for a buffered write of the reader.
+    pub fn timestamp(&self) -> Timestamp {
+        if self.from_overlay { Timestamp::MAX } else { self.cursor.timestamp() }
     }
 
     /// Bytes of blocks and own writes that it keeps in memory.

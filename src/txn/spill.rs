@@ -8,13 +8,13 @@ use super::{
     Failure, Transactions,
     applying::{Changes, Work},
     failure::{conflict, gone},
-    pending::{Pending, storages_of},
+    pending::{Pending, key_hash, storages_of},
     record::Encoder,
     state::Counters,
     write::{Obstacle, Tried},
 };
 use crate::{
-    base::{ids::TransactionId, time::Timestamp},
+    base::{hash::HashSet, ids::TransactionId, time::Timestamp},
     storage::lsm::Resolution,
 };
 
@@ -51,7 +51,8 @@ impl Transactions {
             state.buffered_bytes -= buffer.bytes();
             open.spilled_storages = storages_of(buffer.keys(), &open.spilled_storages);
             // From here on the open versions in the tree keep others off.
-            let claims = std::mem::take(&mut open.claims);
+            let locked: HashSet<u64> = open.locked.keys().map(key_hash).collect();
+            let claims = open.claims.extract_if(.., |claim| !locked.contains(claim)).collect();
             state.release(claims, transaction);
             let statements = buffer.into_statements();
             let base = self.0.sequencer.draw_many(statements.len() as u64, self.0.env.wall_micros());

@@ -11,6 +11,7 @@ use super::{
     locks::{Locks, Wait},
     pending::{Pending, PendingNumber, PendingTable, key_hash},
     record::Decision,
+    row_locks::RowLocks,
     sequencer::Sequencer,
 };
 use crate::{
@@ -43,6 +44,8 @@ pub struct Open {
     /// Statements before this one are over: what is still under way for them was rolled back and has no effect any more.
     pub first_alive: u32,
     pub buffer: Buffer,
+    /// Keys that it has locked without writing them.
+    pub locked: RowLocks,
     /// What was spilled: (statement, version), in rising order of both.
     pub spilled: Vec<(u32, Timestamp)>,
     /// The versions in `spilled`, ascending, as readers take them.
@@ -84,6 +87,7 @@ pub struct Prepared {
     pub participants: Vec<TabletId>,
     pub versions: Vec<Timestamp>,
     pub changes: Changes,
+    pub locked: Vec<Vec<u8>>,
     /// Not after the start of its record.
     pub start: LogPosition,
     /// The end of its record.
@@ -209,11 +213,12 @@ impl State {
         }
     }
 
-    /// The same for those who have written keys of a range that was deleted.
+    /// The same for those who have written or locked keys of a range that was deleted.
     pub fn doom_writers(&mut self, range: &DeletedRange) {
         let keys = (Bound::Included(&*range.start), Bound::Excluded(&*range.end));
         for open in self.open.values_mut().filter(|open| open.snapshot != Timestamp::MAX) {
-            if let Some((key, _)) = open.buffer.next_in(keys, u32::MAX, false) {
+            let written = open.buffer.next_in(keys, u32::MAX, false).map(|(key, _)| key);
+            if let Some(key) = written.or_else(|| open.locked.first_in(&range.start, &range.end)) {
                 open.doomed.get_or_insert_with(|| (key.to_vec(), false));
             }
         }
@@ -242,6 +247,7 @@ impl Open {
             first_snapshot: snapshot,
             first_alive: 0,
             buffer: Buffer::default(),
+            locked: RowLocks::default(),
             spilled: Vec::new(),
             own: no_versions.clone(),
             load: Load::default(),
@@ -260,6 +266,11 @@ impl Open {
             is_confirmed: false,
             ended: None,
         }
+    }
+
+    /// The keys in its buffer, and those that it has locked.
+    pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.buffer.keys().chain(self.locked.keys())
     }
 
     /// The spilled versions that statement `statement` sees.

@@ -50,9 +50,9 @@ impl Transactions {
 
     /// A promise that is there to stay still holds; of another one only the provisional versions may be.
     fn hand_over(&self, follower: &mut Follower, transaction: TransactionId, prepared: Prepared, kept: LogPosition) {
-        let Prepared { pending, participants, versions, changes, start, end, .. } = prepared;
+        let Prepared { pending, participants, versions, changes, locked, start, end, .. } = prepared;
         if end <= kept {
-            let found = Found { proposed: pending.proposed, participants, versions, changes, start, end };
+            let found = Found { proposed: pending.proposed, participants, versions, changes, locked, start, end };
             follower.prepared.insert(transaction, found);
         } else {
             self.0.retained.prepares.borrow_mut().remove(&(start, transaction));

@@ -17,9 +17,11 @@ use super::{
     Failure, Transactions,
     applying::Work,
     failure::{conflict, gone},
+    follower::Found,
     gate::Gate,
     pending::{Pending, storages_of},
     record::{Decision, Encoder},
+    row_locks::pending_keys,
     spill::pairs,
     state::{Counters, Ender, Prepared},
 };
@@ -92,18 +94,18 @@ impl Transactions {
         self.0.changed.add(&open.written);
         let proposed = self.draw();
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
-        let changes = open.buffer.into_writes();
+        let (changes, locked) = (open.buffer.into_writes(), open.locked.into_keys());
         let start = self.0.journal.end();
         let appended = {
             let mut record = self.0.record.borrow_mut();
             let encoder = Encoder::prepare(&mut record, transaction, proposed, &participants, &versions);
-            encoder.writes(pairs(&changes));
+            encoder.locks(&locked).writes(pairs(&changes));
             self.0.journal.append(&record)
         };
         let end = appended.inspect_err(|_| self.resolve(&versions, Resolution::Aborted))?;
         state.applying.push(end, Work::Nothing);
         drop(state);
-        let storages = storages_of(changes.iter().map(|(key, _)| key.as_slice()), &open.spilled_storages);
+        let storages = storages_of(pending_keys(&changes, &locked), &open.spilled_storages);
         let pending = Rc::new(Pending {
             proposed,
             prepared: true,
@@ -113,7 +115,7 @@ impl Transactions {
             range: None,
             done: Gate::default(),
         });
-        self.add_prepared(pending, participants, versions, changes, start, end);
+        self.add_prepared(pending, Found { proposed, participants, versions, changes, locked, start, end });
         Counters::count(&self.0.statistics.prepared);
         Ok((proposed, end))
     }
@@ -143,22 +145,15 @@ impl Transactions {
     }
 
     /// Enters a prepared transaction; recovery does so, too.
-    pub(super) fn add_prepared(
-        &self,
-        pending: Rc<Pending>,
-        participants: Vec<TabletId>,
-        versions: Vec<Timestamp>,
-        changes: super::Changes,
-        start: LogPosition,
-        end: LogPosition,
-    ) {
+    pub(super) fn add_prepared(&self, pending: Rc<Pending>, found: Found) {
+        let Found { participants, versions, changes, locked, start, end, .. } = found;
         let Some(transaction) = pending.transaction else { return };
         self.0.retained.note_prepare(start, transaction);
         self.0.retained.note_end(&versions);
         let mut state = self.0.state.borrow_mut();
-        let number = state.pending.insert(pending.clone(), changes.iter().map(|(key, _)| key.as_slice()));
+        let number = state.pending.insert(pending.clone(), pending_keys(&changes, &locked));
         let ender = Ender::Coordinator(self.0.env.now());
-        let prepared = Prepared { pending, number, participants, versions, changes, start, end, ender };
+        let prepared = Prepared { pending, number, participants, versions, changes, locked, start, end, ender };
         state.prepared.insert(transaction, prepared);
     }
 
@@ -215,7 +210,7 @@ impl Transactions {
             }
         }
         let mut state = self.0.state.borrow_mut();
-        state.pending.remove(prepared.number, prepared.changes.iter().map(|(key, _)| key.as_slice()));
+        state.pending.remove(prepared.number, pending_keys(&prepared.changes, &prepared.locked));
         // Whoever asks about a transaction that is not known here takes it for aborted.
         if matches!(decision, Decision::Commit(_)) {
             state.decided.insert(transaction, (decision, prepared.start));

@@ -158,6 +158,9 @@ impl Transactions {
     }
 
     async fn write_one(&self, writer: &Writer, mut write: Write) -> Result<(), Failure> {
+        if self.is_ignored(&write) {
+            return Ok(());
+        }
         loop {
             match self.try_write(writer, &mut write)? {
                 Tried::Done(()) => return Ok(()),
@@ -190,7 +193,9 @@ impl Transactions {
     fn try_write(&self, writer: &Writer, write: &mut Write) -> Result<Tried<()>, Failure> {
         let is_new = {
             let mut state = self.0.state.borrow_mut();
-            let is_new = writer.open(&mut state)?.buffer.newest(&write.key) == Own::Nothing;
+            let open = writer.open(&mut state)?;
+            open.locked.are_wanted |= matches!(write.kind, WriteKind::Lock);
+            let is_new = open.buffer.newest(&write.key) == Own::Nothing;
             if is_new && let Some(obstacle) = take_lock(&mut state, writer, &write.key)? {
                 return Ok(Tried::Wait(obstacle));
             }
@@ -233,6 +238,7 @@ impl Transactions {
         let value = match mem::replace(&mut write.kind, WriteKind::Delete) {
             WriteKind::Put(value) | WriteKind::Insert(value) => Some(value),
             WriteKind::Delete => None,
+            WriteKind::Lock => return open.locked.add(mem::take(&mut write.key), writer.statement).map(Tried::Done),
         };
         let before = open.buffer.bytes();
         open.buffer.put(mem::take(&mut write.key), value, insert, writer.statement);
@@ -285,6 +291,7 @@ impl Transactions {
         open.first_alive = open.first_alive.max(statements.end().saturating_add(1));
         let before = open.buffer.bytes();
         open.buffer.rollback(&statements);
+        open.locked.rollback(&statements);
         state.buffered_bytes = state.buffered_bytes + open.buffer.bytes() - before - open.drop_load(&statements);
         if open.spilled.iter().any(|(by, _)| statements.contains(by)) {
             let mut provisional = self.0.retained.retention.provisional.borrow_mut();
@@ -310,7 +317,7 @@ impl Transactions {
         state.fences.end_statements(transaction, *statements.end());
         if !keep_locks {
             open.release_tables(&statements);
-            let kept: HashSet<u64> = open.buffer.keys().map(key_hash).collect();
+            let kept: HashSet<u64> = open.keys().map(key_hash).collect();
             let (keep, release) = mem::take(&mut open.claims).into_iter().partition(|claim| kept.contains(claim));
             open.claims = keep;
             state.release(release, transaction);
@@ -319,12 +326,13 @@ impl Transactions {
     }
 
     /// Releases the lock that [`Transactions::lock`] took ahead of a write that did not follow, unless an earlier statement
-    /// has written the key.
+    /// has written or locked the key.
     pub fn unlock(&self, writer: &Writer, key: &[u8]) {
         let mut state = self.0.state.borrow_mut();
         let Ok(open) = writer.open(&mut state) else { return };
         let hash = key_hash(key);
         if open.buffer.newest(key) == Own::Nothing
+            && !open.locked.contains(key)
             && let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash)
         {
             open.claims.swap_remove(claim);

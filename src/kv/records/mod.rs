@@ -6,7 +6,7 @@
 //! Invariants:
 //! - Rows are encoded for one version of the table, and the tablet refuses them if that is locked or replaced.
 //! - Every access is checked against the tablet's ownership row, because the catalog that routed it may be outdated.
-//! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value.rs`).
+//! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value`).
 
 mod layout;
 mod read;

@@ -58,7 +58,7 @@ async fn commit_elsewhere(kv: &Kv, layout: &RecordLayout, tablet: TabletId, writ
     match kv.router().call(tablet, call).await? {
         CommitResult::Committed(_) => Ok(()),
         CommitResult::Locked(_) => {
-            Err(stale_snapshot().with_detail("The table is locked, or its partition is being moved."))
+            Err(stale_snapshot().with_detail("A key or the table is locked, or its partition is being moved."))
         }
     }
 }

@@ -35,18 +35,18 @@ const RESOLVE_PAUSE: Duration = Duration::from_secs(1);
 pub struct Forgettable(RefCell<BTreeMap<TabletId, Vec<TransactionId>>>);
 
 /// Commits a transaction that changed rows only.
-pub(super) async fn commit_writes(transaction: &Transaction) -> Result<()> {
+pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp> {
     let (kv, id) = (&transaction.kv, transaction.id);
     dismiss_bystanders(transaction);
     let committed = match transaction.participants.len() {
-        0 => Ok(()),
+        0 => Ok(transaction.snapshot.as_ref().map_or(Timestamp::MIN, |snapshot| snapshot.timestamp())),
         1 => {
             let tablet = transaction.participants.first().copied().unwrap_or_default();
             let committed = kv.router().call(tablet, calls::CommitTransaction { transaction: id }).await;
             if committed.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
                 resolve_in_background(kv, id, vec![tablet]);
             }
-            committed.map(|_| ()).map_err(outcome_unknown)
+            committed.map_err(outcome_unknown)
         }
         _ => {
             let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
@@ -55,7 +55,7 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<()> {
                 Some(decision) => decide_in_background(kv, id, participants, decision),
                 None => resolve_in_background(kv, id, participants),
             }
-            prepared.map(|_| ()).map_err(outcome_unknown)
+            prepared.map_err(outcome_unknown)
         }
     };
     // Locks of a schema change that did not come about.
@@ -75,7 +75,7 @@ fn decision(prepared: &Result<Timestamp>) -> Option<Decision> {
 }
 
 /// Tells the client that whether its transaction was committed is not known (40003). Other errors stay.
-pub(super) fn outcome_unknown(error: Error) -> Error {
+pub fn outcome_unknown(error: Error) -> Error {
     if error.effect() == Effect::NotDone {
         return error;
     }

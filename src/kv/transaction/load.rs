@@ -9,7 +9,7 @@ use crate::{
         ids::TabletId,
         limits::{LOAD_PACK_BYTES, LOAD_PACKS_MAX},
         pack::Pack,
-        write::Write,
+        write::{Write, WriteKind},
     },
     catalog::Catalog,
     env::{TaskClass, signal::Signal},
@@ -56,6 +56,9 @@ impl Loader {
 
     /// Takes a write, of a row of the statement's input (0 if nobody asks).
     pub fn push_write(&mut self, write: &Write, row: u64) -> Result<()> {
+        if write.kind == WriteKind::Lock {
+            return Err(Error::internal("a bulk load takes no row locks"));
+        }
         let tablet = route(&self.catalog, &write.key)?;
         self.push(tablet, |pack| pack.push_write(write, row));
         Ok(())

@@ -20,9 +20,10 @@ mod tests;
 mod write;
 
 pub use catalog_change::CatalogChange;
-pub(super) use commit::Forgettable;
+pub(super) use commit::{Forgettable, outcome_unknown};
 pub use load::{InFlight, Loader};
 pub use refresh::{Mark, ReadSet};
+pub use scan::Scan;
 pub use write::WriteBatch;
 
 use self::table_lock::TableLocks;
@@ -33,6 +34,7 @@ use crate::{
         join::join_all,
         limits,
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::{Catalog, Table, system_tablet},
     env::TaskClass,
@@ -134,8 +136,18 @@ impl Transaction {
         match self.catalog_change.take() {
             // Boxed: every commit would have to have room for it.
             Some(change) => Box::pin(catalog_change::commit(&mut self, change)).await,
-            None => commit::commit_writes(&self).await,
+            None => commit::commit_writes(&self).await.map(drop),
         }
+    }
+
+    /// The same for a transaction that has not changed the catalog. Returns the commit timestamp, or the snapshot's if there was
+    /// nothing to commit.
+    pub async fn commit_rows(mut self) -> Result<Timestamp> {
+        if self.catalog_change.is_some() {
+            return Err(Error::internal("a change of the catalog is committed as one of rows"));
+        }
+        let _registration = self.registration.take();
+        commit::commit_writes(&self).await
     }
 
     /// Discards the writes and releases all locks.

@@ -2,7 +2,10 @@
 
 use super::{Mark, ReadSet, Transaction, refresh, route, scan};
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
+    base::{
+        ids::{IndexId, TabletId},
+        time::Timestamp,
+    },
     catalog::Table,
     error::Result,
     rpc::{Reread, calls},
@@ -72,7 +75,9 @@ impl Transaction {
         self.reads.give_up();
         let (view, catalog) = (self.view(), self.catalog());
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(scan::no_keyspace)?;
-        scan::Scan { router: self.kv.router(), view, keyspace, table, limit }.run(start, end).await
+        let (router, index) = (self.kv.router(), IndexId::PRIMARY);
+        let scan = scan::Scan { router, view, keyspace, table, index, partition_key: None, limit };
+        Ok(scan.run(start, end).await?.0.into_iter().map(|(row, _)| row).collect())
     }
 
     /// For a caller that reads by other means, such as fragments: it must record what it reads.
@@ -108,6 +113,12 @@ impl Transaction {
     /// Between two statements: moves the snapshot to this core's time, unless something that was read has changed.
     pub async fn move_snapshot_to_now(&mut self) -> Result<bool> {
         refresh::move_to_now(self).await
+    }
+
+    /// For a caller that keeps its own read set: moves the snapshot past everything acknowledged so far, unless one of these user
+    /// keys has another value there.
+    pub async fn advance_snapshot(&mut self, keys: impl Iterator<Item = &[u8]>) -> Result<bool> {
+        refresh::advance(self, keys).await
     }
 
     /// Follows a tablet that has read at a later snapshot, which it may do if [`Transaction::has_read_nothing`].

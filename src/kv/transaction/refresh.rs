@@ -24,7 +24,10 @@
 
 use super::{Transaction, all};
 use crate::{
-    base::{ids::TabletId, limits::READS_REMEMBERED_MAX},
+    base::{
+        ids::TabletId,
+        limits::{READS_REMEMBERED_MAX, REREAD_ROWS_MAX},
+    },
     control::OVERDUE,
     error::Result,
     rpc::{Reread, calls},
@@ -132,6 +135,28 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     }
     let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
     let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
+    if is_same {
+        transaction.snapshot = Some(Rc::new(new));
+    }
+    Ok(is_same)
+}
+
+/// See [`Transaction::advance_snapshot`].
+pub(super) async fn advance(transaction: &mut Transaction, keys: impl Iterator<Item = &[u8]>) -> Result<bool> {
+    transaction.kv.catch_up().await?;
+    let (from, catalog, router) = (transaction.view().snapshot, transaction.catalog(), transaction.kv.router());
+    let new = router.tablets().own().begin_snapshot();
+    let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
+    for key in keys {
+        // Its table was dropped or emptied.
+        let Some(tablet) = catalog.tablet_of_key(key) else { return Ok(false) };
+        by_tablet.entry(tablet).or_default().push(Reread::Key(key.to_vec()));
+    }
+    let to = new.timestamp();
+    let chunks = by_tablet.iter().flat_map(|(tablet, reads)| reads.chunks(REREAD_ROWS_MAX / 2).map(|it| (*tablet, it)));
+    let calls =
+        chunks.map(|(tablet, reads)| router.call(tablet, calls::ValidateReads { reads: reads.to_vec(), from, to }));
+    let is_same = all(calls.collect()).await?.into_iter().all(|unchanged| unchanged);
     if is_same {
         transaction.snapshot = Some(Rc::new(new));
     }

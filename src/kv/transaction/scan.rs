@@ -1,4 +1,4 @@
-//! An ordered scan over all tablets of a table.
+//! An ordered scan over the tablets of a table or index.
 //!
 //! Each tablet holds a few ranges of user keys, one for each bucket or range partition. They are read page by page, and the smallest
 //! keys are kept. Once the result is full, its last key bounds all further reads, so a range table is read only as far as needed.
@@ -7,13 +7,13 @@ use super::all;
 use crate::{
     base::{
         ids::{IndexId, TabletId},
-        key::PREFIX_BYTES,
+        key::{self, PREFIX_BYTES},
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
     rpc::{
         Router,
-        calls::{KeyValue, ScanRange},
+        calls::{ScanVersions, Version},
     },
     txn::{ReadView, Span},
 };
@@ -24,12 +24,15 @@ pub(super) const RESULT_BYTES_MAX: usize = 4 << 20;
 /// Ranges of a hash table that are read at the same time.
 const RANGES_AT_ONCE: usize = 16;
 
-/// One call of [`Transaction::scan`](super::Transaction::scan).
-pub(super) struct Scan<'a> {
+/// What to scan, and at which snapshot.
+pub struct Scan<'a> {
     pub router: &'a Router,
     pub view: ReadView,
     pub keyspace: &'a Keyspace,
     pub table: &'a Table,
+    pub index: IndexId,
+    /// The encoded columns that place all wanted keys, if they are known: then one tablet is asked.
+    pub partition_key: Option<&'a [u8]>,
     pub limit: usize,
 }
 
@@ -56,7 +59,7 @@ impl Cursor {
 
 /// The smallest rows so far, by primary key.
 struct Smallest {
-    rows: BTreeMap<Vec<u8>, KeyValue>,
+    rows: BTreeMap<Vec<u8>, Version>,
     bytes: usize,
     limit: usize,
     /// No row from this primary key on belongs to the result.
@@ -64,15 +67,15 @@ struct Smallest {
 }
 
 impl Smallest {
-    fn add(&mut self, (key, value): KeyValue) {
+    fn add(&mut self, ((key, value), at): Version) {
         let primary_key = key.get(PREFIX_BYTES..).unwrap_or_default().to_vec();
         if self.end.as_ref().is_some_and(|end| primary_key >= *end) {
             return;
         }
         self.bytes += key.len() + value.len();
-        self.rows.insert(primary_key, (key, value));
+        self.rows.insert(primary_key, ((key, value), at));
         while self.rows.len() > self.limit || self.rows.len() > 1 && self.bytes > RESULT_BYTES_MAX {
-            let Some((last, (key, value))) = self.rows.pop_last() else { break };
+            let Some((last, ((key, value), _))) = self.rows.pop_last() else { break };
             self.bytes -= key.len() + value.len();
             self.end = Some(last);
         }
@@ -83,26 +86,29 @@ impl Smallest {
 }
 
 impl Scan<'_> {
-    pub async fn run(&self, start: &[u8], end: Option<&[u8]>) -> Result<Vec<KeyValue>> {
+    /// The first entries whose key columns are at least `start` and less than `end`, in the order of these columns. Long values end
+    /// the result before the limit; the flag says whether more entries may follow.
+    pub async fn run(&self, start: &[u8], end: Option<&[u8]>) -> Result<(Vec<Version>, bool)> {
         let mut cursors = if self.limit == 0 { Vec::new() } else { self.cursors(start) };
         let mut smallest =
             Smallest { rows: BTreeMap::new(), bytes: 0, limit: self.limit, end: end.map(<[u8]>::to_vec) };
-        let at_once = if self.keyspace.partitioner().is_ordered() { 1 } else { RANGES_AT_ONCE };
+        let is_ordered = self.keyspace.partitioner().is_ordered() && self.index == IndexId::PRIMARY;
+        let at_once = if is_ordered { 1 } else { RANGES_AT_ONCE };
         let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
         loop {
             cursors.retain_mut(|cursor| cursor.narrow(smallest.end.as_deref()));
             let round = cursors.split_off(cursors.len().saturating_sub(at_once));
             if round.is_empty() {
-                return Ok(smallest.rows.into_values().collect());
+                return Ok((smallest.rows.into_values().collect(), smallest.end.as_deref() != end));
             }
             let pages = all(round.iter().map(|cursor| self.read_page(cursor, limit)).collect()).await?;
             for (cursor, page) in round.into_iter().zip(pages) {
                 let tablet = cursor.tablet;
-                if let Some((last, _)) = page.last().filter(|_| ScanRange::may_have_more(&page, limit)) {
+                if let Some(((last, _), _)) = page.last().filter(|_| ScanVersions::may_have_more(&page, limit)) {
                     cursors.push(Cursor { start: successor(last), ..cursor });
                 }
                 // A bucket can also hold rows that are moving to this tablet, or have moved away.
-                let is_owned = |(key, _): &KeyValue| self.keyspace.tablet_of_key(self.table, key) == Some(tablet);
+                let is_owned = |((key, _), _): &Version| self.keyspace.tablet_of_key(self.table, key) == Some(tablet);
                 page.into_iter().filter(is_owned).for_each(|row| smallest.add(row));
             }
         }
@@ -110,9 +116,16 @@ impl Scan<'_> {
 
     /// All ranges from a primary key on, the first one last.
     fn cursors(&self, start: &[u8]) -> Vec<Cursor> {
+        if let Some(partition_key) = self.partition_key {
+            let position = self.keyspace.partitioner().position(partition_key);
+            let prefix = key::prefix(self.table.storage, self.index, position.bucket());
+            // No key column begins with the greatest byte.
+            let (start, end) = ([&prefix[..], start].concat(), [&prefix[..], &[u8::MAX]].concat());
+            return vec![Cursor { tablet: self.keyspace.tablet_at(&position), start, end }];
+        }
         let mut cursors = Vec::new();
         for (tablet, positions) in self.keyspace.tablets() {
-            for range in self.keyspace.partitioner().key_ranges(self.table, IndexId::PRIMARY, positions) {
+            for range in self.keyspace.partitioner().key_ranges(self.table, self.index, positions) {
                 let cursor = Cursor { tablet, start: range.start, end: range.end };
                 cursors.push(Cursor { start: cursor.with_prefix(start).max(cursor.start), ..cursor });
             }
@@ -121,10 +134,10 @@ impl Scan<'_> {
         cursors
     }
 
-    async fn read_page(&self, cursor: &Cursor, limit: u32) -> Result<Vec<KeyValue>> {
-        let owned = Some(Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) });
-        let (start, end) = (cursor.start.clone(), Some(cursor.end.clone()));
-        self.router.call(cursor.tablet, ScanRange { view: self.view, start, end, limit, owned }).await
+    async fn read_page(&self, cursor: &Cursor, limit: u32) -> Result<Vec<Version>> {
+        let owned = Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) };
+        let (start, end) = (cursor.start.clone(), cursor.end.clone());
+        self.router.call(cursor.tablet, ScanVersions { view: self.view, start, end, limit, owned }).await
     }
 }
 

@@ -9,9 +9,13 @@ use super::{
     route,
 };
 use crate::{
-    base::{ids::TabletId, time::Timestamp, write::Write},
+    base::{
+        ids::TabletId,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
     catalog::Catalog,
-    error::Result,
+    error::{Effect, Result},
     rpc::calls,
     txn::TableUse,
 };
@@ -119,21 +123,64 @@ impl Transaction {
     /// happened, because several tablets are involved or a key is locked: send the batch and commit. Errors are those of
     /// [`Transaction::commit`], and this future too must be run to its end.
     pub async fn try_commit_with(&mut self, batch: &mut WriteBatch) -> Result<bool> {
+        self.commit_in_one_hop(batch).await.map(|at| at.is_some())
+    }
+
+    async fn commit_in_one_hop(&mut self, batch: &mut WriteBatch) -> Result<Option<Timestamp>> {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
         let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
-        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh) else { return Ok(false) };
+        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh) else { return Ok(None) };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
         let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables: batch.tables.clone() };
-        if let calls::CommitResult::Locked(writes) =
-            self.kv.router().call(tablet, call).await.map_err(outcome_unknown)?
-        {
-            batch.pending.entry(tablet).or_default().writes = writes;
-            return Ok(false);
-        }
+        let at = match self.kv.router().call(tablet, call).await.map_err(outcome_unknown)? {
+            calls::CommitResult::Committed(at) => at,
+            calls::CommitResult::Locked(writes) => {
+                batch.pending.entry(tablet).or_default().writes = writes;
+                return Ok(None);
+            }
+        };
         // Earlier statements may have locked rows that they then did not change.
         dismiss_bystanders(self);
         self.contacted.clear();
-        Ok(true)
+        Ok(Some(at))
+    }
+
+    /// Locks user keys until the transaction ends, as one statement; they need not have values. Errors are those of
+    /// [`Transaction::write`]. After 40001 for a newer version the lock is kept, so that the caller can move the snapshot and ask
+    /// again without being overtaken. If a lock is lost, the commit fails (`txn/row_locks.rs`).
+    pub async fn lock(
+        &mut self,
+        tables: Vec<TableUse>,
+        keys: Vec<Vec<u8>>,
+        lock_timeout: Option<Duration>,
+    ) -> Result<()> {
+        let mut batch = WriteBatch::new(self.catalog(), tables);
+        keys.into_iter().try_for_each(|key| batch.push(Write { key, kind: WriteKind::Lock }).map(drop))?;
+        self.send_in_order(&mut batch, lock_timeout).await
+    }
+
+    /// Sends the last writes and locks, and commits; returns the commit timestamp. The future must be run to its end.
+    pub async fn commit_with(mut self, mut batch: WriteBatch, lock_timeout: Option<Duration>) -> Result<Timestamp> {
+        if let Some(at) = self.commit_in_one_hop(&mut batch).await? {
+            return Ok(at);
+        }
+        if let Err(error) = self.send_in_order(&mut batch, lock_timeout).await {
+            self.rollback().await;
+            // Whatever became of the call, nothing was committed.
+            return Err(error.with_effect(Effect::NotDone));
+        }
+        self.commit_rows().await
+    }
+
+    /// Sends a batch as one statement, in the order of tablets and keys, so that two such statements do not deadlock.
+    async fn send_in_order(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
+        self.begin_statement();
+        while let Some(mut first) = batch.pending.first_entry() {
+            first.get_mut().writes.sort_by(|left, right| left.key.cmp(&right.key));
+            let tablet = *first.key();
+            self.send(batch, Some(tablet), lock_timeout).await?;
+        }
+        Ok(())
     }
 
     /// Writes rows that the catalog does not route, such as a tablet's ownership row, as part of the running statement. Fails at once

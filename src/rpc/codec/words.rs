@@ -46,6 +46,7 @@ choice!(WriteKind, "kind of write":
     1 Put(value),
     2 Insert(value),
     3 Delete,
+    4 Lock,
 );
 
 choice!(LoadStep, "step of a load":

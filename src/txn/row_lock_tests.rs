@@ -1,0 +1,85 @@
+//! Explicit row locks on one tablet.
+
+use super::{
+    Decision, Failure, Journal, Replicated, Transactions, Whole,
+    follower_tests::{apply, keep_all, lead, put, replica, simulate, user_key},
+};
+use crate::base::{
+    ids::{TabletId, TransactionId},
+    time::Timestamp,
+    write::{Write, WriteKind},
+};
+use std::time::Duration;
+
+const WAIT: Duration = Duration::from_millis(50);
+
+fn lock(name: &str) -> Write {
+    Write { key: user_key(name), kind: WriteKind::Lock }
+}
+
+/// Runs one statement at the current snapshot, and returns its SQLSTATE.
+async fn run(transactions: &Transactions, id: TransactionId, statement: u32, write: Write) -> String {
+    let writer = transactions.begin(id, statement, transactions.sequencer().last(), Some(WAIT)).unwrap();
+    state(transactions.write(&writer, vec![write], &[]).await)
+}
+
+fn state<T>(outcome: Result<T, Failure>) -> String {
+    match outcome {
+        Ok(_) => "ok".into(),
+        Err(Failure::Error(error)) => error.state().as_str().into(),
+        Err(other) => panic!("{other:?}"),
+    }
+}
+
+async fn blind_put(transactions: &Transactions, name: &str) -> Whole {
+    transactions.commit_one(Timestamp::MAX, vec![put(name.into(), vec![1])], &[]).await.unwrap()
+}
+
+#[test]
+fn a_lock_outlives_a_spill_and_the_rollback_of_later_statements() {
+    simulate(|env| async move {
+        let (common, follower) = replica(&env, "/node").await;
+        let (_, transactions) = lead(&env, &common, follower);
+        let [holder, other] = [(); 2].map(|()| TransactionId(transactions.draw().0));
+        assert_eq!(run(&transactions, holder, 1, lock("kept")).await, "ok");
+        assert_eq!(run(&transactions, holder, 2, put("long".into(), vec![1; 4000])).await, "ok");
+        assert_eq!(transactions.statistics().spills, 1);
+        assert_eq!(run(&transactions, holder, 3, lock("undone")).await, "ok");
+        assert_eq!(run(&transactions, holder, 3, lock("kept")).await, "ok");
+        transactions.rollback(holder, 3..=3, false);
+        assert_eq!(run(&transactions, other, 1, lock("kept")).await, "55P03");
+        assert!(matches!(blind_put(&transactions, "kept").await, Whole::Locked(_)));
+        assert_eq!(run(&transactions, other, 2, lock("undone")).await, "ok");
+
+        let before = transactions.sequencer().last();
+        transactions.commit(holder).await.unwrap();
+        let writer = transactions.begin(other, 3, before, Some(WAIT)).unwrap();
+        assert_eq!(state(transactions.write(&writer, vec![lock("kept")], &[]).await), "ok", "a lock is no change");
+        assert_eq!(state(transactions.write(&writer, vec![lock("long")], &[]).await), "40001");
+    });
+}
+
+#[test]
+fn a_prepared_lock_holds_on_every_leader_until_the_decision() {
+    simulate(|env| async move {
+        let (common, follower) = replica(&env, "/leader").await;
+        let (entries, transactions) = lead(&env, &common, follower);
+        let id = TransactionId(transactions.draw().0);
+        assert_eq!(run(&transactions, id, 1, lock("read")).await, "ok");
+        let proposed = transactions.prepare(id, vec![TabletId(0), TabletId(1)]).await.unwrap();
+        assert!(env.timeout(WAIT, blind_put(&transactions, "read")).await.is_none());
+
+        let (other_common, mut other) = replica(&env, "/other").await;
+        let kept = entries.0.borrow().len() as u64;
+        apply(&mut other, &entries, 0..kept).await;
+        for (common, follower) in [(&other_common, other), (&common, transactions.step_down())] {
+            let journal = Replicated::new(entries.0.borrow().len() as u64, Box::new(entries.clone()));
+            let leader = follower.lead(common, Journal::Replicated(journal.clone()));
+            keep_all(&env, &journal, &entries);
+            assert!(matches!(blind_put(&leader, "free").await, Whole::Committed(_)));
+            assert!(env.timeout(WAIT, blind_put(&leader, "read")).await.is_none());
+            leader.decide(id, Decision::Commit(proposed), true).await.unwrap();
+            assert!(matches!(blind_put(&leader, "read").await, Whole::Committed(at) if at > proposed));
+        }
+    });
+}
