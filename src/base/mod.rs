@@ -13,6 +13,7 @@ pub mod hash;
 pub mod ids;
 pub mod join;
 pub mod json;
+pub mod json_field;
 pub mod key;
 pub mod limits;
 pub mod numeric;

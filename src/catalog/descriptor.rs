@@ -3,7 +3,7 @@
 use crate::{
     base::{
         ids::{ColumnId, DatabaseId, IndexId, KeyspaceId, SchemaId, StorageId, TableId},
-        key, row,
+        json_field, key, row,
         types::DataType,
         value::Value,
     },
@@ -194,6 +194,30 @@ pub struct Index {
     /// It was created `USING HASH`, which makes it global.
     #[serde(default)]
     pub hash: bool,
+    /// If there is one, the index has a single column, and its keys hold this function of the column's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expression: Option<IndexExpression>,
+}
+
+/// What an index holds in place of a column's value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexExpression {
+    /// `distdb_field(column, name)` of a `text`, `varchar` or `bytea` column. Its result is text, which keys encode as they encode
+    /// these types, so code that only skips over the key column may take it for the column itself.
+    Field(String),
+}
+
+impl IndexExpression {
+    /// The indexed value for a value of the column.
+    pub fn evaluate(&self, column: &Value) -> Value {
+        let IndexExpression::Field(name) = self;
+        let field = match column {
+            Value::Text(text) => json_field::field(text.as_bytes(), name),
+            Value::Bytea(bytes) => json_field::field(bytes, name),
+            _ => None,
+        };
+        field.map_or(Value::Null, Value::text)
+    }
 }
 
 impl Index {
@@ -201,6 +225,12 @@ impl Index {
     #[inline]
     pub fn is_global(&self) -> bool {
         self.unique || self.hash
+    }
+
+    /// The column and the name of the JSON field that it holds, if it is an index on a field.
+    pub fn field(&self) -> Option<(ColumnId, &str)> {
+        let IndexExpression::Field(name) = self.expression.as_ref()?;
+        Some((self.columns.first()?.column, name))
     }
 }
 

@@ -18,7 +18,7 @@ pub mod ring;
 mod statistics;
 mod stored;
 
-pub use descriptor::{Column, Database, Engine, Index, IndexColumn, PrimaryKey, Schema, Table};
+pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
 pub use duplicate::{duplicate_key, show_value};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use partitioner::Partitioner;

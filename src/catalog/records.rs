@@ -52,12 +52,28 @@ impl Table {
     pub fn has_record_limits(&self) -> bool {
         self.keyspace == KEY_VALUE_KEYSPACE
     }
+
+    /// The type of its keys and values, `text` or `bytea`, if it has the columns and the primary key of a key-value namespace.
+    pub fn namespace_type(&self) -> Option<TypeKind> {
+        let data_type = self.columns.first()?.data_type;
+        let fits = |(column, name): (&Column, &str)| {
+            column.name == name && column.data_type == data_type && !column.dropped && column.missing.is_none()
+        };
+        let fitting = self.columns.iter().zip(RECORDS_COLUMNS).filter(|pair| fits(*pair)).count();
+        let is_namespace = fitting == RECORDS_COLUMNS.len() && self.key_positions().eq([0, 1]);
+        [TypeKind::Text, TypeKind::Bytea].into_iter().find(|kind| is_namespace && DataType::of(*kind) == data_type)
+    }
 }
 
 impl Catalog {
     /// Where the key-value calls look for their table; `None` in a catalog of format 1.
     pub fn records_entry(&self) -> Option<&RecordsEntry> {
         self.records.as_deref()
+    }
+
+    /// The schema of the key-value namespaces: `kv` of database `distdb`.
+    pub fn namespace_schema(&self) -> Option<SchemaId> {
+        Some(self.resolve_schema(self.database(DATABASE_NAME)?.id, SCHEMA_NAME)?.id)
     }
 
     /// The table that has the recorded name, whatever its columns are.

@@ -21,6 +21,10 @@ impl Covered {
         let lacking = || Error::internal("an index lacks a column that is read from it");
         let index = scan.table.index(scan.index).ok_or_else(lacking)?;
         let mut stored: Vec<usize> = index.columns.iter().map(|part| usize::from(part.column.0)).collect();
+        if index.expression.is_some() {
+            // Its keys do not hold the value of that column.
+            stored.fill(usize::MAX);
+        }
         let mut columns = key_columns(&scan.table, scan.index)?;
         if !index.unique {
             stored.extend(scan.table.key_positions());

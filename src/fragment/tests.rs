@@ -50,6 +50,7 @@ pub fn table() -> Table {
         unique,
         constraint: unique,
         hash: false,
+        expression: None,
     };
     Table {
         id: TableId(20_000),

@@ -6,7 +6,7 @@ use crate::{
         sqlstate::SqlState,
         types::DataType,
     },
-    catalog::{Engine, IndexColumn, Placement},
+    catalog::{Engine, IndexColumn, IndexExpression, Placement},
 };
 
 /// A change of the catalog.
@@ -67,6 +67,7 @@ pub struct CreateIndex {
     pub unique: bool,
     /// USING HASH, which makes the index global.
     pub hash: bool,
+    pub expression: Option<IndexExpression>,
     pub if_not_exists: bool,
     /// Writers go on meanwhile anyway; only a transaction block does not take it.
     pub concurrently: bool,

@@ -80,6 +80,10 @@ impl<'a> Layout<'a> {
             }
             let (before, _) = self.index_entry(index, key, old)?;
             let (after, kind) = self.index_entry(index, key, new)?;
+            // Another part of the value has changed than the indexed one.
+            if index.expression.is_some() && before == after {
+                continue;
+            }
             writes.push(Write { key: before, kind: WriteKind::Delete });
             writes.push(Write { key: after, kind });
         }
@@ -143,9 +147,10 @@ impl<'a> Layout<'a> {
         let mut null = false;
         for part in &index.columns {
             let position = usize::from(part.column.0);
-            null |= matches!(values[position], Value::Null);
-            let data_type = self.types[position];
-            key::encode_value(&values[position], data_type, part.descending, part.nulls_first, &mut columns);
+            let computed = index.expression.as_ref().map(|expression| expression.evaluate(&values[position]));
+            let value = computed.as_ref().unwrap_or(&values[position]);
+            null |= matches!(value, Value::Null);
+            key::encode_value(value, self.types[position], part.descending, part.nulls_first, &mut columns);
         }
         let partition = if index.is_global() { key::partition_of(&columns, self.buckets) } else { row_partition };
         if index.unique && !null {
@@ -223,7 +228,7 @@ fn merge_same_key(writes: Vec<Write>) -> Vec<Write> {
             Some(before) => {
                 before.kind = match write.kind {
                     WriteKind::Insert(value) | WriteKind::Put(value) => WriteKind::Put(value),
-                    WriteKind::Delete => WriteKind::Delete,
+                    other => other,
                 };
             }
             None => merged.push(write),

@@ -1,7 +1,13 @@
 //! Identifiers as PostgreSQL reads them: the ASCII letters of unquoted ones are lower-cased, long ones cut.
 
-use super::parse::keywords::{self, Category};
-use crate::base::limits::IDENTIFIER_BYTES_MAX;
+use super::{
+    expr::functions::quote::literal,
+    parse::keywords::{self, Category},
+};
+use crate::{
+    base::limits::IDENTIFIER_BYTES_MAX,
+    catalog::{Index, Table},
+};
 use sqlparser::ast::Ident;
 
 /// The name that an identifier means.
@@ -35,6 +41,12 @@ pub fn quote(name: &str) -> String {
     } else {
         format!("\"{}\"", name.replace('"', "\"\""))
     }
+}
+
+/// The expression of an index as SQL; `None` for an index on columns.
+pub fn index_expression(table: &Table, index: &Index) -> Option<String> {
+    let (column, field) = index.field()?;
+    Some(format!("distdb_field({}, {})", quote(&table.columns.get(usize::from(column.0))?.name), literal(field)))
 }
 
 /// An identifier inside a string: lower-cased unless quoted.

@@ -191,7 +191,10 @@ pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
     let part = |part: &crate::catalog::IndexColumn| KeyColumn {
         descending: part.descending,
         nulls_first: part.nulls_first,
-        ..plain(usize::from(part.column.0))
+        data_type: match index.expression {
+            Some(_) => DataType::of(TypeKind::Text),
+            None => table.columns[usize::from(part.column.0)].data_type,
+        },
     };
     Ok(index.columns.iter().map(part).collect())
 }

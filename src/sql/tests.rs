@@ -212,7 +212,7 @@ impl World {
         let mut table = (**self.catalog.table(id).unwrap()).clone();
         let index = IndexId(table.indexes.len() as u16 + 1);
         let oid = self.catalog.next_oid();
-        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash });
+        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash, expression: None });
         self.catalog.put_table(table);
     }
 }

@@ -60,6 +60,18 @@ impl<'a> RowReader<'a> {
         Ok(found)
     }
 
+    /// The same for columns of type `text`.
+    #[inline]
+    pub fn leading_text<const N: usize>(&self) -> Result<[Option<&'a str>; N]> {
+        let (mut cursor, mut found) = (self.cursor, [None; N]);
+        for column in found.iter_mut().take(self.columns) {
+            if !cursor.nil() {
+                *column = Some(cursor.string().ok_or_else(broken)?);
+            }
+        }
+        Ok(found)
+    }
+
     /// All columns, in order; columns that the row is too short for get their `missing` value.
     pub fn values(&self, columns: &[(DataType, Value)]) -> Result<Vec<Value>> {
         let mut cursor = self.cursor;

@@ -43,7 +43,7 @@ pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -
     let mut changed = Table::clone(&table);
     let index = new_index(execution, &mut changed, name, create.columns.clone(), create.unique)?;
     let fresh = index.id;
-    changed.indexes.push(Index { hash: create.hash, ..index });
+    changed.indexes.push(Index { hash: create.hash, expression: create.expression.clone(), ..index });
     let changed = replace_table(execution, changed)?;
     fill_indexes(execution, &changed, &[fresh]).await
 }

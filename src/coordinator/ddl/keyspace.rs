@@ -7,7 +7,7 @@ use crate::{
     },
     catalog::{
         Catalog, Keyspace, Partition, Partitioner, Partitioning, Placement, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
-        ring,
+        Table, ring,
     },
     cluster::{Pool, Topology},
     coordinator::{
@@ -17,9 +17,19 @@ use crate::{
     error::{Error, Result},
 };
 
-/// The keyspace for these options. Hash and ring tables with equal options share one, so that their joins are co-located.
-pub async fn for_table(execution: &mut Execution<'_>, placement: &Placement) -> Result<KeyspaceId> {
-    if *placement == Placement::default() {
+/// Partitions that a hashed namespace begins with.
+const NAMESPACE_PARTITIONS: u16 = 128;
+
+/// The keyspace for these options. Hash and ring tables with equal options share one, so that their joins are co-located. A
+/// key-value namespace has its own, so that it is split and moved alone.
+pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: &Placement) -> Result<KeyspaceId> {
+    let is_namespace =
+        execution.connection.catalog().namespace_schema() == Some(table.schema) && table.namespace_type().is_some();
+    let mut placement = placement.clone();
+    if is_namespace && let Partitioning::Hash { partitions } = &mut placement.partitioning {
+        partitions.get_or_insert(NAMESPACE_PARTITIONS);
+    }
+    if placement == Placement::default() {
         return Ok(SQL_KEYSPACE);
     }
     let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
@@ -27,8 +37,11 @@ pub async fn for_table(execution: &mut Execution<'_>, placement: &Placement) -> 
     let pool = core.shard.control().topology().pool_for(placement.replication.factor, is_ring);
     let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;
-    let keyspace = create(KeyspaceId(catalog.next_oid()), placement, &topology, pool)?;
-    if let Some(shared) = equal_to(catalog, &keyspace) {
+    let mut keyspace = create(KeyspaceId(catalog.next_oid()), &placement, &topology, pool)?;
+    if is_namespace {
+        // No other table asks for a keyspace of this name.
+        keyspace.name = "namespace".into();
+    } else if let Some(shared) = equal_to(catalog, &keyspace) {
         return Ok(shared);
     }
     let id = keyspace.id;

@@ -69,7 +69,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
         table.indexes.push(Index { constraint: true, ..index });
     }
     // Last, so that a statement that is refused creates no tablets.
-    table.keyspace = keyspace::for_table(execution, &create.placement).await?;
+    table.keyspace = keyspace::for_table(execution, &table, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
     execution.connection.open_transaction().kv.note_new_table(id);
     Ok(())
@@ -142,7 +142,7 @@ pub fn new_index(
             .with_hint("TRUNCATE or recreate the table.")
     })?);
     let oid = execution.connection.catalog_mut()?.next_oid();
-    Ok(Index { id, oid, name, columns, unique, constraint: false, hash: false })
+    Ok(Index { id, oid, name, columns, unique, constraint: false, hash: false, expression: None })
 }
 
 pub async fn drop_tables(execution: &mut Execution<'_>, tables: &[TableId], missing: &[String]) -> Result<()> {

@@ -7,7 +7,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::{IndexColumn, Table},
+    catalog::{IndexColumn, IndexExpression, Table},
     error::{Error, Result},
     sql::define::{CreateIndex, Define},
 };
@@ -15,6 +15,8 @@ use sqlparser::{
     ast::{self, IndexType, Spanned},
     tokenizer::Span,
 };
+
+const FIELD_NAME_BYTES_MAX: usize = 255;
 
 impl Binder<'_> {
     pub(super) fn create_index(&mut self, create: &ast::CreateIndex) -> Result<Define> {
@@ -43,7 +45,13 @@ impl Binder<'_> {
         self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
         let hash = self.is_hash_method(method, span)?;
         self.index_parameters(with, span)?;
-        let columns = columns.iter().map(|tree| self.index_column(tree, &table)).collect::<Result<_>>()?;
+        let field = match &columns[..] {
+            [only] if !*unique => field_call(&only.column.expr),
+            _ => None,
+        };
+        let expression = field.map(|(column, name)| self.index_field(&table, column, name)).transpose()?;
+        let source = field.map(|(column, _)| column);
+        let columns = columns.iter().map(|tree| self.index_column(tree, source, &table)).collect::<Result<_>>()?;
         let (unique, if_not_exists, concurrently) = (*unique, *if_not_exists, *concurrently);
         Ok(Define::CreateIndex(CreateIndex {
             table: table.id,
@@ -51,6 +59,7 @@ impl Binder<'_> {
             columns,
             unique,
             hash,
+            expression,
             if_not_exists,
             concurrently,
         }))
@@ -72,7 +81,22 @@ impl Binder<'_> {
         Err(error.with_hint("The index methods are btree and hash."))
     }
 
-    fn index_column(&self, tree: &ast::IndexColumn, table: &Table) -> Result<IndexColumn> {
+    fn index_field(&self, table: &Table, column: &ast::Ident, field: &str) -> Result<IndexExpression> {
+        let (name, span) = located(column);
+        let data_type = table.columns[self.column_of_index(table, &name, span)?].data_type;
+        if data_type.array || !matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bytea) {
+            let message = format!("distdb_field cannot index a column of type {}", data_type.name());
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span).with_hint("Use text or bytea."));
+        }
+        if field.len() > FIELD_NAME_BYTES_MAX {
+            let message = format!("the name of an indexed field has at most {FIELD_NAME_BYTES_MAX} bytes");
+            return Err(self.error(SqlState::INVALID_PARAMETER_VALUE, message, span).with_hint("Use a shorter name."));
+        }
+        Ok(IndexExpression::Field(field.into()))
+    }
+
+    /// `source` is the column that the tree's expression reads, if that is a field.
+    fn index_column(&self, tree: &ast::IndexColumn, source: Option<&ast::Ident>, table: &Table) -> Result<IndexColumn> {
         fiber::charge(10 * table.columns.len());
         let ast::IndexColumn { column, operator_class } = tree;
         let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = column;
@@ -80,8 +104,9 @@ impl Binder<'_> {
             ast::Expr::Collate { expr, collation } => (&**expr, Some(collation)),
             other => (other, None),
         };
-        let ast::Expr::Identifier(name) = operand else {
-            let hint = "Store the value in a column and index that.";
+        let ((ast::Expr::Identifier(name), _) | (_, Some(name))) = (operand, source) else {
+            let hint = "Store the value in a column and index that. An index that is not unique may instead have \
+                distdb_field(column, 'name') as its only column.";
             return Err(self.unsupported("an index on an expression", expr.span()).with_hint(hint));
         };
         let (name, span) = located(name);
@@ -145,4 +170,30 @@ impl Binder<'_> {
         let error = self.error(state, format!("operator class \"{}\" {problem}", class.shown()), class.span);
         Err(error.with_hint("Leave out the operator class."))
     }
+}
+
+/// The column and the name in `distdb_field(column, 'name')`.
+fn field_call(mut tree: &ast::Expr) -> Option<(&ast::Ident, &str)> {
+    while let ast::Expr::Nested(inner) = tree {
+        tree = inner;
+    }
+    #[rustfmt::skip]
+    let ast::Expr::Function(ast::Function {
+        name, args: ast::FunctionArguments::List(list), uses_odbc_syntax: false, parameters: ast::FunctionArguments::None,
+        within_group, filter: None, null_treatment: None, over: None,
+    }) = tree else { return None };
+    let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+    let is_plain = duplicate_treatment.is_none() && clauses.is_empty() && within_group.is_empty();
+    let is_field = matches!(&name.0[..], [ast::ObjectNamePart::Identifier(name)] if located(name).0 == "distdb_field");
+    let [
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Identifier(column))),
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(ast::Expr::Value(field))),
+    ] = &args[..]
+    else {
+        return None;
+    };
+    let (ast::Value::SingleQuotedString(field) | ast::Value::EscapedStringLiteral(field)) = &field.value else {
+        return None;
+    };
+    (is_plain && is_field).then_some((column, field))
 }

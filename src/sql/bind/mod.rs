@@ -81,6 +81,7 @@ use subquery::Around;
 use with::With;
 
 pub(crate) use default::stored_default;
+pub use placement::is_placement_option;
 pub use types::data_type as ast_type;
 
 /// What binding may look at.

@@ -40,6 +40,11 @@ pub(super) fn option_name(key: &ast::Ident) -> Option<&'static str> {
     OPTIONS.iter().copied().chain(MODE_OPTIONS.iter().map(|(option, _)| *option)).find(|option| *option == name)
 }
 
+/// Whether a table option says how the table is partitioned, replicated or stored.
+pub fn is_placement_option(name: &str) -> bool {
+    option_name(&ast::Ident::with_quote('"', name)).is_some()
+}
+
 /// The hint for a parameter that a table does not have.
 pub(super) fn known_options() -> String {
     format!("Tables take {}, and PostgreSQL's storage parameters.", OPTIONS.join(", "))

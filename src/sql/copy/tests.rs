@@ -235,6 +235,7 @@ fn index(number: u16, unique: bool, columns: &[(u16, bool, bool)]) -> Index {
         unique,
         constraint: false,
         hash: false,
+        expression: None,
         columns,
     }
 }

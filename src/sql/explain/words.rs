@@ -40,7 +40,9 @@ pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Op
         Some(index) => index.columns.iter().map(|part| usize::from(part.column.0)).collect(),
         None => table.key_positions().collect(),
     };
-    let each = bounds.iter().zip(positions).map(|(bound, position)| bound_text(bound, &column_name(table, position)));
+    let field = table.index(index).and_then(|index| crate::sql::names::index_expression(table, index));
+    let name = |position| field.clone().unwrap_or_else(|| column_name(table, position));
+    let each = bounds.iter().zip(positions).map(|(bound, position)| bound_text(bound, &name(position)));
     (!bounds.is_empty()).then(|| each.collect::<Vec<_>>().join(" AND "))
 }
 

@@ -144,6 +144,8 @@ pub enum Function {
     Character,
     CodePoint,
     Md5,
+    /// `distdb_field`.
+    JsonField,
     HashText,
     HashTextExtended,
     Sha224,

@@ -4,10 +4,14 @@
 use super::{
     candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, range},
     cost, estimate,
+    field_index::field_candidates,
     order::{KeyPart, Order, key_parts},
 };
 use crate::{
-    base::ids::IndexId,
+    base::{
+        ids::IndexId,
+        types::{DataType, TypeKind},
+    },
     catalog::Table,
     sql::{
         expr::Expr,
@@ -75,7 +79,8 @@ pub fn access(
     wanted: Wanted<'_>,
     known: &dyn Statistics,
 ) -> Access {
-    let candidates = candidates(&filter, columns);
+    let mut candidates = candidates(&filter, columns);
+    candidates.extend(field_candidates(table, &filter, columns));
     let all = statistics::rows(known, table);
     let mut question = Question { table, columns, filter: &filter, wanted, known, all, kept: 1.0 };
     let mut best = question.best(&candidates);
@@ -199,7 +204,8 @@ impl Question<'_> {
             if parts[..place].iter().any(|before| before.column == part.column) {
                 break;
             }
-            let Some(data_type) = self.table.columns.get(part.column).map(|column| column.data_type) else { break };
+            // Behind the table's columns are its indexed fields.
+            let data_type = self.table.columns.get(part.column).map_or(DataType::of(TypeKind::Text), |it| it.data_type);
             if let Some(Served { bound, from, whole, seeks }) = equality(part.column, data_type, candidates) {
                 // Lists multiply: what would become too many seeks stays in the filter.
                 let lists = !matches!(bound, Bound::Equal(_)) && prefix.seeks > 1.0;

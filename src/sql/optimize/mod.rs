@@ -13,6 +13,7 @@ mod correlated;
 mod cost;
 pub mod estimate;
 mod exists;
+mod field_index;
 mod fold;
 mod join_order;
 mod key_value;

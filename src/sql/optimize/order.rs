@@ -3,6 +3,7 @@
 //! Within a partition entries come in key order, forwards or backwards; whoever reads merges the partitions. A column that
 //! is bound to one value has no say in the order.
 
+use super::field_index::virtual_column;
 use crate::{
     base::{ids::IndexId, types::TypeKind},
     catalog::Table,
@@ -58,6 +59,10 @@ pub fn key_parts(table: &Table, index: IndexId) -> Vec<KeyPart> {
         Some(index) => {
             let own = index.columns.iter();
             let own = own.filter_map(|of| part(usize::from(of.column.0), of.descending, of.nulls_first, true));
+            let own = own.map(|part| match virtual_column(table, index) {
+                Some(column) => KeyPart { column, not_null: false, readable: false, ..part },
+                None => part,
+            });
             if index.unique { own.collect() } else { own.chain(primary(false)).collect() }
         }
     }

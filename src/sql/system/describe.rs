@@ -45,6 +45,9 @@ pub fn index_definition(context: &Context, oid: u32, column: usize) -> Option<St
                 Some(_) => table.key_positions().collect(),
                 None => {
                     let index = table.indexes.iter().find(|index| index.oid == oid)?;
+                    if let Some(field) = crate::sql::names::index_expression(table, index).filter(|_| place == 0) {
+                        return Some(field);
+                    }
                     index.columns.iter().map(|part| usize::from(part.column.0)).collect()
                 }
             };

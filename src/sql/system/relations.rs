@@ -252,12 +252,14 @@ fn indexes(view: &View<'_>) -> Vec<Vec<Value>> {
     let mut rows = Vec::new();
     for (_, table) in view.tables() {
         if let Some(key) = &table.primary_key {
-            let positions: Vec<usize> = table.key_positions().collect();
+            let positions: Vec<usize> = table.key_positions().map(|position| position + 1).collect();
             let options = vec![0; positions.len()];
             rows.push(index_row(key.oid, table, true, true, &positions, &options));
         }
         for index in &table.indexes {
-            let positions: Vec<usize> = index.columns.iter().map(|part| usize::from(part.column.0)).collect();
+            // Columns are counted from 1, and 0 stands for an expression.
+            let number = |position: u16| if index.expression.is_some() { 0 } else { usize::from(position) + 1 };
+            let positions: Vec<usize> = index.columns.iter().map(|part| number(part.column.0)).collect();
             let options = index.columns.iter().map(|part| {
                 let descending = if part.descending { OPTION_DESCENDING } else { 0 };
                 descending | if part.nulls_first { OPTION_NULLS_FIRST } else { 0 }
@@ -287,7 +289,7 @@ fn index_row(oid: u32, table: &Table, unique: bool, primary: bool, positions: &[
         YES,
         YES,
         NO,
-        vector(positions.iter().map(|position| int2(position + 1))),
+        vector(positions.iter().map(|number| int2(*number))),
         zeros(),
         zeros(),
         vector(options.iter().map(|&option| Value::Int2(option))),
@@ -361,7 +363,8 @@ fn index_columns(table: &Table, index: &Index) -> Vec<String> {
             (true, true) => " DESC",
             (true, false) => " DESC NULLS LAST",
         };
-        format!("{}{order}", column_name(table, usize::from(part.column.0)))
+        let field = crate::sql::names::index_expression(table, index);
+        format!("{}{order}", field.unwrap_or_else(|| column_name(table, usize::from(part.column.0))))
     };
     index.columns.iter().map(part).collect()
 }

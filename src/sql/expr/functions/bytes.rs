@@ -2,7 +2,7 @@
 
 use super::{Call, append, bytea, charged, check_length, hash::hash, integer, text};
 use crate::{
-    base::{fiber, sqlstate::SqlState, text::shorten, value::Value},
+    base::{fiber, json_field, sqlstate::SqlState, text::shorten, value::Value},
     error::{Error, Result},
     sql::expr::function::Function as F,
 };
@@ -15,6 +15,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::HashText => Value::Int4(hash(text(arguments, 0)?.as_bytes(), 0) as i32),
         F::HashTextExtended => Value::Int8(hash(text(arguments, 0)?.as_bytes(), integer(arguments, 1)? as u64) as i64),
         F::Md5 => Value::text(hexadecimal(&digest::<md5::Md5>(raw(arguments)?))),
+        F::JsonField => json_field::field(raw(arguments)?, text(arguments, 1)?).map_or(Value::Null, Value::text),
         F::Sha224 => Value::bytea(digest::<sha2::Sha224>(bytea(arguments, 0)?)),
         F::Sha256 => Value::bytea(digest::<sha2::Sha256>(bytea(arguments, 0)?)),
         F::Sha384 => Value::bytea(digest::<sha2::Sha384>(bytea(arguments, 0)?)),

@@ -64,6 +64,8 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("hashtextextended", F::HashTextExtended, &[TEXT, INT8], INT8),
     signature("md5", F::Md5, &[TEXT], TEXT),
     signature("md5", F::Md5, &[BYTEA], TEXT),
+    signature("distdb_field", F::JsonField, &[TEXT, TEXT], TEXT),
+    signature("distdb_field", F::JsonField, &[BYTEA, TEXT], TEXT),
     signature("sha224", F::Sha224, &[BYTEA], BYTEA),
     signature("sha256", F::Sha256, &[BYTEA], BYTEA),
     signature("sha384", F::Sha384, &[BYTEA], BYTEA),
