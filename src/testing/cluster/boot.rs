@@ -9,6 +9,7 @@ use crate::{
     cluster::Settings,
     config::NodeConfig,
     control::topology_file,
+    coordinator::TransactionRegistry,
     env::{
         Env, TaskClass,
         queue::{self, Sender},
@@ -118,10 +119,11 @@ impl Boot {
             Some(cluster) => Sequencer::following(cores, cluster.own().0 as u16),
         });
         let (reports, reported) = mpsc::channel();
-        let mut envs = Vec::new();
+        let (mut envs, transactions) = (Vec::new(), TransactionRegistry::default());
         let each = receivers.into_iter().zip(AtWork::of_cores(cores));
         for ((id, mailbox), (receiver, at_work)) in shard::connect(cores).into_iter().enumerate().zip(each) {
             let start = Start {
+                transactions: transactions.clone(),
                 id: ShardId(id as u16),
                 config: config.clone(),
                 cores: label.cores(),

@@ -2,7 +2,7 @@
 
 use super::{
     connection::{Answer, Connection, Failure},
-    machines::Machines,
+    machines::{Door, Machines},
 };
 use crate::{
     base::{ids::NodeId, sqlstate::SqlState},
@@ -47,6 +47,12 @@ impl Client {
         let core = self.random.below(machines.all[chosen].cores.get().into()) as u16;
         self.connection = Connection::open(&self.env, &machines.all[chosen], core);
         self.connection.is_some()
+    }
+
+    /// A core of some node, for calls that need no session; `None` if that node does not serve.
+    pub fn any_door(&mut self) -> Option<Door> {
+        let machine = &self.machines.all[self.random.below(self.machines.all.len() as u64) as usize];
+        machine.door(self.random.below(machine.cores.get().into()) as u16)
     }
 
     /// Hangs up.

@@ -16,6 +16,8 @@ mod connection;
 #[cfg(test)]
 mod deposed_tests;
 mod faults;
+#[cfg(test)]
+mod key_value_tests;
 mod linearizable;
 mod machines;
 mod members;
@@ -46,7 +48,7 @@ use crate::{
     base::{ids::NodeId, sqlstate::SqlState},
     cluster::{Reads, Settings},
     env::{
-        Env, TaskClass,
+        Env, Task, TaskClass,
         sim::{Disk, Simulation, WallClock},
     },
 };
@@ -84,6 +86,8 @@ pub struct Plan {
     /// Their partitions are split, merged and rebalanced meanwhile.
     pub repartitions: bool,
     pub clients: u64,
+    /// Further clients, which run key-value transactions.
+    pub booking_clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
     /// The timers of a machine gain or lose up to so much in every second.
@@ -135,6 +139,7 @@ impl Plan {
             tables: Plan::tables(seed),
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             clients,
+            booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
             sync_latency,
             drift_micros: 10_000,
             faults,
@@ -277,19 +282,13 @@ impl Scenario {
             }
         }
         let workload = Rc::new(Workload::new(&self.env, &self.trace));
-        if !self.within(START_MAX, &Workload::setup(self.plan.tables), "a new cluster").await {
-            return;
-        }
-        let mut clients = Vec::new();
-        for number in 0..self.plan.clients {
-            let client = self.client(100 + number);
-            clients.push(self.env.spawn(TaskClass::Query, workload.clone().work(client, number)));
-        }
+        let Some(clients) = self.start_clients(&workload).await else { return };
         self.trace.note("clients work");
         let reshaping = faults::reshape(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 3));
         let reshaping = self.env.spawn(TaskClass::Query, reshaping);
         let repartitioning = self.plan.repartitions.then(|| {
-            let acting = repartition::run(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 15));
+            let (random, has_bookings) = (Random::new(self.plan.seed, 15), self.plan.booking_clients > 0);
+            let acting = repartition::run(self.env.clone(), self.machines.clone(), random, has_bookings);
             self.env.spawn(TaskClass::Query, acting)
         });
         if !restarts::run(&self.env, &self.machines, &self.plan.restarts, Random::new(self.plan.seed, 12)).await {
@@ -324,9 +323,25 @@ impl Scenario {
                 let mut client = self.client(200);
                 client.only = Some(machine.id);
                 workload.read_all(&mut client).await;
+                if self.plan.booking_clients > 0 {
+                    workload.check_bookings(&mut client).await;
+                }
             }
             workload.check();
         }
+    }
+
+    /// Creates the tables, and then the clients that use them.
+    async fn start_clients(&self, workload: &Rc<Workload>) -> Option<Vec<Task<()>>> {
+        let Plan { tables, clients, booking_clients, .. } = self.plan;
+        let mut setup = Workload::setup(tables);
+        if booking_clients > 0 {
+            setup.extend(Workload::setup_bookings(tables));
+        }
+        self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
+        let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
+        let book = |number| self.env.spawn(TaskClass::Query, workload.clone().book(self.client(150 + number)));
+        Some((0..clients).map(work).chain((0..booking_clients).map(book)).collect())
     }
 
     /// All faults, and then their end.

@@ -15,7 +15,7 @@ const TABLES: [(&str, u64); 6] =
 const PIDS: u64 = 3;
 
 /// Begins an action now and then, for as long as this runs.
-pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random) {
+pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_bookings: bool) {
     loop {
         env.sleep(Duration::from_millis(random.below(1500))).await;
         let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
@@ -25,6 +25,8 @@ pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random) {
             continue;
         };
         let ((table, keys), pid) = (TABLES[random.below(TABLES.len() as u64) as usize], random.below(PIDS) as usize);
+
+        let table = if has_bookings && random.one_in(4) { "kv.bookings" } else { table };
         let (what, action) = match random.below(8) {
             0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),
             3 => ("partitions split", PartitionAction::Split { pid, key: Some(random.below(keys).to_string()) }),

@@ -96,7 +96,7 @@ fn what_is_not_done_is_found_out() {
 }
 
 /// Runs seeds until one finds what is expected of a cluster with a rule left out, and nothing if the rule is there.
-fn found(broken: impl Fn(u64) -> Plan, expected: &[&str]) {
+pub(super) fn found(broken: impl Fn(u64) -> Plan, expected: &[&str]) {
     let is_expected = |violation: &String| expected.iter().any(|words| violation.contains(words));
     let found = (0..40).find_map(|seed| Some((seed, run(&broken(seed)).violations.into_iter().find(is_expected)?)));
     let (seed, violation) = found.expect("a cluster with a rule left out was not found out");

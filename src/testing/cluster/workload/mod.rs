@@ -6,10 +6,12 @@
 //! - `events`: statements that insert several rows, while indexes and columns come and go; all or none of a statement's rows
 //!   are there, and an index knows the same rows as the table.
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
+//! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
 
 mod accounts;
+mod bookings;
 mod events;
 mod generations;
 mod lists;
@@ -76,6 +78,7 @@ pub struct Workload {
     registers: registers::Registers,
     lists: lists::Lists,
     accounts: accounts::Accounts,
+    bookings: bookings::Bookings,
     events: events::Events,
     generations: generations::Generations,
 }
@@ -90,6 +93,7 @@ impl Workload {
             registers: Default::default(),
             lists: Default::default(),
             accounts: Default::default(),
+            bookings: Default::default(),
             events: Default::default(),
             generations: Default::default(),
         }
@@ -99,6 +103,24 @@ impl Workload {
     pub fn setup(tables: Tables) -> Vec<String> {
         let each = [registers::setup, lists::setup, accounts::setup, events::setup, generations::setup];
         each.iter().flat_map(|setup| setup(tables)).collect()
+    }
+
+    /// The same for the namespace of [`Workload::book`].
+    pub fn setup_bookings(tables: Tables) -> Vec<String> {
+        bookings::setup(tables)
+    }
+
+    /// The life of a client that runs key-value transactions.
+    pub async fn book(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(60))).await;
+            self.bookings.step(self.next(), &mut client, &self.trace).await;
+        }
+    }
+
+    /// Compares the bookings, as one node has them, with what their clients were told.
+    pub async fn check_bookings(&self, client: &mut Client) {
+        self.bookings.check(client, &self.trace).await;
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.
