@@ -26,7 +26,10 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use dml::copy::CopyRows;
-pub use key_value::Change;
+pub use key_value::{
+    Change, DEFAULT_NAMESPACE, Listing, LockStrategy, NamespaceInfo, NamespaceOptions, Namespaces, Page, Record,
+    RecordKey, Records, TransactionHandle, TransactionOptions, TransactionRegistry,
+};
 pub use partitions::{PartitionAction, Partitions, TableName};
 pub use session::{
     Session,
@@ -49,12 +52,27 @@ pub use crate::sql::{
 
 /// The coordinator of one core.
 #[derive(Clone)]
-pub struct Coordinator(Rc<Core>);
+pub struct Coordinator(Rc<Core>, Rc<key_value::KeyValueState>);
 
 impl Coordinator {
     /// The coordinator of a shard's core.
     pub fn new(shard: Shard, metrics: Metrics) -> Coordinator {
-        Coordinator(Core::new(shard, metrics))
+        Coordinator(Core::new(shard, metrics), Rc::default())
+    }
+
+    /// Makes the key-value transactions of all cores that share the registry valid on this one.
+    pub fn share_transactions(&self, registry: TransactionRegistry) {
+        self.1.registry.replace(registry);
+    }
+
+    /// Reads and writes the records of key-value namespaces.
+    pub fn records(&self) -> Records<'_> {
+        Records(self)
+    }
+
+    /// Shows and changes the key-value namespaces.
+    pub fn namespaces(&self) -> Namespaces<'_> {
+        Namespaces(self)
     }
 
     /// The shard on this core.
@@ -92,6 +110,7 @@ impl Coordinator {
     /// The node has waited long enough: running statements end with 57P01, new ones are refused.
     pub fn shut_down(&self) {
         self.0.shut_down();
+        self.1.stop.set();
     }
 
     /// Bytes of the longest text that there can ever be memory for.

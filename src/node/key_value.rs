@@ -3,7 +3,7 @@
 //! Who wants to save that way runs a closure there ([`Node::run_on`]) with the calls of [`Shard`](crate::shard::Shard) whose
 //! names begin with `local`. Writes are durable when a call returns. None of this may be called from a core itself.
 
-use super::{Node, call};
+use super::{Node, Transaction, TransactionOptions, call};
 use crate::{base::ids::ShardId, coordinator::Change, error::Result};
 
 impl Node {
@@ -43,6 +43,18 @@ impl Node {
         let first =
             self.run_on(self.any_core(), move |coordinator| async move { coordinator.first_keys(from, limit).await })??;
         Ok(first.into_iter().collect())
+    }
+
+    /// Begins an optimistic [`Transaction`] over keys, whose snapshot is taken now.
+    pub fn begin_transaction(&self) -> Result<Transaction> {
+        self.begin_transaction_with(TransactionOptions::default())
+    }
+
+    /// The same with another lock strategy or lock timeout.
+    pub fn begin_transaction_with(&self, options: TransactionOptions) -> Result<Transaction> {
+        let core = ShardId(call::next_core(self.config.cores) as u16);
+        self.run_on(core, move |coordinator| async move { coordinator.records().begin(options).await })?
+            .map(Transaction)
     }
 
     fn core_for(&self, key: &[u8]) -> ShardId {

@@ -72,16 +72,18 @@ mod routes;
 mod row;
 pub(crate) mod serve;
 mod tables;
+mod transaction;
 
 pub use client::Client;
 pub(crate) use client::Rows;
 pub use progress::{Progress, Watch};
 pub use row::Row;
+pub use transaction::{LockStrategy, Transaction, TransactionOptions};
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, TransactionRegistry},
     env::{
         self,
         glommio::ShardThread,
@@ -170,7 +172,7 @@ impl Node {
             routes: Arc::new(routes::Routes::new(sequencer.clone())),
             _lock: lock,
         };
-        let mut clients = env::local_parts(cores).into_iter();
+        let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         // Several nodes of a cluster may share a machine, each with a part of its processors.
         let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
@@ -189,6 +191,7 @@ impl Node {
                 receiver,
                 reports: reports.clone(),
                 at_work,
+                transactions: transactions.clone(),
                 local: clients.next(),
             };
             let cpu = cpus[(others + usize::from(number) % cores) % cpus.len()];

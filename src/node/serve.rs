@@ -14,7 +14,7 @@ use crate::{
     catalog::Catalog,
     config::NodeConfig,
     control::unless_shut_down,
-    coordinator::{Coordinator, Metrics},
+    coordinator::{Coordinator, Metrics, TransactionRegistry},
     env::{
         Env, LocalPart, TaskClass,
         queue::{Receiver, Sender},
@@ -56,6 +56,7 @@ pub struct Start {
     pub receiver: Receiver<Command>,
     pub reports: mpsc::Sender<Report>,
     pub at_work: AtWork,
+    pub transactions: TransactionRegistry,
     /// Its part of the clients that come by the Unix socket.
     pub local: Option<LocalPart>,
 }
@@ -125,6 +126,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         }
     }
     let coordinator = Coordinator::new(shard.clone(), Metrics::new(&registry.shard(id.0)));
+    coordinator.share_transactions(start.transactions);
     stage.replace(Stage::Waiting(shard.clone()));
     let mut core = Core { env, config, shard, coordinator, stage, http };
     if id == ShardId(0)

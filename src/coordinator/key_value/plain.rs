@@ -1,12 +1,12 @@
-//! The key-value calls for keys of any core or node.
+//! The library's calls on `kv.records`, whose keys have no clustering part, for keys of any core or node.
 //!
 //! Gets, and writes to a table without indexes or further columns, go to [`records`] without planning. Other writes are SQL
 //! statements, which maintain the indexes. So is the scan, which merges all buckets within the memory budget of a statement.
 
-use super::{Coordinator, Fetch, Session, Started, Startup};
 use crate::{
-    base::{limits::RECORD_KEY_BYTES_MAX, value::Value, write::check_key_bytes},
+    base::{ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, value::Value, write::check_key_bytes},
     catalog::Table,
+    coordinator::{Coordinator, Fetch, Session, Started, Startup},
     error::{Error, Result},
     kv::records::{self, Retry, Scope},
     sql::expr::functions::quote::identifier,
@@ -102,8 +102,18 @@ async fn in_transaction<T>(
     table: &Table,
     work: impl AsyncFnOnce(&mut Session, &str) -> Result<T>,
 ) -> Result<T> {
+    in_schema(coordinator, table.schema, &table.name, work).await
+}
+
+/// The same for a table that need not exist.
+pub(super) async fn in_schema<T>(
+    coordinator: &Coordinator,
+    schema: SchemaId,
+    table: &str,
+    work: impl AsyncFnOnce(&mut Session, &str) -> Result<T>,
+) -> Result<T> {
     let catalog = coordinator.shard().catalog();
-    let schema = catalog.schema(table.schema);
+    let schema = catalog.schema(schema);
     let database = schema.and_then(|schema| catalog.databases().find(|database| database.id == schema.database));
     let (schema, database) = schema.zip(database).ok_or_else(|| Error::internal("a table is in no database"))?;
     let mut session = coordinator.open_session(Startup {
@@ -112,7 +122,7 @@ async fn in_transaction<T>(
         parameters: vec![("lock_timeout".into(), LOCK_TIMEOUT.into())],
         ..Startup::default()
     })?;
-    let name = format!("{}.{}", identifier(&schema.name), identifier(&table.name));
+    let name = format!("{}.{}", identifier(&schema.name), identifier(table));
     let outcome = match work(&mut session, &name).await {
         Ok(outcome) => session.end_batch().await.map(|()| outcome),
         Err(error) => Err(error),
@@ -124,7 +134,7 @@ async fn in_transaction<T>(
 }
 
 /// Runs a prepared statement, whose rows are keys and values if it has any.
-async fn run(session: &mut Session, statement: &str, values: Vec<Value>) -> Result<Records> {
+pub(super) async fn run(session: &mut Session, statement: &str, values: Vec<Value>) -> Result<Records> {
     let mut found = Records::new();
     session.bind("", statement, values).await?;
     if let Started::Rows(_) = session.start_portal("").await? {

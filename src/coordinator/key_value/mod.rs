@@ -1,0 +1,180 @@
+//! The key-value API: records in namespaces, read and written without planning.
+//!
+//! A namespace is an ordinary table (`namespace.rs`), which DDL statements create and change (`definition.rs`). [`Records`] has
+//! the calls that are a transaction each. `transaction.rs` has the longer transactions, and `registry.rs` makes these reachable
+//! from any core or thread. `plain.rs` has the library's calls on `kv.records`.
+
+mod definition;
+mod listing;
+mod namespace;
+mod plain;
+mod registry;
+mod transaction;
+
+pub use definition::{NamespaceInfo, NamespaceOptions, Namespaces};
+pub use listing::{Listing, Page};
+pub use namespace::{DEFAULT_NAMESPACE, Record, RecordKey};
+pub use plain::Change;
+pub use registry::{TransactionHandle, TransactionRegistry};
+pub use transaction::{LockStrategy, TransactionOptions};
+
+use self::{
+    listing::Reader,
+    namespace::{Namespace, NamespaceCache},
+    transaction::RecordTransaction,
+};
+use super::Coordinator;
+use crate::{
+    base::{sqlstate::SqlState, time::Timestamp},
+    env::signal::Signal,
+    error::{Error, Result},
+    kv::{Kv, records::Retry},
+};
+use std::{cell::RefCell, mem::take, rc::Rc};
+
+/// What the key-value API keeps on one core.
+#[derive(Default)]
+pub(super) struct KeyValueState {
+    namespaces: NamespaceCache,
+    pub registry: RefCell<TransactionRegistry>,
+    /// Aborts the transactions that run on this core.
+    pub stop: Signal,
+}
+
+/// The records of all namespaces, as one core reaches them.
+#[derive(Clone, Copy)]
+pub struct Records<'a>(pub(super) &'a Coordinator);
+
+impl Records<'_> {
+    /// The latest version of a record.
+    pub async fn get(self, namespace: &str, key: RecordKey<'_>) -> Result<Option<Record>> {
+        let (kv, mut retry, mut is_first) = (self.kv(), Retry::default(), true);
+        loop {
+            let namespace = self.namespace(namespace).await?;
+            let stored = namespace.stored_key(key)?;
+            if take(&mut is_first) {
+                namespace.count_op(kv, &stored);
+            }
+            // Keeps the version from being collected during the read.
+            let snapshot = kv.router().tablets().own().begin_snapshot();
+            let at = kv.control().read_timestamp_for_latest(snapshot.timestamp());
+            match namespace.read(kv, stored, at).await {
+                Ok(record) => return Ok(record),
+                Err(error) => Box::pin(retry.after(kv, error)).await?,
+            }
+        }
+    }
+
+    /// Writes a record, whatever was there, or removes it (`None`). Returns the commit timestamp when that is durable. The
+    /// future must be run to its end.
+    pub async fn write(self, namespace: &str, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<Timestamp> {
+        let (kv, mut retry, mut is_first) = (self.kv(), Retry::default(), true);
+        loop {
+            let (found, is_first) = (self.namespace(namespace).await?, take(&mut is_first));
+            let stored = found.stored_key(key)?;
+            if is_first {
+                found.count_op(kv, &stored);
+            }
+            let blind = match found.is_plain() {
+                true => {
+                    let tablet = found.tablet_of(&stored)?;
+                    kv.commit_blind(tablet, found.version(), found.blind_write(kv, stored, key, value)?).await
+                }
+                false => Ok(None),
+            };
+            // Waiting for the lock is slower, but of many optimistic writers of one key each could lose every time.
+            let strategy =
+                if is_first && !found.is_plain() { LockStrategy::Optimistic } else { LockStrategy::TwoPhase };
+            let written = match blind.transpose() {
+                Some(written) => written,
+                None => Box::pin(self.write_in_transaction(namespace, key, value, strategy)).await,
+            };
+            match written {
+                Ok(at) => return Ok(at),
+                Err(error) => Box::pin(retry.after(kv, error)).await?,
+            }
+        }
+    }
+
+    /// A page of records, all at one snapshot.
+    pub async fn list(self, namespace: &str, listing: &Listing) -> Result<Page> {
+        self.at_snapshot(namespace, async |reader| reader.list(listing).await).await
+    }
+
+    /// The partition and clustering keys of the records whose value has a field with this text. 42704 unless the field is indexed.
+    pub async fn query_index(self, namespace: &str, field: &str, value: &str) -> Result<Vec<[Vec<u8>; 2]>> {
+        self.at_snapshot(namespace, async |reader| {
+            if reader.namespace.index_on(field).is_err() {
+                // Another node may just have created it.
+                self.kv().control().try_refresh_catalog().await;
+                if self.0.shard().catalog().version() > reader.namespace.catalog_version() {
+                    return Err(crate::txn::stale_snapshot());
+                }
+            }
+            reader.query_index(field, value).await?.iter().map(|columns| namespace::decode_key(columns)).collect()
+        })
+        .await
+    }
+
+    /// Begins a transaction, whose snapshot is taken now.
+    pub async fn begin(self, options: TransactionOptions) -> Result<TransactionHandle> {
+        options.check()?;
+        let transaction = RecordTransaction::begin(self.0, options).await?;
+        if self.0.0.stopping.get() {
+            return Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping"));
+        }
+        self.0.1.registry.borrow().start(self.0.shard().env(), transaction, self.0.1.stop.wait())
+    }
+
+    /// A transaction that was begun on any core of this node; 42704 if there is none with this id.
+    pub fn transaction(self, id: &str) -> Result<TransactionHandle> {
+        self.0.1.registry.borrow().find(id)
+    }
+}
+
+impl<'a> Records<'a> {
+    fn kv(self) -> &'a Kv {
+        self.0.shard().kv()
+    }
+
+    /// A namespace counts as missing only if the current catalog says so: another node may just have created it.
+    async fn namespace(self, name: &str) -> Result<Rc<Namespace>> {
+        if let Ok(found) = self.0.1.namespaces.get(self.kv(), name) {
+            return Ok(found);
+        }
+        Box::pin(self.kv().control().try_refresh_catalog()).await;
+        self.0.1.namespaces.get(self.kv(), name)
+    }
+
+    async fn at_snapshot<T>(self, namespace: &str, read: impl AsyncFn(Reader<'_>) -> Result<T>) -> Result<T> {
+        let (kv, mut retry) = (self.kv(), Retry::default());
+        loop {
+            // Before the snapshot, which must not be older than the table or its indexes.
+            let namespace = self.namespace(namespace).await?;
+            kv.catch_up().await?;
+            let snapshot = self.0.shard().begin_snapshot();
+            let (at, budget) = (snapshot.timestamp(), self.0.shard().scratch().budget());
+            match read(Reader { kv, namespace: &namespace, at, own: None, budget }).await {
+                Ok(found) => return Ok(found),
+                Err(error) => retry.after(kv, error).await?,
+            }
+        }
+    }
+
+    async fn write_in_transaction(
+        self,
+        namespace: &str,
+        key: RecordKey<'_>,
+        value: Option<&[u8]>,
+        lock_strategy: LockStrategy,
+    ) -> Result<Timestamp> {
+        let options = TransactionOptions { lock_strategy, ..TransactionOptions::default() };
+        let mut transaction = RecordTransaction::begin(self.0, options).await?;
+        transaction.buffer(namespace, key, value).await?;
+        transaction.commit().await
+    }
+}
+
+fn invalid(message: impl Into<String>, hint: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
+}

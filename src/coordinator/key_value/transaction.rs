@@ -1,0 +1,409 @@
+//! Key-value transactions: snapshot reads, buffered writes, and a lock on every key that was read.
+//!
+//! The writes stay on the coordinating core until the commit. A key is locked when it is read (`for_update`, two-phase locking), or
+//! else at the commit. Either way the lock fails if the key has changed since the snapshot, and holds until the commit is decided.
+//! So transactions are serializable as far as they read by key, whether the keys had values or not. A list or index lookup counts
+//! as a read of the records that it returns; records that others add to its range are not noticed.
+//!
+//! A locking read that meets a newer version keeps its lock and moves the snapshot forward, if all keys that the transaction has
+//! touched without a lock are unchanged there.
+
+use super::{
+    Records, invalid,
+    listing::{Listing, Page, Reader, columns_of},
+    namespace::{Namespace, Record, RecordKey, decode_key},
+};
+use crate::{
+    base::{
+        ids::TableId,
+        key::PREFIX_BYTES,
+        limits::{RECORD_TRANSACTION_BYTES_MAX, RECORD_TRANSACTION_KEYS_MAX},
+        sqlstate::SqlState,
+        time::Timestamp,
+        write::{Write, WriteKind},
+    },
+    catalog::Catalog,
+    coordinator::{
+        Coordinator,
+        state::visibility::{Made, Newer},
+    },
+    error::{Effect, Error, Result},
+    kv::{self, Kv, WriteBatch},
+    sql::execute::memory::Held,
+    txn::stale_snapshot,
+};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
+
+const LOCK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(600);
+/// How often one call moves the snapshot. Each time it has gained at least one lock, or a newer catalog.
+const SNAPSHOT_MOVES_MAX: usize = 64;
+/// Bytes that a key takes besides its own.
+const ACCESS_BYTES: usize = 192;
+
+/// When a transaction locks the keys that it reads and writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LockStrategy {
+    /// At the commit, which fails with 40001 if one of them has changed.
+    #[default]
+    Optimistic,
+    /// At once (two-phase locking). Others wait, and the commit does not conflict.
+    TwoPhase,
+}
+
+/// How a key-value transaction locks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TransactionOptions {
+    /// Optimistic by default.
+    pub lock_strategy: LockStrategy,
+    /// The longest wait for one lock, after which the call fails with 55P03. Five seconds by default, ten minutes at most.
+    pub lock_timeout: Duration,
+}
+
+impl Default for TransactionOptions {
+    fn default() -> TransactionOptions {
+        TransactionOptions { lock_strategy: LockStrategy::default(), lock_timeout: LOCK_TIMEOUT_DEFAULT }
+    }
+}
+
+impl TransactionOptions {
+    /// The same options with another strategy.
+    pub fn with_lock_strategy(self, lock_strategy: LockStrategy) -> TransactionOptions {
+        TransactionOptions { lock_strategy, ..self }
+    }
+
+    /// The same options with another lock timeout.
+    pub fn with_lock_timeout(self, lock_timeout: Duration) -> TransactionOptions {
+        TransactionOptions { lock_timeout, ..self }
+    }
+
+    pub(super) fn check(&self) -> Result<()> {
+        if self.lock_timeout <= LOCK_TIMEOUT_MAX {
+            return Ok(());
+        }
+        Err(invalid("the lock timeout is too long", format!("The maximum is {} ms.", LOCK_TIMEOUT_MAX.as_millis())))
+    }
+
+    /// To a tablet, a timeout of zero means that the caller would rather move its snapshot than wait.
+    fn lock_wait(&self) -> Option<Duration> {
+        Some(self.lock_timeout.max(Duration::from_millis(1)))
+    }
+}
+
+/// What a transaction has done to one key. Without a write it has read the key.
+#[derive(Default)]
+pub(super) struct Access {
+    is_locked: bool,
+    /// `Some(None)`: the record is deleted.
+    pub write: Option<Option<Record>>,
+}
+
+/// By encoded key columns.
+pub(super) type Accesses = BTreeMap<Vec<u8>, Access>;
+
+struct TableAccesses {
+    /// As it was at the first access.
+    namespace: Rc<Namespace>,
+    keys: Accesses,
+}
+
+impl TableAccesses {
+    fn stored_key(&self, columns: &[u8]) -> Vec<u8> {
+        [&self.namespace.prefix_of(columns), columns].concat()
+    }
+}
+
+/// An open key-value transaction. Every method but `commit` may be cancelled, after which it must be dropped or rolled back.
+pub(super) struct RecordTransaction {
+    coordinator: Coordinator,
+    inner: kv::Transaction,
+    options: TransactionOptions,
+    /// The tables and indexes that the snapshot shows.
+    made: Made,
+    tables: BTreeMap<TableId, TableAccesses>,
+    keys: usize,
+    memory: Held,
+    /// A request for locks has failed in a way that leaves open whether it still waits.
+    is_broken: bool,
+}
+
+impl RecordTransaction {
+    pub async fn begin(coordinator: &Coordinator, options: TransactionOptions) -> Result<RecordTransaction> {
+        let shard = coordinator.shard();
+        let made = Made::by(&shard.catalog());
+        shard.kv().catch_up().await?;
+        let mut inner = kv::Transaction::begin(shard.kv());
+        inner.view();
+        let (coordinator, memory) = (coordinator.clone(), shard.scratch().budget().hold(0));
+        Ok(RecordTransaction {
+            coordinator,
+            inner,
+            options,
+            made,
+            tables: BTreeMap::new(),
+            keys: 0,
+            memory,
+            is_broken: false,
+        })
+    }
+
+    /// Whether the transaction cannot go on after a call has failed with this error.
+    pub fn is_ended_by(&self, error: &Error) -> bool {
+        self.is_broken || error.is_retryable()
+    }
+
+    pub async fn get(&mut self, name: &str, key: RecordKey<'_>, for_update: bool) -> Result<Option<Record>> {
+        self.attempt(name, async |this, namespace| {
+            let stored = namespace.stored_key(key)?;
+            let columns = stored[PREFIX_BYTES..].to_vec();
+            if for_update || this.locks_at_once() {
+                this.touch(namespace, vec![columns.clone()], true).await?;
+            }
+            let own = this.accesses(namespace).and_then(|keys| keys.get(&columns)?.write.clone());
+            let at = this.snapshot();
+            let record = match own {
+                Some(own) => own,
+                None => namespace.read(this.kv(), stored.clone(), at).await?,
+            };
+            this.touch(namespace, vec![columns], false).await?;
+            namespace.count_op(this.kv(), &stored);
+            Ok(record)
+        })
+        .await
+    }
+
+    pub async fn write(&mut self, name: &str, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<()> {
+        let (namespace, stored) = self.buffer(name, key, value).await?;
+        namespace.count_op(self.kv(), &stored);
+        Ok(())
+    }
+
+    /// A write that is not counted in the statistics. Returns its namespace and user key.
+    pub async fn buffer(
+        &mut self,
+        name: &str,
+        key: RecordKey<'_>,
+        value: Option<&[u8]>,
+    ) -> Result<(Rc<Namespace>, Vec<u8>)> {
+        self.attempt(name, async |this, namespace| {
+            let stored = namespace.stored_key(key)?;
+            let columns = &stored[PREFIX_BYTES..];
+            namespace.check_value(this.kv(), value)?;
+            let record = value.map(|value| Record::uncommitted(key, value, this.snapshot()));
+            let replaced = this.accesses(namespace).and_then(|keys| keys.get(columns)?.write.as_ref()?.as_ref());
+            let (before, after) = (replaced.map_or(0, Record::bytes), record.as_ref().map_or(0, Record::bytes));
+            this.check_room(0, after.saturating_sub(before))?;
+            this.touch(namespace, vec![columns.to_vec()], this.locks_at_once()).await?;
+            this.memory.change(this.memory.bytes() + after - before);
+            this.accesses_mut(namespace).entry(columns.to_vec()).or_default().write = Some(record);
+            Ok((namespace.clone(), stored))
+        })
+        .await
+    }
+
+    pub async fn list(&mut self, name: &str, listing: &Listing) -> Result<Page> {
+        self.attempt(name, async |this, namespace| {
+            let at = this.snapshot();
+            let page = this.reader(namespace, at).list(listing).await?;
+            let keys = page.records.iter().map(|record| columns_of(record.key())).collect::<Result<_>>()?;
+            this.touch(namespace, keys, this.locks_at_once()).await.map(|()| page)
+        })
+        .await
+    }
+
+    pub async fn query_index(&mut self, name: &str, field: &str, value: &str) -> Result<Vec<[Vec<u8>; 2]>> {
+        self.attempt(name, async |this, namespace| {
+            if this.newer().has_index(namespace.index_on(field)?) {
+                return Err(stale_snapshot());
+            }
+            let at = this.snapshot();
+            let found = Vec::from_iter(this.reader(namespace, at).query_index(field, value).await?);
+            let keys = found.iter().map(|columns| decode_key(columns)).collect::<Result<Vec<_>>>()?;
+            this.touch(namespace, found, this.locks_at_once()).await.map(|()| keys)
+        })
+        .await
+    }
+
+    /// Returns the commit timestamp. The future must be run to its end.
+    pub async fn commit(mut self) -> Result<Timestamp> {
+        match self.batch().await {
+            Ok(batch) => self.inner.commit_with(batch, self.options.lock_wait()).await,
+            Err(error) => {
+                self.rollback().await;
+                Err(error.with_effect(Effect::NotDone))
+            }
+        }
+    }
+
+    pub async fn rollback(self) {
+        self.inner.rollback().await;
+    }
+
+    /// Runs a call, and again at a later snapshot as long as only the snapshot's age is in its way.
+    async fn attempt<T>(
+        &mut self,
+        name: &str,
+        mut call: impl AsyncFnMut(&mut Self, &Rc<Namespace>) -> Result<T>,
+    ) -> Result<T> {
+        for _ in 0..SNAPSHOT_MOVES_MAX {
+            let namespace = Records(&self.coordinator).namespace(name).await?;
+            self.check_tables(&self.kv().router().catalog())?;
+            let is_too_new = self.newer().has_rows_of(&namespace.table);
+            let error = match if is_too_new { Err(stale_snapshot()) } else { call(self, &namespace).await } {
+                Err(error) if error.is_stale_snapshot() || error.is_stale_catalog() => error,
+                outcome => return outcome,
+            };
+            if error.is_stale_catalog() {
+                self.kv().control().try_refresh_catalog().await;
+            }
+            if !self.move_snapshot().await? {
+                return Err(error.with_detail("A key that the transaction has read or written has changed since."));
+            }
+        }
+        Err(stale_snapshot())
+    }
+
+    async fn move_snapshot(&mut self) -> Result<bool> {
+        let made = Made::by(&self.kv().router().catalog());
+        let mut unlocked = Vec::new();
+        for table in self.tables.values() {
+            let keys = table.keys.iter().filter(|(_, access)| !access.is_locked);
+            unlocked.extend(keys.map(|(columns, _)| table.stored_key(columns)));
+        }
+        let has_moved = self.inner.advance_snapshot(unlocked.iter().map(Vec::as_slice)).await?;
+        if has_moved {
+            self.made = made;
+        }
+        Ok(has_moved)
+    }
+
+    /// Adds keys to those that the transaction relies on, and with `lock` locks them now.
+    async fn touch(&mut self, namespace: &Rc<Namespace>, mut keys: Vec<Vec<u8>>, lock: bool) -> Result<()> {
+        let known = self.accesses(namespace);
+        let access = |columns: &[u8]| known.and_then(|known| known.get(columns));
+        keys.retain(|columns| access(columns).is_none_or(|access| lock && !access.is_locked));
+        let new = keys.iter().filter(|columns| access(columns).is_none());
+        let (count, bytes) = new.fold((0, 0), |(count, bytes), key| (count + 1, bytes + key.len() + ACCESS_BYTES));
+        if keys.is_empty() {
+            return Ok(());
+        }
+        self.check_room(count, bytes)?;
+        if lock {
+            let catalog = self.kv().router().catalog();
+            check_current(&catalog, namespace).map_err(Error::with_stale_catalog)?;
+            let stored = keys.iter().map(|columns| [&namespace.prefix_of(columns), &columns[..]].concat()).collect();
+            let locked = self.inner.lock(vec![namespace.version()], stored, self.options.lock_wait()).await;
+            locked.inspect_err(|error| {
+                self.is_broken |= !error.is_retryable() && error.state() != SqlState::LOCK_NOT_AVAILABLE;
+            })?;
+        }
+        self.keys += count;
+        self.memory.change(self.memory.bytes() + bytes);
+        let accesses = self.accesses_mut(namespace);
+        keys.into_iter().for_each(|columns| accesses.entry(columns).or_default().is_locked |= lock);
+        Ok(())
+    }
+
+    /// Fails with 54000 if the transaction cannot grow by so much, and with 53200 if its core cannot.
+    fn check_room(&mut self, keys: usize, bytes: usize) -> Result<()> {
+        let held = self.memory.bytes();
+        if self.keys + keys > RECORD_TRANSACTION_KEYS_MAX || held + bytes > RECORD_TRANSACTION_BYTES_MAX {
+            let mib = RECORD_TRANSACTION_BYTES_MAX >> 20;
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction is too large")
+                .with_detail(format!("It may touch {RECORD_TRANSACTION_KEYS_MAX} keys and hold {mib} MiB."))
+                .with_hint("Split the work over several transactions, or use SQL."));
+        }
+        let grown = self.memory.grow(bytes);
+        self.memory.change(held);
+        grown
+    }
+
+    /// The writes, and a lock for each key that was only read and is not locked yet.
+    async fn batch(&mut self) -> Result<WriteBatch> {
+        let (catalog, at) = (self.kv().router().catalog(), self.snapshot());
+        self.check_tables(&catalog)?;
+        let versions = self.tables.values().map(|table| table.namespace.version()).collect();
+        let mut batch = WriteBatch::new(catalog, versions);
+        for table in std::mem::take(&mut self.tables).into_values() {
+            let mut old_rows = self.old_rows(&table, batch.catalog(), at).await?.into_iter();
+            for (columns, access) in &table.keys {
+                let writes = match &access.write {
+                    None if access.is_locked => continue,
+                    None => vec![Write { key: table.stored_key(columns), kind: WriteKind::Lock }],
+                    Some(write) => {
+                        let [partition, clustering] = &decode_key(columns)?;
+                        let (key, value) = (RecordKey { partition, clustering }, write.as_ref().map(Record::value));
+                        match old_rows.next() {
+                            Some(old) => table.namespace.writes(key, old.as_deref(), value)?,
+                            None => {
+                                vec![table.namespace.blind_write(self.kv(), table.stored_key(columns), key, value)?]
+                            }
+                        }
+                    }
+                };
+                writes.into_iter().try_for_each(|write| batch.push(write).map(drop))?;
+                self.kv().router().env().yield_if_needed().await;
+            }
+        }
+        Ok(batch)
+    }
+
+    /// The rows that the writes to a table replace, in key order; none at all if the writes do not depend on them.
+    async fn old_rows(
+        &mut self,
+        table: &TableAccesses,
+        catalog: &Catalog,
+        at: Timestamp,
+    ) -> Result<Vec<Option<Vec<u8>>>> {
+        let written = table.keys.iter().filter(|(_, access)| access.write.is_some() && !table.namespace.is_plain());
+        let route = |key: Vec<u8>| Some((catalog.tablet_of_key(&key)?, key));
+        let keys: Option<Vec<_>> = written.map(|(columns, _)| route(table.stored_key(columns))).collect();
+        let keys = keys.ok_or_else(|| Error::internal("a key belongs to no tablet"))?;
+        let (kv, memory) = (self.coordinator.shard().kv(), &mut self.memory);
+        kv.get_many(table.namespace.view(at), &keys, |bytes| memory.grow(bytes)).await
+    }
+
+    fn check_tables(&self, catalog: &Catalog) -> Result<()> {
+        self.tables.values().try_for_each(|table| check_current(catalog, &table.namespace))
+    }
+
+    fn kv(&self) -> &Kv {
+        self.coordinator.shard().kv()
+    }
+
+    fn snapshot(&mut self) -> Timestamp {
+        self.inner.view().snapshot
+    }
+
+    fn newer(&self) -> Newer {
+        Newer::between(self.made, Made::by(&self.kv().router().catalog()))
+    }
+
+    fn locks_at_once(&self) -> bool {
+        self.options.lock_strategy == LockStrategy::TwoPhase
+    }
+
+    fn accesses(&self, namespace: &Namespace) -> Option<&Accesses> {
+        self.tables.get(&namespace.table.id).map(|table| &table.keys)
+    }
+
+    fn accesses_mut(&mut self, namespace: &Rc<Namespace>) -> &mut Accesses {
+        let first = || TableAccesses { namespace: namespace.clone(), keys: Accesses::new() };
+        &mut self.tables.entry(namespace.table.id).or_insert_with(first).keys
+    }
+
+    fn reader<'r>(&'r self, namespace: &'r Namespace, at: Timestamp) -> Reader<'r> {
+        let budget = self.coordinator.shard().scratch().budget();
+        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget }
+    }
+}
+
+/// Fails with 40001 if a namespace was altered, emptied or dropped.
+fn check_current(catalog: &Catalog, namespace: &Namespace) -> Result<()> {
+    if catalog.table(namespace.table.id).is_some_and(|table| table.version == namespace.table.version) {
+        return Ok(());
+    }
+    let message = format!("namespace \"{}\" was changed during the transaction", namespace.table.name);
+    Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."))
+}
