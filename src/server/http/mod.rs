@@ -19,6 +19,7 @@ mod request;
 mod response;
 mod routes;
 mod serve;
+mod session_token;
 mod stream;
 mod table;
 

@@ -2,11 +2,17 @@
 
 mod commands;
 
+mod namespaces;
+
 mod openapi;
 
 mod partitions;
 
+mod records;
+
 mod status;
+
+mod transactions;
 
 use super::table::Group;
 
@@ -16,6 +22,9 @@ pub(super) fn groups() -> Vec<Group> {
         status::group(),
         commands::group(),
         // Data.
+        records::group(),
+        namespaces::group(),
+        transactions::group(),
         // The cluster.
         partitions::group(),
         // The API's own description.
