@@ -16,7 +16,7 @@ case "${1:-30}" in
     # Each change gets fresh seeds, and the same sources get the same verdict.
     first=$(find src -name '*.rs' | LC_ALL=C sort | xargs cat | cksum | cut -d ' ' -f 1)0000
     DISTDB_CRASH_SECONDS=40 DISTDB_CRASH_POINTS=2000 DISTDB_CRASH_POINTS_MIN=50 DISTDB_IO_ERRORS=200 DISTDB_DAMAGES=200 \
-      run crash -- --skip cluster || status=1
+      DISTDB_SCALING_STRIDE=7 run crash -- --skip cluster || status=1
     DISTDB_CLUSTER_FIRST=$first DISTDB_CLUSTER_SEEDS=400 DISTDB_CLUSTER_LARGE_EVERY=200 DISTDB_CLUSTER_SECONDS=240 \
       DISTDB_CLUSTER_FAULTS_MIN=20 run crash -- cluster || status=1
     ;;

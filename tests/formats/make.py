@@ -4,7 +4,16 @@
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
 them afterwards. Needs psql, tar and xz."""
-import json, os, re, subprocess, sys, tempfile, time, urllib.error, urllib.request
+
+import json
+import os
+import re
+import subprocess
+import sys
+import tempfile
+import time
+import urllib.error
+import urllib.request
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 # The folders of a cluster remember its UDP ports. tests/node/harness.rs gives these to no other test.
@@ -35,9 +44,12 @@ class Node:
 
     def wait(self):
         for _ in range(1800):
-            if self.process.poll() is not None: break
-            try: return HTTP.open(f"http://127.0.0.1:{self.http}/ready").close()
-            except OSError: time.sleep(0.1)
+            if self.process.poll() is not None:
+                break
+            try:
+                return HTTP.open(f"http://127.0.0.1:{self.http}/ready").close()
+            except OSError:
+                time.sleep(0.1)
         sys.exit(f"{self.description['name']} did not start")
 
     def sql(self, text):
@@ -46,8 +58,10 @@ class Node:
 
     def action(self, name, **parameters):
         body = json.dumps({**parameters, "wait": True}).encode()
-        try: HTTP.open(f"http://127.0.0.1:{self.http}/cluster/actions/{name}", body).close()
-        except urllib.error.HTTPError as error: sys.exit(f"{name} {parameters}: {error.read().decode()}")
+        try:
+            HTTP.open(f"http://127.0.0.1:{self.http}/cluster/actions/{name}", body).close()
+        except urllib.error.HTTPError as error:
+            sys.exit(f"{name} {parameters}: {error.read().decode()}")
 
 
 def rows(table, first, last):
@@ -58,12 +72,17 @@ def fill(node, format):
     """Writes the data, and returns the queries to compare."""
     queries = []
     for table, options in TABLES_OF_FORMAT[format].items():
-        node.sql(f"CREATE TABLE {table} ({COLUMNS}) {options}; CREATE INDEX ON {table} (name, id); {rows(table, 1, 400)}")
+        node.sql(
+            f"CREATE TABLE {table} ({COLUMNS}) {options}; CREATE INDEX ON {table} (name, id); {rows(table, 1, 400)}"
+        )
         digest = "count(*), md5(string_agg(id || name, ',' ORDER BY id))"
         filters = ["true", "part = 12", "part BETWEEN 8 AND 22", "name = 'name 5'", "part = 7 AND id = 447"]
         queries += [f"SELECT {digest} FROM {table} WHERE {condition}" for condition in filters]
     if format > 1:
         node.sql("CREATE INDEX ON prefixed USING HASH (id); CREATE UNIQUE INDEX ON ranged (id);")
+        node.sql("CREATE TABLE docs (id int PRIMARY KEY, value text); CREATE INDEX ON docs (distdb_field(value, 'n'));")
+        node.sql("INSERT INTO docs SELECT g, '{\"n\": ' || g % 5 || '}' FROM generate_series(1, 50) g;")
+        queries += ["SELECT id FROM docs WHERE distdb_field(value, 'n') = '3' ORDER BY id"]
         values = ", ".join(f"('\\x{key.hex()}', '', '\\x{value.hex()}')" for key, value in RECORDS.items())
         node.sql(f"INSERT INTO kv.records VALUES {values}, ('a', 'clustered', 'not a record');")
         for table in ["ranged", "ring", "resident", "prefixed", "kv.records"]:
@@ -72,9 +91,13 @@ def fill(node, format):
         queries += [f"SELECT * FROM {table} WHERE id = 123" for table in ["prefixed", "ranged"]]
         queries += ["SELECT pid, lower, upper FROM system.partitions WHERE table_name = 'ranged' ORDER BY pid"]
         queries += ["SELECT table_name, partitioning, partitions FROM system.tables ORDER BY 1"]
-        queries += ["SELECT count(*), md5(string_agg(encode(value, 'hex'), ',' ORDER BY partition_key)) FROM kv.records"]
+        queries += [
+            "SELECT count(*), md5(string_agg(encode(value, 'hex'), ',' ORDER BY partition_key)) FROM kv.records"
+        ]
     for table in TABLES_OF_FORMAT[format]:
-        node.sql(f"{rows(table, 401, 500)} DELETE FROM {table} WHERE id % 9 = 0; UPDATE {table} SET name = 'x' WHERE id % 13 = 0;")
+        node.sql(
+            f"{rows(table, 401, 500)} DELETE FROM {table} WHERE id % 9 = 0; UPDATE {table} SET name = 'x' WHERE id % 13 = 0;"
+        )
     return queries
 
 
@@ -84,11 +107,16 @@ def format_of(folder):
 
 
 def start(binary, folder, kind):
-    if kind == "single": return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
+    if kind == "single":
+        return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
     for number in (1, 2, 3):
-        subprocess.run([binary, "cert", "node", *lasting, "--node-id", f"node{number}", "--host", "127.0.0.1"], cwd=folder, check=True)
+        subprocess.run(
+            [binary, "cert", "node", *lasting, "--node-id", f"node{number}", "--host", "127.0.0.1"],
+            cwd=folder,
+            check=True,
+        )
     # The keys of the nodes are in the fixture. They are for this test alone and protect nothing.
     os.remove(os.path.join(folder, "certs", "ca.key"))
     ports = [FIRST_PORT + 10 * number for number in (1, 2, 3)]
@@ -100,21 +128,29 @@ def make(binary, kind):
     with tempfile.TemporaryDirectory() as folder:
         nodes = start(binary, folder, kind)
         try:
-            for node in nodes: node.wait()
+            for node in nodes:
+                node.wait()
             format = format_of(folder)
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
-            if os.path.exists(archive): sys.exit(f"{archive} exists; remove it only if no release has written its format")
+            if os.path.exists(archive):
+                sys.exit(f"{archive} exists; remove it only if no release has written its format")
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in fill(nodes[0], format)]
         finally:
-            for node in nodes: node.process.kill()
-            for node in nodes: node.process.wait()
+            for node in nodes:
+                node.process.kill()
+            for node in nodes:
+                node.process.wait()
         records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1]
         with open(os.path.join(folder, "expected.json"), "w") as file:
-            json.dump({"nodes": [node.description for node in nodes], "queries": queries, "records": records}, file, indent=1)
+            json.dump(
+                {"nodes": [node.description for node in nodes], "queries": queries, "records": records}, file, indent=1
+            )
         subprocess.run(["tar", "--owner=0", "--group=0", "-cSJf", archive, "-C", folder, "."], check=True)
         print(archive, os.path.getsize(archive), "bytes")
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster"}: sys.exit(__doc__)
-    for kind in sys.argv[2:] or ["single", "cluster"]: make(os.path.abspath(sys.argv[1]), kind)
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster"}:
+        sys.exit(__doc__)
+    for kind in sys.argv[2:] or ["single", "cluster"]:
+        make(os.path.abspath(sys.argv[1]), kind)
