@@ -78,12 +78,15 @@ pub struct Partition {
     /// Its lower bound came from a split by size, so it may be dropped again when the partition has become small.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_automatic: bool,
+    /// Its lower bound came from a split by load, so the periodic check may drop it again when the partition is cold.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_split_by_load: bool,
 }
 
 impl Partition {
     /// A partition at rest.
     pub fn new(start: Vec<u8>, tablet: TabletId) -> Partition {
-        Partition { start, tablet, target: None, is_merging: false, is_automatic: false }
+        Partition { start, tablet, target: None, is_merging: false, is_automatic: false, is_split_by_load: false }
     }
 
     /// The tablet that has it once no move is pending.

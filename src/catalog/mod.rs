@@ -9,6 +9,7 @@
 
 mod descriptor;
 mod duplicate;
+pub mod key_text;
 mod keyspace;
 mod map;
 mod partitioner;

@@ -16,6 +16,7 @@ Examples:
   distdb setting set max-transfer-rate 16MiB     also applies to transfers in progress
   distdb setting set replace-after 3600          before a node is taken down for an hour
   distdb setting set split-bytes 256MiB          partitions above this size are split
+  distdb setting set hot-spot-interval 60        split hot partitions every minute
   distdb setting reset replace-after
 
 Send the command to any node. The cluster stores these settings, and they override each node's startup options.";
@@ -56,6 +57,8 @@ enum Name {
     ReplaceAfter,
     /// Size above which a partition is split in two [default: 1GiB]
     SplitBytes,
+    /// Seconds between checks that split hot partitions and merge cold ones [default: off]
+    HotSpotInterval,
 }
 
 impl Name {
@@ -64,6 +67,7 @@ impl Name {
             Name::MaxTransferRate => "max_transfer_rate",
             Name::ReplaceAfter => "replace_after",
             Name::SplitBytes => "split_bytes",
+            Name::HotSpotInterval => "hot_spot_interval",
         }
     }
 
@@ -77,6 +81,12 @@ impl Name {
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("split-bytes cannot be \"{text}\""));
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
             }),
+            Name::HotSpotInterval => text.parse().map_err(|_| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("hot-spot-interval cannot be \"{text}\""))
+                    .with_hint(
+                        "Give a number of seconds. `distdb setting reset hot-spot-interval` turns the checks off.",
+                    )
+            }),
         }
     }
 
@@ -84,9 +94,10 @@ impl Name {
     fn line(self, settings: &Value) -> Vec<String> {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
+            (Name::HotSpotInterval, None) => "off".into(),
             (_, None) => "not set: each node uses its startup option".into(),
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
-            (Name::ReplaceAfter, Some(seconds)) => format!("{seconds} s"),
+            (Name::ReplaceAfter | Name::HotSpotInterval, Some(seconds)) => format!("{seconds} s"),
         };
         vec![self.key().replace('_', "-"), value]
     }

@@ -12,6 +12,9 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
+/// What `hot_spot_interval` may be.
+const HOT_SPOT_INTERVAL_SECONDS: std::ops::RangeInclusive<u64> = 1..=86_400;
+
 /// How a leader makes sure that it still is one, before it answers a read. It never changes: a lease holds only if all replicas
 /// keep to it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +38,8 @@ pub struct Settings {
     pub replace_after: Option<u64>,
     /// The size above which a partition is split; `None` is [`SPLIT_BYTES`].
     pub split_bytes: Option<u64>,
+    /// Seconds between two checks for hot and cold partitions; `None` turns them off.
+    pub hot_spot_interval: Option<u64>,
     pub reads: Reads,
     /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
     pub tablets_per_core: usize,
@@ -46,6 +51,7 @@ impl Default for Settings {
             max_transfer_rate: None,
             replace_after: None,
             split_bytes: None,
+            hot_spot_interval: None,
             reads: Reads::default(),
             tablets_per_core: TABLETS_PER_CORE,
         }
@@ -65,9 +71,12 @@ impl Settings {
             "max_transfer_rate" => (&mut self.max_transfer_rate, TRANSFER_BYTES_PER_SECOND_MIN..=u64::MAX),
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
+            "hot_spot_interval" => (&mut self.hot_spot_interval, HOT_SPOT_INTERVAL_SECONDS),
             _ => {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
-                return Err(error.with_hint("These are max_transfer_rate, replace_after and split_bytes."));
+                return Err(
+                    error.with_hint("These are max_transfer_rate, replace_after, split_bytes and hot_spot_interval.")
+                );
             }
         };
         if let Some(value) = value.filter(|value| !allowed.contains(value)) {

@@ -16,6 +16,7 @@ mod dml;
 mod execution;
 mod jobs;
 mod key_value;
+mod monitor;
 mod partitions;
 mod session;
 mod state;
@@ -26,11 +27,13 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use dml::copy::CopyRows;
+pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
     Change, DEFAULT_NAMESPACE, Listing, LockStrategy, NamespaceInfo, NamespaceOptions, Namespaces, Page, Record,
     RecordKey, Records, TransactionHandle, TransactionOptions, TransactionRegistry,
 };
-pub use partitions::{PartitionAction, Partitions, TableName};
+pub use monitor::{Monitor, NodeInfo, Statistics, StorageListing};
+pub use partitions::{HotKey, HotSpots, PartitionAction, Partitions, TableName};
 pub use session::{
     Session,
     prepared::Prepared,
@@ -83,6 +86,30 @@ impl Coordinator {
     /// Shows and changes how tables are partitioned.
     pub fn partitions(&self) -> Partitions {
         Partitions(self.0.clone())
+    }
+
+    /// Shows hot partitions and keys, and acts on them.
+    pub fn hot_spots(&self) -> HotSpots {
+        HotSpots(self.partitions())
+    }
+
+    /// Shows the nodes, their metrics and their storage.
+    pub fn monitor(&self) -> Monitor {
+        Monitor(self.0.clone())
+    }
+
+    /// Gathers and shows the statistics of tables.
+    pub fn statistics(&self) -> Statistics {
+        Statistics(self.clone())
+    }
+
+    /// Runs a client's key-value request, and counts it with its time. A record that is not found (02000) is no failure.
+    pub async fn count_kv_request<T>(&self, request: impl Future<Output = Result<T>>) -> Result<T> {
+        let began = self.shard().env().now();
+        let outcome = request.await;
+        let has_failed = outcome.as_ref().is_err_and(|error| error.state().as_str() != "02000");
+        self.0.metrics.count_kv_request(self.shard().env().now().saturating_sub(began), has_failed);
+        outcome
     }
 
     /// Number of open sessions.

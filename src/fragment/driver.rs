@@ -80,12 +80,7 @@ impl Driver {
                 Some(Modifier::new(tablet.clone(), modify, writer, scan, context.clone(), view)?)
             }
         };
-        let sent = watched.then(|| execute::Sent {
-            node: tablet.fragments.router().node(),
-            shard: tablet.fragments.core(),
-            fragments: 1,
-            ..execute::Sent::default()
-        });
+        let sent = watched.then(|| nothing_sent(&tablet));
         let brought = Vec::new();
         let has_started = false;
         Ok(Driver { tablet, executor, sources, modifier, has_started, view, scanned, scratch, sent, brought, context })
@@ -171,11 +166,9 @@ impl Driver {
         if self.context.is_copy() {
             summary.setting_changes = self.context.take_setting_changes();
         }
-        summary.measured.operators = self.executor.measured().to_vec();
-        if let (Some(sent), Some(first)) = (self.sent, summary.measured.operators.first()) {
-            summary.measured.sent.push(execute::Sent { busy_nanos: first.busy_nanos, ..sent });
-        }
-        if !summary.measured.operators.is_empty() {
+        if let Some(sent) = self.sent {
+            let operators = self.executor.measured().to_vec();
+            summary.measured = execute::Measurements::of_fragment(self.tablet.id, sent, operators);
             summary.measured.sources.resize(self.sources.len(), execute::Measurements::default());
             for (number, measured) in self.brought.drain(..) {
                 summary.measured.sources[number] = measured;
@@ -183,4 +176,10 @@ impl Driver {
         }
         summary
     }
+}
+
+/// The measurement of one fragment on this core before its first rows.
+pub(super) fn nothing_sent(tablet: &TabletContext) -> execute::Sent {
+    let (node, shard) = (tablet.fragments.router().node(), tablet.fragments.core());
+    execute::Sent { node, shard, fragments: 1, ..execute::Sent::default() }
 }

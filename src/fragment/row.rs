@@ -1,11 +1,15 @@
 //! The short path of UPDATE and DELETE: a row by its whole primary key. No operators and no stream: one key, one answer.
 
-use super::{modify::Modifier, owner::TabletContext, source};
+use super::{driver::nothing_sent, modify::Modifier, owner::TabletContext, source};
 use crate::{
     base::batch::Batch,
     error::{Error, Result},
     rpc::{FragmentRequest, Summary},
-    sql::{expr::predicate, plan::Node},
+    sql::{
+        execute::{Measured, Measurements, Sent},
+        expr::predicate,
+        plan::Node,
+    },
     txn::{ReadView, Writer},
 };
 
@@ -17,12 +21,13 @@ impl TabletContext {
         key: Vec<u8>,
         request: FragmentRequest,
     ) -> Result<(Box<Summary>, Option<Batch>)> {
-        let FragmentRequest { plan, context, view, modify: Some(modify), .. } = request else {
+        let FragmentRequest { plan, context, view, modify: Some(modify), watched, .. } = request else {
             return Err(Error::internal("a row is to be changed, and nobody says how"));
         };
         let Node::Scan(scan) = &*plan else {
             return Err(Error::internal("a row is to be changed that is not read by its key"));
         };
+        let began = watched.then(|| self.fragments.env().now());
         self.read_barrier().await?;
         self.transactions.note_confirmed(writer.transaction);
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
@@ -46,6 +51,13 @@ impl TabletContext {
         }
         let returned = modifier.change_more().await?;
         let mut summary = modifier.take_summary();
+        if let Some(began) = began {
+            let busy_nanos = self.fragments.env().now().saturating_sub(began).as_nanos() as u64;
+            let scanned = Measured { rows: is_wanted.into(), busy_nanos, runs: 1, ..Measured::default() };
+            let (rows, bytes) = returned.as_ref().map_or((0, 0), |batch| (batch.rows as u64, batch.bytes() as u64));
+            let sent = Sent { rows, bytes, ..nothing_sent(self) };
+            summary.measured = Measurements::of_fragment(self.id, sent, vec![scanned]);
+        }
         if context.is_copy() {
             summary.setting_changes = context.take_setting_changes();
         }

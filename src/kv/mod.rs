@@ -14,7 +14,7 @@ pub mod records;
 mod registry;
 mod transaction;
 
-pub use ops::OpCounts;
+pub use ops::{DistinctKeys, OpCounts};
 pub use registry::Registration;
 pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Scan, Transaction, WriteBatch};
 

@@ -1,30 +1,85 @@
-//! Counts the reads and writes by key that this core has coordinated, for each partition of each table.
+//! Counts the reads and writes by key that this core has coordinated, for the detection of hot spots.
+//!
+//! For each partition of each table it has the exact number of operations and about how many partition keys they used
+//! (`distinct.rs`). For all tables together it has the most used keys (`heavy_hitters.rs`) and a sample of positions, from which
+//! the middle of a partition's load is found (`sample.rs`). Nothing is stored, and in the steady state nothing is allocated.
+
+mod distinct;
+mod heavy_hitters;
+mod sample;
+#[cfg(test)]
+mod tests;
+
+pub use distinct::DistinctKeys;
 
 use crate::{
-    base::{hash::HashMap, ids::TableId},
+    base::{hash::HashMap, ids::TableId, key::PREFIX_BYTES},
     catalog::{Catalog, Keyspace, Table},
-    cluster::proto::PartitionOps,
+    cluster::proto::{HotKey, HotKeys, LoadReport, OpsFilter, PartitionLoad, PartitionOps, SampledPosition},
 };
-use std::{cell::RefCell, sync::Arc};
+use heavy_hitters::HeavyHitters;
+use sample::PositionSample;
+use std::{
+    cell::{Cell, RefCell},
+    sync::Arc,
+};
 
-/// The counters of one core. They are not stored.
+/// Shard-local calls that are all counted after a start or a reset.
+const EXACT_LOCAL_CALLS: u32 = 4096;
+/// Of later ones, one in so many is counted, with that weight: counting takes a good part of the time of such a call.
+const LOCAL_CALL_WEIGHT: u64 = 64;
+
+/// The counters of one core.
 #[derive(Default)]
-pub struct OpCounts(RefCell<HashMap<TableId, Counters>>);
+pub struct OpCounts {
+    tables: RefCell<HashMap<TableId, Counters>>,
+    keys: RefCell<HeavyHitters>,
+    positions: RefCell<PositionSample>,
+    local_calls: Cell<u32>,
+    random: Random,
+}
 
 struct Counters {
-    /// The partition map that `ops` is indexed by.
+    /// The partition map that `partitions` is indexed by.
     keyspace: Arc<Keyspace>,
-    ops: Vec<u64>,
+    partitions: Vec<Usage>,
+}
+
+#[derive(Clone, Default)]
+struct Usage {
+    ops: u64,
+    keys: DistinctKeys,
+}
+
+/// A linear congruential generator (Knuth's MMIX). Sampling only has to be independent of the order of the operations.
+#[derive(Default)]
+struct Random(Cell<u64>);
+
+impl Random {
+    /// True once in `odds` times.
+    #[inline]
+    fn one_in(&self, odds: u64) -> bool {
+        self.0.update(|state| state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407));
+        self.0.get().checked_mul(odds).is_some()
+    }
 }
 
 impl Counters {
     /// Moves each count to the partition that now has the lower bound of its old one.
     fn follow(&mut self, keyspace: &Arc<Keyspace>) {
-        let mut ops = vec![0; keyspace.partitions().len()];
-        for (partition, count) in self.keyspace.partitions().iter().zip(&self.ops) {
-            ops[keyspace.pid_at(&partition.start)] += count;
+        let mut partitions = vec![Usage::default(); keyspace.partitions().len()];
+        for (start, old) in self.used() {
+            let new = &mut partitions[keyspace.pid_at(start)];
+            new.ops += old.ops;
+            new.keys.merge(old.keys.hashes());
         }
-        *self = Counters { keyspace: keyspace.clone(), ops };
+        *self = Counters { keyspace: keyspace.clone(), partitions };
+    }
+
+    /// The partitions that have operations, each by its lower bound.
+    fn used(&self) -> impl Iterator<Item = (&Vec<u8>, &Usage)> {
+        let starts = self.keyspace.partitions().iter().map(|partition| &partition.start);
+        starts.zip(&self.partitions).filter(|(_, usage)| usage.ops > 0)
     }
 }
 
@@ -32,28 +87,90 @@ impl OpCounts {
     /// Counts an operation on the row with this user key.
     #[inline]
     pub fn record(&self, catalog: &Catalog, table: &Table, row_key: &[u8]) {
+        self.record_weighted(catalog, table, row_key, 1);
+    }
+
+    /// The weight with which the next shard-local call is to be counted; `None` if it is left out.
+    #[inline]
+    pub fn weight_of_local_call(&self) -> Option<u64> {
+        if self.local_calls.get() < EXACT_LOCAL_CALLS {
+            self.local_calls.update(|calls| calls + 1);
+            return Some(1);
+        }
+        self.random.one_in(LOCAL_CALL_WEIGHT).then_some(LOCAL_CALL_WEIGHT)
+    }
+
+    /// Counts `weight` operations on one row.
+    pub fn record_weighted(&self, catalog: &Catalog, table: &Table, row_key: &[u8], weight: u64) {
         let Some(keyspace) = catalog.keyspace(table.keyspace) else { return };
         let Some(position) = keyspace.partitioner().position_of_key(table, row_key) else { return };
-        let mut tables = self.0.borrow_mut();
+        let mut tables = self.tables.borrow_mut();
         // Dropped tables go whenever the map is about to grow, which bounds it.
         if tables.len() == tables.capacity() && !tables.contains_key(&table.id) {
             tables.retain(|id, _| catalog.table(*id).is_some());
         }
-        let counters =
-            tables.entry(table.id).or_insert_with(|| Counters { keyspace: keyspace.clone(), ops: Vec::new() });
-        if counters.ops.is_empty() || !Arc::ptr_eq(&counters.keyspace, keyspace) {
+        let unused = || Counters { keyspace: keyspace.clone(), partitions: Vec::new() };
+        let counters = tables.entry(table.id).or_insert_with(unused);
+        if counters.partitions.is_empty() || !Arc::ptr_eq(&counters.keyspace, keyspace) {
             counters.follow(keyspace);
         }
-        counters.ops[keyspace.pid_at(&position)] += 1;
+        let usage = &mut counters.partitions[keyspace.pid_at(&position)];
+        usage.ops += weight;
+        usage.keys.insert(&position);
+        self.positions.borrow_mut().record(table.id, &position, weight, &self.random);
+        // The hidden numbers of rows without a primary key would only push real keys out.
+        if table.primary_key.is_some() {
+            self.keys.borrow_mut().record(table.id, row_key.get(PREFIX_BYTES..).unwrap_or_default(), weight);
+        }
     }
 
     /// All counts above zero.
     pub fn report(&self) -> Vec<PartitionOps> {
         let mut report = Vec::new();
-        for (table, Counters { keyspace, ops }) in self.0.borrow().iter() {
-            let used = keyspace.partitions().iter().zip(ops).filter(|(_, ops)| **ops > 0);
-            report.extend(used.map(|(it, &ops)| PartitionOps { table: table.0, start: it.start.clone().into(), ops }));
+        for (table, counters) in self.tables.borrow().iter() {
+            report.extend(counters.used().map(|(start, usage)| PartitionOps {
+                table: table.0,
+                start: start.clone().into(),
+                ops: usage.ops,
+            }));
         }
         report
     }
+
+    /// The same with the keys and the sampled positions.
+    pub fn load(&self, filter: OpsFilter) -> LoadReport {
+        let mut report = LoadReport::default();
+        for (table, counters) in self.tables.borrow().iter().filter(|(table, _)| selects(filter, **table)) {
+            report.partitions.extend(counters.used().map(|(start, usage)| PartitionLoad {
+                table: table.0,
+                start: start.clone().into(),
+                ops: usage.ops,
+                key_hashes: usage.keys.hashes().to_vec(),
+            }));
+        }
+        for sampled in self.positions.borrow().iter().filter(|sampled| selects(filter, sampled.table)) {
+            let position = sampled.position.clone().into();
+            report.samples.push(SampledPosition { table: sampled.table.0, position, weight: sampled.weight });
+        }
+        report
+    }
+
+    /// The keys in the sketch, each with the operations that it has certainly had.
+    pub fn hot_keys(&self, filter: OpsFilter) -> HotKeys {
+        let sketch = self.keys.borrow();
+        let keys = sketch.iter().filter(|counter| selects(filter, counter.table));
+        HotKeys { keys: keys.map(|it| HotKey { hash: it.hash, key: it.key.clone().into(), ops: it.ops() }).collect() }
+    }
+
+    /// Forgets operations.
+    pub fn reset(&self, filter: OpsFilter) {
+        self.tables.borrow_mut().retain(|table, _| !selects(filter, *table));
+        self.keys.borrow_mut().retain(|table| !selects(filter, table));
+        self.positions.borrow_mut().retain(|table| !selects(filter, table));
+        self.local_calls.set(0);
+    }
+}
+
+fn selects(filter: OpsFilter, table: TableId) -> bool {
+    filter.table.is_none_or(|only| only == table.0)
 }

@@ -10,7 +10,9 @@ impl Node {
     /// The value of a key.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Result<Option<Vec<u8>>> {
         let key = key.as_ref().to_vec();
-        self.run_on(self.core_for(&key), |coordinator| async move { coordinator.read_key(&key).await })?
+        self.run_on(self.core_for(&key), |coordinator| async move {
+            coordinator.count_kv_request(coordinator.read_key(&key)).await
+        })?
     }
 
     /// Writes a value, whatever was there.
@@ -34,14 +36,17 @@ impl Node {
         let changes = changes.map(|(key, value)| (key.as_ref().to_vec(), value.map(|value| value.as_ref().to_vec())));
         let changes: Vec<Change> = changes.collect();
         let Some((first, _)) = changes.first() else { return Ok(()) };
-        self.run_on(self.core_for(first), |coordinator| async move { coordinator.write_keys(changes).await })?
+        self.run_on(self.core_for(first), |coordinator| async move {
+            coordinator.count_kv_request(coordinator.write_keys(changes)).await
+        })?
     }
 
     /// The first keys from `from` on in the order of their bytes, `limit` at most, with their values, all as of one moment.
     pub fn scan(&self, from: impl AsRef<[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = from.as_ref().to_vec();
-        let first =
-            self.run_on(self.any_core(), move |coordinator| async move { coordinator.first_keys(from, limit).await })??;
+        let first = self.run_on(self.any_core(), move |coordinator| async move {
+            coordinator.count_kv_request(coordinator.first_keys(from, limit)).await
+        })??;
         Ok(first.into_iter().collect())
     }
 

@@ -9,6 +9,7 @@ use crate::{
         sqlstate::SqlState,
     },
     cluster::{self, Change, Place, Seat, Topology},
+    coordinator::NodeInfo,
     error::{Error, Result},
     rpc::{Status, calls},
     server::http::{Command, LocalFuture},
@@ -35,27 +36,8 @@ fn replicated(shard: &Shard) -> Option<Arc<Topology>> {
 /// Nodes, replicas that do not do their part, and what is under way, for `/health`. `statuses` are those of this node's cores.
 pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
     let Some(topology) = replicated(shard) else { return json!({}) };
-    let members = topology.members.iter().map(|(node, member)| {
-        let replicas = topology.tablets.values().flat_map(|tablet| tablet.places());
-        let pulse = shard.control().pulse(*node);
-        let rounded = |figure: f64| (figure * 10.0).round() / 10.0;
-        json!({
-            "node": member.name,
-            "ping_ms": pulse.map(|pulse| rounded(pulse.round_trip.as_secs_f64() * 1000.0)),
-            "phi": pulse.map(|pulse| rounded(pulse.phi)),
-            "address": member.address().to_string(),
-            "cores": member.cores,
-            "replicas": replicas.filter(|place| place.seat.node == *node).count(),
-            "state": match (member.is_leaving, shard.control().reaches(*node)) {
-                (true, _) => "leaving",
-                (false, true) if pulse.is_some_and(|pulse| pulse.is_suspected) => "suspected",
-                (false, true) => "up",
-                (false, false) => "not reached",
-            },
-        })
-    });
     json!({
-        "nodes": members.collect::<Vec<_>>(),
+        "nodes": NodeInfo::all(shard),
         "ailing_replicas": ailing(&topology, statuses),
         "jobs": cluster::jobs(&topology),
         "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)).unwrap_or(0),

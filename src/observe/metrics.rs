@@ -29,6 +29,8 @@ type Labels = Vec<(String, String)>;
 
 /// Histogram buckets: one per power of two.
 const BUCKETS: usize = 48;
+/// Those that a duration histogram shows: up to 2^26 microseconds.
+pub const DURATION_BUCKETS: usize = 27;
 
 /// All metrics of a process. Clones share them.
 #[derive(Clone, Default)]
@@ -227,7 +229,7 @@ impl ShardRegistry {
 
     /// How long things take, shown in seconds: from a microsecond to a minute, by powers of two.
     pub fn duration_histogram(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Histogram {
-        self.histogram(name, help, labels, 0.000_001, 0..27)
+        self.histogram(name, help, labels, 0.000_001, 0..DURATION_BUCKETS)
     }
 
     /// How many or how large things are, by powers of two up to 2^32.
@@ -332,6 +334,16 @@ impl Histogram {
     /// Values counted.
     pub fn count(&self) -> u64 {
         self.cells.buckets.iter().map(|bucket| bucket.load(Relaxed)).sum()
+    }
+
+    /// The sum of all values.
+    pub fn sum(&self) -> u64 {
+        self.cells.sum.load(Relaxed)
+    }
+
+    /// The values in each bucket that is shown, and last those above all of them.
+    pub fn counts(&self) -> Vec<u64> {
+        self.cells.shown_buckets().0.into_iter().map(|(_, count)| count).collect()
     }
 
     /// An upper bound of the value below which this share (0 to 1) of all values lies.

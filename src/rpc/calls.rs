@@ -19,7 +19,10 @@ use crate::{
     catalog::Catalog,
     cluster::{
         Change, Topology,
-        proto::{CompactionRequest, CoreReport, Proto, RowCounts, SnapshotReports},
+        proto::{
+            CompactionRequest, CoreMetrics, CoreReport, HotKeys, LoadReport, LogListing, MemtableListing, NodeLinks,
+            OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
+        },
     },
     env::queue::{Receiver, Sender},
     rpc::{FragmentRequest, Reread, Status, Summary},
@@ -139,6 +142,22 @@ family! {
     140 ExchangeSnapshotReports { reports: Proto<SnapshotReports> } -> Proto<SnapshotReports>, idempotent;
     /// Flushes and compacts the core's trees. Replies within a second whether that is done; if not, it is to be sent again.
     141 Compact { request: Proto<CompactionRequest> } -> bool, idempotent;
+    /// The state of the core's connections to all members. Only the first core pings them.
+    150 GetNodeLinks -> Proto<NodeLinks>, idempotent;
+    /// The core's counters and gauges for the dashboard.
+    151 GetMetrics -> Proto<CoreMetrics>, idempotent;
+    /// The newest records of the core's log.
+    152 ListLog { limit: usize } -> Proto<LogListing>, idempotent;
+    /// The newest versions in the core's memtables.
+    153 ListMemtables { limit: usize } -> Proto<MemtableListing>, idempotent;
+    /// The core's SSTables.
+    154 ListSstables { limit: usize } -> Proto<SstableListing>, idempotent;
+    /// The operations by key that the core has coordinated, by partition and as a sample of positions.
+    155 GetLoad { filter: Proto<OpsFilter> } -> Proto<LoadReport>, idempotent;
+    /// The keys that the core has used most.
+    156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
+    /// Forgets these operations.
+    157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
 }
 
 /// A field that has no encoding, so that its call cannot leave the node.

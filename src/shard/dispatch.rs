@@ -1,11 +1,11 @@
 //! Takes requests and replies from the core's mailbox, hands each to the part that it is for, and executes the core calls.
 
-use super::{Parts, Shard};
+use super::{Parts, Shard, monitor};
 use crate::{
     base::ids::{ShardId, StorageId, TabletId},
     cluster::{
         Topology,
-        proto::{CoreReport, Proto, RowCounts, StorageRowCounts},
+        proto::{CoreMetrics, CoreReport, Proto, RowCounts, StorageRowCounts},
     },
     env::{TaskClass, queue::Receiver, signal::Signal},
     error::{Effect, Error, Result},
@@ -15,7 +15,7 @@ use crate::{
         codec::{self, Place, Refused},
         mailbox::{Answer, Ask},
     },
-    tablet::Started,
+    tablet::{Started, inspect},
     txn::Counts,
 };
 use std::{
@@ -28,6 +28,7 @@ use std::{
 /// Receives the rows that some core has written, by storage.
 pub type RowCountsHandler = Rc<dyn Fn(&[(StorageId, Counts)])>;
 type CancelHandler = Rc<dyn Fn(u32, Stop) -> bool>;
+type MetricsHandler = Rc<dyn Fn() -> Option<CoreMetrics>>;
 
 /// The counters of the mailbox, and the state that core calls need.
 #[derive(Default)]
@@ -39,6 +40,7 @@ pub(super) struct Dispatch {
     is_recovered: Cell<bool>,
     recovered: Signal,
     on_cancel: RefCell<Option<CancelHandler>>,
+    on_metrics: RefCell<Option<MetricsHandler>>,
     on_row_counts: RefCell<Option<RowCountsHandler>>,
 }
 
@@ -65,6 +67,11 @@ impl Shard {
     /// Sets the handler of [`calls::CancelSession`].
     pub fn on_cancel(&self, handler: CancelHandler) {
         *self.0.dispatch.on_cancel.borrow_mut() = Some(handler);
+    }
+
+    /// Sets the source of the client metrics in [`calls::GetMetrics`].
+    pub fn on_metrics(&self, handler: MetricsHandler) {
+        *self.0.dispatch.on_metrics.borrow_mut() = Some(handler);
     }
 
     /// Sets the handler of [`calls::AddRowCounts`].
@@ -178,6 +185,13 @@ impl Shard {
                 let (replicas, ops) = (self.tablets().replica_reports(), self.kv().ops().report());
                 CoreReply::GetReport(Proto(CoreReport { replicas, ops }))
             }
+            CoreRequest::GetNodeLinks(_) => CoreReply::GetNodeLinks(Proto(monitor::node_links(&self))),
+            CoreRequest::GetLoad(call) => CoreReply::GetLoad(Proto(self.kv().ops().load(call.filter.0))),
+            CoreRequest::GetHotKeys(call) => CoreReply::GetHotKeys(Proto(self.kv().ops().hot_keys(call.filter.0))),
+            CoreRequest::ResetOps(call) => {
+                self.kv().ops().reset(call.filter.0);
+                CoreReply::ResetOps(())
+            }
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
             CoreRequest::Ping(call) => {
@@ -228,6 +242,19 @@ impl Shard {
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;
                 Ok(CoreReply::ReportRowCounts(()))
+            }
+            CoreRequest::GetMetrics(_) => {
+                let of_clients = self.0.dispatch.on_metrics.borrow().as_ref().and_then(|handler| handler());
+                monitor::metrics(&self, of_clients).map(|metrics| CoreReply::GetMetrics(Proto(metrics)))
+            }
+            CoreRequest::ListLog(call) => {
+                Ok(CoreReply::ListLog(Proto(Box::pin(inspect::log(self.tablets(), call.limit)).await?)))
+            }
+            CoreRequest::ListMemtables(call) => {
+                Ok(CoreReply::ListMemtables(Proto(Box::pin(inspect::memtables(self.tablets(), call.limit)).await)))
+            }
+            CoreRequest::ListSstables(call) => {
+                Ok(CoreReply::ListSstables(Proto(Box::pin(inspect::sstables(self.tablets(), call.limit)).await)))
             }
             _ => Err(Error::internal("a core call has no handler")),
         }

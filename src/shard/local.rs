@@ -12,7 +12,7 @@ use crate::{
         write::Write,
     },
     error::Result,
-    kv::records::{self, Change},
+    kv::records::{self, Change, KeyBuffer},
 };
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ impl Shard {
 
     /// Gives the value of a key to `read`. On a single node it is not copied.
     pub async fn local_get_with<R>(&self, key: &[u8], read: impl FnOnce(&[u8]) -> R) -> Result<Option<R>> {
-        records::get_here(self.kv(), key, read).await
+        records::get_here(self.kv(), key, read).await.inspect(|_| self.count_local(key))
     }
 
     /// A copy of a key's value.
@@ -58,18 +58,21 @@ impl Shard {
 
     /// Writes a value.
     pub async fn local_put(&self, key: &[u8], value: &[u8]) -> Result<()> {
-        records::write_here(self.kv(), &[(key, Some(value))]).await
+        records::write_here(self.kv(), &[(key, Some(value))]).await.inspect(|()| self.count_local(key))
     }
 
     /// Removes a key.
     pub async fn local_delete(&self, key: &[u8]) -> Result<()> {
-        records::write_here(self.kv(), &[(key, None)]).await
+        records::write_here(self.kv(), &[(key, None)]).await.inspect(|()| self.count_local(key))
     }
 
     /// Writes values and removes keys (`None`), all or nothing. All keys must be this core's; of two changes of one key the
     /// last counts.
     pub async fn local_batch<'a>(&self, changes: impl IntoIterator<Item = Change<'a>>) -> Result<()> {
-        records::write_here(self.kv(), &Vec::from_iter(changes)).await
+        let changes = Vec::from_iter(changes);
+        records::write_here(self.kv(), &changes).await?;
+        changes.iter().for_each(|(key, _)| self.count_local(key));
+        Ok(())
     }
 
     /// The same **without waiting for the device: what it acknowledges can be lost.**
@@ -83,7 +86,7 @@ impl Shard {
     ///
     /// [`SOON`]: crate::storage::log::SOON
     pub async fn local_batch_unsynced<'a>(&self, changes: impl IntoIterator<Item = Change<'a>>) -> Result<()> {
-        records::write_unsynced_here(self.kv(), changes.into_iter()).await
+        records::write_unsynced_here(self.kv(), changes.into_iter().inspect(|(key, _)| self.count_local(key))).await
     }
 
     /// Removes all keys of one bucket from `from` to `to`, which stays, or to the bucket's end. The bucket must be this core's.
@@ -108,7 +111,10 @@ impl Shard {
         to: Option<&[u8]>,
         changes: impl IntoIterator<Item = Change<'a>>,
     ) -> Result<()> {
-        records::replace_range_here(self.kv(), partition, (from, to), &Vec::from_iter(changes)).await
+        let changes = Vec::from_iter(changes);
+        records::replace_range_here(self.kv(), partition, (from, to), &changes).await?;
+        changes.iter().for_each(|(key, _)| self.count_local(key));
+        Ok(())
     }
 
     /// Calls `visit` for each key of one bucket from `from` on, in key order and at one snapshot, until it gives false. The bucket
@@ -126,5 +132,22 @@ impl Shard {
     /// that is open. Fails with 40001 if keys have moved here since then.
     pub async fn local_first(&self, from: &[u8], limit: usize, at: Timestamp) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         records::first_here(self.kv(), from, limit, at).await
+    }
+
+    /// Counts a call for the detection of hot spots. Most calls of a busy core are only sampled.
+    #[inline]
+    fn count_local(&self, key: &[u8]) {
+        if let Some(weight) = self.kv().ops().weight_of_local_call() {
+            self.count_weighted(key, weight);
+        }
+    }
+
+    #[inline(never)]
+    fn count_weighted(&self, key: &[u8], weight: u64) {
+        let (Ok(layout), mut buffer) = (records::layout(self.kv()), KeyBuffer::default()) else { return };
+        if let Ok((stored, _)) = layout.locate(key, &mut buffer) {
+            let ops = self.kv().ops();
+            self.transactions().with_catalog(|catalog| ops.record_weighted(catalog, layout.table(), stored, weight));
+        }
     }
 }

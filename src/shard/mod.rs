@@ -14,11 +14,13 @@ mod load_tests;
 mod local;
 #[cfg(test)]
 mod lock_tests;
+mod monitor;
 mod server;
 #[cfg(test)]
 pub(crate) mod tests;
 
 pub use dispatch::RowCountsHandler;
+pub(crate) use monitor::node_links;
 pub use server::Server;
 
 // The former paths of items that have moved to lower layers.

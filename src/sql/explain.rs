@@ -3,7 +3,7 @@
 //! What stands below a `Gather` runs in fragments on the cores that hold the rows; the gather says on which. Beside each
 //! operator stands what the optimizer expects of it, and after EXPLAIN ANALYZE what came of it: how many cores ran it, the rows
 //! that each of them put out on average, and the longest time that one spent in it and below. Below a `Gather` stands what came
-//! from each core.
+//! from each core. JSON also has the rows and the time of each operator in each tablet.
 
 mod describe;
 mod render;
@@ -11,10 +11,12 @@ mod shown;
 mod words;
 
 use super::{
-    execute::Measurements,
+    execute::{Measurements, SubplanMeasurements},
     plan::{Node, Statement, SubplanRuns},
 };
+use crate::base::ids::NodeId;
 use shown::Cursor;
+use std::collections::BTreeMap;
 
 /// What is to be shown.
 #[derive(Clone, Debug, Default)]
@@ -23,10 +25,19 @@ pub struct Options<'a> {
     pub costs: bool,
     /// What happened.
     pub measured: Option<&'a Measurements>,
+    pub subplans: Option<&'a SubplanMeasurements>,
+    /// The names of the nodes that fragments ran on.
+    pub node_names: BTreeMap<NodeId, String>,
     /// And how long it took.
     pub timing: bool,
     /// Figures of the whole run, as label and value.
     pub summary: Vec<(&'static str, f64)>,
+}
+
+impl<'a> Options<'a> {
+    fn subplan_cursor(&self, number: usize) -> Cursor<'a> {
+        Cursor::new(self.subplans.and_then(|subplans| subplans.get(&number)))
+    }
 }
 
 /// The plan of a statement, a line each.
@@ -43,7 +54,8 @@ pub fn text(statement: &Statement, options: &Options<'_>) -> Vec<String> {
             SubplanRuns::Never => continue,
         }
         let estimate = options.costs.then_some(&subplan.estimate);
-        lines.extend(render::lines(&shown::node(&subplan.plan, estimate, &mut Cursor::default()), false, 1));
+        let shown = shown::node(&subplan.plan, estimate, &mut options.subplan_cursor(number));
+        lines.extend(render::lines(&shown, options.timing, 1));
     }
     lines.extend(options.summary.iter().map(|(label, value)| match label.ends_with("Time") {
         true => format!("{label}: {value:.3} ms"),
@@ -61,7 +73,7 @@ pub fn json(statement: &Statement, options: &Options<'_>) -> String {
         .filter(|(_, subplan)| !matches!(subplan.runs, SubplanRuns::Slot | SubplanRuns::Never));
     let subplans = shown.map(|(number, subplan)| {
         let estimate = options.costs.then_some(&subplan.estimate);
-        (number, subplan.kind, shown::node(&subplan.plan, estimate, &mut Cursor::default()))
+        (number, subplan.kind, shown::node(&subplan.plan, estimate, &mut options.subplan_cursor(number)))
     });
     render::json(&shown::statement(statement, options), subplans.collect(), options)
 }

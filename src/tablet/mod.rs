@@ -20,6 +20,7 @@ mod clock;
 mod execute;
 mod gc;
 mod handle;
+pub mod inspect;
 mod local;
 pub mod raft;
 mod recovery;

@@ -257,7 +257,7 @@ impl Follower {
             journal,
             record: RefCell::new(Vec::new()),
             no_versions: Rc::new([]),
-            statistics: Default::default(),
+            statistics: common.counters.clone(),
             changed: Default::default(),
             settled: Default::default(),
             edges: Default::default(),

@@ -211,13 +211,23 @@ pub struct Common {
     pub snapshots: Rc<Snapshots>,
     /// The newest catalog the core knows.
     pub catalog: Rc<RefCell<Arc<Catalog>>>,
+    /// Of all tablets together, so that the counts outlast a change of leaders.
+    counters: Rc<state::Counters>,
 }
 
 impl Common {
     /// A core that reads nothing yet.
     pub fn new(env: Env, shard: ShardId, options: Options, sequencer: Arc<Sequencer>, catalog: Arc<Catalog>) -> Common {
         let snapshots = Snapshots::new(sequencer.clone(), shard);
-        Common { env, shard, options, sequencer, snapshots, catalog: Rc::new(RefCell::new(catalog)) }
+        Common {
+            env,
+            shard,
+            options,
+            sequencer,
+            snapshots,
+            catalog: Rc::new(RefCell::new(catalog)),
+            counters: Rc::default(),
+        }
     }
 }
 
@@ -240,7 +250,7 @@ struct Inner {
     record: RefCell<Vec<u8>>,
     /// The empty list of own versions, which nearly every view has.
     no_versions: Rc<[Timestamp]>,
-    statistics: state::Counters,
+    statistics: Rc<state::Counters>,
     changed: Changed,
     /// Versions in the tree that were open are so no more, or a statement that waits for one is over.
     settled: Signal,

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Sends a request with more header lines and a body; gives the status and the JSON of the response.
-fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
+pub fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
     write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
@@ -24,7 +24,7 @@ fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str) -> 
     (text[9..12].parse().unwrap(), serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap())
 }
 
-fn get(node: &Node, path: &str) -> Value {
+pub fn get(node: &Node, path: &str) -> Value {
     let (status, body) = request(node, "GET", path, "", "");
     assert_eq!(status, 200, "{path}: {body}");
     body
@@ -37,12 +37,12 @@ fn act(node: &Node, action: &str, parameters: Value) {
     assert_eq!((status, &body["jobs"][0]["state"]), (200, &json!("done")), "{action} {parameters}: {body}");
 }
 
-fn partitions(node: &Node, table: &str) -> Vec<Value> {
+pub fn partitions(node: &Node, table: &str) -> Vec<Value> {
     get(node, &format!("/cluster/partitions?table={table}"))["partitions"].as_array().unwrap().clone()
 }
 
 /// The rows of a query, with columns separated by bars. Retries what a move may abort.
-fn rows(client: &mut Client, query: &str) -> Vec<String> {
+pub fn rows(client: &mut Client, query: &str) -> Vec<String> {
     let messages = loop {
         match client.simple_query(query) {
             Err(error) if error.code().is_some_and(|code| code.code() == "40001") => {}
@@ -56,7 +56,7 @@ fn rows(client: &mut Client, query: &str) -> Vec<String> {
     rows.map(|row| row.join("|")).collect()
 }
 
-fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+pub fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
     let deadline = Instant::now() + PATIENCE;
     while !is_so() {
         assert!(Instant::now() < deadline, "{what} does not happen");
@@ -131,7 +131,7 @@ fn split_and_merge(admin: &Node, writer: &Node) -> [usize; 2] {
     let listed = partitions(writer, "ranged");
     assert_ne!(listed[0]["tablet"], listed[1]["tablet"], "a split moves the upper half");
     let ops = listed.iter().map(|it| it["ops"].as_u64().unwrap() as usize).sum::<usize>();
-    assert!((ranged..ranged + ranged / 10).contains(&ops), "{ops} for {ranged} rows and a few retries");
+    assert_eq!(ops, ranged, "one for each row, however often the node has tried");
     check(&mut client, "ranged", ranged);
 
     create(&mut client, "hashed", "WITH (partitions = 1)");

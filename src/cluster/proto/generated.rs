@@ -107,3 +107,178 @@ pub struct CompactionRequest {
     #[prost(uint32, repeated, tag = "4")]
     pub storages: ::prost::alloc::vec::Vec<u32>,
 }
+/// What the first core of a node knows of the connections to all members (src/shard/monitor.rs).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NodeLinks {
+    #[prost(message, repeated, tag = "1")]
+    pub nodes: ::prost::alloc::vec::Vec<NodeLink>,
+}
+#[derive(Clone, Copy, PartialEq, ::prost::Message)]
+pub struct NodeLink {
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(bool, tag = "2")]
+    pub is_reached: bool,
+    #[prost(bool, tag = "3")]
+    pub is_suspected: bool,
+    /// Absent until the node has answered a ping.
+    #[prost(double, optional, tag = "4")]
+    pub ping_ms: ::core::option::Option<f64>,
+    #[prost(double, optional, tag = "5")]
+    pub phi: ::core::option::Option<f64>,
+}
+/// The counters and gauges of one core, for /cluster/metrics.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct CoreMetrics {
+    #[prost(message, repeated, tag = "1")]
+    pub values: ::prost::alloc::vec::Vec<Metric>,
+    #[prost(message, repeated, tag = "2")]
+    pub latencies: ::prost::alloc::vec::Vec<Latency>,
+    #[prost(string, repeated, tag = "3")]
+    pub troubles: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Metric {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub value: u64,
+}
+/// A histogram of microseconds whose bounds are the powers of two.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Latency {
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    #[prost(uint64, repeated, tag = "2")]
+    pub counts: ::prost::alloc::vec::Vec<u64>,
+    #[prost(uint64, tag = "3")]
+    pub sum_us: u64,
+}
+/// The newest records of a core's log, newest first (src/tablet/inspect.rs).
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LogListing {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<LogEntry>,
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogEntry {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint64, tag = "2")]
+    pub position: u64,
+    #[prost(string, tag = "3")]
+    pub kind: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub keys: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "5")]
+    pub key_count: u64,
+    #[prost(uint64, tag = "6")]
+    pub bytes: u64,
+    /// Of the Raft entry.
+    #[prost(uint64, optional, tag = "7")]
+    pub index: ::core::option::Option<u64>,
+    #[prost(fixed64, optional, tag = "8")]
+    pub timestamp: ::core::option::Option<u64>,
+}
+/// The newest versions in a core's memtables, by tablet and key.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct MemtableListing {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<MemtableEntry>,
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct MemtableEntry {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(string, tag = "2")]
+    pub key: ::prost::alloc::string::String,
+    #[prost(fixed64, tag = "3")]
+    pub timestamp: u64,
+    /// Absent for a tombstone.
+    #[prost(uint64, optional, tag = "4")]
+    pub value_bytes: ::core::option::Option<u64>,
+}
+/// A core's SSTables, by tablet and level.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SstableListing {
+    #[prost(message, repeated, tag = "1")]
+    pub entries: ::prost::alloc::vec::Vec<SstableEntry>,
+    #[prost(bool, tag = "2")]
+    pub is_truncated: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SstableEntry {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(string, tag = "2")]
+    pub file: ::prost::alloc::string::String,
+    #[prost(uint32, tag = "3")]
+    pub level: u32,
+    #[prost(uint64, tag = "4")]
+    pub bytes: u64,
+    #[prost(uint64, tag = "5")]
+    pub versions: u64,
+    #[prost(uint64, tag = "6")]
+    pub tombstones: u64,
+    #[prost(string, tag = "7")]
+    pub first_key: ::prost::alloc::string::String,
+    #[prost(string, tag = "8")]
+    pub last_key: ::prost::alloc::string::String,
+}
+/// Selects the operations by key of one table, or of all (src/kv/ops.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OpsFilter {
+    #[prost(uint32, optional, tag = "1")]
+    pub table: ::core::option::Option<u32>,
+}
+/// How the operations that a core has coordinated are spread over partitions and positions.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LoadReport {
+    #[prost(message, repeated, tag = "1")]
+    pub partitions: ::prost::alloc::vec::Vec<PartitionLoad>,
+    #[prost(message, repeated, tag = "2")]
+    pub samples: ::prost::alloc::vec::Vec<SampledPosition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PartitionLoad {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub start: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub ops: u64,
+    /// The least hashes of the partition keys that were used, ascending.
+    #[prost(fixed32, repeated, tag = "4")]
+    pub key_hashes: ::prost::alloc::vec::Vec<u32>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SampledPosition {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub position: ::prost::bytes::Bytes,
+    /// The operations that it stands for.
+    #[prost(uint64, tag = "3")]
+    pub weight: u64,
+}
+/// The keys in a core's heavy-hitter sketch.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HotKeys {
+    #[prost(message, repeated, tag = "1")]
+    pub keys: ::prost::alloc::vec::Vec<HotKey>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HotKey {
+    /// Identifies the key on all cores.
+    #[prost(fixed64, tag = "1")]
+    pub hash: u64,
+    /// The encoded primary key; only its beginning if it is long.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub ops: u64,
+}

@@ -8,8 +8,10 @@
 mod generated;
 
 pub use generated::{
-    CompactionRequest, CoreReport, Median, MedianRequest, PartitionOps, ReplicaReport, RowCounts, SnapshotReport,
-    SnapshotReports, StorageRowCounts,
+    CompactionRequest, CoreMetrics, CoreReport, HotKey, HotKeys, Latency, LoadReport, LogEntry, LogListing, Median,
+    MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, OpsFilter, PartitionLoad, PartitionOps,
+    ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports, SstableEntry, SstableListing,
+    StorageRowCounts,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

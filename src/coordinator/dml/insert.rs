@@ -62,7 +62,7 @@ fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context
 /// Counts the insertion of a row, whose own write is the first.
 pub fn count_row(execution: &Execution<'_>, catalog: &Catalog, table: &Table, writes: &[Write]) {
     if let Some(row) = writes.first() {
-        execution.connection.core.shard.kv().ops().record(catalog, table, &row.key);
+        execution.count_op(catalog, table, &row.key);
     }
 }
 

@@ -85,7 +85,7 @@ async fn change_rows(
     if let Some((tablet, key)) =
         execution.connection.preemptible().run_for(key, || only_row(input, &catalog, context)).await?
     {
-        core.shard.kv().ops().record(&catalog, table, &key);
+        execution.count_op(&catalog, table, &key);
         execution.transaction().add_contacted([tablet]);
         let change = calls::ChangeRow { key, change: Box::new(request(Default::default())) };
         let changing = core.shard.router().call(tablet, change);
@@ -160,6 +160,9 @@ async fn end_row(
 ) -> Result<(u64, Kept)> {
     context.add_setting_changes(std::mem::take(&mut summary.setting_changes));
     note_change(execution, tablet, &summary, input, context);
+    if let Some(watch) = &mut execution.state.watch {
+        watch.add_fragment(std::mem::take(&mut summary.measured));
+    }
     let mut returned = Kept::counted(execution.connection.core.shard.scratch().budget());
     batch.map_or(Ok(()), |batch| returned.push(batch))?;
     if !summary.remote.is_empty() {

@@ -13,7 +13,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         self,
-        execute::{Clock, Measured, Measurements},
+        execute::{Clock, Measured, Measurements, SubplanMeasurements},
         expr::Context,
         plan::{Body, Explain, ExplainFormat},
     },
@@ -24,6 +24,7 @@ use std::{rc::Rc, sync::Arc, time::Duration};
 pub struct Watch {
     pub clock: Clock,
     pub measured: Measurements,
+    pub subplans: SubplanMeasurements,
     /// The statement's query, after its last rows.
     pub query: Option<Query>,
 }
@@ -46,16 +47,19 @@ pub async fn run_explain(
     let (costs, timing) = (shape.costs, shape.timing);
     let mut options = sql::explain::Options { costs, timing, ..sql::explain::Options::default() };
     let measured = if shape.analyze {
-        let (rows, took, measured) = run_to_the_end(execution, explain, values, change).await?;
+        let (rows, took, watch) = run_to_the_end(execution, explain, values, change).await?;
+        let topology = execution.connection.core.shard.control().topology();
+        options.node_names = topology.members.iter().map(|(node, member)| (*node, member.name.clone())).collect();
         if shape.summary {
             options.summary.push(("Rows", rows as f64));
             options.summary.push(("Execution Time", took.as_secs_f64() * 1000.0));
         }
-        Some(measured)
+        Some(watch)
     } else {
         None
     };
-    options.measured = measured.as_ref();
+    options.measured = measured.as_ref().map(|watch| &watch.measured);
+    options.subplans = measured.as_ref().map(|watch| &watch.subplans);
     Ok(match shape.format {
         ExplainFormat::Text => sql::explain::text(&explain.statement, &options),
         ExplainFormat::Json => vec![sql::explain::json(&explain.statement, &options)],
@@ -68,25 +72,29 @@ async fn run_to_the_end(
     explain: &Explain,
     values: Vec<Value>,
     change: impl AsyncFnOnce(&mut Execution<'_>, &Body, &Arc<Context>) -> Result<(u64, Kept)>,
-) -> Result<(u64, Duration, Measurements)> {
-    let began = execution.connection.core.shard.env().now();
-    let context = statement_context(execution, &explain.statement, values).await?;
+) -> Result<(u64, Duration, Box<Watch>)> {
     let env = execution.connection.core.shard.env().clone();
-    let timing = explain.shape.timing;
+    let (began, timing) = (env.now(), explain.shape.timing);
     let clock: Clock = Rc::new(move || if timing { env.now() } else { Duration::ZERO });
-    execution.state.watch = Some(Box::new(Watch { clock, measured: Measurements::default(), query: None }));
-    let rows = count_rows(execution, &explain.statement.body, &context, change).await;
+    let watch = Watch { clock, measured: Measurements::default(), subplans: SubplanMeasurements::new(), query: None };
+    execution.state.watch = Some(Box::new(watch));
+    let rows = match statement_context(execution, &explain.statement, values).await {
+        Ok(context) => count_rows(execution, &explain.statement.body, &context, change).await,
+        Err(error) => Err(error),
+    };
     let (watch, took) =
         (execution.state.watch.take(), execution.connection.core.shard.env().now().saturating_sub(began));
     let (rows, busy_nanos) = (rows?, took.as_nanos() as u64);
-    let mut measured = match watch.map(|watch| (watch.query, watch.measured)).unwrap_or_default() {
-        (Some(query), _) => execution.connection.cancel.race(async { Ok(query.measurements().await) }).await?,
-        (None, measured) => measured,
-    };
-    if measured.operators.is_empty() {
-        measured.operators.push(Measured { rows, busy_nanos, runs: 1, ..Measured::default() });
+    let mut watch = watch.ok_or_else(|| Error::internal("a statement has lost its measurements"))?;
+    if let Some(query) = watch.query.take() {
+        let measuring = async { Ok(query.measurements(&mut watch.subplans).await) };
+        let measured = execution.connection.cancel.race(measuring).await?;
+        watch.measured = measured;
     }
-    Ok((rows, took, measured))
+    if watch.measured.operators.is_empty() {
+        watch.measured.operators.push(Measured { rows, busy_nanos, runs: 1, ..Measured::default() });
+    }
+    Ok((rows, took, watch))
 }
 
 async fn count_rows(

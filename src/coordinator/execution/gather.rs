@@ -28,7 +28,7 @@ use crate::{
     sql::{
         self,
         execute::{
-            Clock, Executor, Measurements, Source, Step,
+            Clock, Executor, Measurements, Source, Step, SubplanMeasurements,
             memory::{Budget, Held, too_many_results},
             merge::Merge,
         },
@@ -143,7 +143,7 @@ impl Query {
     ) -> Result<Query> {
         let Place { catalog, database, scratch } = place;
         let watched = clock.is_some();
-        let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock)?;
+        let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock.clone())?;
         let held = scratch.budget().hold_result(0);
         let scratch = scratch.file(context.temporary_bytes_max);
         let mut feeds = Vec::new();
@@ -164,6 +164,7 @@ impl Query {
                     (slots.clone(), types.clone()),
                     context.clone(),
                     view,
+                    clock.clone(),
                 )?)),
                 Source::Scan(_) => return Err(Error::internal("a scan outside of a fragment")),
             });
@@ -184,6 +185,14 @@ impl Query {
             deadline: None,
             fragments,
         })
+    }
+
+    /// The exchanges that the coordinator reads.
+    pub fn gathers(&self) -> impl Iterator<Item = &Gather> {
+        self.executor
+            .sources()
+            .iter()
+            .filter_map(|source| if let Source::Gather(it) = source { Some(it) } else { None })
     }
 
     /// Has a transaction remember what will be read.
@@ -271,13 +280,19 @@ impl Query {
         Ok(())
     }
 
-    /// What every operator did, after the end of a query that is watched.
-    pub async fn measurements(mut self) -> Measurements {
+    /// What every operator did, after the end of a query that is watched. Its subqueries are added to `subplans`.
+    pub async fn measurements(mut self, subplans: &mut SubplanMeasurements) -> Measurements {
         for (feed, measured) in self.feeds.iter_mut().zip(&mut self.fragments) {
             let streams = match feed {
                 Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams.as_mut_slice(),
                 Feed::Serial { stream, .. } => stream.as_mut_slice(),
-                Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => continue,
+                Feed::Subquery(subquery) => {
+                    for (number, measured) in std::mem::take(&mut subquery.measured) {
+                        subplans.entry(number).or_default().add(measured);
+                    }
+                    continue;
+                }
+                Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.

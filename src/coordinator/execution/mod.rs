@@ -18,19 +18,20 @@ pub mod write;
 
 use crate::{
     base::value::Value,
+    catalog::{Catalog, Table},
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
     kv,
     sql::{
         execute::Clock,
         expr::Context,
-        plan::{Body, ChangeFound, Node},
+        plan::{Body, ChangeFound, Node, Targets, table_of},
     },
     txn::{ReadView, SchemaVersion},
 };
 use explain::Watch;
 use gather::{Place, Query};
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 /// Between the seeds of two statements: odd, so that none comes twice.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -54,6 +55,22 @@ pub struct StatementState {
     pub in_background: bool,
     /// No statement follows it in its batch, so an implicit transaction may commit with it.
     pub last_in_batch: bool,
+    pub ops: OpTally,
+}
+
+/// Keeps a statement that is retried from counting its operations by key again.
+#[derive(Default)]
+pub struct OpTally {
+    in_attempt: Cell<u64>,
+    /// The most that an earlier attempt has made.
+    counted: u64,
+}
+
+impl OpTally {
+    /// The statement begins again.
+    pub fn restart(&mut self) {
+        self.counted = self.counted.max(self.in_attempt.take());
+    }
 }
 
 /// A statement that is running on a connection.
@@ -66,6 +83,15 @@ impl Execution<'_> {
     /// Whether the statement that is about to run is a transaction of its own.
     pub fn is_autocommit(&self) -> bool {
         self.connection.transaction.is_none() && self.state.last_in_batch
+    }
+
+    /// Counts a read or write of the row with this user key, for the detection of hot spots.
+    #[inline]
+    pub fn count_op(&self, catalog: &Catalog, table: &Table, row_key: &[u8]) {
+        let OpTally { in_attempt, counted } = &self.state.ops;
+        if in_attempt.replace(in_attempt.get() + 1) >= *counted {
+            self.connection.core.shard.kv().ops().record(catalog, table, row_key);
+        }
     }
 
     /// The context of a statement with these parameters.
@@ -172,7 +198,14 @@ impl Execution<'_> {
             database: self.connection.database,
             scratch: self.connection.core.shard.scratch(),
         };
-        let mut query = Query::new(node, context, view, snapshot, place, clock)?;
+        let mut query = Query::new(node, context.clone(), view, snapshot, place, clock)?;
+        for gather in query.gathers() {
+            if let (Targets::PartitionOf(key), Some(table)) = (&gather.targets, table_of(&gather.input))
+                && let Some((_, row_key)) = point::locate(table, key, &catalog, &context)?
+            {
+                self.count_op(&catalog, table, &row_key);
+            }
+        }
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
         query.remember(self.connection.open_transaction().kv.reads_mut());
         Ok(query)

@@ -19,7 +19,7 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
     let find = || {
         let catalog = execution.connection.catalog();
         let found = locate(&read.table, &read.key, &catalog, context)?;
-        found.iter().for_each(|(_, key)| execution.connection.core.shard.kv().ops().record(&catalog, &read.table, key));
+        found.iter().for_each(|(_, key)| execution.count_op(&catalog, &read.table, key));
         Ok(found)
     };
     let Some((tablet, user_key)) = execution.connection.preemptible().run_for(&read.key, find).await? else {

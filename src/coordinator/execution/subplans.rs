@@ -19,6 +19,7 @@ use crate::{
     error::{Error, Result},
     rpc::Stop,
     sql::{
+        execute::{Clock, SubplanMeasurements},
         expr::Context,
         plan::{Statement, Subplan, SubplanKind, SubplanRuns},
     },
@@ -47,7 +48,7 @@ pub async fn statement_context(
     for (number, subplan) in statement.subplans.iter().enumerate() {
         let value = match subplan.runs {
             // Boxed: it holds a whole query, and most statements have no subquery.
-            SubplanRuns::Once => match Box::pin(run_once(execution, subplan, &context)).await {
+            SubplanRuns::Once => match Box::pin(run_once(execution, number, subplan, &context)).await {
                 Err(error) if depends_on_data(&error) => {
                     Arc::make_mut(&mut context).subplan_errors.push((number, error));
                     Value::Null
@@ -61,10 +62,20 @@ pub async fn statement_context(
     Ok(context)
 }
 
-async fn run_once(execution: &mut Execution<'_>, subplan: &Subplan, context: &Arc<Context>) -> Result<Value> {
-    let mut query = execution.query(&subplan.plan, context.clone())?;
+async fn run_once(
+    execution: &mut Execution<'_>,
+    number: usize,
+    subplan: &Subplan,
+    context: &Arc<Context>,
+) -> Result<Value> {
+    let mut query = execution.main_query(&subplan.plan, context)?;
     let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
-    cancel.race(value_of(&mut query, subplan.kind, &core, context)).await
+    let value = cancel.race(value_of(&mut query, subplan.kind, &core, context)).await?;
+    if let Some(watch) = &mut execution.state.watch {
+        let measured = cancel.race(async { Ok(query.measurements(&mut watch.subplans).await) }).await?;
+        watch.subplans.insert(number, measured);
+    }
+    Ok(value)
 }
 
 /// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, or a
@@ -135,6 +146,10 @@ pub struct Correlated {
     /// Values by encoded keys; rows with the same keys have the same value, unless the subquery is volatile.
     known: BTreeMap<Vec<u8>, Value>,
     known_bytes: usize,
+    /// Set under EXPLAIN ANALYZE.
+    clock: Option<Clock>,
+    /// What its runs and those of its own subqueries did.
+    pub measured: SubplanMeasurements,
 }
 
 impl Correlated {
@@ -144,6 +159,7 @@ impl Correlated {
         (slots, types): (Vec<usize>, Vec<DataType>),
         context: Arc<Context>,
         view: ReadView,
+        clock: Option<Clock>,
     ) -> Result<Correlated> {
         let data_type = match plan_of(&context, number)? {
             Subplan { kind: SubplanKind::Exists | SubplanKind::Cancel | SubplanKind::Terminate, .. } => {
@@ -155,7 +171,8 @@ impl Correlated {
                 DataType { array: *kind == SubplanKind::Array || first.array, ..first }
             }
         };
-        Ok(Correlated { number, slots, types, context, view, data_type, known: BTreeMap::new(), known_bytes: 0 })
+        let (known, measured) = (BTreeMap::new(), SubplanMeasurements::new());
+        Ok(Correlated { number, slots, types, context, view, data_type, known, known_bytes: 0, clock, measured })
     }
 
     /// The values for rows of keys, as a batch of one column. It is boxed because a subquery may have subqueries.
@@ -184,7 +201,7 @@ impl Correlated {
         })
     }
 
-    async fn run(&self, key: Vec<Value>, core: &Rc<Core>, deadline: Option<Duration>) -> Result<Value> {
+    async fn run(&mut self, key: Vec<Value>, core: &Rc<Core>, deadline: Option<Duration>) -> Result<Value> {
         let mut context = Context::clone(&self.context);
         for (&slot, value) in self.slots.iter().zip(key) {
             let place = context.subplans.get_mut(slot);
@@ -195,9 +212,14 @@ impl Correlated {
         let session = &self.context.session;
         let place = Place { catalog: &session.catalog, database: session.database_id, scratch: core.shard.scratch() };
         // The query around it keeps what both read.
-        let mut query = Query::new(plan, context.clone(), self.view, None, place, None)?;
+        let mut query = Query::new(plan, context.clone(), self.view, None, place, self.clock.clone())?;
         query.deadline = deadline;
-        value_of(&mut query, *kind, core, &context).await
+        let value = value_of(&mut query, *kind, core, &context).await?;
+        if self.clock.is_some() {
+            let measured = Box::pin(query.measurements(&mut self.measured)).await;
+            self.measured.entry(self.number).or_default().add(measured);
+        }
+        Ok(value)
     }
 
     fn remember(&mut self, key: Vec<u8>, value: Value) {

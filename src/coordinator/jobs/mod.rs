@@ -6,6 +6,8 @@ pub mod analyze;
 pub mod auto_analyze;
 mod catalog_transaction;
 mod cleanup;
+pub mod hot_spots;
+pub mod load;
 mod migration;
 pub mod placement;
 mod sizes;
@@ -45,6 +47,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();
 }
 

@@ -16,7 +16,11 @@ use crate::{
         self, Change, Job, Topology,
         proto::{MedianRequest, Proto},
     },
-    coordinator::jobs::{change_catalog, placement},
+    coordinator::jobs::{
+        change_catalog,
+        hot_spots::{concurrent_change, too_many_partitions},
+        placement,
+    },
     env::TaskClass,
     error::{Effect, Error, Result},
     rpc::calls,
@@ -44,7 +48,7 @@ pub enum PartitionAction {
 
 /// What has to happen before an action is complete.
 #[derive(Clone, Copy)]
-enum Pending {
+pub(super) enum Pending {
     Rows(KeyspaceId),
     Replicas(TabletId),
     /// The rows of one keyspace or of all, and all replicas.
@@ -54,16 +58,28 @@ enum Pending {
 impl Partitions {
     /// Begins an action, and with `wait` sees it to its end.
     pub async fn run(&self, name: &TableName, action: PartitionAction, wait: bool) -> Result<Job> {
-        let (this, name, env) = (Partitions(self.0.clone()), name.clone(), self.0.shard.env());
-        // In a task of its own, since the caller may go away and a commit must not be dropped half-way.
+        let (this, name) = (Partitions(self.0.clone()), name.clone());
+        let (job, pending) = self.detached(async move { this.begin(&name, action).await }).await?;
+        Ok(Job { job, state: self.state_of(pending, wait).await?.into() })
+    }
+
+    /// Runs work in a task of its own, since the caller may go away and a commit must not be dropped half-way.
+    pub(super) async fn detached<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + 'static,
+    ) -> Result<T> {
         let (result, done) = crate::env::queue::bounded(1);
-        env.spawn(TaskClass::Query, async move { result.send(this.begin(&name, action).await).await.is_ok() }).detach();
-        let (job, pending) = first(done).await?;
-        if wait && env.timeout(WAIT_MAX, self.wait_for(pending)).await.transpose()?.is_none() {
+        self.0.shard.env().spawn(TaskClass::Query, async move { result.send(work.await).await.is_ok() }).detach();
+        first(done).await
+    }
+
+    /// The state of an action's jobs; with `wait`, once they are done.
+    pub(super) async fn state_of(&self, pending: Pending, wait: bool) -> Result<&'static str> {
+        if wait && self.0.shard.env().timeout(WAIT_MAX, self.wait_for(pending)).await.transpose()?.is_none() {
             let error = Error::new(SqlState::QUERY_CANCELED, "the job is still running").with_effect(Effect::Unknown);
             return Err(error.with_hint("It goes on in the background; /cluster/jobs shows it."));
         }
-        Ok(Job { job, state: if wait || self.is_done(pending) { "done" } else { "running" }.into() })
+        Ok(if wait || self.is_done(pending) { "done" } else { "running" })
     }
 
     /// Has a single node keep all partitions in its first `tablets` tablets, evenly, and waits until they are there.
@@ -111,8 +127,7 @@ impl Partitions {
                 return Err(concurrent_change());
             }
             if keyspace.partitions().len() >= PARTITIONS_PER_KEYSPACE_MAX {
-                let message = format!("a table can have at most {PARTITIONS_PER_KEYSPACE_MAX} partitions");
-                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message).with_hint("Merge some first."));
+                return Err(too_many_partitions());
             }
             Ok(keyspace.split_at(bound, keyspace.split_target(pid, &placement::pool_tablets(&topology, keyspace, pid))))
         })
@@ -121,7 +136,7 @@ impl Partitions {
     }
 
     /// The middle of a hash interval, or the median of a range's rows.
-    async fn middle(&self, keyspace: &Keyspace, table: &Table, pid: usize) -> Result<Option<Vec<u8>>> {
+    pub(super) async fn middle(&self, keyspace: &Keyspace, table: &Table, pid: usize) -> Result<Option<Vec<u8>>> {
         let (partition, end, router) = (&keyspace.partitions()[pid], keyspace.end_of(pid), self.0.shard.router());
         if !keyspace.partitioner().is_ordered() {
             return Ok(keyspace.partitioner().midpoint(&partition.start, end));
@@ -262,7 +277,7 @@ fn with_partition<'a>(catalog: &'a Catalog, table: &Table, pid: usize) -> Result
     Err(Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint(format!("Its partitions are 0 to {}.", count - 1)))
 }
 
-fn member(topology: &Topology, name: &str) -> Result<NodeId> {
+pub(in crate::coordinator) fn member(topology: &Topology, name: &str) -> Result<NodeId> {
     topology.member(name).map(|(node, _)| node).ok_or_else(|| {
         let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("node \"{name}\" does not exist"));
         error.with_hint("`distdb status` shows the nodes.")
@@ -271,9 +286,4 @@ fn member(topology: &Topology, name: &str) -> Result<NodeId> {
 
 fn invalid(message: impl Into<String>, hint: &str) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
-}
-
-fn concurrent_change() -> Error {
-    let error = Error::new(SqlState::SERIALIZATION_FAILURE, "the partition was changed concurrently");
-    error.with_hint("List the partitions again, and repeat the request if it is still needed.")
 }

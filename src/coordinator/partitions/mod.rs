@@ -1,9 +1,12 @@
 //! What operators see of partitions, and what they can do to them.
 
 mod actions;
+mod hot_spots;
 mod name;
 
 pub use actions::PartitionAction;
+pub(super) use actions::member;
+pub use hot_spots::{HotKey, HotSpots};
 pub use name::TableName;
 
 use super::state::{
@@ -56,7 +59,7 @@ impl Partitions {
         Err(error.with_hint("The replicas on reachable nodes were compacted. Repeat the request when it is back."))
     }
 
-    async fn resolve(&self, name: &TableName) -> Result<(Arc<Catalog>, Arc<Table>)> {
+    pub(super) async fn resolve(&self, name: &TableName) -> Result<(Arc<Catalog>, Arc<Table>)> {
         self.0.shard.control().try_refresh_catalog().await;
         let catalog = self.0.shard.catalog();
         name.resolve(&catalog).map(|table| (catalog, table))

@@ -75,7 +75,7 @@ impl Retry {
             return Err(error);
         }
         let portal = session.running_portal.take();
-        session.fail(&error).await;
+        session.abandon_statement().await;
         // A read waits for the new leader by itself.
         if !self.is_read && error.has_lost_leader() {
             session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;

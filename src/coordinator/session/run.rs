@@ -57,7 +57,7 @@ pub enum Run {
 impl Session {
     /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
-        self.run = Run::None;
+        (self.run, self.state.ops) = (Run::None, Default::default());
         let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
         let mut retry = match &statement.body {
             // Boxed: every statement would have to have room for what these need, also on the stack.
@@ -77,6 +77,7 @@ impl Session {
             let Err(error) = attempt else { return attempt };
             let is_stale = error.is_stale_catalog();
             Box::pin(retry.recover(self, error)).await?;
+            self.state.ops.restart();
             if is_stale {
                 statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
             }
@@ -336,6 +337,12 @@ impl Session {
 
     /// The listener met an error: an implicit transaction rolls back, an explicit one waits for its end.
     pub async fn fail(&mut self, _error: &Error) {
+        self.connection.core.metrics.statement_errors.increment();
+        self.abandon_statement().await;
+    }
+
+    /// The same for an error that the client may never see.
+    pub(super) async fn abandon_statement(&mut self) {
         self.state.last_in_batch = false;
         self.run = Run::None;
         self.state.context = None;

@@ -8,11 +8,35 @@ use crate::{
     catalog::{Keyspace, Table},
     cluster::{Topology, proto::ReplicaReport},
     coordinator::state::shared::Core,
-    rpc::calls,
+    rpc::calls::{self, CoreRequest},
     sql::bounds::bound_text,
+    tablet::Call,
 };
 use serde::Serialize;
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+/// How long a core usually gets to reply.
+pub const ANSWER_MAX: Duration = Duration::from_secs(2);
+/// The same for a node that this core has failed to reach. It is asked all the same, because only a call connects to it again.
+const MISSED_ANSWER_MAX: Duration = Duration::from_millis(100);
+
+/// Calls every core of the cluster at once. The replies are by node and core, and `None` where a core gave none in time.
+pub async fn ask_all_cores<C: Call<Family = CoreRequest>>(
+    core: &Core,
+    topology: &Topology,
+    timeout: Duration,
+    call: impl Fn() -> C,
+) -> Vec<(Seat, Option<C::Reply>)> {
+    let (shard, mut asking) = (&core.shard, Vec::new());
+    for (&node, member) in &topology.members {
+        let timeout = if shard.control().misses(node) { MISSED_ANSWER_MAX } else { timeout };
+        for seat in (0..member.cores).map(|core| Seat { node, core: ShardId(core) }) {
+            let reply = shard.env().timeout(timeout, shard.router().call_seat(seat, call()));
+            asking.push(Box::pin(async move { (seat, reply.await.and_then(Result::ok)) }));
+        }
+    }
+    join_all(asking).await
+}
 
 /// A partition of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -26,7 +50,7 @@ pub struct PartitionInfo {
     /// The node that leads the tablet, or should if none says that it does.
     pub owner: Option<String>,
     pub replicas: Vec<String>,
-    /// Reads and writes by key since the nodes started.
+    /// Reads and writes by key since the nodes started or the counts were reset.
     pub ops: u64,
 }
 
@@ -40,15 +64,10 @@ pub struct ClusterReport {
 
 impl ClusterReport {
     pub async fn collect(core: &Core) -> ClusterReport {
-        let (router, control) = (core.shard.router(), core.shard.control());
-        let topology = control.topology();
-        let members = topology.members.iter().filter(|(node, _)| !control.misses(**node));
-        let seats =
-            members.flat_map(|(&node, member)| (0..member.cores).map(move |core| Seat { node, core: ShardId(core) }));
-        let ask = |seat| Box::pin(async move { (seat, router.call_seat(seat, calls::GetReport).await) });
-        let replies = join_all(seats.map(ask).collect()).await;
+        let topology = core.shard.control().topology();
+        let replies = ask_all_cores(core, &topology, ANSWER_MAX, || calls::GetReport).await;
         let mut all = ClusterReport { topology, replicas: BTreeMap::new(), ops: BTreeMap::new() };
-        for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply.ok()?.0))) {
+        for (seat, report) in replies.into_iter().filter_map(|(seat, reply)| Some((seat, reply?.0))) {
             all.replicas.extend(report.replicas.into_iter().map(|replica| ((TabletId(replica.tablet), seat), replica)));
             for counted in report.ops {
                 *all.ops.entry((TableId(counted.table), counted.start.to_vec())).or_default() += counted.ops;

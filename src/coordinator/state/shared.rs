@@ -7,8 +7,9 @@ use super::{
 use crate::{
     base::ids::{ShardId, TabletId},
     catalog::Table,
+    cluster::proto::{CoreMetrics, Latency, Metric},
     error::Result,
-    observe::metrics::{Gauge, Histogram, ShardRegistry},
+    observe::metrics::{Counter, Gauge, Histogram, ShardRegistry},
     rpc::{Stop, calls},
     shard::Shard,
 };
@@ -16,6 +17,7 @@ use std::{
     cell::{Cell, RefCell},
     collections::BTreeMap,
     rc::{Rc, Weak},
+    time::Duration,
 };
 
 /// Bits of a process id that count sessions; the bits above name the core.
@@ -26,6 +28,9 @@ const SESSION_MASK: u32 = (1 << SESSION_BITS) - 1;
 pub struct Metrics {
     /// Time from the start of a statement to its end, its rows' way to the client included.
     pub(in crate::coordinator) statement: Histogram,
+    pub(in crate::coordinator) statement_errors: Counter,
+    kv_request: Histogram,
+    kv_errors: Counter,
     sessions: Gauge,
 }
 
@@ -35,7 +40,36 @@ impl Metrics {
         let help = "Time from the start of a statement to its end";
         Metrics {
             statement: registry.duration_histogram("distdb_statement_seconds", help, &[]),
+            statement_errors: registry.counter("distdb_statement_errors", "Statements that failed", &[]),
+            kv_request: registry.duration_histogram("distdb_kv_request_seconds", "Time of a key-value request", &[]),
+            kv_errors: registry.counter("distdb_kv_errors", "Key-value requests that failed", &[]),
             sessions: registry.gauge("distdb_sessions", "Open sessions", &[]),
+        }
+    }
+
+    /// Counts a key-value request that has ended.
+    pub(in crate::coordinator) fn count_kv_request(&self, took: Duration, has_failed: bool) {
+        self.kv_request.observe_duration(took);
+        self.kv_errors.add(has_failed.into());
+    }
+
+    /// What clients have done on this core, by the names of `/cluster/metrics`.
+    fn report(&self, uptime: Duration) -> CoreMetrics {
+        let values = [
+            ("uptime_ms", uptime.as_millis() as u64),
+            ("statements", self.statement.count()),
+            ("statement_errors", self.statement_errors.get()),
+            ("kv_requests", self.kv_request.count()),
+            ("kv_errors", self.kv_errors.get()),
+            ("connections", self.sessions.get().unsigned_abs()),
+        ];
+        let latencies = [("statement_latency", &self.statement), ("kv_latency", &self.kv_request)];
+        CoreMetrics {
+            values: values.map(|(name, value)| Metric { name: name.into(), value }).into(),
+            latencies: latencies
+                .map(|(name, it)| Latency { name: name.into(), counts: it.counts(), sum_us: it.sum() })
+                .into(),
+            troubles: Vec::new(),
         }
     }
 }
@@ -81,6 +115,10 @@ impl Core {
         let canceller = Rc::downgrade(&core);
         core.shard.on_cancel(Rc::new(move |number, how| {
             canceller.upgrade().is_some_and(|core: Rc<Core>| core.stop_here(number, how))
+        }));
+        let (reporter, began) = (Rc::downgrade(&core), core.shard.env().now());
+        core.shard.on_metrics(Rc::new(move || {
+            reporter.upgrade().map(|core| core.metrics.report(core.shard.env().now().saturating_sub(began)))
         }));
         core
     }

@@ -76,7 +76,7 @@ pub async fn current_layout(kv: &Kv) -> Result<Rc<RecordLayout>> {
     layout(kv)
 }
 
-/// Counts an operation for the statistics of its key's partition. The shard-local calls leave that out, as it costs a good part of one.
+/// Counts an operation for the statistics of its key's partition.
 pub fn count_op(kv: &Kv, key: &[u8]) {
     let (Ok(layout), mut buffer) = (layout(kv), KeyBuffer::default()) else { return };
     if let Ok((stored, _)) = layout.locate(key, &mut buffer) {

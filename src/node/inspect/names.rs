@@ -5,14 +5,7 @@
 
 use super::{PAUSE, folders::Core, hex, looker::Looker, replay::replay, tablet::Tablet};
 use crate::{
-    base::{
-        ids::IndexId,
-        key::{self, decode_value},
-        text,
-        time::Timestamp,
-        types::{DataType, TypeKind},
-        value::Value,
-    },
+    base::{ids::IndexId, key, text, time::Timestamp, value::Value},
     catalog::{self, Catalog, KEY_VALUE_STORAGE, SYSTEM_PREFIX, SYSTEM_STORAGE, Table},
     error::Result,
     storage::lsm::Stored,
@@ -104,25 +97,11 @@ impl Names {
 }
 
 /// The values of a key's columns; `None` if they are others than the catalog says.
-fn values(table: &Table, index: IndexId, mut columns: &[u8]) -> Option<String> {
-    let type_of = |position: usize| table.columns.get(position).map(|column| column.data_type);
-    let of_index = table.index(index).into_iter().flat_map(|index| &index.columns);
-    let mut types: Vec<(DataType, bool)> =
-        of_index.map(|column| Some((type_of(column.column.0.into())?, column.descending))).collect::<Option<_>>()?;
-    // The primary key, or a hidden number, is last, unless the index alone tells entries apart.
-    match &table.primary_key {
-        Some(_) => types.extend(table.key_positions().filter_map(type_of).map(|data_type| (data_type, false))),
-        None => types.push((DataType::of(TypeKind::Int8), false)),
-    }
-    let mut shown = Vec::new();
-    for (data_type, descending) in types {
-        if columns.is_empty() {
-            break;
-        }
-        shown.push(match decode_value(&mut columns, data_type, descending).ok()? {
+fn values(table: &Table, index: IndexId, columns: &[u8]) -> Option<String> {
+    let shown =
+        catalog::key_text::key_values(table, index, columns)?.into_iter().map(|(value, data_type)| match value {
             Value::Null => "NULL".into(),
             value => text::to_text(&value, data_type),
         });
-    }
-    columns.is_empty().then(|| shown.join(", "))
+    Some(shown.collect::<Vec<String>>().join(", "))
 }

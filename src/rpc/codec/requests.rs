@@ -9,7 +9,7 @@ use crate::{
     cluster::{Change, Topology},
     error::Result,
     rpc::{FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop, Summary},
-    sql::execute::{Measured, Measurements, Sent, spill::Usage},
+    sql::execute::{Measured, Measurements, Sent, TabletMeasured, spill::Usage},
     storage,
     tablet::raft::{Ailing, Ailment},
     txn::{self, MigrationToken, Ownership, Page, Span, Wanted},
@@ -75,6 +75,7 @@ record!(Summary { rows, wrote, remote, writers, locked, moved, measured, setting
 record!(Measured { rows, busy_nanos, runs, usage });
 record!(Usage { memory_bytes, disk_bytes, parts });
 record!(Sent { node, shard, fragments, rows, bytes, busy_nanos });
+record!(TabletMeasured { tablet, sent, operators });
 
 impl Form for Measurements {
     const BYTES_MIN: usize = 3;
@@ -83,13 +84,13 @@ impl Form for Measurements {
         to.nested(|to| {
             self.operators.write(to);
             self.sources.write(to);
-            self.sent.write(to);
+            self.tablets.write(to);
         });
     }
 
     fn read(from: &mut Reader<'_>) -> Result<Measurements> {
         from.nested(|from| {
-            Ok(Measurements { operators: Form::read(from)?, sources: Form::read(from)?, sent: Form::read(from)? })
+            Ok(Measurements { operators: Form::read(from)?, sources: Form::read(from)?, tablets: Form::read(from)? })
         })
     }
 }

@@ -273,6 +273,14 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         }),
         Request::of(calls::Fill { token: MigrationToken(random.next()), writes: list(random, write) }),
         Request::of(calls::GetReport),
+        Request::of(calls::GetNodeLinks),
+        Request::of(calls::GetMetrics),
+        Request::of(calls::ListLog { limit: 1 }),
+        Request::of(calls::ListMemtables { limit: 100 }),
+        Request::of(calls::ListSstables { limit: 10_000 }),
+        Request::of(calls::GetLoad { filter: Default::default() }),
+        Request::of(calls::GetHotKeys { filter: Default::default() }),
+        Request::of(calls::ResetOps { filter: Default::default() }),
         Request::of(calls::FindMedian { request: Default::default() }),
         Request::of(calls::Sweep { span: span(), from: random.bytes(9) }),
         Request::of(calls::Flush),
@@ -402,7 +410,7 @@ pub(super) fn summary() -> Summary {
         measured: Measurements {
             operators: vec![measured],
             sources: vec![Measurements::default(), below],
-            sent: vec![sent],
+            tablets: Measurements::of_fragment(TabletId(7), sent, vec![measured]).tablets,
         },
         setting_changes: vec![SettingChange { name: "a.b".into(), value: "c".into(), local: true }],
     }

@@ -69,6 +69,20 @@ impl Parameters {
         self.text(name)?.map(|text| text.parse().map_err(|_| refuse(&text))).transpose()
     }
 
+    /// A number in a range.
+    pub fn within<T>(&mut self, name: &'static str, range: std::ops::RangeInclusive<T>) -> Result<Option<T>>
+    where
+        T: FromStr + PartialOrd + std::fmt::Display,
+    {
+        let expected = format!("a number from {} to {}", range.start(), range.end());
+        match self.parsed::<T>(name, &expected)? {
+            Some(number) if !range.contains(&number) => {
+                Err(invalid(format!("{name} cannot be {}", shorten(&number.to_string())), format!("Give {expected}.")))
+            }
+            number => Ok(number),
+        }
+    }
+
     /// A required whole number that is not negative.
     pub fn number(&mut self, name: &'static str) -> Result<usize> {
         self.parsed(name, "a whole number from 0 on")?.ok_or_else(|| missing(name))

@@ -8,10 +8,10 @@ use super::{
     spill::Usage,
 };
 use crate::{
-    base::ids::{NodeId, ShardId},
+    base::ids::{NodeId, ShardId, TabletId},
     error::Result,
 };
-use std::{rc::Rc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
 /// Tells the time since some start.
 pub type Clock = Rc<dyn Fn() -> Duration>;
@@ -50,45 +50,85 @@ pub struct Sent {
     pub busy_nanos: u64,
 }
 
+impl Sent {
+    fn add(&mut self, other: &Sent) {
+        self.fragments += other.fragments;
+        self.rows += other.rows;
+        self.bytes += other.bytes;
+        self.busy_nanos += other.busy_nanos;
+    }
+}
+
+/// What the fragments of a plan did in one tablet.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TabletMeasured {
+    pub tablet: TabletId,
+    pub sent: Sent,
+    /// In preorder.
+    pub operators: Vec<Measured>,
+}
+
 /// What the operators of a plan did, in preorder, and those of what their sources read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Measurements {
     pub operators: Vec<Measured>,
     pub sources: Vec<Measurements>,
-    /// By node and core, if the plan ran in fragments.
-    pub sent: Vec<Sent>,
+    /// By node, core and tablet, if the plan ran in fragments.
+    pub tablets: Vec<TabletMeasured>,
 }
 
+/// What the subqueries of a statement did, by their numbers.
+pub type SubplanMeasurements = BTreeMap<usize, Measurements>;
+
 impl Measurements {
+    /// What one fragment did. Its time is that of its first operator.
+    pub fn of_fragment(tablet: TabletId, sent: Sent, operators: Vec<Measured>) -> Measurements {
+        let sent = Sent { busy_nanos: operators.first().map_or(0, |first| first.busy_nanos), ..sent };
+        let tablets = vec![TabletMeasured { tablet, sent, operators: operators.clone() }];
+        Measurements { operators, sources: Vec::new(), tablets }
+    }
+
     /// Adds what another core did for the same plan.
     pub fn add(&mut self, other: Measurements) {
-        if self.operators.len() < other.operators.len() {
-            self.operators.resize(other.operators.len(), Measured::default());
-        }
-        for (own, other) in self.operators.iter_mut().zip(other.operators) {
-            own.rows += other.rows;
-            own.busy_nanos = own.busy_nanos.max(other.busy_nanos);
-            own.runs += other.runs;
-            own.usage.add(other.usage);
-        }
+        add_operators(&mut self.operators, other.operators);
         if self.sources.len() < other.sources.len() {
             self.sources.resize(other.sources.len(), Measurements::default());
         }
         self.sources.iter_mut().zip(other.sources).for_each(|(own, other)| own.add(other));
-        other.sent.into_iter().for_each(|sent| self.add_sent(sent));
-    }
-
-    fn add_sent(&mut self, other: Sent) {
-        match self.sent.binary_search_by_key(&(other.node, other.shard), |sent| (sent.node, sent.shard)) {
-            Err(place) => self.sent.insert(place, other),
-            Ok(place) => {
-                let own = &mut self.sent[place];
-                own.fragments += other.fragments;
-                own.rows += other.rows;
-                own.bytes += other.bytes;
-                own.busy_nanos += other.busy_nanos;
+        let order = |it: &TabletMeasured| (it.sent.node, it.sent.shard, it.tablet);
+        for other in other.tablets {
+            match self.tablets.binary_search_by_key(&order(&other), order) {
+                Err(place) => self.tablets.insert(place, other),
+                Ok(place) => {
+                    self.tablets[place].sent.add(&other.sent);
+                    add_operators(&mut self.tablets[place].operators, other.operators);
+                }
             }
         }
+    }
+
+    /// What the tablets of each core sent together, by node and core.
+    pub fn sent_by_core(&self) -> Vec<Sent> {
+        let mut cores: Vec<Sent> = Vec::new();
+        for TabletMeasured { sent, .. } in &self.tablets {
+            match cores.last_mut().filter(|last| (last.node, last.shard) == (sent.node, sent.shard)) {
+                Some(last) => last.add(sent),
+                None => cores.push(*sent),
+            }
+        }
+        cores
+    }
+}
+
+fn add_operators(all: &mut Vec<Measured>, more: Vec<Measured>) {
+    if all.len() < more.len() {
+        all.resize(more.len(), Measured::default());
+    }
+    for (own, other) in all.iter_mut().zip(more) {
+        own.rows += other.rows;
+        own.busy_nanos = own.busy_nanos.max(other.busy_nanos);
+        own.runs += other.runs;
+        own.usage.add(other.usage);
     }
 }
 

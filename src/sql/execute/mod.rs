@@ -52,7 +52,7 @@ mod testing;
 mod tests;
 
 pub use keys::compare_keys;
-pub use measure::{Clock, Measured, Measurements, Sent};
+pub use measure::{Clock, Measured, Measurements, Sent, SubplanMeasurements, TabletMeasured};
 pub use types::output_types;
 pub use values::values;
 

@@ -5,7 +5,11 @@ use super::{
     shown::{Detail, Shown},
 };
 use crate::{
-    base::{fiber, ids::NodeId, json::write_string},
+    base::{
+        fiber,
+        ids::{NodeId, TabletId},
+        json::write_string,
+    },
     sql::{execute::Sent, plan::SubplanKind},
 };
 
@@ -59,9 +63,9 @@ fn place(sent: &Sent) -> String {
 
 /// A document with one object: the plan, and the figures of the run.
 pub fn json(shown: &Shown, subplans: Vec<(usize, SubplanKind, Shown)>, options: &Options<'_>) -> String {
-    let mut plan = members(shown, options.timing);
+    let mut plan = members(shown, options);
     let below = subplans.into_iter().map(|(number, kind, shown)| {
-        let mut members = members(&shown, false);
+        let mut members = members(&shown, options);
         members.insert(0, ("Subplan Name".to_owned(), Item::Text(format!("SubPlan {} ({kind:?})", number + 1))));
         Item::Object(members)
     });
@@ -76,7 +80,7 @@ pub fn json(shown: &Shown, subplans: Vec<(usize, SubplanKind, Shown)>, options: 
     text
 }
 
-fn members(shown: &Shown, timing: bool) -> Vec<(String, Item)> {
+fn members(shown: &Shown, options: &Options<'_>) -> Vec<(String, Item)> {
     let mut members = vec![("Node Type".to_owned(), Item::Text(shown.title.clone()))];
     if let Some((cost, rows, width)) = shown.expected {
         members.push(("Startup Cost".to_owned(), number(0.0, 2)));
@@ -85,12 +89,13 @@ fn members(shown: &Shown, timing: bool) -> Vec<(String, Item)> {
         members.push(("Plan Width".to_owned(), number(width as f64, 0)));
     }
     if let Some(actual) = shown.actual {
-        if timing {
+        if options.timing {
             members.push(("Actual Startup Time".to_owned(), number(0.0, 3)));
             members.push(("Actual Total Time".to_owned(), number(millis(actual.busy_nanos), 3)));
         }
         members.push(("Actual Rows".to_owned(), number(actual.rows_of_a_run(), 0)));
         members.push(("Actual Loops".to_owned(), number(f64::from(actual.runs), 0)));
+        members.push(whole("Actual Total Rows", actual.rows));
     }
     members.extend(shown.details.iter().map(|(label, detail)| {
         let item = match detail {
@@ -101,28 +106,42 @@ fn members(shown: &Shown, timing: bool) -> Vec<(String, Item)> {
         ((*label).to_owned(), item)
     }));
     if !shown.sent.is_empty() {
-        members.push(("Shards".to_owned(), Item::Array(shown.sent.iter().map(|sent| sender(sent, timing)).collect())));
+        let cores = shown.sent.iter().map(|sent| Item::Object(sender(sent, true, options)));
+        members.push(("Shards".to_owned(), Item::Array(cores.collect())));
+    }
+    if !shown.tablets.is_empty() {
+        let tablets = shown.tablets.iter().map(|(id, sent)| tablet(*id, sent, shown, options));
+        members.push(("Tablets".to_owned(), Item::Array(tablets.collect())));
     }
     if !shown.inputs.is_empty() {
-        let below = shown.inputs.iter().map(|input| Item::Object(fiber::recurse(|| self::members(input, timing))));
+        let below = shown.inputs.iter().map(|input| Item::Object(fiber::recurse(|| self::members(input, options))));
         members.push(("Plans".to_owned(), Item::Array(below.collect())));
     }
     members
 }
 
-fn sender(sent: &Sent, timing: bool) -> Item {
-    let whole = |label: &str, value: u64| (label.to_owned(), Item::Number(value.to_string()));
-    let mut members = vec![
-        whole("Node", sent.node.0.into()),
-        whole("Shard", sent.shard.0.into()),
-        whole("Fragments", sent.fragments.into()),
-        whole("Rows", sent.rows),
-        whole("Bytes", sent.bytes),
-    ];
-    if timing {
-        members.push(("Time".to_owned(), number(millis(sent.busy_nanos), 3)));
-    }
+fn sender(sent: &Sent, with_bytes: bool, options: &Options<'_>) -> Vec<(String, Item)> {
+    let mut members = vec![whole("Node", sent.node.0.into())];
+    members.extend(options.node_names.get(&sent.node).map(|name| ("Node Name".to_owned(), Item::Text(name.clone()))));
+    members.push(whole("Shard", sent.shard.0.into()));
+    members.push(whole("Fragments", sent.fragments.into()));
+    members.push(whole("Rows", sent.rows));
+    members.extend(with_bytes.then(|| whole("Bytes", sent.bytes)));
+    members.extend(options.timing.then(|| ("Time".to_owned(), number(millis(sent.busy_nanos), 3))));
+    members
+}
+
+/// An operator's share of one tablet. The optimizer knows no tablets, so each is expected to have the same share.
+fn tablet(id: TabletId, sent: &Sent, shown: &Shown, options: &Options<'_>) -> Item {
+    let mut members = vec![whole("Tablet", id.0.into())];
+    members.extend(sender(sent, !shown.sent.is_empty(), options));
+    let share = shown.expected.map(|(_, rows, _)| (rows / shown.tablets.len() as f64).ceil());
+    members.extend(share.map(|rows| ("Plan Rows".to_owned(), number(rows, 0))));
     Item::Object(members)
+}
+
+fn whole(label: &str, value: u64) -> (String, Item) {
+    (label.to_owned(), Item::Number(value.to_string()))
 }
 
 fn number(value: f64, decimals: usize) -> Item {

@@ -6,7 +6,11 @@ use super::{
     words::{bounds_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
 use crate::{
-    base::{fiber, ids::IndexId, types::DataType},
+    base::{
+        fiber,
+        ids::{IndexId, TabletId},
+        types::DataType,
+    },
     catalog::Table,
     sql::{
         execute::{Measured, Measurements, Sent, output_types},
@@ -53,6 +57,8 @@ pub struct Shown {
     pub actual: Option<Measured>,
     /// Of an exchange: what came from each core.
     pub sent: Vec<Sent>,
+    /// Of an exchange: what came from each tablet. Of an operator below one: the rows that it put out in each, and its time there.
+    pub tablets: Vec<(TabletId, Sent)>,
     pub inputs: Vec<Shown>,
     /// Names of the columns that come out.
     names: Vec<String>,
@@ -75,6 +81,16 @@ impl<'m> Cursor<'m> {
         let measured = self.measured?.operators.get(self.operator).copied();
         self.operator += 1;
         measured
+    }
+
+    /// What the next operator did in each tablet.
+    fn by_tablet(&self) -> Vec<(TabletId, Sent)> {
+        let tablets = self.measured.into_iter().flat_map(|measured| &measured.tablets);
+        let each = tablets.filter_map(|it| {
+            let Measured { rows, busy_nanos, .. } = *it.operators.get(self.operator)?;
+            Some((it.tablet, Sent { rows, busy_nanos, bytes: 0, ..it.sent }))
+        });
+        each.collect()
     }
 
     /// What was measured below the next source.
@@ -170,7 +186,7 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
     if let Node::Gather(gather) = node {
         return self::gather(gather, estimate, cursor);
     }
-    let actual = cursor.next_operator();
+    let (tablets, actual) = (cursor.by_tablet(), cursor.next_operator());
     if matches!(node, Node::Scan(_) | Node::Virtual { .. }) {
         cursor.source += 1;
     }
@@ -186,7 +202,7 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
     shown
         .details
         .extend(actual.and_then(|actual| needed(node, actual.usage)).map(|(label, text)| (label, Detail::Text(text))));
-    Shown { expected, actual, ..shown }
+    Shown { expected, actual, tablets, ..shown }
 }
 
 fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -> Shown {
@@ -201,7 +217,8 @@ fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>)
     let mut below = cursor.next_source();
     let mut input = node(&gather.input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below);
     let names = std::mem::take(&mut input.names);
-    let sent = below.measured.map_or(&[][..], |measured| &measured.sent).to_vec();
+    let sent = below.measured.map(Measurements::sent_by_core).unwrap_or_default();
+    let tablets = below.measured.into_iter().flat_map(|measured| &measured.tablets);
     let mut details: Vec<_> =
         gather.merge.iter().map(|keys| ("Merge Key", Detail::List(sort_keys(keys, &names)))).collect();
     if let Targets::Matching(pruning) | Targets::InOrder { pruning, .. } = &gather.targets {
@@ -217,6 +234,7 @@ fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>)
         title: format!("{kind} from {targets}"),
         details,
         sent,
+        tablets: tablets.map(|it| (it.tablet, it.sent)).collect(),
         expected: estimate.map(|estimate| (estimate.cost, estimate.rows, width(&gather.types))),
         actual,
         inputs: vec![input],

@@ -63,6 +63,7 @@
 //! Start reading at [`Log::open`], then `append.rs`, `write.rs`, `recovery.rs`, `prepare.rs`.
 
 mod append;
+mod backward;
 #[cfg(test)]
 mod crash;
 mod keep;
@@ -82,6 +83,7 @@ use crate::{
     error::{Error, Result},
 };
 use append::{Appender, Tail};
+pub use backward::{BackwardReader, StoredRecord};
 pub use keep::{Halt, Kept, Piece};
 pub use read::{Contents, read};
 use recovery::Recovery;

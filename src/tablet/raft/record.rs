@@ -87,6 +87,12 @@ pub fn removed(tablet: TabletId) -> Vec<u8> {
 }
 
 impl Record {
+    /// The tablet of a record that begins with these bytes; `None` if it is not a replica's.
+    pub fn tablet_of(bytes: &[u8]) -> Option<TabletId> {
+        let [MARK, _, rest @ ..] = bytes else { return None };
+        u32::try_from(u64::from_le_bytes(*rest.first_chunk()?)).ok().map(TabletId)
+    }
+
     /// Reads a record, and all of the bytes.
     pub fn decode(bytes: &[u8]) -> Result<(TabletId, Record)> {
         let broken = || Error::corrupt(format!("a replica's log record of {} bytes cannot be decoded", bytes.len()));

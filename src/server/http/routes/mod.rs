@@ -2,13 +2,19 @@
 
 mod commands;
 
+mod hot_spots;
+
 mod namespaces;
+
+mod nodes;
 
 mod openapi;
 
 mod partitions;
 
 mod records;
+
+mod statistics;
 
 mod status;
 
@@ -27,6 +33,9 @@ pub(super) fn groups() -> Vec<Group> {
         transactions::group(),
         // The cluster.
         partitions::group(),
+        hot_spots::group(),
+        nodes::group(),
+        statistics::group(),
         // The API's own description.
         openapi::group(),
     ]

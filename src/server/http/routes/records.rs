@@ -30,18 +30,23 @@ const BASE64: GeneralPurpose =
 
 pub(super) fn group() -> Group {
     let mut routes = vec![
-        Route::get("/data/records", list),
-        Route::post("/data/records", post),
-        Route::get("/data/query_index", query_index),
+        Route::get("/data/records", |request| counted(request, list)),
+        Route::post("/data/records", |request| counted(request, post)),
+        Route::get("/data/query_index", |request| counted(request, query_index)),
     ];
     for path in ["/data/records/{partition_key}", "/data/records/{partition_key}/{clustering_key}"] {
         routes.extend([
-            Route::get(path, get),
-            Route::new(Method::PUT, path, put),
-            Route::new(Method::DELETE, path, delete),
+            Route::get(path, |request| counted(request, get)),
+            Route::new(Method::PUT, path, |request| counted(request, put)),
+            Route::new(Method::DELETE, path, |request| counted(request, delete)),
         ]);
     }
     Group { routes, openapi: include_str!("records.json") }
+}
+
+/// Runs a handler, and counts the request for the metrics.
+async fn counted(request: Request, handler: impl AsyncFnOnce(Request) -> Result<Response>) -> Result<Response> {
+    request.coordinator()?.count_kv_request(handler(request)).await
 }
 
 /// How keys and values are written in URLs and in JSON.

@@ -1,0 +1,128 @@
+//! What operators see of the nodes: their state and metrics here, their logs and trees in `storage.rs`. `statistics.rs` has what
+//! ANALYZE finds out about tables. The values are those of the HTTP API.
+
+mod statistics;
+mod storage;
+
+pub use statistics::Statistics;
+pub use storage::StorageListing;
+
+use super::state::{report::ask_all_cores, shared::Core};
+use crate::{
+    base::ids::{NodeId, ShardId},
+    cluster::{
+        Topology,
+        proto::{CoreMetrics, NodeLink, NodeLinks},
+    },
+    error::Result,
+    observe::metrics::DURATION_BUCKETS,
+    rpc::calls,
+    shard::{self, Shard},
+};
+use serde::Serialize;
+use serde_json::{Value, json};
+use std::{rc::Rc, time::Duration};
+
+/// How long a core may take to give its metrics. The console asks every second.
+const METRICS_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A member of the cluster, as this node sees it.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct NodeInfo {
+    pub node: String,
+    /// `up`, `suspected`, `leaving` or `not reached`.
+    pub state: &'static str,
+    /// Where other nodes reach it; `None` for a single node.
+    pub address: Option<String>,
+    pub cores: u16,
+    pub replicas: usize,
+    pub ping_ms: Option<f64>,
+    /// The failure detector's suspicion level.
+    pub phi: Option<f64>,
+}
+
+impl NodeInfo {
+    /// All members. Only the first core knows their state.
+    pub fn all(first_core: &Shard) -> Vec<NodeInfo> {
+        NodeInfo::of_links(&first_core.control().topology(), &shard::node_links(first_core))
+    }
+
+    fn of_links(topology: &Topology, links: &NodeLinks) -> Vec<NodeInfo> {
+        let rounded = |figure: f64| (figure * 10.0).round() / 10.0;
+        let describe = |link: &NodeLink| {
+            let member = topology.members.get(&NodeId(link.node))?;
+            let places = topology.tablets.values().flat_map(|tablet| tablet.places());
+            Some(NodeInfo {
+                node: member.name.clone(),
+                state: match (member.is_leaving, link.is_reached) {
+                    (true, _) => "leaving",
+                    (false, true) if link.is_suspected => "suspected",
+                    (false, true) => "up",
+                    (false, false) => "not reached",
+                },
+                address: topology.is_replicated().then(|| member.address().to_string()),
+                cores: member.cores,
+                replicas: places.filter(|place| place.seat.node == NodeId(link.node)).count(),
+                ping_ms: link.ping_ms.map(rounded),
+                phi: link.phi.map(rounded),
+            })
+        };
+        links.nodes.iter().filter_map(describe).collect()
+    }
+}
+
+/// The nodes of the cluster, as one core reaches them.
+pub struct Monitor(pub(super) Rc<Core>);
+
+impl Monitor {
+    /// All members.
+    pub async fn nodes(&self) -> Result<Vec<NodeInfo>> {
+        let links = self.0.shard.router().call_core(ShardId(0), calls::GetNodeLinks).await?;
+        Ok(NodeInfo::of_links(&self.0.shard.control().topology(), &links.0))
+    }
+
+    /// The counters and gauges of every core of every node. A core that does not answer soon is listed as unreachable.
+    pub async fn metrics(&self) -> Value {
+        let (shard, topology) = (&self.0.shard, self.0.shard.control().topology());
+        let time_ms = shard.env().wall_micros() / 1000;
+        let replies = ask_all_cores(&self.0, &topology, METRICS_TIMEOUT, || calls::GetMetrics).await;
+        let nodes = topology.members.iter().map(|(node, member)| {
+            let own = replies.iter().filter(|(seat, _)| seat.node == *node);
+            let cores: Vec<Value> = own.map(|(seat, it)| core_json(seat.core, it.as_ref().map(|it| &it.0))).collect();
+            let all_are = |state: &str| cores.iter().all(|core| core["state"] == state);
+            let state = match member.is_leaving {
+                _ if all_are("unreachable") => "unreachable",
+                true => "leaving",
+                false if all_are("up") => "up",
+                false => "degraded",
+            };
+            json!({ "node": member.name, "state": state, "cores": cores })
+        });
+        json!({
+            "node": topology.name_of(shard.router().node()),
+            "time_ms": time_ms,
+            "latency_bounds_us": Vec::from_iter((0..DURATION_BUCKETS).map(|power| 1u64 << power)),
+            "nodes": Vec::from_iter(nodes),
+        })
+    }
+
+    /// The first `limit` entries of a listing of any node. 42704 if there is no such node, 57P03 if one of its cores does not answer.
+    pub async fn storage(&self, node: &str, listing: StorageListing, limit: usize) -> Result<Value> {
+        storage::list(&self.0, node, listing, limit).await
+    }
+}
+
+fn core_json(core: ShardId, metrics: Option<&CoreMetrics>) -> Value {
+    let Some(CoreMetrics { values, latencies, troubles }) = metrics else {
+        return json!({ "core": core, "state": "unreachable" });
+    };
+    let state = if troubles.is_empty() { "up" } else { "degraded" };
+    let mut shown = json!({ "core": core, "state": state, "troubles": troubles });
+    for metric in values {
+        shown[&metric.name] = metric.value.into();
+    }
+    for latency in latencies {
+        shown[&latency.name] = json!({ "counts": latency.counts, "sum_us": latency.sum_us });
+    }
+    shown
+}

@@ -1,0 +1,139 @@
+//! Finding hot partitions and keys, and the actions on them.
+
+use super::{Partitions, TableName, actions::Pending};
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::{Table, key_text},
+    cluster::Job,
+    coordinator::{
+        jobs::{
+            hot_spots::Repartitioning,
+            load::{self, ColdRule, HotRule, Load},
+        },
+        state::report::{ANSWER_MAX, ask_all_cores},
+    },
+    error::{Error, Result},
+    rpc::calls,
+};
+use serde::Serialize;
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+
+/// A key of a table with the number of its reads and writes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct HotKey {
+    /// The values of the primary key, between vertical bars.
+    pub key: String,
+    /// Exact while each core has seen few keys, and else a lower bound.
+    pub ops: u64,
+}
+
+/// The operations by key of all cores that answer.
+pub struct HotSpots(pub(in crate::coordinator) Partitions);
+
+impl HotSpots {
+    /// The partitions with more than `threshold` times the mean number of operations.
+    pub async fn partitions(&self, name: &TableName, threshold: f64) -> Result<Vec<usize>> {
+        Ok(self.load(name).await?.1.hot(HotRule { threshold, min_keys: 0 }))
+    }
+
+    /// The most used keys, most used first.
+    pub async fn keys(&self, name: &TableName, count: usize) -> Result<Vec<HotKey>> {
+        let ((_, table), core) = (self.0.resolve(name).await?, &self.0.0);
+        let call = || calls::GetHotKeys { filter: load::filter(Some(table.id)) };
+        let replies = ask_all_cores(core, &core.shard.control().topology(), ANSWER_MAX, call).await;
+        let mut sums = BTreeMap::<_, u64>::new();
+        for reply in replies.into_iter().filter_map(|(_, reply)| reply) {
+            reply.0.keys.into_iter().for_each(|key| *sums.entry((key.key, key.hash)).or_default() += key.ops);
+            core.shard.env().yield_if_needed().await;
+        }
+        let mut keys = Vec::from_iter(sums);
+        keys.sort_by_key(|(_, ops)| Reverse(*ops));
+        let top = keys.into_iter().take(count);
+        Ok(top.map(|((key, _), ops)| HotKey { key: key_text::primary_key(&table, &key), ops }).collect())
+    }
+
+    /// Forgets the operations on a table, or on all if none is named.
+    pub async fn reset(&self, name: &TableName) -> Result<()> {
+        let table = match name {
+            TableName::Unspecified => None,
+            name => Some(self.0.resolve(name).await?.1.id),
+        };
+        load::reset(&self.0.0, table).await;
+        Ok(())
+    }
+
+    /// Splits each hot partition where its operations are divided, and then resets the table's counts. Gives the former pids.
+    pub async fn split_hot(&self, name: &TableName, rule: HotRule, wait: bool) -> Result<(Vec<usize>, Vec<Job>)> {
+        let ((table, load), mut changes) = (self.load(name).await?, Repartitioning::default());
+        for pid in load.hot(rule) {
+            let bound = match load.middle(pid) {
+                // One key has nearly all of the load, so there is only its neighbourhood to be divided.
+                None => self.0.middle(&load.keyspace, &table, pid).await?,
+                bound => bound,
+            };
+            changes
+                .splits
+                .extend(bound.filter(|bound| *bound > load.keyspace.partitions()[pid].start).map(|it| (pid, it)));
+        }
+        let pids: Vec<usize> = changes.splits.iter().map(|(pid, _)| *pid).collect();
+        let jobs = pids.iter().map(|pid| format!("split partition {pid} of table {}", table.name)).collect();
+        Ok((pids, self.carry_out(&table, load, changes, jobs, wait).await?))
+    }
+
+    /// Merges pairs of adjacent cold partitions, whoever has made the bound between them. Gives their former pids.
+    pub async fn merge_cold(
+        &self,
+        name: &TableName,
+        rule: ColdRule,
+        wait: bool,
+    ) -> Result<(Vec<[usize; 2]>, Vec<Job>)> {
+        let (table, load) = self.load(name).await?;
+        let pairs = load.cold_pairs(rule, |_| true);
+        let job = |[lower, upper]: &[usize; 2]| format!("merge partitions {lower} and {upper} of table {}", table.name);
+        let changes = Repartitioning { splits: Vec::new(), merges: pairs.clone() };
+        let jobs = self.carry_out(&table, load, changes, pairs.iter().map(job).collect(), wait).await?;
+        Ok((pairs, jobs))
+    }
+
+    /// Would spread the writes of a key over several positions, which only a multi-leader table can do (0A000).
+    pub async fn mark_hot_key(&self, name: &TableName, key: &str) -> Result<()> {
+        let (catalog, table) = self.0.resolve(name).await?;
+        name.partition_key(&table, key)?;
+        let mode = super::name::keyspace_of(&catalog, &table)?.replication.mode.name();
+        let message = format!("keys of table \"{}\" cannot be salted: its replication is '{mode}'", table.name);
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
+            "Salting needs replication = 'multi' and conflict = 'lww'. check_hot_partitions can move a hot key's neighbours away.",
+        ))
+    }
+
+    async fn load(&self, name: &TableName) -> Result<(Arc<Table>, Load)> {
+        let (catalog, table) = self.0.resolve(name).await?;
+        let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table without a keyspace"))?;
+        let load = load::collect(&self.0.0, &catalog, Some(table.id)).await.remove(&keyspace.id);
+        Ok((table, load.unwrap_or_else(|| Load::idle(keyspace.clone()))))
+    }
+
+    async fn carry_out(
+        &self,
+        table: &Table,
+        load: Load,
+        changes: Repartitioning,
+        jobs: Vec<String>,
+        wait: bool,
+    ) -> Result<Vec<Job>> {
+        if jobs.is_empty() {
+            return Ok(Vec::new());
+        }
+        let (core, id) = (self.0.0.clone(), table.id);
+        let committing = async move {
+            changes.commit(&core, &load).await?;
+            if !changes.splits.is_empty() {
+                load::reset(&core, Some(id)).await;
+            }
+            Ok(())
+        };
+        self.0.detached(committing).await?;
+        let state = self.0.state_of(Pending::Rows(table.keyspace), wait).await?;
+        Ok(jobs.into_iter().map(|job| Job { job, state: state.into() }).collect())
+    }
+}

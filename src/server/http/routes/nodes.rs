@@ -1,0 +1,43 @@
+//! The routes that show the nodes: their state, their metrics and what they store.
+
+use crate::{
+    coordinator::StorageListing,
+    error::Result,
+    server::http::{
+        request::Request,
+        response::Response,
+        table::{Group, Route},
+    },
+};
+use serde_json::json;
+
+const DEFAULT_LIMIT: usize = 100;
+const LIMIT_MAX: usize = 10_000;
+
+pub(super) fn group() -> Group {
+    let routes = vec![
+        Route::get("/nodes", list),
+        Route::get("/nodes/{id}/wal", |request| storage(request, StorageListing::Wal)),
+        Route::get("/nodes/{id}/memtable", |request| storage(request, StorageListing::Memtable)),
+        Route::get("/nodes/{id}/sstables", |request| storage(request, StorageListing::Sstables)),
+        Route::get("/cluster/metrics", metrics),
+    ];
+    Group { routes, openapi: include_str!("nodes.json") }
+}
+
+async fn list(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    Response::json(&json!({ "nodes": request.coordinator()?.monitor().nodes().await? }))
+}
+
+async fn storage(request: Request, listing: StorageListing) -> Result<Response> {
+    let (node, mut parameters) = (request.path_text("id")?, request.parameters()?);
+    let limit = parameters.within("limit", 1..=LIMIT_MAX)?.unwrap_or(DEFAULT_LIMIT);
+    parameters.finish()?;
+    Response::json(&request.coordinator()?.monitor().storage(&node, listing, limit).await?)
+}
+
+async fn metrics(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    Response::json(&request.coordinator()?.monitor().metrics().await)
+}

@@ -1,0 +1,47 @@
+//! The routes that gather and show the statistics of a table.
+
+use crate::{
+    coordinator::TableName,
+    error::Result,
+    server::http::{
+        request::Request,
+        response::Response,
+        table::{Group, Route},
+    },
+};
+use serde_json::json;
+
+pub(super) fn group() -> Group {
+    let routes = vec![
+        Route::post("/actions/analyze/{table}", analyze),
+        Route::get("/stats/table/{table}", row_count),
+        Route::get("/stats/table/{table}/columns", columns),
+    ];
+    Group { routes, openapi: include_str!("statistics.json") }
+}
+
+async fn analyze(request: Request) -> Result<Response> {
+    let (_, table) = table_of(&request)?;
+    request.coordinator()?.statistics().analyze(&table).await?;
+    row_count(request).await
+}
+
+async fn row_count(request: Request) -> Result<Response> {
+    let (name, table) = table_of(&request)?;
+    let rows = request.coordinator()?.statistics().row_count(&table).await?;
+    Response::json(&json!({ "table": name, "row_count": rows }))
+}
+
+async fn columns(request: Request) -> Result<Response> {
+    let (name, table) = table_of(&request)?;
+    let mut shown = request.coordinator()?.statistics().columns(&table).await?;
+    shown["table"] = name.into();
+    Response::json(&shown)
+}
+
+/// The table as the path spells it, and with its database.
+fn table_of(request: &Request) -> Result<(String, TableName)> {
+    let (name, mut parameters) = (request.path_text("table")?, request.parameters()?);
+    let database = parameters.text("database")?;
+    parameters.finish().map(|()| (name.clone(), TableName::Table { database, name }))
+}
