@@ -114,7 +114,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "memory",
         flag: "memory",
         value: "SIZE",
-        help: "Memory budget of the node, such as 512MiB or 4GiB",
+        help: "Memory budget of the node, such as 512MiB, 4GiB or 25%",
         default: "half of the machine's",
     },
     Setting {
@@ -171,8 +171,8 @@ pub const SETTINGS: &[Setting] = &[
     Setting {
         key: "replace_after",
         flag: "replace-after",
-        value: "SECONDS",
-        help: "Seconds after which an unreachable node's replicas are rebuilt on other nodes, if there are enough",
+        value: "DURATION",
+        help: "Time (300, 5m, 1h) after which an unreachable node's replicas are rebuilt on other nodes, if there are enough",
         default: "300",
     },
     Setting {
@@ -460,13 +460,14 @@ fn text_of(file: Option<PathBuf>, variables: &[(String, String)]) -> Result<Opti
 }
 
 fn read(path: &std::path::Path) -> Result<String> {
-    std::fs::read_to_string(path).map_err(|cause| {
+    let bytes = std::fs::read(path).map_err(|cause| {
         invalid(format!("cannot read the configuration file {}: {cause}", path.display()))
             .with_hint(
                 "Give an existing file to --config (or DISTDB_CONFIG), or leave it out: every setting has a default.",
             )
             .with_cause(cause)
-    })
+    })?;
+    parse::decode(&path.display().to_string(), &bytes)
 }
 
 /// The layers on top of each other, then each value checked once.

@@ -14,6 +14,18 @@ use std::{
     time::Duration,
 };
 
+/// The text of a file in UTF-8, or in UTF-16 as Windows tools write it.
+pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
+    let (encoding, mark) = encoding_rs::Encoding::for_bom(bytes).unwrap_or(match bytes {
+        [0, 1..=255, ..] => (encoding_rs::UTF_16BE, 0),
+        [1..=255, 0, ..] => (encoding_rs::UTF_16LE, 0),
+        _ => (encoding_rs::UTF_8, 0),
+    });
+    let text = encoding.decode_without_bom_handling_and_without_replacement(&bytes[mark..]);
+    let refuse = || invalid(format!("{name} is not valid {}", encoding.name())).with_hint("Save the file as UTF-8.");
+    text.map(String::from).ok_or_else(refuse)
+}
+
 /// Puts what a TOML file says into `values`; a key that is no setting is an error, with the nearest one as the hint.
 pub fn file(name: &str, text: &str, values: &mut BTreeMap<&'static str, Value>) -> Result<()> {
     let table: toml::Table = text.parse().map_err(|cause: toml::de::Error| {
@@ -88,6 +100,8 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
     let cores = values.get("cores").map_or(Ok(machine.cores), number)?;
     let folder = |key| values.get(key).map(directory).transpose();
     let text = |key| values.get(key).map(|value| value.text.clone());
+    let memory_bytes =
+        values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), |value| memory(value, machine))?;
     Ok(NodeConfig {
         node_id: text("node_id").unwrap_or(defaults.node_id),
         host: values.get("host").map_or(Ok(defaults.host), host)?,
@@ -99,17 +113,15 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         wal_dir: folder("wal_dir")?,
         cores,
         cores_are_explicit: values.contains_key("cores"),
-        memory_bytes: values.get("memory").map_or_else(|| Ok(machine.memory_for(cores)), size)?,
-        cache_bytes: values.get("cache_size").map(size).transpose()?,
+        memory_bytes,
+        cache_bytes: values.get("cache_size").map(|value| size_or_share(value, memory_bytes)).transpose()?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
         reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,
         cluster_nodes: values.get("cluster_nodes").map_or(Ok(Vec::new()), cluster_nodes)?,
         join: values.get("join").map_or(Ok(Vec::new()), addresses)?,
         token: values.get("token").map(|value| value.text.trim().to_string()).unwrap_or_default(),
-        replace_after: values
-            .get("replace_after")
-            .map_or(Ok(defaults.replace_after), |value| number(value).map(Duration::from_secs))?,
+        replace_after: values.get("replace_after").map_or(Ok(defaults.replace_after), duration)?,
         certs_dir: folder("certs_dir")?,
         log: text("log").unwrap_or(defaults.log),
         encode_all: defaults.encode_all,
@@ -165,10 +177,43 @@ fn number<T: FromStr>(value: &Value) -> Result<T> {
 }
 
 fn reads(value: &Value) -> Result<Reads> {
-    match value.text.trim() {
+    match value.text.trim().to_ascii_lowercase().as_str() {
         "quorum" => Ok(Reads::Quorum),
         "lease" => Ok(Reads::Lease),
-        other => Err(value.refuse(format!("\"{other}\" is not a read mode"), "Write quorum or lease.")),
+        _ => Err(value.refuse(format!("\"{}\" is not a read mode", value.text), "Write quorum or lease.")),
+    }
+}
+
+/// Reads seconds, or whole seconds in other units: `90s`, `5m`, `1h 30m`, `2 days`.
+fn duration(value: &Value) -> Result<Duration> {
+    let text = value.text.trim();
+    let with_units = || {
+        let span: jiff::Span = text.to_ascii_lowercase().parse().ok()?;
+        let duration = Duration::try_from(span.to_duration(jiff::SpanRelativeTo::days_are_24_hours()).ok()?).ok()?;
+        (duration.subsec_nanos() == 0).then_some(duration)
+    };
+    let hint = "Give whole seconds, or a number with a unit, such as 300, 5m or 1h30m.";
+    let duration = text.parse().ok().map(Duration::from_secs).or_else(with_units);
+    duration.ok_or_else(|| value.refuse(format!("\"{text}\" is not a duration"), hint))
+}
+
+fn memory(value: &Value, machine: &Machine) -> Result<u64> {
+    match value.text.trim().parse::<u64>() {
+        // Other programs take such a number for megabytes or gigabytes.
+        Ok(number @ 1..0x10_0000) => Err(value.refuse(
+            format!("{number} has no unit, and {number} bytes are too little"),
+            format!("Add a unit, such as {number}{}.", if number < 64 { "GiB" } else { "MiB" }),
+        )),
+        _ => size_or_share(value, machine.memory_bytes),
+    }
+}
+
+/// A size, or a percentage of `whole_bytes`.
+fn size_or_share(value: &Value, whole_bytes: u64) -> Result<u64> {
+    let Some(percent) = value.text.trim().strip_suffix('%') else { return size(value) };
+    match percent.trim().parse::<f64>() {
+        Ok(percent @ 0.0..=100.0) => Ok((whole_bytes as f64 * percent / 100.0) as u64),
+        _ => Err(value.refuse(format!("\"{}\" is not a percentage", value.text), "Give 0% to 100%, such as 25%.")),
     }
 }
 
@@ -177,17 +222,17 @@ fn size(value: &Value) -> Result<u64> {
     bytes(&value.text).ok_or_else(|| value.refuse(format!("\"{}\" is not a size", value.text), hint))
 }
 
-/// Reads `512MiB`, `4 GiB`, `1.5g`, `500MB` (10^6) or plain bytes.
+/// Reads `512MiB`, `4 GiB`, `1Gi`, `1.5g`, `500MB` (10^6) or plain bytes.
 pub fn bytes(text: &str) -> Option<u64> {
     let text = text.trim();
     let end = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
     let (number, unit) = (&text[..end], text[end..].trim());
     let factor: u64 = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1,
-        "k" | "kib" => 1 << 10,
-        "m" | "mib" => 1 << 20,
-        "g" | "gib" => 1 << 30,
-        "t" | "tib" => 1 << 40,
+        "k" | "ki" | "kib" => 1 << 10,
+        "m" | "mi" | "mib" => 1 << 20,
+        "g" | "gi" | "gib" => 1 << 30,
+        "t" | "ti" | "tib" => 1 << 40,
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,

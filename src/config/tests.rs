@@ -190,6 +190,37 @@ fn a_leading_tilde_is_the_home_directory() {
 }
 
 #[test]
+fn the_usual_forms_of_other_programs_are_read() {
+    let read = |file: &str| with(&[], &[], file).expect(file).0;
+    assert_eq!(read("memory = '1Gi'").memory_bytes, 1 << 30);
+    let shares = read("memory = '25%'\ncache_size = '12.5 %'");
+    assert_eq!((shares.memory_bytes, shares.cache_bytes), (2 << 30, Some(256 << 20)));
+    assert_eq!(read("reads = 'Lease'").reads, Reads::Lease);
+    for (text, seconds) in [("300", 300), ("90s", 90), ("5m", 300), ("5 min", 300), ("1h30m", 5400), ("2d", 172_800)] {
+        assert_eq!(read(&format!("replace_after = '{text}'")).replace_after.as_secs(), seconds, "{text}");
+    }
+    for text in ["-5m", "5500ms", "1 month", "soon", ""] {
+        assert!(complaint("replace_after", text).contains("is not a duration"), "{text}");
+    }
+    assert!(complaint("memory", "101%").contains("is not a percentage"));
+    let bare = "--memory: 512 has no unit, and 512 bytes are too little | Add a unit, such as 512MiB.";
+    assert_eq!(complaint("memory", "512"), bare);
+}
+
+#[test]
+fn a_file_may_be_utf_16() {
+    let text = "data_dir = 'größe'\r\n";
+    for mark in ["\u{feff}", ""] {
+        let marked = format!("{mark}{text}");
+        let utf_16 = |bytes: fn(u16) -> [u8; 2]| marked.encode_utf16().flat_map(bytes).collect::<Vec<u8>>();
+        for bytes in [utf_16(u16::to_le_bytes), utf_16(u16::to_be_bytes), marked.clone().into_bytes()] {
+            assert_eq!(parse::decode("f", &bytes).unwrap(), text);
+        }
+    }
+    assert_eq!(parse::decode("f", b"data_dir = 'gr\xf6\xdfe'").unwrap_err().hint(), Some("Save the file as UTF-8."));
+}
+
+#[test]
 fn sizes() {
     let cases = [
         ("512MiB", Some(512 << 20)),
