@@ -104,7 +104,7 @@ impl Demo {
         show(&self.what_to_try(&others)?);
         node.join()?;
         if !shutdown::is_requested() {
-            show("node1 has left the cluster; the other nodes run until Ctrl-C.\n");
+            show("node1 has stopped; the other nodes run until Ctrl-C.\n");
             shutdown::wait();
         }
         Ok(())
@@ -260,8 +260,9 @@ impl Demo {
         let mut text = String::from("\nThe cluster is ready. Any node accepts any statement:\n\n");
         for number in numbers {
             let http = self.http_port + number - 1;
-            text.push_str(&format!("  {}   {}   http://127.0.0.1:{http}/metrics\n", Demo::name(number), psql(number)));
+            text.push_str(&format!("  {}   {}   http://127.0.0.1:{http}/\n", Demo::name(number), psql(number)));
         }
+        text.push_str(&format!("\nOpen the console in a browser: http://127.0.0.1:{}/\n", self.http_port));
         text.push_str("\nSome things to try:\n\n");
         for (number, thing) in (1..).zip(things) {
             text.push_str(&format!("  {number}. {thing}"));

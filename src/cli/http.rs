@@ -1,18 +1,37 @@
-//! Just enough of HTTP/1.1 to ask a node for something: one request, one answer, bounded in size and time.
+//! The commands' HTTP client: one request a connection, bounded in size and time. hyper speaks the protocol, and the calling
+//! thread polls it.
 
 use crate::{Error, Result, base::sqlstate::SqlState};
+use bytes::Bytes;
+use futures_lite::future::or;
+use http_body_util::{BodyExt, Empty, Limited};
+use hyper::{
+    Method, Request,
+    client::conn::http1,
+    header::{ACCEPT, CONNECTION, HOST},
+    rt::ReadBufCursor,
+};
 use serde_json::Value;
 use std::{
-    io::{Read, Write},
-    net::{SocketAddr, TcpStream},
-    time::Duration,
+    future::pending,
+    io::{self, ErrorKind, Read, Write},
+    net::{Shutdown, SocketAddr, TcpStream},
+    pin::{Pin, pin},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+    time::{Duration, Instant},
 };
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// What changes a cluster may have to wait for a new leader.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The longest one names all tables of a node.
-const ANSWER_BYTES_MAX: u64 = 64 << 20;
+const ANSWER_BYTES_MAX: usize = 64 << 20;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 /// Status code and body.
 pub struct Answer {
@@ -22,12 +41,12 @@ pub struct Answer {
 
 /// Fetches `path`. Fails with 08006 when nobody answers there.
 pub fn get(address: SocketAddr, path: &str) -> Result<Answer> {
-    exchange(address, path, "GET", TIMEOUT)
+    exchange(address, path, Method::GET, TIMEOUT)
 }
 
 /// Has a node carry out the command behind `path`; what it refuses comes back as the error it is.
 pub fn post(address: SocketAddr, path: &str) -> Result<Value> {
-    let answer = exchange(address, path, "POST", COMMAND_TIMEOUT)?;
+    let answer = exchange(address, path, Method::POST, COMMAND_TIMEOUT)?;
     let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
     if answer.status == 200 {
         return Ok(body);
@@ -44,61 +63,140 @@ pub fn post(address: SocketAddr, path: &str) -> Result<Value> {
     })
 }
 
-fn exchange(address: SocketAddr, path: &str, method: &str, patience: Duration) -> Result<Answer> {
-    talk(address, path, method, patience).map_err(|cause| {
+fn exchange(address: SocketAddr, path: &str, method: Method, timeout: Duration) -> Result<Answer> {
+    talk(address, path, method, timeout).map_err(|cause| {
         Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from http://{address}{path}: {cause}")).with_hint(
             "Is a node running there? Start one with `distdb start`, or select another with --host and --http-port.",
         )
     })
 }
 
-fn talk(address: SocketAddr, path: &str, method: &str, patience: Duration) -> std::io::Result<Answer> {
-    let mut stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_read_timeout(Some(patience))?;
-    stream.set_write_timeout(Some(TIMEOUT))?;
-    let head = "Accept: */*\r\nX-Distdb-Command: 1\r\nContent-Length: 0\r\nConnection: close";
-    write!(stream, "{method} {path} HTTP/1.1\r\nHost: {address}\r\n{head}\r\n\r\n")?;
-    let mut bytes = Vec::new();
-    stream.take(ANSWER_BYTES_MAX).read_to_end(&mut bytes)?;
-    parse(&bytes).ok_or_else(|| std::io::Error::new(std::io::ErrorKind::InvalidData, "not an HTTP response"))
+/// False only if a connection is refused: a busy node may be slow to accept one.
+pub fn is_listening(address: SocketAddr) -> bool {
+    !TcpStream::connect_timeout(&address, TIMEOUT).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-fn parse(bytes: &[u8]) -> Option<Answer> {
-    let text = String::from_utf8_lossy(bytes);
-    let (head, body) = text.split_once("\r\n\r\n")?;
-    let status = head.strip_prefix("HTTP/1.")?.split(' ').nth(1)?.parse().ok()?;
-    let chunked = head.to_ascii_lowercase().contains("transfer-encoding: chunked");
-    let body = if chunked { unchunk(body)? } else { body.to_string() };
-    Some(Answer { status, body })
+fn talk(address: SocketAddr, path: &str, method: Method, timeout: Duration) -> Result<Answer, Failure> {
+    let request = Request::builder().method(method).uri(path).header(HOST, address.to_string());
+    let request = request.header(ACCEPT, "*/*").header(CONNECTION, "close").header("x-distdb-command", "1");
+    let request = request.body(Empty::<Bytes>::new())?;
+    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
+    stream.set_nonblocking(true)?;
+    block_on(&stream, timeout, async {
+        let (mut sender, connection) = http1::handshake(Socket(&stream)).await?;
+        let asking = async {
+            let (head, body) = sender.send_request(request).await?.into_parts();
+            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
+            Ok(Answer { status: head.status.as_u16(), body: String::from_utf8_lossy(&body).into_owned() })
+        };
+        // The end of the body may still be on its way to `asking` when the connection has ended.
+        let driving = async {
+            connection.await?;
+            pending().await
+        };
+        or(asking, driving).await
+    })
 }
 
-fn unchunk(mut rest: &str) -> Option<String> {
-    let mut body = String::new();
+/// Polls `work` whenever it has woken itself or `stream` has something to read. A request is too short to wait for room.
+fn block_on<T>(
+    stream: &TcpStream,
+    timeout: Duration,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let woken = Arc::new(Woken::default());
+    let (mut work, waker, began) = (pin!(work), Waker::from(woken.clone()), Instant::now());
     loop {
-        let (size, data) = rest.split_once("\r\n")?;
-        let size = usize::from_str_radix(size.split(';').next()?.trim(), 16).ok()?;
-        if size == 0 {
-            return Some(body);
+        if let Poll::Ready(outcome) = work.as_mut().poll(&mut Context::from_waker(&waker)) {
+            return outcome;
         }
-        body.push_str(data.get(..size)?);
-        rest = data.get(size..)?.strip_prefix("\r\n")?;
+        let left = timeout.saturating_sub(began.elapsed());
+        if left.is_zero() {
+            return Err(io::Error::from(ErrorKind::TimedOut).into());
+        }
+        if !woken.0.swap(false, Ordering::Relaxed) {
+            stream.set_read_timeout(Some(left))?;
+            stream.set_nonblocking(false)?;
+            // After a timeout the next turn fails, and a broken connection fails hyper's next read.
+            let _ = stream.peek(&mut [0]);
+            stream.set_nonblocking(true)?;
+        }
+    }
+}
+
+#[derive(Default)]
+struct Woken(AtomicBool);
+
+impl Wake for Woken {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// A non-blocking socket for hyper. It needs no waker, because [`block_on`] watches it.
+struct Socket<'a>(&'a TcpStream);
+
+fn unless_blocked<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
+    match outcome {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Poll::Pending,
+        outcome => Poll::Ready(outcome),
+    }
+}
+
+impl hyper::rt::Read for Socket<'_> {
+    fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, mut into: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
+        let mut buffer = [0; 8 << 10];
+        let room = into.remaining().min(buffer.len());
+        unless_blocked(self.0.read(&mut buffer[..room])).map_ok(|count| into.put_slice(&buffer[..count]))
+    }
+}
+
+impl hyper::rt::Write for Socket<'_> {
+    fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        unless_blocked(self.0.write(bytes))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        // The node may have closed first, which does not spoil its answer.
+        let _ = self.0.shutdown(Shutdown::Write);
+        Poll::Ready(Ok(()))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::net::TcpListener;
+
+    /// What a request gets from a server that sends `reply` and then closes, or stays silent if there is none.
+    fn ask(reply: Option<&'static str>) -> Result<(u16, String), Failure> {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            assert!(stream.read(&mut [0; 1024]).unwrap() > 0);
+            match reply {
+                Some(reply) => stream.write_all(reply.as_bytes()).unwrap(),
+                None => drop(stream.read_to_end(&mut Vec::new())),
+            }
+        });
+        let answer = talk(address, "/", Method::GET, Duration::from_millis(if reply.is_some() { 60_000 } else { 200 }));
+        server.join().unwrap();
+        answer.map(|answer| (answer.status, answer.body))
+    }
 
     #[test]
-    fn answers_are_taken_apart() {
-        let answer = parse(b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 2\r\n\r\nno").expect("an answer");
-        assert_eq!((answer.status, answer.body.as_str()), (503, "no"));
-        let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n";
-        assert_eq!(parse(chunked).expect("an answer").body, "abcd");
-        for broken in
-            ["", "SSH-2.0", "HTTP/1.1 x\r\n\r\n", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\nff\r\na"]
-        {
-            assert!(parse(broken.as_bytes()).is_none(), "{broken}");
+    fn only_a_whole_response_is_an_answer() {
+        let plain = "HTTP/1.1 503 Service Unavailable\r\nContent-Length: 2\r\n\r\nno";
+        assert_eq!(ask(Some(plain)).unwrap(), (503, "no".into()));
+        let chunked = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n3\r\nabc\r\n1\r\nd\r\n0\r\n\r\n";
+        assert_eq!(ask(Some(chunked)).unwrap(), (200, "abcd".into()));
+        for broken in [None, Some(""), Some("SSH-2.0"), Some("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\na")] {
+            assert!(ask(broken).is_err(), "{broken:?}");
         }
     }
 }

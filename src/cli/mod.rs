@@ -24,6 +24,7 @@ mod setting;
 mod sql;
 mod start;
 mod status;
+mod stop;
 pub mod table;
 mod token;
 mod version;
@@ -58,6 +59,9 @@ enum Command {
     /// Start a node and serve until Ctrl-C or SIGTERM
     #[command(long_about = start::LONG_ABOUT)]
     Start(start::Start),
+    /// Stop a running node and wait until it has stopped
+    #[command(long_about = stop::LONG_ABOUT)]
+    Stop(stop::Stop),
     /// Start a three-node demo cluster on this machine
     #[command(long_about = demo::LONG_ABOUT)]
     Demo(demo::Demo),
@@ -101,6 +105,7 @@ pub fn main() -> ExitCode {
     let _flush = FlushOnExit;
     let outcome = match CommandLine::parse().command {
         Command::Start(start) => start.run(),
+        Command::Stop(stop) => stop.run(),
         Command::Demo(demo) => demo.run(),
         Command::Sql(sql) => match sql.run() {
             Ok(status) => return status,

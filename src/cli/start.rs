@@ -33,7 +33,9 @@ A cluster: run this on each machine, with its own node name and address:
 
 Then:
   psql -h 127.0.0.1 -p 5433 distdb
-  distdb status";
+  distdb status
+  distdb stop
+The console is at http://127.0.0.1:8000/.";
 
 /// The arguments of `start`.
 #[derive(Args)]

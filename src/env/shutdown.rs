@@ -90,6 +90,17 @@ pub fn install() -> io::Result<()> {
     Ok(())
 }
 
+/// Whether [`install`] was called: the process exists to run a node, and is not a program that embeds one.
+pub fn is_installed() -> bool {
+    SIGNAL_PIPE.load(Ordering::SeqCst) != -1
+}
+
+/// Whether this machine has no such process, or only its exit status.
+pub fn has_ended(process: u64) -> bool {
+    let Ok(status) = std::fs::read_to_string(format!("/proc/{process}/stat")) else { return true };
+    status.rsplit_once(") ").is_some_and(|(_, fields)| fields.starts_with('Z'))
+}
+
 /// Asks another process to stop in good order. One that has ended, and was not waited for, takes no harm.
 pub fn terminate(process: u32) {
     let Ok(process) = libc::pid_t::try_from(process) else { return };

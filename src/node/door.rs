@@ -11,6 +11,7 @@ use crate::{
     env::{
         Env, process_id,
         queue::{self, Sender},
+        shutdown,
     },
     error::Error,
     observe::metrics::Registry,
@@ -106,13 +107,14 @@ fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
 }
 
 /// The answers of a node that is at this stage when it is asked. `certificate_until` is the last day of its certificate, if it
-/// has one.
+/// has one. `cores` are the command queues of its cores, once those run.
 pub fn answers(
     stage: &Rc<RefCell<Stage>>,
     env: &Env,
     registry: Registry,
     config: &NodeConfig,
     certificate_until: Option<String>,
+    cores: &[Sender<call::Command>],
 ) -> Answers {
     // As of the moment of the question.
     let at = |stage: &Rc<RefCell<Stage>>| {
@@ -121,8 +123,11 @@ pub fn answers(
     };
     let (of_cluster, of_health, of_ready, of_metrics, of_run) = (at(stage), at(stage), at(stage), at(stage), at(stage));
     let (facts, holds) = (facts(env, config, certificate_until), Holds::new(config));
-    let of_api = at(stage);
+    let (of_api, of_stop, cores, node_id) = (at(stage), at(stage), cores.to_vec(), config.node_id.clone());
     Answers {
+        stop: Box::new(move || {
+            stop(&of_stop(), &cores).map(|()| json!({ "node_id": node_id, "process_id": process_id() }))
+        }),
         coordinator: Box::new(move || match of_api() {
             Stage::Serving(coordinator) => Ok(coordinator),
             stage => {
@@ -166,6 +171,25 @@ pub fn answers(
             Box::pin(async move { metrics::text(&registry, &stage.statuses().await) })
         }),
     }
+}
+
+/// Begins a graceful stop of this node, and not of others in the same process.
+fn stop(stage: &Stage, cores: &[Sender<call::Command>]) -> crate::Result<()> {
+    let refuse = |why| Err(Error::new(SqlState::CANNOT_CONNECT_NOW, why).with_hint("Try again in a moment."));
+    match stage {
+        Stage::Stopping(_) => {}
+        Stage::Serving(_) => {
+            let is_full = |core: &&Sender<_>| core.try_send(call::Command::Stop).is_err() && !core.is_closed();
+            if cores.iter().filter(is_full).count() > 0 {
+                return refuse("a core is too busy to be told to stop");
+            }
+        }
+        // A start can be interrupted only for the whole process.
+        _ if shutdown::is_installed() => shutdown::request(),
+        _ => return refuse("an embedded node cannot be stopped while it starts"),
+    }
+    tracing::info!("asked over HTTP to stop");
+    Ok(())
 }
 
 /// Has the first core carry out the commands of these answers, because it keeps the holds of backups.

@@ -340,6 +340,7 @@ pub fn run(config: NodeConfig) -> Result<()> {
     };
     tracing::warn!("no client authentication: every user is a superuser, and clients are served on loopback only");
     let (host, port) = (node.config.client_host(), node.config.pg_port);
+    tracing::info!("the console is at http://{}/", std::net::SocketAddr::new(host, node.config.http_port));
     tracing::info!(shards = node.shards(), "serving: psql -h {host} -p {port} distdb");
     if let Some(folder) = &node.config.socket_dir {
         tracing::info!("serving on a Unix socket: psql -h {} -p {} distdb", folder.display(), node.config.pg_port);

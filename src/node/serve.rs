@@ -99,13 +99,15 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     let mut orders = Orders { receiver, waiting: VecDeque::new() };
     let stage = Rc::new(RefCell::new(Stage::default()));
     let identity = cluster.as_ref().map(|cluster| &cluster.identity);
-    let http = if id == ShardId(0) { open_http(&env, &config, identity, &registry, &stage).await } else { Ok(None) };
+    let answers = http_answers(&env, &config, identity, &registry, &stage, &commands);
+    let (http, answers) = match id {
+        ShardId(0) => (listen_http(&env, &config, answers).await, None),
+        _ => (Ok(None), (id.0 < cores).then(|| door::forward_commands(answers, commands[0].clone()))),
+    };
     let http = match http {
         Ok(http) => http,
         Err(error) => return report_failure(&reports, error),
     };
-    let answers = (id != ShardId(0) && id.0 < cores)
-        .then(|| door::forward_commands(http_answers(&env, &config, identity, &registry, &stage), commands[0].clone()));
     let waits_for_cluster = id == ShardId(0) && cluster.is_some();
     let refusing = match if waits_for_cluster { refuse_clients(&env, &config, &stage).await } else { Ok(None) } {
         Ok(refusing) => refusing,
@@ -229,7 +231,7 @@ fn report_failure(reports: &mpsc::Sender<Report>, error: Error) -> Result<()> {
     Ok(())
 }
 
-/// The HTTP listener of a node that is starting.
+/// The HTTP listener of a node whose cores do not run yet.
 pub(super) async fn open_http(
     env: &Env,
     config: &NodeConfig,
@@ -237,7 +239,7 @@ pub(super) async fn open_http(
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<http::Server>> {
-    listen_http(env, config, http_answers(env, config, identity, registry, stage)).await
+    listen_http(env, config, http_answers(env, config, identity, registry, stage, &[])).await
 }
 
 fn http_answers(
@@ -246,9 +248,10 @@ fn http_answers(
     identity: Option<&Identity>,
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
+    cores: &[Sender<Command>],
 ) -> http::Answers {
     let certificate_until = identity.and_then(|identity| identity.certificate_until(env, &config.node_id));
-    door::answers(stage, env, registry.clone(), config, certificate_until)
+    door::answers(stage, env, registry.clone(), config, certificate_until, cores)
 }
 
 /// Opens nothing if the port is 0: a node inside another program needs no listener.
@@ -386,11 +389,13 @@ impl Core {
         }
         // Sessions of other cores may go on reading and writing here.
         at_work.end().await;
+        // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
+        self.shard.router().disconnect().await;
+        let closed = self.shard.close().await;
+        // Last, because `distdb stop` takes the closed port for the end of the node.
         if let Some(http) = self.http {
             http.stop().await;
         }
-        // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
-        self.shard.router().disconnect().await;
-        self.shard.close().await
+        closed
     }
 }

@@ -1,6 +1,7 @@
 //! The real binary in its own process: starting and refusing to start, statements through a PostgreSQL driver, bad bytes
 //! on the wire, and `kill -9` under load.
 
+mod api;
 mod backup;
 mod bad_input;
 mod cluster;
@@ -17,6 +18,8 @@ mod functions;
 mod generator;
 mod harness;
 mod hot_spots;
+mod http;
+mod http_fuzz;
 mod import;
 mod inspect;
 mod key_value;

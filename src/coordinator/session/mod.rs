@@ -176,6 +176,11 @@ impl Session {
         }
     }
 
+    /// Whether the rows being fetched are those of a query that is still running, which has changed nothing.
+    pub fn is_running_query(&self) -> bool {
+        matches!(self.run, Run::Query(_))
+    }
+
     /// To be used while a statement runs.
     pub fn watcher(&self) -> Watcher {
         Watcher { cancel: self.connection.cancel.clone(), env: self.connection.core.shard.env().clone() }

@@ -29,6 +29,8 @@ pub struct Answers {
     pub cluster: Box<dyn Fn() -> Value>,
     /// Carries a command out.
     pub run: Box<dyn Fn(Command) -> LocalFuture<Result<Value>>>,
+    /// Begins a graceful stop of the node, and says which node and process that is.
+    pub stop: Box<dyn Fn() -> Result<Value>>,
     /// The coordinator of this core, or why it does not serve.
     pub coordinator: Box<dyn Fn() -> Result<Coordinator>>,
 }

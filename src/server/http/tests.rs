@@ -16,6 +16,7 @@ async fn open(env: &Env, ready: Rc<Cell<bool>>, idle_time_max: Duration) -> Serv
         metrics: Box::new(|| Box::pin(async { "up 1\n".to_string() })),
         cluster: Box::new(|| json!({ "version": 3 })),
         run: Box::new(|command| Box::pin(async move { Ok(json!({ "ran": format!("{command:?}") })) })),
+        stop: Box::new(|| Ok(json!({}))),
         coordinator: Box::new(|| {
             Err(crate::Error::new(crate::base::sqlstate::SqlState::CANNOT_CONNECT_NOW, "starting"))
         }),

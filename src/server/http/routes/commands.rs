@@ -27,8 +27,16 @@ const PATHS: &[&str] = &[
 ];
 
 pub(super) fn group() -> Group {
-    let routes = PATHS.iter().map(|path| Route::post(path, run).with_access(Access::Command));
-    Group { routes: routes.collect(), openapi: include_str!("commands.json") }
+    let routes = PATHS.iter().map(|path| Route::post(path, run)).chain([Route::post("/stop", stop)]);
+    Group {
+        routes: routes.map(|route| route.with_access(Access::Command)).collect(),
+        openapi: include_str!("commands.json"),
+    }
+}
+
+async fn stop(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    Response::json(&(request.answers().stop)()?)
 }
 
 async fn run(request: Request) -> Result<Response> {

@@ -1,23 +1,16 @@
 //! The handlers. Each file is a group of routes, with its part of the OpenAPI document in a JSON file of the same name.
 
 mod commands;
-
+mod console;
 mod hot_spots;
-
 mod namespaces;
-
 mod nodes;
-
 mod openapi;
-
 mod partitions;
-
 mod records;
-
 mod statistics;
-
+mod sql;
 mod status;
-
 mod transactions;
 
 use super::table::Group;
@@ -27,6 +20,8 @@ pub(super) fn groups() -> Vec<Group> {
         // The node.
         status::group(),
         commands::group(),
+        console::group(),
+        sql::group(),
         // Data.
         records::group(),
         namespaces::group(),
