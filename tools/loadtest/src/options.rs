@@ -17,6 +17,7 @@ Examples:
   loadtest bank postgresql://postgres@127.0.0.1:5433/distdb --html bank.html
   loadtest bulk-load postgresql://postgres@127.0.0.1:5433/distdb --rows 1000000 --clients 1
   loadtest bank postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb        three nodes of a cluster
+  loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
   loadtest point-select embedded:/tmp/node
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
 
@@ -41,7 +42,8 @@ pub struct Options {
     /// What to do
     #[arg(value_enum)]
     pub workload: Workload,
-    /// postgresql://user@host:port/database, once for each node of a cluster; embedded:FOLDER; etcd://host:port (insert only)
+    /// postgresql://user@host:port/database, once for each node of a cluster; embedded:FOLDER; etcd://host:port (insert only);
+    /// http://host:port (kv-get and kv-put only)
     #[arg(required = true, value_name = "URL")]
     pub target: Vec<String>,
     /// Run the same on this target afterwards and print the ratios; once for each node

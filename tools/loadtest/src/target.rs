@@ -1,4 +1,4 @@
-//! What is measured: a PostgreSQL server of any make, the engine linked in, or etcd.
+//! What is measured: a PostgreSQL server of any make, distdb's HTTP API, the engine linked in, or etcd.
 //!
 //! A closed set, so an enum. Nothing here counts, retries or verifies; a session does one operation and says how it ended.
 
@@ -7,6 +7,8 @@ pub mod etcd;
 #[cfg(test)]
 pub mod fake;
 pub mod postgres;
+mod records;
+pub mod rest;
 
 use crate::{
     operation::{Answer, Failure, Operation},
@@ -19,6 +21,7 @@ pub enum Target {
     Postgres(postgres::Postgres),
     Embedded(embedded::Embedded),
     Etcd(etcd::Etcd),
+    Rest(rest::Rest),
     #[cfg(test)]
     Fake(fake::Fake),
 }
@@ -28,12 +31,13 @@ pub enum Session {
     Postgres(Box<postgres::Session>),
     Embedded(embedded::Session),
     Etcd(etcd::Session),
+    Rest(rest::Session),
     #[cfg(test)]
     Fake(fake::Fake),
 }
 
 impl Target {
-    /// Understands `postgresql://…`, `etcd://…` and `embedded:FOLDER`.
+    /// Understands `postgresql://…`, `http://…`, `etcd://…` and `embedded:FOLDER`.
     pub fn parse(url: &str) -> Result<Target, String> {
         if let Some(folder) = url.strip_prefix("embedded:") {
             return embedded::Embedded::new(folder).map(Target::Embedded);
@@ -41,10 +45,15 @@ impl Target {
         if let Some(address) = url.strip_prefix("etcd://") {
             return etcd::Etcd::new(address).map(Target::Etcd);
         }
+        if let Some(address) = url.strip_prefix("http://") {
+            return rest::Rest::new(address).map(Target::Rest);
+        }
         if url.starts_with("postgresql://") || url.starts_with("postgres://") {
             return postgres::Postgres::new(url).map(Target::Postgres);
         }
-        Err(format!("\"{url}\" is no target: give postgresql://user@host:port/database or embedded:FOLDER"))
+        Err(format!(
+            "\"{url}\" is no target: give postgresql://user@host:port/database, http://host:port or embedded:FOLDER"
+        ))
     }
 
     /// How it is called in reports, without its password.
@@ -53,6 +62,7 @@ impl Target {
             Target::Postgres(postgres) => postgres.name(),
             Target::Embedded(embedded) => embedded.name(),
             Target::Etcd(etcd) => etcd.name(),
+            Target::Rest(rest) => rest.name(),
             #[cfg(test)]
             Target::Fake(fake) => fake.name.into(),
         }
@@ -64,6 +74,7 @@ impl Target {
             Target::Postgres(postgres) => postgres.version().await,
             Target::Embedded(embedded) => Ok(embedded.version()),
             Target::Etcd(_) => Ok("etcd".into()),
+            Target::Rest(rest) => rest.version().await,
             #[cfg(test)]
             Target::Fake(_) => Ok("fake".into()),
         }
@@ -73,6 +84,10 @@ impl Target {
     pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
         match self {
             Target::Postgres(postgres) => postgres.set_up(plan, loaded).await,
+            Target::Rest(rest) => rest.set_up(plan, loaded).await,
+            Target::Embedded(_) if plan.workload.is_key_value() => {
+                Err(Failure::new("options", "kv-get and kv-put need a postgresql:// or http:// target"))
+            }
             Target::Embedded(embedded) => embedded.set_up(plan, loaded).await,
             Target::Etcd(etcd) => etcd.set_up(plan).await,
             #[cfg(test)]
@@ -86,6 +101,7 @@ impl Target {
             Target::Postgres(postgres) => postgres.clean_up(plan).await,
             Target::Embedded(embedded) => embedded.clean_up().await,
             Target::Etcd(etcd) => etcd.clean_up(plan).await,
+            Target::Rest(rest) => rest.clean_up().await,
             #[cfg(test)]
             Target::Fake(_) => Ok(()),
         }
@@ -97,6 +113,7 @@ impl Target {
             Target::Postgres(postgres) => Ok(Session::Postgres(Box::new(postgres.connect(plan).await?))),
             Target::Embedded(embedded) => Ok(Session::Embedded(embedded.connect(plan)?)),
             Target::Etcd(etcd) => Ok(Session::Etcd(etcd.connect(plan).await?)),
+            Target::Rest(rest) => Ok(Session::Rest(rest.connect(plan).await?)),
             #[cfg(test)]
             Target::Fake(fake) => Ok(Session::Fake(fake.connect()?)),
         }
@@ -110,6 +127,7 @@ impl Session {
             Session::Postgres(session) => session.execute(operation).await,
             Session::Embedded(session) => session.execute(operation).await,
             Session::Etcd(session) => session.execute(operation).await,
+            Session::Rest(session) => session.execute(operation).await,
             #[cfg(test)]
             Session::Fake(fake) => fake.execute(operation),
         }

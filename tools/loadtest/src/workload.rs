@@ -39,6 +39,10 @@ pub enum Workload {
     ScanAggregate,
     /// Move money between accounts in transactions
     Bank,
+    /// Read one record of kv.records (distdb only)
+    KvGet,
+    /// Overwrite one record of kv.records (distdb only)
+    KvPut,
 }
 
 /// Money in each account at the start.
@@ -68,7 +72,14 @@ impl Workload {
             Workload::BulkLoad => "bulk-load",
             Workload::ScanAggregate => "scan-aggregate",
             Workload::Bank => "bank",
+            Workload::KvGet => "kv-get",
+            Workload::KvPut => "kv-put",
         }
+    }
+
+    /// Whether its rows are records of `kv.records`, and not in a table of their own.
+    pub fn is_key_value(self) -> bool {
+        matches!(self, Workload::KvGet | Workload::KvPut)
     }
 
     pub fn tables(self) -> Tables {
@@ -92,7 +103,7 @@ impl Workload {
     /// Bytes of a row's payload unless the user says.
     pub fn value_bytes_default(self) -> usize {
         match self {
-            Workload::PointSelect | Workload::Insert => 100,
+            Workload::PointSelect | Workload::Insert | Workload::KvGet | Workload::KvPut => 100,
             Workload::BulkLoad => 200,
             _ => 1000,
         }
@@ -100,7 +111,7 @@ impl Workload {
 
     fn distribution_default(self) -> Distribution {
         match self {
-            Workload::PointSelect | Workload::Bank => Distribution::Uniform,
+            Workload::PointSelect | Workload::Bank | Workload::KvGet | Workload::KvPut => Distribution::Uniform,
             Workload::YcsbD => Distribution::Latest,
             _ => Distribution::Zipfian,
         }
@@ -160,11 +171,11 @@ impl Plan {
         let existing = |rng: &mut SmallRng| self.chooser.choose(rng, self.rows.max(1));
         let percent = rng.random_range(0..100);
         Some(match self.workload {
-            Workload::PointSelect | Workload::YcsbC => Operation::Read { id: existing(rng) },
+            Workload::PointSelect | Workload::YcsbC | Workload::KvGet => Operation::Read { id: existing(rng) },
             Workload::Insert => self.insert(),
             Workload::YcsbA if percent < 50 => Operation::Read { id: existing(rng) },
             Workload::YcsbB if percent < 95 => Operation::Read { id: existing(rng) },
-            Workload::YcsbA | Workload::YcsbB => Operation::Update { id: existing(rng), version },
+            Workload::YcsbA | Workload::YcsbB | Workload::KvPut => Operation::Update { id: existing(rng), version },
             Workload::YcsbD if percent < 95 => Operation::Read { id: self.chooser.choose(rng, self.inserted().max(1)) },
             Workload::YcsbE if percent < 95 => {
                 Operation::Scan { from: existing(rng), rows: rng.random_range(1..=self.scan_rows) }

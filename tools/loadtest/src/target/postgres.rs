@@ -4,6 +4,7 @@ pub mod sql;
 
 pub use sql::creations;
 
+use super::records;
 use crate::{
     operation::{Answer, Failure, Group, Operation, Row, Transfer},
     workload::{BALANCE_START, Plan, Tables},
@@ -69,6 +70,13 @@ impl Postgres {
     pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
         self.clean_up(plan).await?;
         let mut session = self.connect(plan).await?;
+        if plan.workload.is_key_value() {
+            for (insert, rows) in records::loads(plan) {
+                session.client.batch_execute(&insert).await.map_err(|cause| failure(&cause))?;
+                loaded(rows);
+            }
+            return Ok(());
+        }
         for table in creations(plan.workload.tables()) {
             session.client.batch_execute(table).await.map_err(|cause| failure(&cause))?;
         }
@@ -86,6 +94,9 @@ impl Postgres {
 
     pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
         let client = self.open().await?;
+        if plan.workload.is_key_value() {
+            return client.batch_execute(records::CLEAN_UP).await.map_err(|cause| failure(&cause));
+        }
         for table in sql::table_names(plan.workload.tables()) {
             client.batch_execute(&format!("DROP TABLE IF EXISTS {table}")).await.map_err(|cause| failure(&cause))?;
         }
@@ -99,6 +110,9 @@ impl Postgres {
 
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
+        if self.plan.workload.is_key_value() {
+            return self.execute_on_records(operation).await;
+        }
         let (content, number) = (self.plan.content, |id: u64| id as i64);
         match operation {
             Operation::Read { id } => self.read(*id).await.map(Answer::Row),
@@ -139,6 +153,33 @@ impl Session {
                 let notes = rows.map_err(|cause| failure(&cause))?;
                 notes.iter().map(transfer).collect::<Result<_, _>>().map(Answer::Transfers)
             }
+        }
+    }
+
+    async fn execute_on_records(&mut self, operation: &Operation) -> Result<Answer, Failure> {
+        match *operation {
+            Operation::Read { id } => {
+                let (statement, key) = (self.prepared(records::GET).await?, records::key(id));
+                let found = self.client.query_opt(&statement, &[&key.as_bytes()]).await;
+                let found = found.map_err(|cause| failure(&cause))?;
+                found.map(|found| records::row(id, get(&found, 0)?)).transpose().map(Answer::Row)
+            }
+            Operation::Update { id, version } => {
+                let (key, value) = (records::key(id), records::value(&self.plan.content, id, version));
+                let statement = self.prepared(records::PUT).await?;
+                self.written(self.client.execute(&statement, &[&key.as_bytes(), &value.as_bytes()]).await)
+            }
+            Operation::Scan { from, rows } => {
+                let messages = self.client.simple_query(&records::scan(from, rows)).await;
+                let rows = messages.map_err(|cause| failure(&cause))?.into_iter().filter_map(|message| match message {
+                    tokio_postgres::SimpleQueryMessage::Row(row) => {
+                        Some(records::scanned(row.get(0).unwrap_or_default(), row.get(1).unwrap_or_default()))
+                    }
+                    _ => None,
+                });
+                rows.collect::<Result<_, _>>().map(Answer::Rows)
+            }
+            _ => Err(Failure::new("options", "the key-value workloads have no such operation")),
         }
     }
 
