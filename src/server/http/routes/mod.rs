@@ -8,8 +8,8 @@ mod nodes;
 mod openapi;
 mod partitions;
 mod records;
-mod statistics;
 mod sql;
+mod statistics;
 mod status;
 mod transactions;
 
