@@ -154,11 +154,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
         }
     };
     stop_refusing(refusing).await;
-    core.stage.replace(Stage::Serving(core.coordinator.clone()));
-    for other in commands.iter().skip(1).filter(|_| id == ShardId(0)) {
-        // A core that failed has reported it; its queue is closed.
-        let _ = other.send(Command::ListenHttp).await;
-    }
+    core.announce_serving(&commands).await;
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
     drop(reports);
@@ -313,6 +309,17 @@ impl Core {
         let leaving = stop_when_removed(self.shard.clone(), commands.to_vec());
         self.shard.tasks().spawn(TaskClass::Background, leaving);
         Ok(())
+    }
+
+    /// From now on requests are served. The first core then has the others open their HTTP listeners.
+    async fn announce_serving(&self, commands: &[Sender<Command>]) {
+        self.stage.replace(Stage::Serving(self.coordinator.clone()));
+        if self.shard.id() == ShardId(0) {
+            for other in commands.iter().skip(1) {
+                // A core that failed has reported it; its queue is closed.
+                let _ = other.send(Command::ListenHttp).await;
+            }
+        }
     }
 
     fn resize(&self, cores: u16, is_pending: bool) {
