@@ -1,10 +1,14 @@
 //! Hot partitions and keys. `monitoring.rs` runs this on one node and on three.
 
 use crate::{
-    harness::Node,
+    harness::{Folder, Node},
     membership::distdb,
     monitoring::{list, refused, sum},
     partitions::{eventually, get, partitions, request, rows},
+};
+use distdb::{
+    base::ids::ShardId,
+    coordinator::{Coordinator, TableName},
 };
 use postgres::Client;
 use serde_json::{Value, json};
@@ -163,4 +167,35 @@ pub fn find_and_cool(nodes: &[Node]) {
     checks_on_request(nodes);
     bad_requests(&nodes[0]);
     periodic_checks(nodes);
+}
+
+#[test]
+fn the_calls_of_the_library_count() {
+    let folder = Folder::new();
+    let config =
+        distdb::Config { cores: 2, memory_bytes: 128 << 20, ..distdb::Config::embedded(folder.path().join("data")) };
+    let node = distdb::Node::start(config).unwrap();
+    let (owner, other) = (node.owner_of("a"), ShardId(1 - node.owner_of("a").0));
+    let read_on = |core, times| {
+        let read = move |it: Coordinator| async move {
+            for _ in 0..times {
+                it.shard().local_get(b"a").await?;
+            }
+            distdb::Result::Ok(())
+        };
+        node.run_on(core, read).unwrap()
+    };
+    let counts = || {
+        let keys = node.run_on(other, |it| async move { it.hot_spots().keys(&TableName::Unspecified, 5).await });
+        Vec::from_iter(keys.unwrap().unwrap().into_iter().map(|hot| (hot.key, hot.ops)))
+    };
+    node.batch([("a", Some("1")), ("b", None)]).unwrap();
+    node.get("a").unwrap();
+    node.scan("", 10).unwrap();
+    node.run_on(owner, |it| async move { it.shard().local_put(b"a", b"2").await }).unwrap().unwrap();
+    read_on(owner, 7).unwrap();
+    read_on(other, 1).unwrap_err();
+    assert_eq!(counts(), [("a".into(), 10), ("b".into(), 1)]);
+    read_on(owner, 50_000).unwrap();
+    assert!((43_000..57_000).contains(&counts()[0].1), "sampled calls: {:?}", counts());
 }
