@@ -3,8 +3,8 @@
 use crate::{
     harness::{Folder, Node},
     membership::distdb,
-    monitoring::{list, refused, sum},
-    partitions::{eventually, get, partitions, request, rows},
+    monitoring::{get, list, refused, request, sum},
+    partitions::{eventually, partitions, rows},
 };
 use distdb::{
     base::ids::ShardId,
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::{ops::Range, thread};
 
 fn post(node: &Node, action: &str) -> Value {
-    let (status, body) = request(node, "POST", &format!("/cluster/actions/{action}"), "", "");
+    let (status, body) = request(node, "POST", &format!("/cluster/actions/{action}"), "");
     assert_eq!(status, 200, "{action}: {body}");
     body
 }
@@ -64,7 +64,7 @@ fn each_operation_counts_once(nodes: &[Node]) {
     post(last, "reset_metrics?namespace=records");
     rows(&mut client, "SELECT value FROM kv.records WHERE partition_key = 'hot' AND clustering_key = ''");
     for (method, key, body) in [("PUT", "hot", r#"{"value":"1"}"#), ("GET", "hot", ""), ("DELETE", "hot/2", "")] {
-        assert_eq!(request(first, method, &format!("/data/records/{key}"), "", body).0, 200);
+        assert_eq!(request(first, method, &format!("/data/records/{key}"), body).0, 200);
     }
     assert_eq!(post(last, "reset_metrics?table=visits"), json!({}));
     assert_eq!(get(first, "/cluster/hot_keys?table=visits")["keys"], json!([]));
@@ -175,13 +175,13 @@ fn the_calls_of_the_library_count() {
     let config =
         distdb::Config { cores: 2, memory_bytes: 128 << 20, ..distdb::Config::embedded(folder.path().join("data")) };
     let node = distdb::Node::start(config).unwrap();
-    let (owner, other) = (node.owner_of("a"), ShardId(1 - node.owner_of("a").0));
+    let (owner, other) = (node.owner_of(b"a"), ShardId(1 - node.owner_of(b"a").0));
     let read_on = |core, times| {
         let read = move |it: Coordinator| async move {
             for _ in 0..times {
                 it.shard().local_get(b"a").await?;
             }
-            distdb::Result::Ok(())
+            Ok::<(), distdb::Error>(())
         };
         node.run_on(core, read).unwrap()
     };

@@ -1,13 +1,26 @@
 //! What the HTTP API and EXPLAIN show of nodes, storage, statistics and plans, on one node and on three.
 
 use crate::{
+    api::Api,
     cluster::{Plan, start_all},
     harness::{Folder, Node},
     hot_spots,
-    partitions::{eventually, get, request, rows},
+    partitions::{eventually, rows},
 };
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+
+/// The status and the body of a response, which must fit the OpenAPI document. Each request may reach another core.
+pub fn request(node: &Node, method: &str, path: &str, body: &str) -> (u16, Value) {
+    let reply = Api::new(node.http_port).send(method, path, &[], body.as_bytes());
+    (reply.status, reply.json())
+}
+
+pub fn get(node: &Node, path: &str) -> Value {
+    let (status, body) = request(node, "GET", path, "");
+    assert_eq!(status, 200, "{path}: {body}");
+    body
+}
 
 pub fn list(value: &Value) -> &[Value] {
     value.as_array().unwrap_or_else(|| panic!("no array: {value}"))
@@ -21,7 +34,7 @@ pub fn sum<'a>(values: impl IntoIterator<Item = &'a Value>, key: &str) -> u64 {
 pub fn refused(node: &Node, (status, code): (u16, &str), requests: &[&str]) {
     for line in requests {
         let (method, path) = line.split_once(' ').unwrap();
-        let (found, body) = request(node, method, path, "", "");
+        let (found, body) = request(node, method, path, "");
         assert_eq!((found, body["error"]["code"].as_str()), (status, Some(code)), "{line}: {body}");
         assert!(body["error"]["hint"].is_string(), "{line}: {body}");
     }
@@ -41,7 +54,7 @@ fn statistics(first: &Node, last: &Node) {
     let values = "g, CASE WHEN g <= 200 THEN 'Oslo' WHEN g <= 300 THEN 'Lima' END, g";
     rows(&mut client, &format!("INSERT INTO shop.\"Odd name\" SELECT {values} FROM generate_series(1, 400) g"));
     let counted = json!({ "table": "shop.Odd name", "row_count": 400 });
-    assert_eq!(request(last, "POST", "/actions/analyze/shop.Odd%20name", "", ""), (200, counted.clone()));
+    assert_eq!(request(last, "POST", "/actions/analyze/shop.Odd%20name", ""), (200, counted.clone()));
     assert_eq!(get(first, &format!("{path}?database=distdb")), counted);
     let found = get(first, &format!("{path}/columns"));
     let [id, city, _] = list(&found["columns"]) else { panic!("{found}") };
@@ -83,7 +96,7 @@ fn storage(writer: &Node, asked: &Node, name: &str) {
         assert_eq!((list(&few["entries"]).len(), &few["truncated"]), (3, &json!(true)), "{few}");
     }
     eventually("the rows in SSTables", || {
-        assert_eq!(request(asked, "POST", "/cluster/actions/compact", "", "").0, 200);
+        assert_eq!(request(asked, "POST", "/cluster/actions/compact", "").0, 200);
         sum(list(&listing("sstables")["entries"]), "versions") >= 600
     });
     let tables = listing("sstables");
@@ -113,7 +126,7 @@ fn metrics(worker: &Node, asked: &Node, name: &str) {
     (0..5).for_each(|_| drop(rows(&mut client, "SELECT 1")));
     client.batch_execute("SELECT 1 / 0").unwrap_err();
     let data = [("PUT", "a", r#"{"value":"1"}"#), ("GET", "missing", ""), ("GET", "a?namespace=none", "")];
-    let statuses = data.map(|(method, key, body)| request(worker, method, &format!("/data/records/{key}"), "", body).0);
+    let statuses = data.map(|(method, key, body)| request(worker, method, &format!("/data/records/{key}"), body).0);
     assert_eq!(statuses, [200, 404, 404]);
     let after = cores();
     let grown = |key| sum(&after, key) - sum(&before, key);

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// Sends a request with more header lines and a body; gives the status and the JSON of the response.
-pub fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
+fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{headers}");
     write!(stream, "{head}Content-Length: {}\r\n\r\n{body}", body.len()).unwrap();
@@ -24,7 +24,7 @@ pub fn request(node: &Node, method: &str, path: &str, headers: &str, body: &str)
     (text[9..12].parse().unwrap(), serde_json::from_str(text.split_once("\r\n\r\n").unwrap().1).unwrap())
 }
 
-pub fn get(node: &Node, path: &str) -> Value {
+fn get(node: &Node, path: &str) -> Value {
     let (status, body) = request(node, "GET", path, "", "");
     assert_eq!(status, 200, "{path}: {body}");
     body
