@@ -91,6 +91,14 @@ fn refuse_nul(what: &str, text: &str) -> Result<()> {
         .with_hint("Text cannot hold \\u0000; use bytea."))
 }
 
+/// Replaces the hint that is meant for clients of the PostgreSQL protocol.
+fn hint_at_params(error: Error) -> Error {
+    match error.state() {
+        SqlState::UNDEFINED_PARAMETER => error.with_hint("Give the values of $1, $2, … in \"params\"."),
+        _ => error,
+    }
+}
+
 /// The statements of one request.
 struct Run<'a> {
     request: &'a Request,
@@ -134,7 +142,7 @@ impl Run<'_> {
         let (mut left, mut outcome) = (script.statements(), None);
         while let Some(statement) = self.session.next_statement(&mut script).await? {
             left = left.saturating_sub(1);
-            let started = self.session.start_simple(&statement, script.statements()).await?;
+            let started = self.session.start_simple(&statement, script.statements()).await.map_err(hint_at_params)?;
             outcome = Some(self.collect(started, left == 0).await?);
         }
         Ok(outcome.unwrap_or_else(|| (Rows::new(self.request, &[]), String::new())))
