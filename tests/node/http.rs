@@ -215,6 +215,10 @@ fn check_large_bodies(api: &mut Api) {
         (status, &error["error"]["code"], &error["error"]["effect"]),
         (400, &json!("54000"), &json!("not_done"))
     );
+    rows(api, "CREATE TABLE wide (id int PRIMARY KEY)", json!([]));
+    let returning = "INSERT INTO wide SELECT generate_series(1, 120) RETURNING repeat(chr(1), 100000)";
+    let (_, error) = api.call("POST", "/sql", json!({ "sql": returning }));
+    assert_eq!((&error["error"]["code"], &error["error"]["effect"]), (&json!("54000"), &json!("unknown")));
     let mut body = br#"{"sql": "SELECT 1"}"#.to_vec();
     body.resize(64 << 20, b' ');
     assert_eq!(api.send("POST", "/sql", &[], &body).status, 200);
