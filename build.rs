@@ -154,6 +154,7 @@ fn content_type(name: &str) -> io::Result<&'static str> {
         Some("js") => Ok("text/javascript; charset=utf-8"),
         Some("css") => Ok("text/css; charset=utf-8"),
         Some("txt") => Ok("text/plain; charset=utf-8"),
+        Some("woff2") => Ok("font/woff2"),
         Some("svg") => Ok("image/svg+xml"),
         _ => Err(io::Error::other(format!("build.rs knows no content type for {name}"))),
     }

@@ -14,6 +14,8 @@ const { metafile } = await build({
   target: ["chrome111", "firefox115", "safari16.4"],
   legalComments: "none",
   banner: { js: "/* Third-party licences: /assets/licenses.txt */" },
+  loader: { ".woff2": "file" },
+  assetNames: "[name]",
   metafile: true,
   logLevel: "warning",
 });

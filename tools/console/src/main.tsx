@@ -1,7 +1,12 @@
 import { render } from "preact";
-import "./app.css";
+import { Shell } from "./app/Shell";
+import { startMonitor } from "./app/monitor";
+import { startRouter } from "./app/router";
+import { startTheme } from "./app/theme";
+import "./styles/index.css";
 
+startTheme();
+startRouter();
+startMonitor();
 const root = document.getElementById("app");
-if (root) {
-  render(<p>The state of this node is at <a href="/health">/health</a>.</p>, root);
-}
+if (root) render(<Shell />, root);

@@ -1,0 +1,55 @@
+import { type TableName, dottedName } from "../lib/quote";
+import { request } from "./http";
+import { DEFAULT_DATABASE, select } from "./sql";
+
+export interface Partition {
+  pid: number;
+  lower: string | null;
+  upper: string | null;
+  tablet: number;
+  /** The leader's node. */
+  owner: string | null;
+  replicas: string[];
+  ops: number;
+}
+
+export interface Replica {
+  tablet: number;
+  node: string;
+  core: number;
+  role: string;
+  state: string;
+  lag: number | null;
+}
+
+export interface HotKey {
+  key: string;
+  ops: number;
+}
+
+/** The parameters that name a table. As a namespace, its keys are plain text even where they are stored as bytes. */
+export function tableParameters(table: TableName): Record<string, string> {
+  const isNamespace = table.database === DEFAULT_DATABASE && table.schema === "kv";
+  return isNamespace ? { namespace: table.name } : { table: dottedName(table), database: table.database };
+}
+
+export async function loadPartitions(table: TableName, signal: AbortSignal): Promise<Partition[]> {
+  const query = tableParameters(table);
+  return (await request<{ partitions: Partition[] }>("GET", "/cluster/partitions", { query, signal })).partitions;
+}
+
+export function loadReplicas(signal: AbortSignal): Promise<Replica[]> {
+  const sql = "SELECT tablet, node, core, role, state, lag FROM system.replicas ORDER BY tablet, node";
+  return select(DEFAULT_DATABASE, { sql }, signal);
+}
+
+export async function loadHotKeys(table: TableName, signal: AbortSignal): Promise<HotKey[]> {
+  const query = { ...tableParameters(table), top_n: 10 };
+  return (await request<{ keys: HotKey[] }>("GET", "/cluster/hot_keys", { query, signal })).keys;
+}
+
+/** The partitions with more than twice the mean number of operations. */
+export async function loadHotPartitions(table: TableName, signal: AbortSignal): Promise<number[]> {
+  const query = tableParameters(table);
+  return (await request<{ partitions: number[] }>("GET", "/cluster/hot_partitions", { query, signal })).partitions;
+}

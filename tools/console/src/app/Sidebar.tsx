@@ -1,0 +1,72 @@
+import { groupBy } from "../lib/numbers";
+import { useStore } from "../lib/store";
+import { Icon } from "../ui/Icon";
+import { monitor } from "./monitor";
+import { address } from "./router";
+import { showShortcuts } from "./shortcuts";
+import { theme, toggleTheme } from "./theme";
+import { VIEWS, type View } from "./views";
+
+export function Sidebar({ current }: { current?: View }) {
+  const other = useStore(theme) === "dark" ? "Light" : "Dark";
+  return (
+    <aside class="sidebar">
+      <div class="brand">
+        <img src="/assets/icon.svg" alt="" width={26} height={26} />
+        <span>distdb</span>
+      </div>
+      <nav aria-label="Views">
+        {[...groupBy(VIEWS, (view) => view.group)].map(([group, views]) => (
+          <div key={group} class="nav-group">
+            <div class="nav-heading">{group}</div>
+            {views.map((view) => (
+              <a
+                key={view.id}
+                class="nav-item"
+                href={address(view.id)}
+                title={view.title}
+                aria-current={view === current ? "page" : undefined}
+              >
+                <Icon name={view.id} />
+                <span>{view.title}</span>
+              </a>
+            ))}
+          </div>
+        ))}
+      </nav>
+      <button class="nav-item" title={`${other} theme`} onClick={toggleTheme}>
+        <Icon name="theme" />
+        <span>{other} theme</span>
+      </button>
+      <button class="nav-item" title="Shortcuts" onClick={showShortcuts}>
+        <Icon name="keyboard" />
+        <span>Shortcuts</span>
+      </button>
+      <ServingNode />
+    </aside>
+  );
+}
+
+function ServingNode() {
+  const { health, healthError } = useStore(monitor);
+  const [tone, text] = healthError
+    ? ["bad", "Disconnected"]
+    : !health
+      ? ["neutral", "Connecting"]
+      : health.status === "ok"
+        ? ["good", "Healthy"]
+        : ["warn", "Degraded"];
+  return (
+    <a class="serving-node" href={address("cluster")} title={text}>
+      <i class={`dot ${tone}`} />
+      <span>
+        <strong>{text}</strong>
+        {health && (
+          <small>
+            {health.node_id} · v{health.version}
+          </small>
+        )}
+      </span>
+    </a>
+  );
+}

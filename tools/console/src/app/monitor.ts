@@ -1,0 +1,51 @@
+// Polls the cluster's health and metrics for as long as the page is open. The server keeps no time series.
+import { type Health, type Metrics, loadHealth, loadMetrics } from "../api/cluster";
+import { asError } from "../api/http";
+import { type Sample, sampleBetween } from "../lib/samples";
+import { Store } from "../lib/store";
+
+export const POLL_MS = 2000;
+const TIMEOUT_MS = 10_000;
+const HISTORY_SECONDS = 600;
+const SAMPLES_MAX = (HISTORY_SECONDS * 1000) / POLL_MS;
+
+export interface Monitor {
+  health?: Health;
+  /** Why the serving node did not answer the last poll. */
+  healthError?: Error;
+  metrics?: Metrics;
+  previous?: Metrics;
+  metricsError?: Error;
+  samples: Sample[];
+}
+
+export const monitor = new Store<Monitor>({ samples: [] });
+
+function withMetrics(state: Monitor, metrics: Metrics): Monitor {
+  const previous = state.metrics;
+  const now = metrics.time_ms / 1000;
+  const samples = state.samples
+    .filter(({ seconds }) => seconds > now - HISTORY_SECONDS && seconds < now)
+    .slice(-SAMPLES_MAX);
+  if (previous) samples.push(sampleBetween(previous, metrics));
+  return { ...state, metrics, previous, samples, metricsError: undefined };
+}
+
+async function poll(): Promise<void> {
+  const signal = AbortSignal.timeout(TIMEOUT_MS);
+  // `/health` also answers while the node starts, when `/cluster/metrics` does not.
+  const [health, metrics] = await Promise.allSettled([loadHealth(signal), loadMetrics(signal)]);
+  const state: Monitor =
+    health.status === "fulfilled"
+      ? { ...monitor.value, health: health.value, healthError: undefined }
+      : { ...monitor.value, healthError: asError(health.reason) };
+  monitor.set(
+    metrics.status === "fulfilled"
+      ? withMetrics(state, metrics.value)
+      : { ...state, metricsError: asError(metrics.reason) },
+  );
+}
+
+export function startMonitor(): void {
+  void poll().finally(() => setTimeout(startMonitor, POLL_MS));
+}

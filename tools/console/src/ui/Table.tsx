@@ -1,0 +1,44 @@
+import type { ComponentChildren } from "preact";
+import { preview } from "../lib/cells";
+
+export interface TableColumn<T> {
+  title: string;
+  cell: (row: T) => ComponentChildren;
+  /** `number` aligns right; `actions` also hides the title and stays in view. */
+  kind?: "number" | "code" | "actions";
+}
+
+/** A table of up to some hundred rows. `Grid` is for more. */
+export function Table<T>({ label, columns, rows }: { label: string; columns: TableColumn<T>[]; rows: T[] }) {
+  return (
+    <div class="table-scroll">
+      <table class="table" aria-label={label}>
+        <thead>
+          <tr>
+            {columns.map(({ title, kind }, at) => (
+              <th key={at} scope="col" class={kind}>
+                <span>{title}</span>
+              </th>
+            ))}
+          </tr>
+        </thead>
+        <tbody>
+          {rows.map((row, line) => (
+            <tr key={line}>
+              {columns.map(({ cell, kind }, at) => (
+                <td key={at} class={kind}>
+                  {cell(row)}
+                </td>
+              ))}
+            </tr>
+          ))}
+        </tbody>
+      </table>
+    </div>
+  );
+}
+
+/** A stored value on one line. NULL looks different from the text "NULL". */
+export function Value({ text }: { text: string | null }) {
+  return text === null ? <span class="null">NULL</span> : <span class="value">{preview(text)}</span>;
+}

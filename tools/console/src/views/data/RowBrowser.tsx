@@ -1,0 +1,109 @@
+import { type Table as CatalogTable, loadIndexes, primaryKey } from "../../api/catalog";
+import { execute } from "../../api/sql";
+import { type Route, tableAddress, useRoute } from "../../app/router";
+import { isNumericType } from "../../lib/cells";
+import { dottedName } from "../../lib/quote";
+import { useResource } from "../../lib/resource";
+import { Button } from "../../ui/Button";
+import { Options } from "../../ui/Fields";
+import { PageHeader } from "../../ui/Layout";
+import { Empty, Loaded } from "../../ui/States";
+import { Table, type TableColumn, Value } from "../../ui/Table";
+import { confirm } from "../../ui/confirm";
+import { FilterForm } from "./FilterForm";
+import { RowButtons } from "./RowButtons";
+import { PAGE_ROWS, Pager, usePaging } from "./paging";
+import { type KeyedTable, addRowAction, deleteRowAction, editRowAction } from "./rowActions";
+import { type Cursor, type Filter, OPERATORS, type Row, selectPage } from "./rowSql";
+
+export function RowBrowser({ table }: { table: CatalogTable }) {
+  const indexes = useResource([], (signal) => loadIndexes(table, signal));
+  return <Loaded resource={indexes}>{(loaded) => <Rows table={{ ...table, key: primaryKey(loaded) }} />}</Loaded>;
+}
+
+function readFilter({ column, op = "=", value = "" }: Route["query"]): Filter | undefined {
+  const operator = OPERATORS.find((known) => known === op);
+  return column !== undefined && operator ? { column, operator, value } : undefined;
+}
+
+async function loadPage(
+  table: KeyedTable,
+  filter: Filter | undefined,
+  cursor: Cursor | undefined,
+  signal: AbortSignal,
+) {
+  // One row more than a page tells whether another page follows.
+  const found = (await execute(table.database, selectPage(table, filter, cursor, PAGE_ROWS + 1), signal)).rows as Row[];
+  const last = found.length > PAGE_ROWS ? found[PAGE_ROWS - 1] : undefined;
+  return { rows: found.slice(0, PAGE_ROWS), next: last && { last, offset: (cursor?.offset ?? 0) + PAGE_ROWS } };
+}
+
+function Rows({ table }: { table: KeyedTable }) {
+  const filter = readFilter(useRoute().query);
+  const paging = usePaging<Cursor>(filter ?? null);
+  const page = useResource([filter, paging.cursor], (signal) => loadPage(table, filter, paging.cursor, signal));
+  const hasKey = table.key.length > 0;
+  const columns = table.columns.map(({ name, type }, at): TableColumn<Row> => ({
+    title: name,
+    kind: isNumericType(type) ? "number" : undefined,
+    cell: (row) => <Value text={row[at] ?? null} />,
+  }));
+  if (hasKey) {
+    columns.push({
+      title: "Actions",
+      kind: "actions",
+      cell: (row) => (
+        <RowButtons
+          onEdit={() => confirm(editRowAction(table, row), page.reload)}
+          onDelete={() => confirm(deleteRowAction(table, row), page.reload)}
+        />
+      ),
+    });
+  }
+  const actions = (
+    <>
+      <a class="button" href={tableAddress("schema", table)}>
+        Structure
+      </a>
+      <Button kind="primary" icon="plus" onClick={() => confirm(addRowAction(table), page.reload)}>
+        Add row
+      </Button>
+    </>
+  );
+  return (
+    <>
+      <PageHeader
+        title={dottedName(table)}
+        note={
+          hasKey
+            ? `In order of ${table.key.join(", ")}.`
+            : "Without a primary key, single rows cannot be edited or deleted."
+        }
+        actions={actions}
+      />
+      <section class="card filling browser">
+        <FilterForm names={["column", "op", "value"]}>
+          <select name="column" aria-label="Column">
+            <Options choices={table.columns.map(({ name }) => name)} selected={filter?.column} />
+          </select>
+          <select name="op" aria-label="Operator">
+            <Options choices={OPERATORS} selected={filter?.operator} />
+          </select>
+          <input name="value" aria-label="Value" placeholder="Value" defaultValue={filter?.value} />
+        </FilterForm>
+        <Loaded resource={page}>
+          {({ rows }) =>
+            rows.length > 0 ? (
+              <Table label="Rows" rows={rows} columns={columns} />
+            ) : (
+              <Empty
+                title={filter ? "No row matches the filter" : paging.cursor ? "No more rows" : "This table is empty"}
+              />
+            )
+          }
+        </Loaded>
+        <Pager paging={paging} shown={page.data?.rows.length} next={page.data?.next} onRefresh={page.reload} />
+      </section>
+    </>
+  );
+}

@@ -1,0 +1,142 @@
+import type { Partition, Replica } from "../../api/partitions";
+import { count, plural } from "../../lib/format";
+import { clamp, greatest, sum } from "../../lib/numbers";
+import { toneOf } from "../../ui/Badge";
+import { Button } from "../../ui/Button";
+import { type TableLayout, heat } from "./layout";
+
+const PAGE = 128;
+const LABELS_MAX = 32;
+
+interface Props {
+  layout: TableLayout;
+  selected: number;
+  onSelect: (pid: number) => void;
+}
+
+/** One column for each partition: its load as a bar, and below it a cell for each node. */
+export function PartitionMap({ layout: { partitions, nodes, byTablet }, selected, onSelect }: Props) {
+  const first = selected - (selected % PAGE);
+  const page = partitions.slice(first, first + PAGE);
+  const mean = sum(partitions, ({ ops }) => ops) / partitions.length;
+  const most = greatest(partitions, ({ ops }) => ops) || 1;
+  const labelEvery = page.length <= LABELS_MAX ? 1 : 8;
+  const moveTo = (pid: number) => onSelect(clamp(pid, 0, partitions.length - 1));
+
+  const onKeyDown = (event: KeyboardEvent) => {
+    const steps: Partial<Record<string, number>> = {
+      ArrowLeft: -1,
+      ArrowRight: 1,
+      PageUp: -PAGE,
+      PageDown: PAGE,
+      Home: -Infinity,
+      End: Infinity,
+    };
+    const step = steps[event.key];
+    if (step === undefined || event.altKey) return;
+    event.preventDefault();
+    moveTo(selected + step);
+  };
+
+  return (
+    <>
+      <div class="map">
+        <div class="map-labels" aria-hidden="true">
+          <span class="map-load">Load</span>
+          {nodes.map((node) => (
+            <span key={node}>{node}</span>
+          ))}
+        </div>
+        <div
+          class={`map-columns ${labelEvery > 1 ? "dense" : ""}`}
+          role="listbox"
+          tabIndex={0}
+          aria-label="Partitions"
+          aria-orientation="horizontal"
+          aria-activedescendant={`partition-${selected}`}
+          onKeyDown={onKeyDown}
+        >
+          {page.map((partition) => {
+            const { pid, ops, tablet, owner } = partition;
+            return (
+              <div
+                key={pid}
+                id={`partition-${pid}`}
+                class={`map-column heat-${heat(ops, mean)}`}
+                role="option"
+                aria-selected={pid === selected}
+                aria-label={`Partition ${pid}`}
+                title={`Partition ${pid}: ${plural(ops, "operation")}, led by ${owner ?? "no node"}`}
+                onClick={() => onSelect(pid)}
+              >
+                <span class="map-load">
+                  <i style={{ height: `${(ops / most) * 100}%` }} />
+                </span>
+                {nodes.map((node) => (
+                  <i key={node} class={`map-cell ${cellKind(partition, node, byTablet.get(tablet))}`} />
+                ))}
+                <small>{pid % labelEvery === 0 && pid}</small>
+              </div>
+            );
+          })}
+        </div>
+      </div>
+      <div class="map-footer">
+        <Legend />
+        {partitions.length > PAGE && (
+          <div class="toolbar">
+            <span class="muted">
+              {count(first)} to {count(first + page.length - 1)}
+            </span>
+            <Button
+              icon="left"
+              title="Previous partitions"
+              disabled={first === 0}
+              onClick={() => moveTo(first - PAGE)}
+            />
+            <Button
+              icon="right"
+              title="Next partitions"
+              disabled={first + PAGE >= partitions.length}
+              onClick={() => moveTo(first + PAGE)}
+            />
+          </div>
+        )}
+      </div>
+    </>
+  );
+}
+
+function cellKind(partition: Partition, node: string, replicas: Replica[] = []): string {
+  if (!partition.replicas.includes(node)) return "absent";
+  const tone = toneOf(replicas.find((replica) => replica.node === node)?.state ?? "ok");
+  if (tone !== "good") return tone === "bad" ? "down" : "behind";
+  return partition.owner === node ? "leader" : "follower";
+}
+
+function Legend() {
+  const kinds = {
+    leader: "Leader",
+    follower: "Follower",
+    behind: "Behind",
+    down: "Unreachable or damaged",
+    absent: "No replica",
+  };
+  return (
+    <div class="legend">
+      {Object.entries(kinds).map(([kind, text]) => (
+        <span key={kind} class="heat-2">
+          <i class={`map-cell ${kind}`} />
+          {text}
+        </span>
+      ))}
+      <span class="heat-scale">
+        Idle
+        {[0, 1, 2, 3, 4, 5].map((step) => (
+          <i key={step} class={`map-cell heat-${step}`} />
+        ))}
+        Over 3× the mean
+      </span>
+    </div>
+  );
+}

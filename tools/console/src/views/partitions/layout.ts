@@ -1,0 +1,32 @@
+import { loadNodes } from "../../api/cluster";
+import { type Partition, type Replica, loadHotPartitions, loadPartitions, loadReplicas } from "../../api/partitions";
+import { groupBy } from "../../lib/numbers";
+import type { TableName } from "../../lib/quote";
+
+/** A table's partitions with the replicas that store them. */
+export interface TableLayout {
+  partitions: Partition[];
+  nodes: string[];
+  byTablet: Map<number, Replica[]>;
+  hot: Set<number>;
+}
+
+export async function loadLayout(table: TableName, signal: AbortSignal): Promise<TableLayout> {
+  const [partitions, nodes, replicas, hot] = await Promise.all([
+    loadPartitions(table, signal),
+    loadNodes(signal),
+    loadReplicas(signal),
+    loadHotPartitions(table, signal),
+  ]);
+  return {
+    partitions,
+    nodes: nodes.map(({ node }) => node),
+    byTablet: groupBy(replicas, ({ tablet }) => tablet),
+    hot: new Set(hot),
+  };
+}
+
+/** The colour step of a partition's load: 0 if it is idle, otherwise 1 to 5. Even load is drawn in the middle step. */
+export function heat(ops: number, mean: number): number {
+  return ops > 0 ? 1 + [0.25, 0.75, 1.5, 3].filter((factor) => ops > mean * factor).length : 0;
+}

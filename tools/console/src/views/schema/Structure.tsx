@@ -1,0 +1,99 @@
+import {
+  type Index,
+  type Placement,
+  type Table as CatalogTable,
+  loadIndexes,
+  loadPlacement,
+  primaryKey,
+} from "../../api/catalog";
+import { NONE } from "../../lib/format";
+import { useResource } from "../../lib/resource";
+import { Badge } from "../../ui/Badge";
+import { Facts } from "../../ui/Facts";
+import { Card } from "../../ui/Layout";
+import { Empty, Loaded } from "../../ui/States";
+import { Table, Value } from "../../ui/Table";
+
+export function Structure({ table }: { table: CatalogTable }) {
+  const indexes = useResource([], (signal) => loadIndexes(table, signal));
+  const placement = useResource([], (signal) => loadPlacement(table, signal));
+  const key = primaryKey(indexes.data ?? []);
+  return (
+    <>
+      <Card title="Columns" flush>
+        <Table
+          label="Columns"
+          rows={table.columns}
+          columns={[
+            {
+              title: "Name",
+              cell: ({ name }) => (
+                <>
+                  <strong>{name}</strong> {key.includes(name) && <Badge tone="accent">primary key</Badge>}
+                </>
+              ),
+            },
+            { title: "Type", kind: "code", cell: ({ type }) => type },
+            { title: "Nullable", cell: ({ required }) => (required ? "no" : "yes") },
+            {
+              title: "Default",
+              kind: "code",
+              cell: (column) => (column.default === null ? NONE : <Value text={column.default} />),
+            },
+          ]}
+        />
+      </Card>
+      <Card title="Indexes" flush>
+        <Loaded resource={indexes}>{(rows) => <Indexes indexes={rows} />}</Loaded>
+      </Card>
+      <Card title="Replication and partitioning">
+        <Loaded resource={placement}>
+          {(options) => (
+            <div class="fact-tiles">
+              <Facts items={describe(options)} />
+            </div>
+          )}
+        </Loaded>
+      </Card>
+    </>
+  );
+}
+
+function Indexes({ indexes }: { indexes: Index[] }) {
+  if (indexes.length === 0) return <Empty title="This table has no indexes" />;
+  return (
+    <Table
+      label="Indexes"
+      rows={indexes}
+      columns={[
+        { title: "Name", cell: ({ name }) => <strong>{name}</strong> },
+        {
+          title: "Kind",
+          cell: ({ primary, unique }) => (
+            <Badge tone={primary ? "accent" : "neutral"}>
+              {primary ? "primary key" : unique ? "unique" : "secondary"}
+            </Badge>
+          ),
+        },
+        {
+          title: "Definition",
+          kind: "code",
+          cell: ({ definition, method }) => (
+            <Value text={definition.slice(definition.indexOf(` USING ${method} (`) + 1).replace(/^USING /, "")} />
+          ),
+        },
+      ]}
+    />
+  );
+}
+
+/** Every option that applies to the table, so that those of other replication modes need no code here. */
+function describe(placement: Placement): [string, string][] {
+  const options = Object.entries(placement).filter(
+    ([name, value]) => value !== null && name !== "schema_name" && name !== "table_name",
+  );
+  return options.map(([name, value]) => [
+    name.charAt(0).toUpperCase() + name.slice(1).replaceAll("_", " "),
+    String(value),
+  ]);
+}

@@ -1,0 +1,93 @@
+import { HTML, button, card, confirm, expect, link, rowsOf, test } from "../support/fixtures";
+
+test("the dashboard charts the statements that run", async ({ page, cluster }) => {
+  await page.goto("/");
+  await expect(async () => {
+    await cluster.sql("SELECT 1");
+    expect(await card(page, "SQL statements").textContent()).toMatch(/node1(0\.\d|[1-9])/);
+    expect(await card(page, "SQL latency").textContent()).toMatch(/p99[\d.]+ [µm]?s/);
+  }).toPass({ intervals: [200] });
+});
+
+test("the map shows load as heat, with hot keys; partitions are split and merged", async ({ page, cluster }) => {
+  const lowers = async () =>
+    (await cluster.sql("SELECT lower FROM system.partitions WHERE table_name = 'words' ORDER BY pid")).flat();
+  await cluster.sql("CREATE TABLE words (word text PRIMARY KEY) PARTITION BY RANGE (word) WITH (bounds = '{g,m,s}')");
+  await cluster.sql("INSERT INTO words VALUES ($1), ('house'), ('kite')", [HTML]);
+  for (let read = 0; read < 30; read++) await cluster.sql("SELECT * FROM words WHERE word = $1", [HTML]);
+
+  await page.goto("/#/partitions?table=words");
+  const map = page.getByRole("listbox", { name: "Partitions" });
+  await expect(map.getByRole("option")).toHaveClass([/heat-5/, /heat-[12]/, /heat-0/, /heat-0/]);
+  await expect(map.locator(".leader")).toHaveCount(4);
+  await expect(rowsOf(page, "Hot keys").first()).toContainText(HTML);
+  await expect(rowsOf(page, "Busiest partitions").first()).toContainText("Partition 0 hot");
+
+  await map.press("ArrowRight");
+  await button(card(page, "Partition 1"), "Split").click();
+  await page.getByLabel("Split key").fill("z");
+  await button(page.getByRole("dialog"), "Split").click();
+  await expect(page.getByRole("dialog").getByRole("alert")).toContainText("not within partition 1");
+  await page.getByLabel("Split key").fill("j");
+  await confirm(page, "Split");
+  await expect(map.getByRole("option")).toHaveCount(5);
+  expect(await lowers()).toEqual([null, "g", "j", "m", "s"]);
+
+  await expect.poll(() => cluster.sql("SHOW JOBS")).toEqual([]);
+  await map.getByRole("option", { name: "Partition 3" }).click();
+  await button(page, "Merge with next").click();
+  await confirm(page, "Merge");
+  await expect.poll(lowers).toEqual([null, "g", "j", "m"]);
+
+  for (const [action, verb, message] of [
+    ["Split hot", "Split", "No partition needs a split"],
+    ["Reset load counts", "Reset", "Load counts reset"],
+    ["Merge cold", "Merge", /partitions/],
+    ["Rebalance", "Rebalance", "rebalance"],
+  ] as const) {
+    await button(page, action).click();
+    await confirm(page, verb);
+    await expect(page.getByRole("log").locator("div").last()).toContainText(message);
+  }
+  await expect(card(page, "Hot keys")).toContainText("No load counted yet");
+});
+
+test("a replica is moved to another node", async ({ page, cluster }) => {
+  const replicas = async () =>
+    (await cluster.sql("SELECT replicas FROM system.partitions WHERE table_name = 'lone'")).flat(2);
+  await cluster.sql("CREATE TABLE lone (id int PRIMARY KEY) WITH (rf = 1, partitions = 1)");
+  await page.goto("/#/partitions?table=lone");
+  await expect(page.getByRole("listbox").locator(".absent")).toHaveCount(2);
+  await button(page, "Move replica").click();
+  const destination = await page.getByRole("dialog").locator("[name=dst]").inputValue();
+  expect(await replicas()).not.toContain(destination);
+  await confirm(page, "Move");
+  await expect.poll(replicas).toEqual([destination]);
+  await expect.poll(() => cluster.sql("SHOW JOBS")).toEqual([]);
+  await cluster.sql("DROP TABLE lone");
+});
+
+test("the storage view follows a write from the log into an SSTable", async ({ page, cluster }) => {
+  await cluster.call("POST", "/cluster/actions/compact");
+  await cluster.sql("CREATE TABLE stored (key text PRIMARY KEY)");
+  await cluster.sql("INSERT INTO stored VALUES ('<b class=injected>')");
+  const shows = (text: string) =>
+    // The follower may not have applied the write yet.
+    expect(async () => {
+      await button(page, "Refresh").click();
+      await expect(page.getByRole("grid")).toContainText(text, { timeout: 2000 });
+    }).toPass();
+  // Tall enough that the grid renders every entry.
+  await page.setViewportSize({ width: 1440, height: 3000 });
+  await page.goto("/#/storage?node=node2&tab=wal");
+  await shows("stored (<b class=injected>)");
+  await link(page, "Memtable").click();
+  await shows("stored (<b class=injected>)");
+  await link(page, "SSTables").click();
+  await button(page, "Compact").click();
+  await confirm(page, "Compact");
+  await expect(page.getByRole("list", { name: "Levels" })).toContainText(/\d+ files?, [\d.]+ K?i?B/);
+  await link(page, "Memtable").click();
+  await expect(page.getByRole("main")).not.toContainText("Loading");
+  await expect(page.getByRole("main")).not.toContainText("stored (");
+});

@@ -1,0 +1,48 @@
+// The last file: it leaves the shared cluster without its third node.
+import { Deployment } from "../support/deployment";
+import { button, expect, link, rowsOf, runSql, test, watch } from "../support/fixtures";
+import { tour } from "../support/tour";
+
+test("a killed node shows on the dashboard and the map, and SQL goes on", async ({ page, cluster }) => {
+  await page.goto("/");
+  const liveNodes = page.getByRole("group", { name: "Live nodes" });
+  await expect(liveNodes).toContainText("3 of 3");
+  await cluster.kill(3);
+  await expect(liveNodes).toContainText("2 of 3No node may fail");
+  await expect(rowsOf(page, "Nodes")).toContainText(["node1up", "node2up", "node3unreachable"]);
+  await expect(rowsOf(page, "Cores").last()).toContainText("node3/0unreachable");
+  await expect(page.getByText("node3 is unreachable")).toBeVisible();
+
+  await page.goto("/#/partitions?table=places");
+  await expect(rowsOf(page, "Replicas").last()).toContainText("unreachable");
+  await expect(page.getByRole("listbox").getByRole("option").first().locator(".down")).toHaveCount(1);
+
+  await page.goto("/#/storage?node=node3");
+  await expect(page.getByRole("alert")).toContainText("57P03");
+
+  await link(page, "SQL").click();
+  await runSql(page, "SELECT count(*) FROM places");
+  await expect(async () => {
+    // A statement can fail until every partition has a new leader.
+    await button(page, "Run").click();
+    await expect(page.getByRole("gridcell")).toHaveText(["1000"], { timeout: 5000 });
+  }).toPass();
+});
+
+test("every view works on a single node, and the console says when that node is gone", async ({ context }) => {
+  const node = await Deployment.start(1);
+  try {
+    await node.sql("CREATE TABLE places (id int PRIMARY KEY)");
+    await node.sql("INSERT INTO places VALUES (1)");
+    const page = await context.newPage();
+    const problems = await watch(page, node.consoleUrl);
+    await tour(page, node.consoleUrl, 1);
+    await node.kill(1);
+    await expect(page.getByText("Lost the connection to node1")).toBeVisible();
+    await button(page, "Refresh").click();
+    await expect(page.getByRole("main").getByRole("alert")).toContainText("The node does not answer");
+    expect(problems).toEqual([]);
+  } finally {
+    await node.stop();
+  }
+});
