@@ -11,7 +11,7 @@ const { metafile } = await build({
   bundle: true,
   minify: true,
   format: "esm",
-  target: ["chrome111", "firefox115", "safari16.4"],
+  target: ["chrome111", "firefox121", "safari16.4"],
   legalComments: "none",
   banner: { js: "/* Third-party licences: /assets/licenses.txt */" },
   loader: { ".woff2": "file" },

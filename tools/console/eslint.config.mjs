@@ -20,7 +20,7 @@ export default defineConfig(
       "@typescript-eslint/no-confusing-void-expression": ["error", { ignoreArrowShorthand: true }],
       "@typescript-eslint/restrict-template-expressions": ["error", { allowNumber: true }],
       "max-lines": ["error", 250],
-      "max-lines-per-function": ["error", 100],
+      "max-lines-per-function": ["error", 70],
     },
   },
   {

@@ -11,6 +11,8 @@ export default defineConfig({
   outputDir: "../test-results",
   reporter: [["list"], ["./support/summary.ts"]],
   forbidOnly: true,
+  // A binary without the console would otherwise use up the time limit of every test.
+  maxFailures: 5,
   // The browser tests share one cluster, and the last file kills a node of it.
   workers: 1,
   // These limits only end a test that hangs. They are long because a loaded machine is not a failure.

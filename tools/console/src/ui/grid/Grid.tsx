@@ -1,52 +1,39 @@
 import { useId, useRef, useState } from "preact/hooks";
-import { type Rows, cellText, isNumericType } from "../../lib/cells";
-import { indentIfJson } from "../../lib/json";
-import { showDialog } from "../Dialog";
-import { Value } from "../Table";
-import { toast } from "../Toasts";
-import { HeaderCell } from "./HeaderCell";
+import type { Rows } from "../../lib/cells";
+import { BodyRow } from "./BodyRow";
+import { HeaderRow } from "./HeaderRow";
+import { copyCell, inspectCell } from "./cellCommands";
 import { GUTTER_WIDTH, HEADER_HEIGHT, type Position, ROWS_MAX, ROW_HEIGHT, initialWidths, moved } from "./geometry";
 import { useVirtualizer } from "./virtualizer";
 
+const ROW_AXIS = { estimateSize: () => ROW_HEIGHT, horizontal: false, paddingStart: HEADER_HEIGHT, overscan: 8 };
+const COLUMN_AXIS = { horizontal: true, paddingStart: GUTTER_WIDTH, overscan: 2 };
+
 /** A read-only table that renders only the cells in view. Give it a new `key` when its columns change. */
 export function Grid({ label, data }: { label: string; data: Rows }) {
-  const { columns, rows } = data;
-  const id = useId();
+  const activeId = useId();
   const scroller = useRef<HTMLDivElement>(null);
   const [widths] = useState(() => initialWidths(data));
   const [active, setActive] = useState<Position>({ row: 0, column: 0 });
-  const count = Math.min(rows.length, ROWS_MAX);
-  const down = useVirtualizer(scroller, {
-    count,
-    estimateSize: () => ROW_HEIGHT,
-    horizontal: false,
-    paddingStart: HEADER_HEIGHT,
-    overscan: 8,
-  });
+  const count = Math.min(data.rows.length, ROWS_MAX);
+  const down = useVirtualizer(scroller, { ...ROW_AXIS, count });
   const across = useVirtualizer(scroller, {
-    count: columns.length,
+    ...COLUMN_AXIS,
+    count: widths.length,
     estimateSize: (at) => widths[at] ?? 0,
-    horizontal: true,
-    paddingStart: GUTTER_WIDTH,
-    overscan: 2,
   });
-  const shownColumns = across.getVirtualItems();
-
-  const textAt = ({ row, column }: Position) => cellText(rows[row]?.[column], columns[column]?.type);
-  const inspect = (position: Position) =>
-    showValue(`${columns[position.column]?.name ?? ""}, row ${position.row + 1}`, textAt(position));
+  const shown = across.getVirtualItems();
 
   const onKeyDown = (event: KeyboardEvent) => {
     const isCommand = event.ctrlKey || event.metaKey;
     const pageRows = Math.floor(((scroller.current?.clientHeight ?? 0) - HEADER_HEIGHT) / ROW_HEIGHT);
-    const target = moved(active, event.key, isCommand, { row: count - 1, column: columns.length - 1 }, pageRows);
-    if (target) {
+    const target = moved(active, event.key, isCommand, { row: count - 1, column: widths.length - 1 }, pageRows);
+    if (target && !event.altKey) {
       setActive(target);
-      // Each axis keeps correcting its own offset for some frames, so only the ones that changed are asked to scroll.
-      if (target.row !== active.row) down.scrollToIndex(target.row);
-      if (target.column !== active.column) across.scrollToIndex(target.column);
-    } else if (event.key === "Enter") inspect(active);
-    else if (event.key === "c" && isCommand) void copy(textAt(active) ?? "");
+      const [top, left] = [down.getOffsetForIndex(target.row)?.[0], across.getOffsetForIndex(target.column)?.[0]];
+      scroller.current?.scrollTo({ top, left });
+    } else if (event.key === "Enter") inspectCell(data, active);
+    else if (event.key === "c" && isCommand && !getSelection()?.toString()) void copyCell(data, active);
     else return;
     event.preventDefault();
   };
@@ -60,73 +47,24 @@ export function Grid({ label, data }: { label: string; data: Rows }) {
       aria-label={label}
       aria-readonly
       aria-rowcount={count + 1}
-      aria-colcount={columns.length}
-      aria-activedescendant={`${id}-active`}
+      aria-colcount={widths.length}
+      aria-activedescendant={activeId}
       onKeyDown={onKeyDown}
     >
       <div class="grid-canvas" style={{ height: `${down.getTotalSize()}px`, width: `${across.getTotalSize()}px` }}>
-        <div class="grid-header" role="row" aria-rowindex={1}>
-          <div class="grid-gutter" aria-hidden="true" />
-          {shownColumns.map(({ index, start, size }) => {
-            const column = columns[index];
-            return (
-              column && (
-                <HeaderCell
-                  key={index}
-                  column={column}
-                  index={index}
-                  left={start}
-                  width={size}
-                  onResize={(width) => across.resizeItem(index, width)}
-                />
-              )
-            );
-          })}
-        </div>
-        {down.getVirtualItems().map(({ index: row, start: top }) => (
-          <div key={row} class="grid-row" role="row" aria-rowindex={row + 2} style={{ top: `${top}px` }}>
-            <div class="grid-gutter" aria-hidden="true">
-              {row + 1}
-            </div>
-            {shownColumns.map(({ index: column, start, size }) => {
-              const isActive = row === active.row && column === active.column;
-              return (
-                <div
-                  key={column}
-                  id={isActive ? `${id}-active` : undefined}
-                  role="gridcell"
-                  aria-colindex={column + 1}
-                  aria-selected={isActive}
-                  class={`grid-cell ${isNumericType(columns[column]?.type ?? "") ? "number" : ""}`}
-                  style={{ left: `${start}px`, width: `${size}px` }}
-                  onClick={() => setActive({ row, column })}
-                  onDblClick={() => inspect({ row, column })}
-                >
-                  <Value text={textAt({ row, column })} />
-                </div>
-              );
-            })}
-          </div>
+        <HeaderRow columns={data.columns} shown={shown} onResize={across.resizeItem} />
+        {down.getVirtualItems().map((item) => (
+          <BodyRow
+            key={item.index}
+            data={data}
+            item={item}
+            shown={shown}
+            active={active}
+            activeId={activeId}
+            onActivate={setActive}
+          />
         ))}
       </div>
     </div>
   );
-}
-
-function showValue(title: string, text: string | null): void {
-  showDialog(
-    title,
-    <pre class="code-block" tabIndex={0}>
-      {text === null ? <Value text={null} /> : indentIfJson(text)}
-    </pre>,
-  );
-}
-
-async function copy(text: string): Promise<void> {
-  try {
-    await navigator.clipboard.writeText(text);
-    toast("Copied");
-  } catch {
-    toast("The browser refused to copy. Press Enter to see the value and select it.", "bad");
-  }
 }

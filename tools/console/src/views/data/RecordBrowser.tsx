@@ -37,25 +37,6 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
   const setEncoding = (encoding: string) => navigate(address("data", { namespace: name, encoding }));
   const isBinary = page.error instanceof ApiError && page.error.body.code === "22021" && scope.encoding === "utf8";
   const isFiltered = query.key !== undefined || query.field !== undefined;
-  const columns: TableColumn<StoredRecord>[] = [
-    { title: "Partition key", cell: (record) => <Value text={record.partition_key} /> },
-    {
-      title: "Clustering key",
-      cell: ({ clustering_key: key }) => (key === null ? <span class="muted">{NONE}</span> : <Value text={key} />),
-    },
-    { title: "Value", cell: ({ value }) => <Value text={cellText(value)} /> },
-    { title: "Timestamp", kind: "number", cell: ({ timestamp }) => <span class="muted">{timestamp}</span> },
-    {
-      title: "Actions",
-      kind: "actions",
-      cell: (record) => (
-        <RowButtons
-          onEdit={() => confirm(editRecordAction(scope, record), page.reload)}
-          onDelete={() => confirm(deleteRecordAction(scope, record), page.reload)}
-        />
-      ),
-    },
-  ];
   const actions = (
     <>
       <Select
@@ -90,7 +71,7 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
           <Loaded resource={page}>
             {({ records }) =>
               records.length > 0 ? (
-                <Table label="Records" rows={records} columns={columns} />
+                <Table label="Records" rows={records} columns={recordColumns(scope, page.reload)} />
               ) : (
                 <Empty
                   title={
@@ -109,6 +90,28 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
       </section>
     </>
   );
+}
+
+function recordColumns(scope: Scope, reload: () => void): TableColumn<StoredRecord>[] {
+  return [
+    { title: "Partition key", cell: (record) => <Value text={record.partition_key} /> },
+    {
+      title: "Clustering key",
+      cell: ({ clustering_key: key }) => (key === null ? <span class="muted">{NONE}</span> : <Value text={key} />),
+    },
+    { title: "Value", cell: ({ value }) => <Value text={cellText(value)} /> },
+    { title: "Timestamp", kind: "number", cell: ({ timestamp }) => <span class="muted">{timestamp}</span> },
+    {
+      title: "Actions",
+      kind: "actions",
+      cell: (record) => (
+        <RowButtons
+          onEdit={() => confirm(editRecordAction(scope, record), reload)}
+          onDelete={() => confirm(deleteRecordAction(scope, record), reload)}
+        />
+      ),
+    },
+  ];
 }
 
 /** The server filters by key or by an index, not by both, so each form clears the other. */

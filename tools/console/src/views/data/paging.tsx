@@ -7,20 +7,22 @@ export const PAGE_ROWS = 50;
 export interface Paging<C> {
   /** Where the current page starts; undefined on the first. */
   cursor?: C;
-  pagesBefore: number;
-  forward: (cursor: C) => void;
+  /** The rows on earlier pages. A page of long values may be short. */
+  before: number;
+  forward: (cursor: C, shown: number) => void;
   back: () => void;
 }
 
 /** Keeps the cursor of each page visited, to go back. It starts over when `filter` changes. */
 export function usePaging<C>(filter: unknown): Paging<C> {
   const key = JSON.stringify(filter);
-  const [state, setState] = useState<{ key?: string; cursors: C[] }>({ cursors: [] });
+  const [state, setState] = useState<{ key?: string; cursors: { cursor: C; before: number }[] }>({ cursors: [] });
   const cursors = state.key === key ? state.cursors : [];
+  const before = cursors.at(-1)?.before ?? 0;
   return {
-    cursor: cursors.at(-1),
-    pagesBefore: cursors.length,
-    forward: (cursor) => setState({ key, cursors: [...cursors, cursor] }),
+    cursor: cursors.at(-1)?.cursor,
+    before,
+    forward: (cursor, shown) => setState({ key, cursors: [...cursors, { cursor, before: before + shown }] }),
     back: () => setState({ key, cursors: cursors.slice(0, -1) }),
   };
 }
@@ -33,7 +35,7 @@ interface Props<C> {
 }
 
 export function Pager<C>({ paging, shown, next, onRefresh }: Props<C>) {
-  const before = paging.pagesBefore * PAGE_ROWS;
+  const { before } = paging;
   return (
     <footer class="pager">
       <span class="muted" role="status">
@@ -42,12 +44,12 @@ export function Pager<C>({ paging, shown, next, onRefresh }: Props<C>) {
       <Button icon="refresh" onClick={onRefresh}>
         Refresh
       </Button>
-      <Button icon="left" title="Previous page" disabled={paging.pagesBefore === 0} onClick={paging.back} />
+      <Button icon="left" title="Previous page" disabled={paging.cursor === undefined} onClick={paging.back} />
       <Button
         icon="right"
         title="Next page"
         disabled={next == null}
-        onClick={() => next != null && paging.forward(next)}
+        onClick={() => next != null && paging.forward(next, shown ?? 0)}
       />
     </footer>
   );

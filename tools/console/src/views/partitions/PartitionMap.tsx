@@ -7,6 +7,14 @@ import { type TableLayout, heat } from "./layout";
 
 const PAGE = 128;
 const LABELS_MAX = 32;
+const STEPS: Partial<Record<string, number>> = {
+  ArrowLeft: -1,
+  ArrowRight: 1,
+  PageUp: -PAGE,
+  PageDown: PAGE,
+  Home: -Infinity,
+  End: Infinity,
+};
 
 interface Props {
   layout: TableLayout;
@@ -15,24 +23,17 @@ interface Props {
 }
 
 /** One column for each partition: its load as a bar, and below it a cell for each node. */
-export function PartitionMap({ layout: { partitions, nodes, byTablet }, selected, onSelect }: Props) {
+export function PartitionMap({ layout, selected, onSelect }: Props) {
+  const { partitions, nodes } = layout;
   const first = selected - (selected % PAGE);
   const page = partitions.slice(first, first + PAGE);
   const mean = sum(partitions, ({ ops }) => ops) / partitions.length;
   const most = greatest(partitions, ({ ops }) => ops) || 1;
-  const labelEvery = page.length <= LABELS_MAX ? 1 : 8;
+  const scale = { mean, most, labelEvery: page.length <= LABELS_MAX ? 1 : 8 };
   const moveTo = (pid: number) => onSelect(clamp(pid, 0, partitions.length - 1));
 
   const onKeyDown = (event: KeyboardEvent) => {
-    const steps: Partial<Record<string, number>> = {
-      ArrowLeft: -1,
-      ArrowRight: 1,
-      PageUp: -PAGE,
-      PageDown: PAGE,
-      Home: -Infinity,
-      End: Infinity,
-    };
-    const step = steps[event.key];
+    const step = STEPS[event.key];
     if (step === undefined || event.altKey) return;
     event.preventDefault();
     moveTo(selected + step);
@@ -48,7 +49,7 @@ export function PartitionMap({ layout: { partitions, nodes, byTablet }, selected
           ))}
         </div>
         <div
-          class={`map-columns ${labelEvery > 1 ? "dense" : ""}`}
+          class={`map-columns ${scale.labelEvery > 1 ? "dense" : ""}`}
           role="listbox"
           tabIndex={0}
           aria-label="Partitions"
@@ -56,54 +57,68 @@ export function PartitionMap({ layout: { partitions, nodes, byTablet }, selected
           aria-activedescendant={`partition-${selected}`}
           onKeyDown={onKeyDown}
         >
-          {page.map((partition) => {
-            const { pid, ops, tablet, owner } = partition;
-            return (
-              <div
-                key={pid}
-                id={`partition-${pid}`}
-                class={`map-column heat-${heat(ops, mean)}`}
-                role="option"
-                aria-selected={pid === selected}
-                aria-label={`Partition ${pid}`}
-                title={`Partition ${pid}: ${plural(ops, "operation")}, led by ${owner ?? "no node"}`}
-                onClick={() => onSelect(pid)}
-              >
-                <span class="map-load">
-                  <i style={{ height: `${(ops / most) * 100}%` }} />
-                </span>
-                {nodes.map((node) => (
-                  <i key={node} class={`map-cell ${cellKind(partition, node, byTablet.get(tablet))}`} />
-                ))}
-                <small>{pid % labelEvery === 0 && pid}</small>
-              </div>
-            );
-          })}
+          {page.map((partition) => (
+            <Column
+              key={partition.pid}
+              partition={partition}
+              scale={scale}
+              layout={layout}
+              selected={selected}
+              onSelect={onSelect}
+            />
+          ))}
         </div>
       </div>
       <div class="map-footer">
         <Legend />
-        {partitions.length > PAGE && (
-          <div class="toolbar">
-            <span class="muted">
-              {count(first)} to {count(first + page.length - 1)}
-            </span>
-            <Button
-              icon="left"
-              title="Previous partitions"
-              disabled={first === 0}
-              onClick={() => moveTo(first - PAGE)}
-            />
-            <Button
-              icon="right"
-              title="Next partitions"
-              disabled={first + PAGE >= partitions.length}
-              onClick={() => moveTo(first + PAGE)}
-            />
-          </div>
-        )}
+        {partitions.length > PAGE && <Pages first={first} total={partitions.length} onSelect={moveTo} />}
       </div>
     </>
+  );
+}
+
+interface ColumnProps extends Props {
+  partition: Partition;
+  scale: { mean: number; most: number; labelEvery: number };
+}
+
+function Column({ partition, scale, layout: { nodes, byTablet }, selected, onSelect }: ColumnProps) {
+  const { pid, ops, tablet, owner } = partition;
+  return (
+    <div
+      id={`partition-${pid}`}
+      class={`map-column heat-${heat(ops, scale.mean)}`}
+      role="option"
+      aria-selected={pid === selected}
+      aria-label={`Partition ${pid}`}
+      title={`Partition ${pid}: ${plural(ops, "operation")}, led by ${owner ?? "no node"}`}
+      onClick={() => onSelect(pid)}
+    >
+      <span class="map-load">
+        <i style={{ height: `${(ops / scale.most) * 100}%` }} />
+      </span>
+      {nodes.map((node) => (
+        <i key={node} class={`map-cell ${cellKind(partition, node, byTablet.get(tablet))}`} />
+      ))}
+      <small>{pid % scale.labelEvery === 0 && pid}</small>
+    </div>
+  );
+}
+
+function Pages({ first, total, onSelect }: { first: number; total: number; onSelect: Props["onSelect"] }) {
+  return (
+    <div class="toolbar">
+      <span class="muted">
+        {count(first)} to {count(Math.min(first + PAGE, total) - 1)}
+      </span>
+      <Button icon="left" title="Previous partitions" disabled={first === 0} onClick={() => onSelect(first - PAGE)} />
+      <Button
+        icon="right"
+        title="Next partitions"
+        disabled={first + PAGE >= total}
+        onClick={() => onSelect(first + PAGE)}
+      />
+    </div>
   );
 }
 

@@ -24,6 +24,19 @@ function visibleOperators(operators: Operator[], collapsed: Set<number>): Operat
   });
 }
 
+/** The operator that each key selects. */
+function keyTargets(visible: Operator[], selected: number, isOpen: boolean): Partial<Record<string, number>> {
+  const at = visible.findIndex(({ id }) => id === selected);
+  return {
+    ArrowUp: visible[at - 1]?.id,
+    ArrowDown: visible[at + 1]?.id,
+    ArrowLeft: visible[at]?.parent,
+    ArrowRight: isOpen ? selected + 1 : undefined,
+    Home: 0,
+    End: visible.at(-1)?.id,
+  };
+}
+
 export function PlanTree({ plan: { operators, executionMs }, selected, onSelect }: Props) {
   const [collapsed, setCollapsed] = useState(new Set<number>());
   const visible = visibleOperators(operators, collapsed);
@@ -33,17 +46,8 @@ export function PlanTree({ plan: { operators, executionMs }, selected, onSelect 
     setCollapsed(new Set(collapsed.has(id) ? [...collapsed].filter((other) => other !== id) : [...collapsed, id]));
 
   const onKeyDown = (event: KeyboardEvent) => {
-    const at = visible.findIndex(({ id }) => id === selected);
-    const current = visible[at];
-    const isOpen = current?.hasInputs && !collapsed.has(selected);
-    const targets: Partial<Record<string, number>> = {
-      ArrowUp: visible[at - 1]?.id,
-      ArrowDown: visible[at + 1]?.id,
-      ArrowLeft: current?.parent,
-      ArrowRight: isOpen ? selected + 1 : undefined,
-      Home: 0,
-      End: visible.at(-1)?.id,
-    };
+    const isOpen = Boolean(operators[selected]?.hasInputs) && !collapsed.has(selected);
+    const targets = keyTargets(visible, selected, isOpen);
     if (!(event.key in targets) || event.altKey) return;
     event.preventDefault();
     const target = targets[event.key];
@@ -74,8 +78,7 @@ export function PlanTree({ plan: { operators, executionMs }, selected, onSelect 
       </thead>
       <tbody>
         {visible.map((operator) => {
-          const { id, depth, hasInputs, timeMs, cost } = operator;
-          const weight = isMeasured ? timeMs : cost;
+          const { id, depth, hasInputs } = operator;
           return (
             <tr
               key={id}
@@ -88,19 +91,7 @@ export function PlanTree({ plan: { operators, executionMs }, selected, onSelect 
               <td>
                 <Title operator={operator} isCollapsed={collapsed.has(id)} onToggle={() => toggle(id)} />
               </td>
-              <td class="number">{count(operator.estimatedRows)}</td>
-              {isMeasured && (
-                <td class="number">
-                  {misestimate(operator) && <Badge tone="warn">{misestimate(operator)}</Badge>} {count(operator.rows)}
-                </td>
-              )}
-              <td class="number">
-                {weight === undefined ? (
-                  NONE
-                ) : (
-                  <Meter value={weight} max={most} text={isMeasured ? millis(weight) : count(weight)} />
-                )}
-              </td>
+              <Figures operator={operator} isMeasured={isMeasured} most={most} />
             </tr>
           );
         })}
@@ -135,5 +126,27 @@ function Title({
         {detail && <code>{preview(`${detail[0]}: ${detail[1]}`)}</code>}
       </span>
     </div>
+  );
+}
+
+function Figures({ operator, isMeasured, most }: { operator: Operator; isMeasured: boolean; most: number }) {
+  const weight = isMeasured ? operator.timeMs : operator.cost;
+  const warning = misestimate(operator);
+  return (
+    <>
+      <td class="number">{count(operator.estimatedRows)}</td>
+      {isMeasured && (
+        <td class="number">
+          {warning && <Badge tone="warn">{warning}</Badge>} {count(operator.rows)}
+        </td>
+      )}
+      <td class="number">
+        {weight === undefined ? (
+          NONE
+        ) : (
+          <Meter value={weight} max={most} text={isMeasured ? millis(weight) : count(weight)} />
+        )}
+      </td>
+    </>
   );
 }
