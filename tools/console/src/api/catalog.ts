@@ -62,6 +62,16 @@ export async function loadTables(database: string, signal: AbortSignal): Promise
   return tables.map((table) => ({ ...table, database, columns: byTable.get(table.oid) ?? [] }));
 }
 
+/** Unlike pg_catalog, `system.tables` also lists the built-in `kv.records`. */
+export async function loadTableNames(database: string, signal: AbortSignal): Promise<TableName[]> {
+  const sql =
+    "SELECT schema_name AS schema, table_name AS name FROM system.tables ORDER BY schema_name <> 'public', 1, 2";
+  return (await select<Omit<TableName, "database">>(database, { sql }, signal)).map((table) => ({
+    ...table,
+    database,
+  }));
+}
+
 export async function loadFunctions(signal: AbortSignal): Promise<string[]> {
   const sql = "SELECT DISTINCT proname FROM pg_catalog.pg_proc";
   return (await select<{ proname: string }>(DEFAULT_DATABASE, { sql }, signal)).map((row) => row.proname);

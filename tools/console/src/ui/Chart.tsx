@@ -40,7 +40,7 @@ function plotOptions(element: HTMLElement, labels: string[], format: Props["form
     return {
       label,
       stroke,
-      fill: `${stroke}12`,
+      fill: labels.length === 1 ? `${stroke}18` : undefined,
       width: 1.75,
       value,
       points: { show: false, size: 4, fill: stroke, filter: isolatedPoints },

@@ -61,7 +61,7 @@ test("rows are paged by primary key and filtered", async ({ page }) => {
   const filter = async (name: string, operator: string, value: string) => {
     await page.getByLabel("Column", { exact: true }).selectOption(name);
     await page.getByLabel("Operator").selectOption(operator);
-    await page.getByLabel("Value").fill(value);
+    await page.getByRole("textbox", { name: "Value" }).fill(value);
     await button(page, "Filter").click();
   };
   await filter("id", ">=", "117");

@@ -49,7 +49,7 @@ test("the map shows load as heat, with hot keys; partitions are split and merged
     await confirm(page, verb);
     await expect(page.getByRole("log").locator("div").last()).toContainText(message);
   }
-  await expect(card(page, "Hot keys")).toContainText("No load counted yet");
+  await expect(card(page, "Hot keys")).toContainText("No hot keys");
 });
 
 test("a replica is moved to another node", async ({ page, cluster }) => {

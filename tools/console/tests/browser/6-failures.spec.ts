@@ -8,7 +8,7 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
   const liveNodes = page.getByRole("group", { name: "Live nodes" });
   await expect(liveNodes).toContainText("3 of 3");
   await cluster.kill(3);
-  await expect(liveNodes).toContainText("2 of 3No node may fail");
+  await expect(liveNodes).toContainText("2 of 3Tolerates no node failure");
   await expect(rowsOf(page, "Nodes")).toContainText(["node1up", "node2up", "node3unreachable"]);
   await expect(rowsOf(page, "Cores").last()).toContainText("node3/0unreachable");
   await expect(page.getByText("node3 is unreachable")).toBeVisible();

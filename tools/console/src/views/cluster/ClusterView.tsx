@@ -87,8 +87,8 @@ function Summary({ state, metrics }: { state: Monitor; metrics: Metrics }) {
     tolerated === undefined
       ? "Single node"
       : tolerated === 0
-        ? "No node may fail"
-        : `${plural(tolerated, "node")} may fail`;
+        ? "Tolerates no node failure"
+        : `Tolerates ${plural(tolerated, "node failure")}`;
   const latency = (fraction: number) =>
     millis(load && quantile(load.statementLatency, metrics.latency_bounds_us, fraction));
   return (

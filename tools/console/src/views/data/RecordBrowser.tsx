@@ -48,6 +48,9 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
         ]}
         onChange={setEncoding}
       />
+      <a class="button" href={address("partitions", { schema: "kv", table: name })}>
+        Partition map
+      </a>
       <Button onClick={() => confirm(dropNamespaceAction(name), onDropped)}>Drop namespace</Button>
       <Button kind="primary" icon="plus" onClick={() => confirm(addRecordAction(scope), page.reload)}>
         Add record

@@ -1,4 +1,4 @@
-import { loadTables } from "../../api/catalog";
+import { loadTableNames } from "../../api/catalog";
 import { DEFAULT_DATABASE } from "../../api/sql";
 import { address, addressedTable, navigate, tableAddress, useRoute } from "../../app/router";
 import { dottedName } from "../../lib/quote";
@@ -13,7 +13,7 @@ import { TablePartitions } from "./TablePartitions";
 export function PartitionsView() {
   const route = useRoute();
   const database = route.query.db ?? DEFAULT_DATABASE;
-  const tables = useResource([database], (signal) => loadTables(database, signal));
+  const tables = useResource([database], (signal) => loadTableNames(database, signal));
   const table = addressedTable(tables.data ?? [], route);
   const choices = tables.data?.map((other) => [tableAddress("partitions", other), dottedName(other)] as const) ?? [];
   const pickers = (
@@ -31,7 +31,13 @@ export function PartitionsView() {
     <div class="page">
       <PageHeader title="Partitions" note="Where a table's rows are, and how busy each part is." actions={pickers} />
       <Loaded resource={tables}>
-        {() => (table ? <TablePartitions key={table.oid} table={table} /> : <MissingTable name={route.query.table} />)}
+        {() =>
+          table ? (
+            <TablePartitions key={tableAddress("partitions", table)} table={table} />
+          ) : (
+            <MissingTable name={route.query.table} />
+          )
+        }
       </Loaded>
     </div>
   );

@@ -73,7 +73,7 @@ function HotKeys({ resource }: { resource: Resource<{ key: string; ops: number }
     <Loaded resource={resource}>
       {(keys) =>
         keys.length === 0 ? (
-          NO_LOAD
+          <Empty title="No hot keys">A key appears here when it is read or written often.</Empty>
         ) : (
           <div class="limited">
             <Table

@@ -26,7 +26,7 @@ export async function loadLayout(table: TableName, signal: AbortSignal): Promise
   };
 }
 
-/** The colour step of a partition's load: 0 if it is idle, otherwise 1 to 5. Even load is drawn in the middle step. */
+/** The colour step of a partition's load: 0 if it is idle, otherwise 1 to 5. Even load stays in the cool colours. */
 export function heat(ops: number, mean: number): number {
-  return ops > 0 ? 1 + [0.25, 0.75, 1.5, 3].filter((factor) => ops > mean * factor).length : 0;
+  return ops > 0 ? 1 + [0.5, 1.5, 2, 3].filter((factor) => ops > mean * factor).length : 0;
 }

@@ -16,7 +16,7 @@ export function PlanView({ plan }: { plan: Plan }) {
           {plural(operators.length, "operator")}.{" "}
           {executionMs === undefined
             ? "These are estimates; the statement was not run."
-            : `Executed in ${millis(executionMs)}. An operator's time includes that of its inputs on the same core.`}
+            : `Executed in ${millis(executionMs)}. Rows are summed over all loops. Times include the inputs; below a Gather they are the slowest fragment's.`}
         </p>
       </div>
       {operator && <OperatorDetails operator={operator} />}

@@ -117,8 +117,12 @@ export function byNode(fragments: Fragment[]) {
 }
 
 /** A note if the estimate was wrong by a factor of ten or more, and by enough rows to matter. */
-export function misestimate({ estimatedRows: estimate, rows }: Operator): string | undefined {
-  if (estimate === undefined || rows === undefined || Math.abs(rows - estimate) < 100) return undefined;
-  const factor = Math.max(rows, estimate) / Math.max(Math.min(rows, estimate), 1);
-  return factor >= 10 ? `${Math.round(factor)}× ${rows > estimate ? "more" : "fewer"}` : undefined;
+export function misestimate({ estimatedRows: estimate, rows, loops = 1 }: Operator): string | undefined {
+  if (estimate === undefined || rows === undefined) return undefined;
+  // The estimate of a broadcast or rescanned input is for one loop, so anything up to `loops` times as many is expected.
+  const factor = rows > estimate ? rows / Math.max(estimate * loops, 1) : estimate / Math.max(rows, 1);
+  const isFar = factor >= 10 && Math.abs(rows - estimate) >= 100;
+  return isFar
+    ? `${Math.round(Math.max(rows, estimate) / Math.max(Math.min(rows, estimate), 1))}× ${rows > estimate ? "more" : "fewer"}`
+    : undefined;
 }

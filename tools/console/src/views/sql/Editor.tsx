@@ -30,6 +30,23 @@ export function currentSelection(): Span {
 
 const command = (key: string, effect: () => void) => ({ key, run: () => (effect(), true) });
 
+/**
+ * To type over highlighted text, Chromium would first add an element with an inline style, which the page's policy
+ * forbids. So the editor makes that change itself.
+ */
+const typeOverSelection = EditorView.domEventHandlers({
+  beforeinput({ inputType, data }, view) {
+    const { from, to } = view.state.selection.main;
+    if (inputType !== "insertText" || data === null || from === to) return false;
+    const typed = () =>
+      view.state.update(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+    // An input handler may wrap the selection in brackets or quotes instead.
+    if (!view.state.facet(EditorView.inputHandler).some((handler) => handler(view, from, to, data, typed)))
+      view.dispatch(typed());
+    return true;
+  },
+});
+
 function initialState(): EditorState {
   const keys = keymap.of([
     command("Mod-Enter", () => runSelection(currentSelection())),
@@ -58,6 +75,7 @@ function initialState(): EditorState {
     languageSlot.of(language()),
     editorTheme,
     keys,
+    typeOverSelection,
     track,
   ];
   return EditorState.create({ doc: text.value, extensions });
