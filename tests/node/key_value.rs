@@ -6,8 +6,9 @@ use crate::{
 };
 use distdb::{
     Config, Node, Result,
-    base::ids::{PartitionId, ShardId},
+    base::ids::{PartitionId, Seat, ShardId},
     config::NodeAddress,
+    coordinator::Coordinator,
     shard::Shard,
 };
 use std::{
@@ -26,8 +27,8 @@ const COLUMNS: &str =
 type Records = Vec<(Vec<u8>, Vec<u8>)>;
 
 /// Running nodes, which stop before their folder goes.
-struct Nodes {
-    all: Vec<Node>,
+pub struct Nodes {
+    pub all: Vec<Node>,
     _folder: Folder,
 }
 
@@ -37,12 +38,12 @@ fn config(folder: &Folder, number: usize) -> Config {
 }
 
 impl Nodes {
-    fn single() -> Nodes {
+    pub fn single() -> Nodes {
         let folder = Folder::new();
         Nodes { all: vec![Node::start(config(&folder, 0)).unwrap()], _folder: folder }
     }
 
-    fn cluster() -> Nodes {
+    pub fn cluster() -> Nodes {
         let plan = Plan::new();
         let join: Vec<_> = plan.ports.iter().map(|&port| NodeAddress { host: "127.0.0.1".into(), port }).collect();
         let start = |number: usize| {
@@ -54,17 +55,33 @@ impl Nodes {
         Nodes { all: starting.into_iter().map(|node| node.join().unwrap()).collect(), _folder: plan.folder }
     }
 
+    /// Waits until every tablet is led where it is to stay, as a change of leaders fails the transactions that began before it.
+    pub fn await_leaders(&self) {
+        let is_settled = |it: Coordinator| async move {
+            let (shard, topology) = (it.shard(), it.shard().control().topology());
+            let own = Seat { node: shard.router().node(), core: shard.id() };
+            let mut wanted =
+                topology.tablets.iter().filter(|(_, it)| it.wanted.first().is_some_and(|it| it.seat == own));
+            wanted.all(|(id, tablet)| !tablet.is_moving() && shard.tablets().get(*id).is_some())
+        };
+        let began = Instant::now();
+        while !self.all.iter().all(|node| (0..CORES).all(|core| node.run_on(ShardId(core), is_settled).unwrap())) {
+            assert!(began.elapsed() < PATIENCE, "the leaders do not come to rest");
+            thread::sleep(Duration::from_millis(20));
+        }
+    }
+
     /// Each call of a test takes another node.
-    fn any(&self) -> &Node {
+    pub fn any(&self) -> &Node {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         &self.all[NEXT.fetch_add(1, Ordering::Relaxed) as usize % self.all.len()]
     }
 
-    fn sql(&self, script: &str) {
+    pub fn sql(&self, script: &str) {
         self.any().client().unwrap().execute_script(script).unwrap_or_else(|error| panic!("{script}: {error:?}"));
     }
 
-    fn count(&self, from: &str) -> i64 {
+    pub fn count(&self, from: &str) -> i64 {
         self.any().client().unwrap().query(&format!("SELECT count(*) AS n FROM {from}"), &[]).unwrap()[0]
             .get("n")
             .unwrap()
@@ -100,7 +117,7 @@ impl Nodes {
     }
 }
 
-fn state<T>(outcome: Result<T>) -> String {
+pub fn state<T>(outcome: Result<T>) -> String {
     outcome.err().map_or("ok".into(), |error| error.state().as_str().into())
 }
 
