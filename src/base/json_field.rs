@@ -42,3 +42,30 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
         Ok(found)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::field;
+
+    #[test]
+    fn results_stay_as_index_entries_have_them() {
+        let deep = format!(r#"{{"g": {}{}, "f": 1}}"#, "[".repeat(100_000), "]".repeat(100_000));
+        for (document, expected) in [
+            (r#" {"\u0066": "r\u0065d"} "#, Some("red")),
+            (r#"{"f": 1, "f": 1.50e999}"#, Some("1.50e999")),
+            (r#"{"f": [1,  {"f": true}]}"#, Some(r#"[1,  {"f": true}]"#)),
+            (r#"{"f": "null"}"#, Some("null")),
+            (&deep, Some("1")),
+            (r#"{"f": null}"#, None),
+            (r#"{"f": "\u0000"}"#, None),
+            (r#"{"f": "\ud800"}"#, None),
+            (r#"{"g": {"f": 1}}"#, None),
+            (r#"{"f": 1} x"#, None),
+            (r#"{"f": 1"#, None),
+            (r#"["f", 1]"#, None),
+        ] {
+            assert_eq!(field(document.as_bytes(), "f").as_deref(), expected, "{document:.40}");
+        }
+        assert_eq!(field(b"{\"f\": 1, \"g\": \"\xFF\"}", "f"), None);
+    }
+}

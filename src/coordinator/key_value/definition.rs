@@ -10,6 +10,7 @@ use crate::{
     catalog::{Catalog, Engine, Partitioner},
     coordinator::{Coordinator, Session},
     error::{Error, Result},
+    kv::records::Retry,
     sql::{
         bind::is_placement_option,
         expr::functions::quote::{identifier, literal},
@@ -98,7 +99,9 @@ impl Namespaces<'_> {
                 "CREATE TABLE {table} (partition_key {kind}, clustering_key {kind}, value {kind}, \
                  PRIMARY KEY (partition_key, clustering_key)) PARTITION BY {strategy} (partition_key){with}"
             );
-            std::iter::once(create).chain(indexes.map(|(field, hash)| create_index(table, field, hash))).collect()
+            std::iter::once(create)
+                .chain(indexes.clone().map(|(field, hash)| create_index(table, field, hash)))
+                .collect()
         };
         let catalog = self.current_catalog().await;
         // The built-in table would make way for a table with other columns.
@@ -134,7 +137,7 @@ impl Namespaces<'_> {
         let statements = move |table: &str| {
             let alter = (!list.is_empty()).then(|| format!("ALTER TABLE {table} SET ({list})"));
             let creates = missing.iter().map(|(field, hash)| create_index(table, field, *hash));
-            alter.into_iter().chain(drops).chain(creates).collect()
+            alter.into_iter().chain(drops.clone()).chain(creates).collect()
         };
         self.define(&catalog, name, statements).await?;
         self.describe(&self.0.shard().catalog(), name)
@@ -153,25 +156,24 @@ impl Namespaces<'_> {
     }
 
     /// Runs statements as one transaction. `statements` gets the table's qualified name.
-    async fn define(
-        self,
-        catalog: &Catalog,
-        namespace: &str,
-        statements: impl FnOnce(&str) -> Vec<String>,
-    ) -> Result<()> {
+    async fn define(self, catalog: &Catalog, namespace: &str, statements: impl Fn(&str) -> Vec<String>) -> Result<()> {
         let (schema, table) = table_name(catalog, namespace).ok_or_else(|| {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "there is no schema for namespaces")
                 .with_hint("Create the database distdb, and the schema kv in it.")
         })?;
 
-        let work = async move |session: &mut Session, table: &str| {
+        let work = async |session: &mut Session, table: &str| {
             for statement in statements(table) {
                 session.prepare("", &statement, &[]).await?;
                 run(session, "", Vec::new()).await?;
             }
             Ok(())
         };
-        in_schema(self.0, schema, table, work).await
+        let mut retry = Retry::default();
+        while let Err(error) = in_schema(self.0, schema, table, work).await {
+            retry.after(self.0.shard().kv(), error).await?;
+        }
+        Ok(())
     }
 
     fn describe(self, catalog: &Arc<Catalog>, name: &str) -> Result<NamespaceInfo> {

@@ -34,7 +34,7 @@ fn write_skew_without_row_locks_is_caught() {
 /// Runs a call on the first core of a machine.
 async fn on<T: 'static>(machine: &Machine, call: impl AsyncFnOnce(Coordinator) -> T + 'static) -> T {
     let door = machine.door(0).expect("it serves");
-    door.env.spawn(TaskClass::Query, async move { call(door.coordinator).await }).await
+    door.env.spawn(TaskClass::Query, async move { call(door.coordinator).await }).await.expect("it runs to its end")
 }
 
 async fn begin(machine: &Machine) -> Result<TransactionHandle> {
