@@ -6,8 +6,10 @@ import { createServer, request } from "node:http";
 import { extname } from "node:path";
 
 const [nodePort = "8000", port = "5173"] = process.argv.slice(2);
+/** The policy with which a node serves the console. */
 const POLICY =
-  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; font-src 'self'";
+  "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self' data:; font-src 'self'; " +
+  "frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 const TYPES = {
   ".html": "text/html",
   ".js": "text/javascript",

@@ -43,9 +43,11 @@ export function loadReplicas(signal: AbortSignal): Promise<Replica[]> {
   return select(DEFAULT_DATABASE, { sql }, signal);
 }
 
+/** The most used keys, without those that were used only once. */
 export async function loadHotKeys(table: TableName, signal: AbortSignal): Promise<HotKey[]> {
   const query = { ...tableParameters(table), top_n: 10 };
-  return (await request<{ keys: HotKey[] }>("GET", "/cluster/hot_keys", { query, signal })).keys;
+  const { keys } = await request<{ keys: HotKey[] }>("GET", "/cluster/hot_keys", { query, signal });
+  return keys.filter(({ ops }) => ops > 1);
 }
 
 /** The partitions with more than twice the mean number of operations. */

@@ -39,7 +39,7 @@ export function showShortcuts(): void {
     ["Run the selection, or all SQL", "Ctrl Enter"],
     ["Explain the statement", "Ctrl Shift Enter"],
     ["Complete a name", "Ctrl Space"],
-    ["Cancel the running statement", "Esc"],
+    ["Cancel the statement, or leave the editor", "Esc"],
     ["Move in a grid, plan or map", "↑ ↓ ← →"],
     ["Show a cell's whole value", "Enter"],
     ["Copy a cell", "Ctrl C"],

@@ -31,6 +31,11 @@ export function Notice({ tone, children }: { tone: "warn" | "bad"; children: Com
   );
 }
 
+/** A hint of the server, which puts commands between backticks. */
+export function Advice({ text }: { text: string }) {
+  return <>{text.split(/`([^`]+)`/).map((part, at) => (at % 2 === 1 ? <code key={at}>{part}</code> : part))}</>;
+}
+
 export function ErrorNotice({
   error,
   onRetry,
@@ -47,7 +52,11 @@ export function ErrorNotice({
         <strong>{error.message}</strong> {body?.code && <code class="muted">{body.code}</code>}
       </p>
       {body?.detail && <p>{body.detail}</p>}
-      {body?.hint && <p>{body.hint}</p>}
+      {body?.hint && (
+        <p>
+          <Advice text={body.hint} />
+        </p>
+      )}
       {body?.effect === "unknown" && !onRetry && (
         <p>The request may have been carried out. Check before you repeat it.</p>
       )}

@@ -31,7 +31,7 @@ test("results keep markup as text and numbers exact, in the grid and in exports"
 
   await enterSql(page, "SELECT $1::bigint + 1");
   await page.getByLabel("Parameters").fill("[9007199254740993]");
-  await button(page, "Run").click();
+  await page.keyboard.press("ControlOrMeta+Enter");
   await expect(page.getByRole("gridcell")).toHaveText(["9007199254740994"]);
 });
 
@@ -42,6 +42,9 @@ test("the grid reaches the last of 100,000 rows with few elements", async ({ pag
   await expect(page.getByRole("gridcell", { selected: true })).toHaveText("row 100000");
   await expect(page.getByRole("gridcell", { selected: true })).toBeInViewport();
   expect(await page.getByRole("row").count()).toBeLessThan(100);
+  const header = page.getByRole("columnheader").first();
+  await header.locator(".grid-resize").dragTo(page.getByRole("grid"), { targetPosition: { x: 468, y: 20 } });
+  await expect(header).toHaveCSS("width", "400px");
   expect((await exported(page, "CSV")).split("\r\n")).toHaveLength(100_002);
 });
 
@@ -100,7 +103,11 @@ test("Cancel ends the statement on the server", async ({ page, cluster }) => {
   await expect(page.getByText("Cancelled", { exact: true })).toBeVisible();
   await expect.poll(() => total("connections")).toBe(0);
   expect(await total("statement_errors")).toBeGreaterThan(errors);
-  await runSql(page, "SELECT 42");
+
+  // Only the selection runs.
+  await enterSql(page, "SELECT pg_sleep(3600);\nSELECT 42");
+  await page.keyboard.press("Shift+Home");
+  await button(page, "Run").click();
   await expect(page.getByRole("gridcell")).toHaveText(["42"]);
 });
 

@@ -1,9 +1,9 @@
-import { useId, useRef, useState } from "preact/hooks";
+import { useId, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import type { Rows } from "../../lib/cells";
 import { BodyRow } from "./BodyRow";
 import { HeaderRow } from "./HeaderRow";
 import { copyCell, inspectCell } from "./cellCommands";
-import { GUTTER_WIDTH, HEADER_HEIGHT, type Position, ROWS_MAX, ROW_HEIGHT, initialWidths, moved } from "./geometry";
+import { GUTTER_WIDTH, HEADER_HEIGHT, type Position, ROWS_MAX, ROW_HEIGHT, fittingWidths, moved } from "./geometry";
 import { useVirtualizer } from "./virtualizer";
 
 const ROW_AXIS = { estimateSize: () => ROW_HEIGHT, horizontal: false, paddingStart: HEADER_HEIGHT, overscan: 8 };
@@ -13,7 +13,7 @@ const COLUMN_AXIS = { horizontal: true, paddingStart: GUTTER_WIDTH, overscan: 2 
 export function Grid({ label, data }: { label: string; data: Rows }) {
   const activeId = useId();
   const scroller = useRef<HTMLDivElement>(null);
-  const [widths] = useState(() => initialWidths(data));
+  const widths = useMemo(() => fittingWidths(data), [data]);
   const [active, setActive] = useState<Position>({ row: 0, column: 0 });
   const count = Math.min(data.rows.length, ROWS_MAX);
   const down = useVirtualizer(scroller, { ...ROW_AXIS, count });
@@ -22,6 +22,7 @@ export function Grid({ label, data }: { label: string; data: Rows }) {
     count: widths.length,
     estimateSize: (at) => widths[at] ?? 0,
   });
+  useLayoutEffect(() => across.measure(), [across, widths]);
   const shown = across.getVirtualItems();
 
   const onKeyDown = (event: KeyboardEvent) => {
@@ -32,7 +33,7 @@ export function Grid({ label, data }: { label: string; data: Rows }) {
       setActive(target);
       const [top, left] = [down.getOffsetForIndex(target.row)?.[0], across.getOffsetForIndex(target.column)?.[0]];
       scroller.current?.scrollTo({ top, left });
-    } else if (event.key === "Enter") inspectCell(data, active);
+    } else if (event.key === "Enter" && !isCommand) inspectCell(data, active);
     else if (event.key === "c" && isCommand && !getSelection()?.toString()) void copyCell(data, active);
     else return;
     event.preventDefault();

@@ -14,7 +14,7 @@ export interface Position {
 }
 
 /** Widths that fit the first and the last rows. */
-export function initialWidths({ columns, rows }: Rows): number[] {
+export function fittingWidths({ columns, rows }: Rows): number[] {
   const sample = rows.slice(0, 100).concat(rows.slice(-20));
   const widthMax = columns.length === 1 ? 1100 : 440;
   return columns.map(({ name, type }, at) => {

@@ -6,7 +6,7 @@ import { loadOf, quantile } from "../../lib/samples";
 import { useStore } from "../../lib/store";
 import { Button } from "../../ui/Button";
 import { Card, PageHeader, Stat } from "../../ui/Layout";
-import { ErrorNotice, Loading, Notice } from "../../ui/States";
+import { Advice, ErrorNotice, Loading, Notice } from "../../ui/States";
 import { confirm } from "../../ui/confirm";
 import { compactAction, rebalanceAction, resetMetricsAction } from "../actions";
 import { Jobs } from "./Jobs";
@@ -63,7 +63,7 @@ function Troubles({ health }: { health: Health }) {
             {core !== null && `Core ${core}: `}
             {problem}.
           </strong>{" "}
-          {remedy}
+          <Advice text={remedy ?? ""} />
         </p>
       ))}
       {unhealthy.map(({ node, state, partitions }) => (

@@ -5,6 +5,7 @@ import { setDiagnostics } from "@codemirror/lint";
 import { Compartment, EditorState } from "@codemirror/state";
 import {
   EditorView,
+  drawSelection,
   highlightActiveLineGutter,
   highlightSpecialChars,
   keymap,
@@ -47,11 +48,18 @@ const typeOverSelection = EditorView.domEventHandlers({
   },
 });
 
+/** Outside the editor, the single-letter shortcuts work again. */
+function cancelOrLeave(view: EditorView): boolean {
+  if (isRunning()) cancel();
+  else view.contentDOM.blur();
+  return true;
+}
+
 function initialState(): EditorState {
   const keys = keymap.of([
     command("Mod-Enter", () => runSelection(currentSelection())),
     command("Mod-Shift-Enter", () => explainSelection(currentSelection(), false)),
-    { key: "Escape", run: () => isRunning() && (cancel(), true) },
+    { key: "Escape", run: cancelOrLeave },
     // Tab does not indent, so that it can leave the editor.
     { key: "Tab", run: acceptCompletion },
     ...closeBracketsKeymap,
@@ -66,6 +74,8 @@ function initialState(): EditorState {
     lineNumbers(),
     highlightActiveLineGutter(),
     highlightSpecialChars(),
+    // Keeps the selection visible without the focus, since Run still applies to it.
+    drawSelection(),
     history(),
     bracketMatching(),
     closeBrackets(),

@@ -1,3 +1,4 @@
+import { useEffect } from "preact/hooks";
 import { useResource } from "../../lib/resource";
 import { useStore } from "../../lib/store";
 import { Button } from "../../ui/Button";
@@ -18,7 +19,21 @@ const TABS = [
   ["history", "History"],
 ] as const;
 
+/** The editor's keys also work when the focus is elsewhere in the view, such as on the button that started a run. */
+function onKeyDown(event: KeyboardEvent): void {
+  if (event.defaultPrevented || document.querySelector("dialog")) return;
+  if (event.key === "Escape") cancel();
+  if (event.key !== "Enter" || !(event.ctrlKey || event.metaKey)) return;
+  event.preventDefault();
+  if (event.shiftKey) explainSelection(currentSelection(), false);
+  else runSelection(currentSelection());
+}
+
 export function SqlView() {
+  useEffect(() => {
+    addEventListener("keydown", onKeyDown);
+    return () => removeEventListener("keydown", onKeyDown);
+  }, []);
   const tab = useTab(TABS);
   const name = useStore(database);
   const version = useStore(catalogVersion);

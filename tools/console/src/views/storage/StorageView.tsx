@@ -1,3 +1,4 @@
+import { useMemo } from "preact/hooks";
 import { isLive, loadNodes } from "../../api/cluster";
 import { type StoragePart, loadStorage } from "../../api/storage";
 import { monitor } from "../../app/monitor";
@@ -90,6 +91,7 @@ function Listing({ node }: { node: string }) {
   const limit = useRoute().query.limit ?? PARTS[part].limit;
   const listing = useResource([node, part, limit], (signal) => loadStorage(node, part, Number(limit), signal));
   const { data } = listing;
+  const rows = useMemo(() => toRows(part, data?.entries ?? []), [part, data]);
   return (
     <section class="card filling">
       <header class="with-tabs">
@@ -120,7 +122,7 @@ function Listing({ node }: { node: string }) {
           ) : (
             <>
               {part === "sstables" && <Levels entries={entries} />}
-              <Grid key={node + part} label="Entries" data={toRows(part, entries)} />
+              <Grid key={node + part} label="Entries" data={rows} />
             </>
           )
         }
