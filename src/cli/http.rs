@@ -1,6 +1,8 @@
 //! The commands' HTTP client: one request a connection, bounded in size and time. hyper speaks the protocol, and the calling
 //! thread polls it.
 
+#![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "times a request of a command"))]
+
 use crate::{Error, Result, base::sqlstate::SqlState};
 use bytes::Bytes;
 use futures_lite::future::or;

@@ -1,5 +1,7 @@
 //! `distdb stop`: stops a running node and waits until it has stopped.
 
+#![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "limits the wait for the node"))]
+
 use super::{door::Door, http, show};
 use crate::{Error, Result, base::sqlstate::SqlState, env::shutdown};
 use clap::Args;

@@ -233,8 +233,7 @@ mod tests {
             }
         };
         let keyspace = world.catalog.keyspace(table_of(&gather.input).unwrap().keyspace).unwrap();
-        let mut context = Context::default();
-        context.parameters = parameters.to_vec();
+        let context = Context { parameters: parameters.to_vec(), ..Context::default() };
         match &gather.targets {
             Targets::InOrder { pruning, reverse } => {
                 OrderedTargets::new(pruning, *reverse, keyspace.clone(), &context).collect()

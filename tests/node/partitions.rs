@@ -100,7 +100,7 @@ fn under_load(node: &Node, name: &str, first: usize, work: impl FnOnce()) -> usi
             while !stop.load(Ordering::Acquire) {
                 rows(&mut client, &format!("INSERT INTO {name} VALUES ({id}, {}, -{id}, {})", id % 10, id % 7));
                 id += 1;
-                if id % 16 == 0 {
+                if id.is_multiple_of(16) {
                     assert_eq!(rows(&mut client, &format!("SELECT count(*) FROM {name}")), [id.to_string()]);
                 }
             }

@@ -178,7 +178,7 @@ impl Migration<'_> {
                 if pace != Pace::Unlimited {
                     self.core.shard.tablets().pace_transfer(bytes).await;
                 }
-                self.target.ask(calls::Fill { token: token, writes: page.writes }).await?;
+                self.target.ask(calls::Fill { token, writes: page.writes }).await?;
             }
             match page.next {
                 Some(next) if pace == Pace::Round && env.now() >= began + ROUND => {
