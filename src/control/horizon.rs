@@ -24,6 +24,8 @@ const ROUND: Duration = Duration::from_secs(1);
 const SILENT_ROUNDS: u32 = 30;
 /// A node that was heard within so many rounds counts towards the majority.
 const RECENT_ROUNDS: u32 = 3;
+/// How long a client may be held up by a node that has just failed.
+const BRIEF_WAIT: Duration = Duration::from_millis(500);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Peer {
@@ -99,6 +101,14 @@ impl Horizon {
         let bounds = join_all(exchanges.collect()).await;
         let own = self.router.tablets().clock().shared().oldest_snapshot();
         bounds.into_iter().try_fold(own, |least, bound| Some(least.min(bound.ok()?)))
+    }
+
+    /// The same for the nodes that are not known to be unreachable, with a short wait for their replies.
+    pub async fn exchange_with_reachable(&self) {
+        let Some(network) = self.router.network() else { return };
+        let reachable = self.others().into_iter().filter(|node| !network.misses(*node));
+        let exchanges = join_all(reachable.map(|node| Box::pin(self.exchange(node))).collect());
+        self.router.env().timeout(BRIEF_WAIT, exchanges).await;
     }
 
     fn others(&self) -> Vec<NodeId> {

@@ -232,6 +232,12 @@ impl Control {
         self.0.horizon.exchange_with_all().await;
     }
 
+    /// Keeps writes that begin after this call out of the snapshots that are open here. Without it, a leader whose clock is behind
+    /// may commit below such a snapshot until the first read reaches it. A node that does not answer promptly is left out.
+    pub async fn seal_snapshots(&self) {
+        self.0.horizon.exchange_with_reachable().await;
+    }
+
     /// Handles [`calls::ExchangeSnapshotReports`].
     pub fn exchange_snapshot_reports(&self, reports: &SnapshotReports) -> SnapshotReports {
         self.0.horizon.record(reports);

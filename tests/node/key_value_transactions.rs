@@ -141,6 +141,17 @@ fn a_change_of_any_touched_key_fails_the_commit(nodes: &Nodes, http: &mut Http) 
 }
 
 /// Two doctors are on call, and each leaves if the other one stays. Their records lie in different tablets.
+/// Also for a key whose leader the transaction has not talked to yet.
+fn the_snapshot_is_taken_at_the_beginning(nodes: &Nodes, http: &mut Http) {
+    for key in ["a-late", "z-late"].repeat(10) {
+        set(http, &[(key, "old")]);
+        let tx = Tx::optimistic(nodes);
+        set(http, &[(key, "late")]);
+        assert_eq!(tx.read(key, false), "old");
+        assert_eq!(tx.read("unchanged", true), "409 40001", "a locking read reports the stale read");
+    }
+}
+
 fn write_skew_is_prevented(nodes: &Nodes, http: &mut Http) {
     let reset = |http: &mut Http| set(http, &[("alice", "on"), ("zoe", "on")]);
     let on_call = || nodes.count("kv.t WHERE value = 'on'");
@@ -316,6 +327,7 @@ fn all(mut nodes: Nodes) {
     );
     writes_are_buffered_and_reads_are_a_snapshot(&nodes, http);
     a_change_of_any_touched_key_fails_the_commit(&nodes, http);
+    the_snapshot_is_taken_at_the_beginning(&nodes, http);
     write_skew_is_prevented(&nodes, http);
     locks_time_out_deadlock_and_keep_other_writers_off(&nodes, http);
     a_lock_that_is_lost_to_a_move_or_a_schema_change_fails_the_commit(&nodes, http);

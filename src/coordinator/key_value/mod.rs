@@ -120,6 +120,7 @@ impl Records<'_> {
     pub async fn begin(self, options: TransactionOptions) -> Result<TransactionHandle> {
         options.check()?;
         let transaction = RecordTransaction::begin(self.0, options).await?;
+        self.kv().control().seal_snapshots().await;
         if self.0.0.stopping.get() {
             return Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping"));
         }

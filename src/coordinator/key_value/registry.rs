@@ -247,10 +247,11 @@ async fn run_call<T>(slot: &mut Slot, work: impl AsyncFnOnce(&mut RecordTransact
             .with_detail(format!("{}: {cause}", cause.state()))
             .with_hint("Abort it, and run it again.")
     })?;
-    let outcome = work(transaction).await;
+    // Only the commit can have an effect.
+    let outcome = work(transaction).await.map_err(|error| error.with_effect(Effect::NotDone));
     if let Some(error) = outcome.as_ref().err().filter(|error| transaction.is_ended_by(error)) {
         // Dropping it releases its locks in the background.
-        *slot = Err(error.clone().with_effect(Effect::NotDone));
+        *slot = Err(error.clone());
     }
     outcome
 }

@@ -159,6 +159,7 @@ impl RecordTransaction {
             let columns = stored[PREFIX_BYTES..].to_vec();
             if for_update || this.locks_at_once() {
                 this.touch(namespace, vec![columns.clone()], true).await?;
+                this.check_unlocked_keys().await?;
             }
             let own = this.accesses(namespace).and_then(|keys| keys.get(&columns)?.write.clone());
             let at = this.snapshot();
@@ -264,13 +265,26 @@ impl RecordTransaction {
         Err(stale_snapshot())
     }
 
-    async fn move_snapshot(&mut self) -> Result<bool> {
-        let made = Made::by(&self.kv().router().catalog());
+    /// Fails with 40001 if the commit is bound to, so that a client does not act on a locked value in vain.
+    async fn check_unlocked_keys(&mut self) -> Result<()> {
+        let unlocked = self.unlocked_keys();
+        if unlocked.is_empty() || self.inner.are_keys_unchanged(unlocked.iter().map(Vec::as_slice)).await? {
+            return Ok(());
+        }
+        Err(stale_snapshot())
+    }
+
+    fn unlocked_keys(&self) -> Vec<Vec<u8>> {
         let mut unlocked = Vec::new();
         for table in self.tables.values() {
             let keys = table.keys.iter().filter(|(_, access)| !access.is_locked);
             unlocked.extend(keys.map(|(columns, _)| table.stored_key(columns)));
         }
+        unlocked
+    }
+
+    async fn move_snapshot(&mut self) -> Result<bool> {
+        let (made, unlocked) = (Made::by(&self.kv().router().catalog()), self.unlocked_keys());
         let has_moved = self.inner.advance_snapshot(unlocked.iter().map(Vec::as_slice)).await?;
         if has_moved {
             self.made = made;

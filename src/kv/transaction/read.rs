@@ -118,7 +118,14 @@ impl Transaction {
     /// For a caller that keeps its own read set: moves the snapshot past everything acknowledged so far, unless one of these user
     /// keys has another value there.
     pub async fn advance_snapshot(&mut self, keys: impl Iterator<Item = &[u8]>) -> Result<bool> {
-        refresh::advance(self, keys).await
+        let Some(current) = refresh::validate(self, keys).await? else { return Ok(false) };
+        self.snapshot = Some(current);
+        Ok(true)
+    }
+
+    /// Whether these user keys still have the values that the snapshot shows. The snapshot stays where it is.
+    pub async fn are_keys_unchanged(&mut self, keys: impl Iterator<Item = &[u8]>) -> Result<bool> {
+        Ok(refresh::validate(self, keys).await?.is_some())
     }
 
     /// Follows a tablet that has read at a later snapshot, which it may do if [`Transaction::has_read_nothing`].

@@ -31,6 +31,7 @@ use crate::{
     control::OVERDUE,
     error::Result,
     rpc::{Reread, calls},
+    txn::Snapshot,
 };
 use futures_lite::future;
 use std::{collections::BTreeMap, rc::Rc};
@@ -141,15 +142,18 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     Ok(is_same)
 }
 
-/// See [`Transaction::advance_snapshot`].
-pub(super) async fn advance(transaction: &mut Transaction, keys: impl Iterator<Item = &[u8]>) -> Result<bool> {
+/// A current snapshot, unless one of these keys has another value there than in the transaction's snapshot.
+pub(super) async fn validate(
+    transaction: &mut Transaction,
+    keys: impl Iterator<Item = &[u8]>,
+) -> Result<Option<Rc<Snapshot>>> {
     transaction.kv.catch_up().await?;
     let (from, catalog, router) = (transaction.view().snapshot, transaction.catalog(), transaction.kv.router());
     let new = router.tablets().own().begin_snapshot();
     let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
     for key in keys {
         // Its table was dropped or emptied.
-        let Some(tablet) = catalog.tablet_of_key(key) else { return Ok(false) };
+        let Some(tablet) = catalog.tablet_of_key(key) else { return Ok(None) };
         by_tablet.entry(tablet).or_default().push(Reread::Key(key.to_vec()));
     }
     let to = new.timestamp();
@@ -157,8 +161,5 @@ pub(super) async fn advance(transaction: &mut Transaction, keys: impl Iterator<I
     let calls =
         chunks.map(|(tablet, reads)| router.call(tablet, calls::ValidateReads { reads: reads.to_vec(), from, to }));
     let is_same = all(calls.collect()).await?.into_iter().all(|unchanged| unchanged);
-    if is_same {
-        transaction.snapshot = Some(Rc::new(new));
-    }
-    Ok(is_same)
+    Ok(is_same.then(|| Rc::new(new)))
 }
