@@ -91,6 +91,8 @@ fn records_are_rows(nodes: &Nodes, http: &mut Http, namespace: &str) {
     nodes.sql(&format!("INSERT INTO kv.{namespace} VALUES ('sql', '', 'v'), ('null', '', NULL)"));
     let found = http.get(&at("sql"));
     assert_eq!((&found["clustering_key"], &found["value"]), (&Value::Null, &json!("v")));
+    assert_eq!(http.get(&at("sql/")), found, "an empty clustering key is an absent one");
+    assert_eq!(http.outcome("GET", &at("/1"), Value::Null), "400 22023");
     assert_eq!(http.outcome("GET", &at("null"), Value::Null), "404 02000");
     http.ok("DELETE", &at("sql"), Value::Null);
 }
@@ -355,4 +357,17 @@ fn an_index_takes_copy_serves_sql_and_survives_a_kill() {
     let page = http.get("/data/records?namespace=n&partition_key=long");
     let rest = http.get(&format!("/data/records?namespace=n&after={}", page["next"].as_str().unwrap()));
     assert_eq!([keys(&page), keys(&rest)].concat(), ["long/0", "long/1", "long/2", "long/3"]);
+}
+
+#[test]
+fn readers_of_a_large_record_wait_for_memory() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let (port, value) = (node.http_port, json!("x".repeat(6 << 20)));
+    assert_eq!(Api::new(port).call("PUT", "/data/records/large", json!({ "value": value })).0, 200);
+    std::thread::scope(|scope| {
+        for _ in 0..12 {
+            scope.spawn(|| assert!(Api::new(port).get("/data/records/large").1["value"] == value));
+        }
+    });
 }

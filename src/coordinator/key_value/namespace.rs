@@ -67,7 +67,8 @@ impl Record {
         &self.bytes[self.columns[VALUE].clone()]
     }
 
-    pub(super) fn bytes(&self) -> usize {
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
         self.bytes.len() + size_of::<Record>()
     }
 }

@@ -29,7 +29,9 @@ impl Partitions {
     pub async fn list(&self, name: &TableName) -> Result<(u64, Vec<PartitionInfo>)> {
         let (catalog, table) = self.resolve(name).await?;
         let report = ClusterReport::collect(&self.0).await;
-        Ok((catalog.version(), report.partitions(name::keyspace_of(&catalog, &table)?, &table).collect()))
+        // A transfer changes only the topology.
+        let version = catalog.version() + self.0.shard.control().topology().version;
+        Ok((version, report.partitions(name::keyspace_of(&catalog, &table)?, &table).collect()))
     }
 
     /// The partition that has, or would have, the rows with a partition key.

@@ -32,7 +32,7 @@ impl Budget {
 
     /// An empty reservation.
     pub fn reservation(&self) -> Reservation {
-        Reservation { budget: self.clone(), charged_bytes: 0 }
+        Reservation { budget: self.clone(), charged_bytes: 0, base_bytes: 0 }
     }
 
     /// Reserves `bytes`, and waits for a while if other requests hold too much.
@@ -55,12 +55,20 @@ impl Budget {
 pub(super) struct Reservation {
     budget: Budget,
     charged_bytes: usize,
+    /// The part of the charge that [`Reservation::grow_to`] does not count.
+    base_bytes: usize,
 }
 
 impl Reservation {
+    /// Keeps the charge and counts anew from zero, so that a request's body does not compete with its own result.
+    pub fn for_next_use(mut self) -> Reservation {
+        self.base_bytes = self.charged_bytes;
+        self
+    }
+
     /// Makes it cover `bytes` in all, or fails with 53200. It does not wait, because two that grow could wait for each other.
     pub fn grow_to(&mut self, bytes: usize) -> Result<()> {
-        let (shared, wanted) = (&self.budget.0, bytes.saturating_sub(FREE_BYTES));
+        let (shared, wanted) = (&self.budget.0, self.base_bytes + bytes.saturating_sub(FREE_BYTES));
         if wanted <= self.charged_bytes {
             return Ok(());
         }
@@ -101,5 +109,16 @@ mod tests {
         second.grow_to(512 << 10).unwrap();
         budget.reservation().grow_to(512 << 10).unwrap();
         assert!(budget.reservation().grow_to(1 << 20).is_err());
+    }
+
+    #[test]
+    fn a_result_does_not_compete_with_the_body_of_its_request() {
+        let budget = Budget::new(1 << 20);
+        let mut body = budget.reservation();
+        body.grow_to(2 << 20).unwrap();
+        assert!(budget.reservation().grow_to(512 << 10).is_err());
+        let mut result = body.for_next_use();
+        result.grow_to(512 << 10).unwrap();
+        assert_eq!(budget.0.used_bytes.get(), (2 << 20) + (512 << 10) - 2 * FREE_BYTES);
     }
 }

@@ -10,6 +10,7 @@
 //! error has a JSON body with a SQLSTATE.
 
 mod access;
+mod bounded;
 mod budget;
 mod command;
 mod connection;

@@ -67,9 +67,14 @@ impl Request {
         self.context.state()
     }
 
-    /// An empty reservation of this core's memory, for a large response.
+    /// A reservation of this core's memory, for a large response. It takes over the charge for the request's body.
     pub fn reservation(&self) -> Reservation {
-        self.context.budget.reservation()
+        self.memory.replace(self.context.budget.reservation()).for_next_use()
+    }
+
+    /// A reservation of `bytes`. It waits for a while if other requests hold too much.
+    pub async fn reserve(&self, bytes: usize) -> Result<Reservation> {
+        self.context.budget.reserve(self.env(), bytes).await
     }
 
     /// Resolves when the client has closed the connection.

@@ -97,7 +97,7 @@ impl Table {
     /// The route of a request, or its refusal: 404, 405 or 403.
     pub fn find(&self, head: &Parts) -> Result<&Route, Response> {
         let path = head.uri.path();
-        let Ok(matchit::Match { value: routes, .. }) = self.0.at(path) else {
+        let Some(routes) = self.routes_at(path).or_else(|| self.routes_at(&with_empty_segments_filled(path))) else {
             let error = Error::new(SqlState::UNDEFINED_OBJECT, format!("there is no {}", shorten(path)));
             return Err(error.with_hint("/openapi.json lists all routes; the console is at /.").into());
         };
@@ -106,6 +106,15 @@ impl Table {
         route.access.check(&head.headers).map_err(|error| Response::error(StatusCode::FORBIDDEN, &error))?;
         Ok(route)
     }
+
+    fn routes_at(&self, path: &str) -> Option<&[Route]> {
+        self.0.at(path).ok().map(|found| found.value.as_slice())
+    }
+}
+
+/// The router matches no empty segment, but an empty key is for its handler to accept or refuse.
+fn with_empty_segments_filled(path: &str) -> String {
+    path.split('/').skip(1).flat_map(|segment| ["/", if segment.is_empty() { "_" } else { segment }]).collect()
 }
 
 fn wrong_method(head: &Parts, routes: &[Route]) -> Response {

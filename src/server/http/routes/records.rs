@@ -5,6 +5,7 @@ use crate::{
     coordinator::{Coordinator, DEFAULT_NAMESPACE, Listing, Record, RecordKey, TransactionHandle},
     error::{Error, Result},
     server::http::{
+        bounded,
         parameters::{Parameters, invalid, missing, shorten, utf8},
         request::Request,
         response::{JSON_TYPE, Response},
@@ -22,8 +23,6 @@ use serde::{Deserialize, Serialize, Serializer, de::IgnoredAny};
 use std::borrow::Cow;
 
 const LIMIT_DEFAULT: usize = 100;
-/// A response of at least this size is charged to the core's budget until it has been sent.
-const LARGE_BYTES: usize = 64 << 10;
 /// Writes padding, and reads with or without it.
 const BASE64: GeneralPurpose =
     GeneralPurpose::new(&URL_SAFE, general_purpose::PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent));
@@ -184,31 +183,25 @@ fn decimal<S: Serializer>(timestamp: &Timestamp, serializer: S) -> std::result::
     serializer.serialize_str(itoa::Buffer::new().format(timestamp.0))
 }
 
-fn charged(request: &Request, body: &impl Serialize) -> Result<Response> {
-    let response = Response::json(body)?;
-    if response.body_bytes() < LARGE_BYTES {
-        return Ok(response);
-    }
-    let mut memory = request.reservation();
-    memory.grow_to(response.body_bytes())?;
-    Ok(response.with_memory(memory))
-}
-
 async fn get(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let for_update = parameters.flag("for_update")?;
     let Target { coordinator, namespace, transaction, encoding } = Target::of(&request, parameters)?;
     let [partition, clustering] = &encoding.keys_of_path(&request)?;
     let key = RecordKey { partition, clustering };
-    let record = match transaction {
-        Some(transaction) => Box::pin(transaction.get(&namespace, key, for_update)).await?,
-        None if for_update => {
-            return Err(invalid("for_update needs a tx_id", "Begin a transaction with POST /transactions."));
-        }
-        None => coordinator.records().get(&namespace, key).await?,
-    };
-    let record = record.ok_or_else(|| Error::new(SqlState::NO_DATA, "there is no such record"))?;
-    charged(&request, &RecordBody { session: Some(TOKEN), ..RecordBody::of(&record, encoding)? })
+    if for_update && transaction.is_none() {
+        return Err(invalid("for_update needs a tx_id", "Begin a transaction with POST /transactions."));
+    }
+    bounded::respond(&request, async |memory| {
+        let record = match &transaction {
+            Some(transaction) => Box::pin(transaction.get(&namespace, key, for_update)).await?,
+            None => coordinator.records().get(&namespace, key).await?,
+        };
+        let record = record.ok_or_else(|| Error::new(SqlState::NO_DATA, "there is no such record"))?;
+        let body = RecordBody { session: Some(TOKEN), ..RecordBody::of(&record, encoding)? };
+        bounded::encode(&body, record.bytes(), memory)
+    })
+    .await
 }
 
 #[derive(Deserialize)]
@@ -277,13 +270,16 @@ async fn list(request: Request) -> Result<Response> {
             return Err(invalid("from and to need a partition_key", "They bound the clustering keys of one."));
         }
     };
-    let page = match transaction {
-        Some(transaction) => transaction.list(&namespace, listing).await?,
-        None => coordinator.records().list(&namespace, &listing).await?,
-    };
-    let records = page.records.iter().map(|record| RecordBody::of(record, encoding)).collect::<Result<_>>()?;
-    let next = page.next.as_ref().map(|cursor| general_purpose::URL_SAFE_NO_PAD.encode(cursor));
-    charged(&request, &PageBody { records, next })
+    bounded::respond(&request, async |memory| {
+        let page = match &transaction {
+            Some(transaction) => transaction.list(&namespace, listing.clone()).await?,
+            None => coordinator.records().list(&namespace, &listing).await?,
+        };
+        let records = page.records.iter().map(|record| RecordBody::of(record, encoding)).collect::<Result<_>>()?;
+        let next = page.next.as_ref().map(|cursor| general_purpose::URL_SAFE_NO_PAD.encode(cursor));
+        bounded::encode(&PageBody { records, next }, page.records.iter().map(Record::bytes).sum(), memory)
+    })
+    .await
 }
 
 #[derive(Serialize)]
@@ -296,18 +292,22 @@ async fn query_index(request: Request) -> Result<Response> {
     let (field, value) = (parameters.required("field")?, parameters.bytes("value")?);
     let Target { coordinator, namespace, transaction, encoding } = Target::of(&request, parameters)?;
     let value = utf8("value", encoding.decode("value", value.ok_or_else(|| missing("value"))?)?.into_owned())?;
-    let found = match transaction {
-        Some(transaction) => transaction.query_index(&namespace, &field, &value).await?,
-        None => coordinator.records().query_index(&namespace, &field, &value).await?,
-    };
     let part =
         |bytes: &[u8]| Ok::<_, Error>(encoding.encode("a key", bytes)?.replace('\\', "\\\\").replace('|', "\\|"));
-    let mut keys = Vec::with_capacity(found.len());
-    for [partition, clustering] in found {
-        let partition = part(&partition)?;
-        keys.push(if clustering.is_empty() { partition } else { format!("{partition}|{}", part(&clustering)?) });
-        request.env().yield_if_needed().await;
-    }
-    keys.sort_unstable();
-    charged(&request, &KeysBody { keys })
+    bounded::respond(&request, async |memory| {
+        let found = match &transaction {
+            Some(transaction) => transaction.query_index(&namespace, &field, &value).await?,
+            None => coordinator.records().query_index(&namespace, &field, &value).await?,
+        };
+        let mut keys = Vec::with_capacity(found.len());
+        for [partition, clustering] in found {
+            let partition = part(&partition)?;
+            keys.push(if clustering.is_empty() { partition } else { format!("{partition}|{}", part(&clustering)?) });
+            request.env().yield_if_needed().await;
+        }
+        keys.sort_unstable();
+        let bytes = keys.iter().map(String::len).sum();
+        bounded::encode(&KeysBody { keys }, bytes, memory)
+    })
+    .await
 }
