@@ -243,6 +243,16 @@ impl Follower {
     /// Begins to take transactions; `journal` is where their records go from now on.
     pub fn lead(self, common: &Common, journal: Journal) -> Transactions {
         let led_from = if journal.is_replicated() { common.sequencer.last().next() } else { Timestamp::default() };
+        self.lead_from(common, journal, led_from)
+    }
+
+    /// The same for the first leader of a tablet. No write can have been lost to an earlier one, so it also takes transactions
+    /// that are older than itself, such as the one whose CREATE TABLE asked for the tablet.
+    pub fn lead_first(self, common: &Common, journal: Journal) -> Transactions {
+        self.lead_from(common, journal, Timestamp::default())
+    }
+
+    fn lead_from(self, common: &Common, journal: Journal, led_from: Timestamp) -> Transactions {
         let inner = super::Inner {
             led_from,
             env: common.env.clone(),

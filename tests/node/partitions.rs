@@ -199,8 +199,7 @@ fn partitions_are_split_by_size() {
         client
             .batch_execute(&format!("CREATE TABLE {name} (a int, b int, c text, PRIMARY KEY ({key})) {options}"))
             .unwrap();
-        // Sizes are those on disk, so the values must not compress.
-        let text = (0..32).map(|salt| format!("md5(g || '-{salt}')")).collect::<Vec<_>>().join(" || ");
+        let text = "repeat(md5(g::text), 32)";
         rows(&mut client, &format!("INSERT INTO {name} SELECT g, 0, {text} FROM generate_series(1, 5000) g"));
     }
     for name in ["ranged", "hashed"] {
@@ -249,6 +248,8 @@ fn a_table_without_its_only_replica_does_not_stop_other_tables() {
     let plan = Plan::new();
     let mut nodes = start_all(&plan);
     let mut client = nodes[0].connect();
+    let with_new_tablets = "CREATE TABLE pair (k int PRIMARY KEY) WITH (rf = 2); INSERT INTO pair VALUES (1), (2), (3)";
+    client.batch_execute(with_new_tablets).unwrap();
     create(&mut client, "single", "WITH (rf = 1)");
     assert!(partitions(&nodes[0], "single").iter().all(|it| it["replicas"].as_array().unwrap().len() == 1));
     nodes.remove(2).kill();

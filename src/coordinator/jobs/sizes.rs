@@ -33,14 +33,17 @@ const SAMPLES_PER_SPLIT: u64 = 64;
 /// A partition is small below this fraction of `split-bytes`: far enough from the half that a split leaves.
 const SMALL_FRACTION: u64 = 16;
 
+/// Rows are assumed to be at most so many times larger than their compressed form.
+const COMPRESSION_MAX: u64 = 64;
+
 /// A partition by its keyspace and lower bound.
 type PartitionKey = (KeyspaceId, Vec<u8>);
 
 /// What was found when a tablet was sampled last.
 #[derive(Default)]
 struct Estimate {
-    /// Its size in eighths of `split-bytes`, that setting, and whether the estimate has led to a change.
-    inputs: Option<(u64, u64)>,
+    /// Its size on disk, in eighths of `split-bytes` and as a power of two, and that setting. `None` if it must be sampled again.
+    inputs: Option<(u64, u32, u64)>,
     small_at: Duration,
     small: BTreeSet<PartitionKey>,
 }
@@ -76,13 +79,16 @@ async fn check(core: &Rc<Core>, tablet: TabletId, transactions: &Transactions, l
     let (topology, now) = (core.shard.control().topology(), core.shard.env().now());
     let (split_bytes, statistics) = (topology.settings.split_bytes(), transactions.lsm().statistics());
     let bytes = statistics.memtable_bytes + statistics.levels.iter().map(|(_, bytes)| bytes).sum::<u64>();
-    let (inputs, is_due) = (Some((bytes / (split_bytes / 8).max(1), split_bytes)), now >= last.small_at + RESAMPLE);
-    if !is_due && (bytes <= split_bytes || last.inputs == inputs) {
+    let inputs = Some((bytes / (split_bytes / 8).max(1), bytes.max(1).ilog2(), split_bytes));
+    let has_changed = bytes.saturating_mul(COMPRESSION_MAX) > split_bytes && last.inputs != inputs;
+    let is_due = now >= last.small_at + RESAMPLE;
+    if !is_due && !has_changed {
         return Ok(());
     }
     let (catalog, mut resizes, mut small, mut is_settled) = (core.shard.catalog(), Vec::new(), BTreeSet::new(), true);
     for (keyspace, tables) in keyspaces_in(&catalog, tablet) {
-        if bytes <= split_bytes && !keyspace.partitions().iter().any(|partition| partition.is_automatic) {
+        if !has_changed && bytes <= split_bytes && !keyspace.partitions().iter().any(|partition| partition.is_automatic)
+        {
             continue;
         }
         let count = (bytes / split_bytes + 4).saturating_mul(SAMPLES_PER_SPLIT) as usize;

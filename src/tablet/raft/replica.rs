@@ -338,7 +338,8 @@ impl Replica {
             Role::Following(follower) => {
                 let journal = Replicated::new(self.applied.get(), proposer);
                 // Records may be proposed meanwhile: nothing that does so looks at the role.
-                let transactions = follower.lead(common, Journal::Replicated(journal.clone()));
+                let lead = if term == Term(1) { Follower::lead_first } else { Follower::lead };
+                let transactions = lead(*follower, common, Journal::Replicated(journal.clone()));
                 *role = Role::Leading { transactions, journal, term };
             }
             other => *role = other,
