@@ -63,7 +63,7 @@ const SHOWN_CHARS_MAX: usize = 60;
 pub struct Import {
     /// The file; - is standard input
     file: PathBuf,
-    /// postgresql://[USER@]HOST[:PORT][/DATABASE] [default: the node on this machine]
+    /// A URL such as postgresql://USER@HOST:PORT/DATABASE; only the host is required. By default, the node on this machine
     url: Option<String>,
     #[command(flatten)]
     options: Options,

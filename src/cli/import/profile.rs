@@ -70,10 +70,13 @@ impl Profile {
         self.mark = Some(Convention { choice, reason: place(text, line) });
     }
 
-    /// Returns whether the value is a number. Postal codes, phone numbers and IP addresses would be damaged as numbers.
+    /// Returns whether the value is a number. Postal codes, phone numbers, IP addresses and codes such as 12E3 would be damaged
+    /// as numbers.
     fn observe_number(&mut self, field: Field, line: u64) -> bool {
         let text = field.text.trim();
         let is_code = matches!(text.as_bytes(), [b'0', b'0'..=b'9', ..] | [b'+', ..])
+            || field.syntax != Syntax::JsonValue
+                && text.split_once('E').is_some_and(|(a, b)| number::is_digits(a) && number::is_digits(b))
             || (text.contains(' ') || text.matches('.').count() == 3) && !text.contains(',');
         if is_code || text.len() <= 18 && number::is_digits(text) {
             return !is_code;

@@ -43,7 +43,7 @@ lost; 130 if a script was interrupted.";
 /// The arguments of `sql`.
 #[derive(Args)]
 pub struct Sql {
-    /// postgresql://[USER@]HOST[:PORT][/DATABASE] [default: the node on this machine]
+    /// A URL such as postgresql://USER@HOST:PORT/DATABASE; only the host is required. By default, the node on this machine
     url: Option<String>,
     /// Run these statements and exit; may be repeated
     #[arg(long, short, value_name = "SQL", allow_hyphen_values = true, conflicts_with = "file")]
