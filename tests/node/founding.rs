@@ -54,7 +54,9 @@ fn nodes_with_the_same_list_begin_a_cluster_whatever_cores_they_have() {
     nodes.remove(2).kill();
     plan.lose_data(2);
     let refused = refusal(start(&plan, 2));
-    assert!(refused.contains("the cluster has a node \"node2\" already"), "{refused}");
+    // The second one comes if its attempt to join times out, and it meets the others as a founder.
+    let reasons = ["the cluster has a node \"node2\" already", "knows node \"node2\" with a different data directory"];
+    assert!(reasons.iter().any(|reason| refused.contains(reason)), "{refused}");
     work.goes_on();
     work.end(&nodes, &mut Vec::new());
     stop_all(nodes);

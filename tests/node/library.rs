@@ -24,12 +24,13 @@ fn people(rows: Vec<Row>) -> Vec<String> {
     shown
 }
 
-/// The manual's examples are lines of the module's documentation test.
+/// The manual's examples are lines of documentation tests.
 #[test]
 fn the_manual_shows_what_is_tested() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let (manual, module) = (read("docs/library.md"), read("src/node/mod.rs"));
-    let tested: Vec<&str> = module.lines().filter_map(|line| line.strip_prefix("//!")).map(str::trim).collect();
+    let (manual, module) = (read("docs/library.md"), read("src/node/mod.rs") + &read("src/node/transaction.rs"));
+    let comments = module.lines().filter_map(|line| line.strip_prefix("//!").or(line.strip_prefix("///")));
+    let tested: Vec<&str> = comments.map(str::trim).collect();
     let examples: Vec<&str> = manual.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
     assert!(!examples.is_empty());
     for line in examples.iter().flat_map(|example| example.lines()) {

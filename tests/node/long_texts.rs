@@ -66,7 +66,7 @@ fn a_long_script_is_checked_first_and_holds_one_tree_at_a_time() {
     let before = node.resident_bytes_max();
     assert_eq!(rows(&mut client, &script).len(), 20_000);
     // All of its trees would take 300 MiB.
-    let growth = node.resident_bytes_max() - before;
+    let growth = node.resident_bytes_max().saturating_sub(before);
     assert!(growth < 64 << 20, "{growth} bytes");
     // A missing feature is no syntax error: the statements before it run.
     assert_eq!(state(&mut client, "INSERT INTO t VALUES (2); COMMIT; GRANT ALL ON t TO PUBLIC"), "0A000");
