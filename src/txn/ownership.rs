@@ -24,6 +24,13 @@ use std::collections::{BTreeMap, BTreeSet};
 /// In a stored row: the commit timestamp of that row, which is not known when it is written.
 const AT_COMMIT: Timestamp = Timestamp(1);
 
+/// The earlier periods of a keyspace are kept while they have this many interval bounds together. Every step of a move rewrites the
+/// row, so without a limit one idle transaction would make each move slower than the last.
+const HISTORY_BOUNDS_MAX: usize = 8192;
+
+/// Periods that are kept whatever their size: a move adds up to two, and statements that are running should outlast it.
+const PERIODS_MIN: usize = 4;
+
 /// Positions of one keyspace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Span {
@@ -131,6 +138,7 @@ impl Ownership {
         self.incoming.retain(|(_, span)| exists(span.keyspace));
         for periods in self.keyspaces.values_mut() {
             periods.drain(..periods.iter().rposition(|period| period.from <= horizon).unwrap_or(0));
+            limit_history(periods);
         }
         if let Some(known) = catalog.keyspace(keyspace) {
             let first = || Period { from: Timestamp::MIN, owned: known.owned_by(tablet), strays: Intervals::default() };
@@ -207,6 +215,17 @@ impl Ownership {
     }
 }
 
+/// Drops the oldest periods beyond the limit. A transaction with a snapshot in one of them then fails with 40001.
+fn limit_history(periods: &mut Vec<Period>) {
+    let mut bounds = 0;
+    let fit = periods.iter().rev().take_while(|period| {
+        bounds += 1 + period.owned.bounds().len() + period.strays.bounds().len();
+        bounds <= HISTORY_BOUNDS_MAX
+    });
+    let kept = fit.count().max(PERIODS_MIN);
+    periods.drain(..periods.len().saturating_sub(kept));
+}
+
 pub(super) fn row_key() -> Vec<u8> {
     // Indexes 0 to 2 of the system storage are the catalog, the reserved epochs and the topology.
     key::prefix(SYSTEM_STORAGE, IndexId(3), PartitionId(0)).to_vec()
@@ -279,6 +298,21 @@ mod tests {
         ownership.expect_copy(MigrationToken(7), &span);
         let ownership = committed(&ownership, 70);
         assert_eq!((owned_at(&ownership, 49), ownership.abandoned()), (None, Vec::new()));
+    }
+
+    #[test]
+    fn an_old_snapshot_does_not_let_the_row_grow_without_bound() {
+        let (catalog, mut ownership) = (Catalog::bootstrap(2), Ownership::default());
+        let bounds: Vec<[u8; 4]> = (0..1000u32).map(u32::to_be_bytes).collect();
+        let positions = Intervals::from_sorted(bounds.chunks(2).map(|pair| (&pair[0][..], Some(&pair[1][..]))));
+        let span = Span { keyspace: SQL_KEYSPACE, positions };
+        for at in 10..40 {
+            ownership.prepare(TabletId(1), SQL_KEYSPACE, &catalog, Timestamp::MIN);
+            ownership.take(&span);
+            ownership = committed(&ownership, at);
+        }
+        assert!(ownership.keyspaces[&SQL_KEYSPACE].len() <= 10);
+        assert_eq!((owned_at(&ownership, 9), owned_at(&ownership, 35).is_some()), (None, true));
     }
 
     #[test]
