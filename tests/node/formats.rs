@@ -62,7 +62,12 @@ fn start(folder: &Path, members: &[Member]) -> Vec<Node> {
 }
 
 fn rows(node: &Node, sql: &str) -> Vec<String> {
-    let messages = node.connect().simple_query(sql).unwrap_or_else(|error| panic!("{sql}: {error:?}"));
+    // Just after a start, leaders still move to their preferred nodes, which rolls back the transactions that use them.
+    let is_rolled_back = |error: &postgres::Error| error.code().is_some_and(|code| code.code() == "40001");
+    let mut attempts = (0..20).map(|_| node.connect().simple_query(sql));
+    let outcome = attempts.find(|outcome| !outcome.as_ref().is_err_and(is_rolled_back));
+    let messages = outcome.unwrap_or_else(|| panic!("{sql}: always 40001"));
+    let messages = messages.unwrap_or_else(|error| panic!("{sql}: {error:?}"));
     let rows = messages.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => {
             Some(Vec::from_iter((0..row.len()).map(|at| row.get(at).unwrap_or_default())).join("|"))
