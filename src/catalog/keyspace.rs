@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 pub enum ReplicationMode {
     #[default]
     Raft,
+    Leader,
+    Multi,
 }
 
 impl ReplicationMode {
@@ -23,6 +25,8 @@ impl ReplicationMode {
     pub fn name(self) -> &'static str {
         match self {
             ReplicationMode::Raft => "raft",
+            ReplicationMode::Leader => "leader",
+            ReplicationMode::Multi => "multi",
         }
     }
 }

@@ -142,13 +142,17 @@ impl Place {
 }
 
 /// How a tablet is replicated.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Mode {
     #[default]
     Raft,
     /// Not at all: it is the own tree of a single node's core.
     Local,
+    /// One leader takes writes, and its followers copy its log.
+    Leader,
+    /// Every replica takes writes, and the replicas converge.
+    Multi,
 }
 
 impl Mode {

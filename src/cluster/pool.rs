@@ -22,15 +22,18 @@ pub struct Pool {
     pub copies: Option<u8>,
     /// Its tablets hold the arcs of hash rings, and each keeps its first replica on one node.
     pub is_ring: bool,
+    /// Never [`Mode::Local`]: the tablets of a single node are in the default pool.
+    #[serde(default, skip_serializing_if = "Mode::is_raft")]
+    pub mode: Mode,
 }
 
 impl Topology {
-    /// The pool for a table with this replication factor.
-    pub fn pool_for(&self, factor: Option<u8>, is_ring: bool) -> Pool {
+    /// The pool for a table with this mode and replication factor.
+    pub fn pool_for(&self, mode: Mode, factor: Option<u8>, is_ring: bool) -> Pool {
         if self.tablets.values().next().is_some_and(|tablet| tablet.mode == Mode::Local) {
             return Pool::default();
         }
-        Pool { copies: factor.filter(|factor| usize::from(*factor) != self.copies), is_ring }
+        Pool { copies: factor.filter(|factor| usize::from(*factor) != self.copies), is_ring, mode }
     }
 
     /// The pool of a tablet; the default one if this topology does not know the tablet.
@@ -67,7 +70,7 @@ impl Topology {
         match (tablet.anchor, tablet.mode) {
             (Some(node), _) => self.members.get(&node).is_none_or(|member| member.is_leaving),
             (None, Mode::Local) => tablet.wanted.iter().any(|place| self.is_draining(place.seat)),
-            (None, Mode::Raft) => false,
+            (None, _) => false,
         }
     }
 
@@ -109,7 +112,7 @@ impl Topology {
                 seats.push(*next);
             }
             let anchor = pool.is_ring.then_some(first.node);
-            self.add_tablet(&seats, |wanted| Tablet { pool, anchor, ..Tablet::new(wanted, 1) })?;
+            self.add_tablet(&seats, |wanted| Tablet { mode: pool.mode, pool, anchor, ..Tablet::new(wanted, 1) })?;
         }
         Ok(())
     }

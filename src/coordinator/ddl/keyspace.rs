@@ -12,7 +12,7 @@ use crate::{
     cluster::{Pool, Topology},
     coordinator::{
         execution::Execution,
-        jobs::placement::{claim_pool, ring_tablets},
+        jobs::placement::{claim_pool, pool_for, ring_tablets},
     },
     error::{Error, Result},
 };
@@ -34,7 +34,7 @@ pub async fn for_table(execution: &mut Execution<'_>, table: &Table, placement: 
     }
     let (core, cancel) = (execution.connection.core.clone(), execution.connection.cancel.clone());
     let is_ring = matches!(placement.partitioning, Partitioning::Ring { .. });
-    let pool = core.shard.control().topology().pool_for(placement.replication.factor, is_ring);
+    let pool = pool_for(&core.shard.control().topology(), &placement.replication, is_ring);
     let topology = cancel.race(Box::pin(claim_pool(&core, pool))).await?;
     let catalog = execution.connection.catalog_mut()?;
     let mut keyspace = create(KeyspaceId(catalog.next_oid()), &placement, &topology, pool)?;

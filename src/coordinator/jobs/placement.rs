@@ -5,8 +5,11 @@
 use super::{change_catalog, running};
 use crate::{
     base::ids::TabletId,
-    catalog::{Catalog, Keyspace, Partitioner, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD, repartition, ring},
-    cluster::{Change, Pool, Topology},
+    catalog::{
+        Catalog, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, SQL_PARTITIONS_PER_SHARD,
+        repartition, ring,
+    },
+    cluster::{Change, Mode, Pool, Topology},
     coordinator::state::shared::Core,
     error::Result,
     rpc::calls,
@@ -25,7 +28,17 @@ const UNUSED_FOR: Duration = Duration::from_secs(20);
 
 /// The pool of a keyspace's tablets.
 pub fn pool_of(topology: &Topology, keyspace: &Keyspace) -> Pool {
-    topology.pool_for(keyspace.replication.factor, matches!(keyspace.partitioner(), Partitioner::Ring { .. }))
+    pool_for(topology, &keyspace.replication, matches!(keyspace.partitioner(), Partitioner::Ring { .. }))
+}
+
+/// The pool for a keyspace with these replication options.
+pub fn pool_for(topology: &Topology, replication: &Replication, is_ring: bool) -> Pool {
+    let mode = match replication.mode {
+        ReplicationMode::Raft => Mode::Raft,
+        ReplicationMode::Leader => Mode::Leader,
+        ReplicationMode::Multi => Mode::Multi,
+    };
+    topology.pool_for(mode, replication.factor, is_ring)
 }
 
 /// The tablets that a part of a partition may go to. An arc of a ring stays on its node.
