@@ -1,9 +1,12 @@
 //! Descriptors: one serialisable struct per kind of object.
 
+use super::{HiddenColumn, MultiOptions};
 use crate::{
     base::{
         ids::{ColumnId, DatabaseId, IndexId, KeyspaceId, SchemaId, StorageId, TableId},
-        json_field, key, row,
+        json_field, key,
+        modes::CrdtKind,
+        row,
         types::DataType,
         value::Value,
     },
@@ -50,6 +53,9 @@ pub struct Table {
     pub partition_columns: Option<u16>,
     #[serde(default)]
     pub engine: Engine,
+    /// Present exactly if its keyspace has multi-leader replication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub multi: Option<MultiOptions>,
 }
 
 /// Where a table's rows are read from.
@@ -144,6 +150,12 @@ pub struct Column {
     /// What rows written before the column existed have in it, as a stored row of one column; `None` for NULL.
     pub missing: Option<Vec<u8>>,
     pub dropped: bool,
+    /// Its declared type if that is a CRDT; `data_type` is then what it reads as.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub crdt: Option<CrdtKind>,
+    /// A hidden column is also marked as dropped, since rows do not store it and statements neither list nor fill it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hidden: Option<HiddenColumn>,
 }
 
 impl Column {

@@ -6,6 +6,7 @@
 use super::{Partitioner, Table};
 use crate::base::{
     ids::{KeyspaceId, TabletId},
+    modes::{Failover, Links, is_default},
     position::Intervals,
 };
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,14 @@ pub struct Replication {
     pub mode: ReplicationMode,
     /// `None` follows the cluster's replication factor.
     pub factor: Option<u8>,
+    /// Multi-leader: the option `topology`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub links: Links,
+    /// Leader-follower: how many followers must have a write before it is acknowledged.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sync_followers: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failover: Failover,
 }
 
 /// The partitioning that a new table asks for.

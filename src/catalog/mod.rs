@@ -12,6 +12,7 @@ mod duplicate;
 pub mod key_text;
 mod keyspace;
 mod map;
+mod multi;
 mod partitioner;
 mod records;
 pub mod repartition;
@@ -22,6 +23,7 @@ mod stored;
 pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
 pub use duplicate::{duplicate_key, show_value};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
+pub use multi::{HiddenColumn, MultiOptions};
 pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;

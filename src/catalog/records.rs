@@ -229,6 +229,8 @@ fn built_in_table(schema: SchemaId, name: &str) -> Table {
         default: None,
         missing: None,
         dropped: false,
+        crdt: None,
+        hidden: None,
     };
     Table {
         id: TABLE,
@@ -243,6 +245,7 @@ fn built_in_table(schema: SchemaId, name: &str) -> Table {
         next_index: IndexId(1),
         partition_columns: Some(1),
         engine: Engine::default(),
+        multi: None,
     }
 }
 

@@ -36,6 +36,8 @@ fn column(number: u16, name: &str, kind: TypeKind) -> Column {
         default: None,
         missing: None,
         dropped: false,
+        crdt: None,
+        hidden: None,
     }
 }
 
@@ -68,6 +70,7 @@ pub fn table() -> Table {
         next_index: IndexId(3),
         partition_columns: None,
         engine: Default::default(),
+        multi: None,
         indexes: vec![index(1, "t_name_key", part(1, false), true), index(2, "t_n_idx", part(2, true), false)],
     }
 }

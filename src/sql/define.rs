@@ -3,10 +3,11 @@
 use crate::{
     base::{
         ids::{SchemaId, TableId},
+        modes::{CrdtKind, Quorum},
         sqlstate::SqlState,
         types::DataType,
     },
-    catalog::{Engine, IndexColumn, IndexExpression, Placement},
+    catalog::{Engine, IndexColumn, IndexExpression, MultiOptions, Placement},
 };
 
 /// A change of the catalog.
@@ -88,6 +89,7 @@ pub struct CreateTable {
     /// How many leading columns of the primary key PARTITION BY names.
     pub partition_columns: Option<u16>,
     pub engine: Engine,
+    pub multi: Option<MultiOptions>,
 }
 
 /// A column in CREATE TABLE and ADD COLUMN.
@@ -98,6 +100,7 @@ pub struct ColumnDefinition {
     pub not_null: bool,
     /// SQL text of the default. Its literals are read when the statement runs.
     pub default: Option<String>,
+    pub crdt: Option<CrdtKind>,
 }
 
 /// One action of ALTER TABLE. Positions are those of the table as the actions before it leave it.
@@ -134,6 +137,12 @@ pub enum AlterTable {
     SetNotNull {
         position: usize,
         not_null: bool,
+    },
+    /// SET (…) of a multi-leader table; `None` leaves an option as it is.
+    SetQuorums {
+        write: Option<Quorum>,
+        read: Option<Quorum>,
+        sloppy: Option<bool>,
     },
     /// IF EXISTS or IF NOT EXISTS has found nothing to do.
     Skip {

@@ -147,6 +147,8 @@ impl World {
                     default: column.default.clone(),
                     missing: None,
                     dropped: false,
+                    crdt: None,
+                    hidden: None,
                 });
                 let primary_key = create.primary_key.as_ref().map(|(name, columns)| PrimaryKey {
                     name: name.clone().unwrap_or_else(|| format!("{}_pkey", create.name)),
@@ -167,6 +169,7 @@ impl World {
                     next_index: IndexId(1),
                     partition_columns: create.partition_columns,
                     engine: create.engine,
+                    multi: None,
                 });
                 for (name, columns) in &create.unique {
                     let columns: Vec<IndexColumn> = columns.iter().map(|&position| key_part(position)).collect();

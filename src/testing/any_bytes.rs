@@ -219,6 +219,8 @@ pub fn catalog() -> Catalog {
         default: (position == 1).then(|| "1 + 1".into()),
         missing: None,
         dropped: false,
+        crdt: None,
+        hidden: None,
     };
     let columns =
         [("id", "int4"), ("a", "int4"), ("b", "text"), ("c", "numeric"), ("d", "timestamptz"), ("e", "int4[]")];
@@ -236,6 +238,7 @@ pub fn catalog() -> Catalog {
         next_index: IndexId(1),
         partition_columns: None,
         engine: Default::default(),
+        multi: None,
     });
     catalog
 }

@@ -53,6 +53,9 @@ pub async fn alter_table(execution: &mut Execution<'_>, id: TableId, actions: &[
             AlterTable::SetNotNull { position, not_null } => {
                 set_not_null(execution, &table, *position, *not_null).await?;
             }
+            AlterTable::SetQuorums { write, read, sloppy } => {
+                super::quorums::change(execution, &table, (*write, *read), *sloppy)?;
+            }
             AlterTable::Skip { state, notice } => skipping(execution, *state, notice.clone()),
         }
     }

@@ -25,6 +25,10 @@ use std::{rc::Rc, sync::Arc};
 
 /// Fills the indexes `fresh` of a table (a description that already has them) from its rows.
 pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
+    if table.is_multi() {
+        // Each replica builds the index from its own rows.
+        return Ok(());
+    }
     let wanted = fresh.to_vec();
     let result = each_row(execution, table, table, |layout, key, values, _| {
         let indexes = table.indexes.iter().filter(|index| wanted.contains(&index.id));
@@ -47,6 +51,11 @@ pub async fn rewrite(
     new: &Arc<Table>,
     added: Option<&Expr>,
 ) -> Result<()> {
+    if old.is_multi() {
+        return Err(Error::unsupported("ALTER TABLE that rewrites the rows of a multi-leader table")
+            .with_detail("The default is long, or differs from row to row.")
+            .with_hint("Add the column without a default, then set the default and fill the column with UPDATE."));
+    }
     let context = execution.context(Vec::new());
     let result = each_row(execution, old, new, |layout, _, values, row_id| {
         let Some(added) = added else { return layout.insert(values, row_id) };

@@ -11,6 +11,7 @@ mod fill;
 mod index;
 mod keyspace;
 mod lock;
+mod quorums;
 mod schema;
 mod table;
 

@@ -2,7 +2,7 @@
 
 use super::{
     edit::{current_table, free_name, is_name_taken, new_storage, relation_exists, skip_missing, skipping},
-    keyspace,
+    keyspace, quorums,
 };
 use crate::{
     base::{
@@ -10,6 +10,7 @@ use crate::{
         limits,
         sqlstate::SqlState,
         types::DataType,
+        value::Value,
     },
     catalog::{Column, Index, IndexColumn, PrimaryKey, SQL_KEYSPACE, Table},
     coordinator::execution::{Execution, plan::with_bind_context},
@@ -58,6 +59,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
         next_index: IndexId(1),
         partition_columns: create.partition_columns,
         engine: create.engine,
+        multi: None,
     };
     if let Some((name, positions)) = &create.primary_key {
         set_primary_key(execution, &mut table, name.as_deref(), positions)?;
@@ -68,6 +70,10 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
         let index = new_index(execution, &mut table, name, parts, true)?;
         table.indexes.push(Index { constraint: true, ..index });
     }
+    if let Some(options) = &create.multi {
+        table.set_multi(options.clone());
+    }
+    quorums::check(execution, &table, &create.placement.replication)?;
     // Last, so that a statement that is refused creates no tablets.
     table.keyspace = keyspace::for_table(execution, &table, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
@@ -77,7 +83,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
 
 /// A column as it is kept, at its place among the stored ones.
 pub fn stored_column(execution: &mut Execution<'_>, position: usize, column: &ColumnDefinition) -> Result<Column> {
-    Ok(Column {
+    let mut stored = Column {
         id: ColumnId(position as u16),
         name: column.name.clone(),
         data_type: column.data_type,
@@ -85,7 +91,13 @@ pub fn stored_column(execution: &mut Execution<'_>, position: usize, column: &Co
         default: default_to_keep(execution, column.default.as_deref(), column.data_type)?,
         missing: None,
         dropped: false,
-    })
+        crdt: column.crdt,
+        hidden: None,
+    };
+    if let Some(kind) = column.crdt {
+        stored.set_missing_value(&if kind.is_counter() { Value::Int8(0) } else { Value::array(Vec::new()) });
+    }
+    Ok(stored)
 }
 
 /// The text of a default to store, with its literals read now: `'now'` is the time at which the default is made.

@@ -58,6 +58,7 @@ impl Fixture {
             next_index: IndexId(1),
             partition_columns: None,
             engine: Engine::default(),
+            multi: None,
         };
         catalog.put_keyspace(Keyspace::new(
             table.keyspace,

@@ -432,6 +432,7 @@ pub(super) fn scan() -> (Catalog, Node) {
         next_index: crate::base::ids::IndexId(1),
         partition_columns: None,
         engine: Default::default(),
+        multi: None,
     };
     catalog.put_table(table.clone());
     (catalog, Node::Scan(Scan::whole(Arc::new(table), Vec::new(), false)))

@@ -6,6 +6,7 @@
 use super::{
     Binder,
     constraint::{Key, located},
+    modes,
 };
 use crate::{
     base::{fiber, ids::ColumnId, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
@@ -23,14 +24,35 @@ use sqlparser::{
 
 /// An action whose names are not looked up yet.
 enum Action<'a> {
-    DropColumn { name: &'a ast::Ident, if_exists: bool },
-    DropConstraint { name: String, if_exists: bool },
-    AddColumn { column: ColumnDefinition, keys: Vec<Key>, if_not_exists: bool },
-    SetNotNull { column: &'a ast::Ident, not_null: bool },
-    SetDefault { column: &'a ast::Ident, default: Option<&'a ast::Expr> },
+    DropColumn {
+        name: &'a ast::Ident,
+        if_exists: bool,
+    },
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+    },
+    AddColumn {
+        column: ColumnDefinition,
+        keys: Vec<Key>,
+        if_not_exists: bool,
+    },
+    SetNotNull {
+        column: &'a ast::Ident,
+        not_null: bool,
+    },
+    SetDefault {
+        column: &'a ast::Ident,
+        default: Option<&'a ast::Expr>,
+    },
     AddKey(Key),
-    RenameColumn { column: &'a ast::Ident, name: String },
+    RenameColumn {
+        column: &'a ast::Ident,
+        name: String,
+    },
     RenameTable(String),
+    /// It needs no names.
+    Bound(AlterTable),
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +72,9 @@ impl Action<'_> {
             Action::AddColumn { .. } => Pass::AddColumn,
             Action::SetNotNull { .. } => Pass::SetNotNull,
             Action::AddKey(_) => Pass::AddKey,
-            Action::SetDefault { .. } | Action::RenameColumn { .. } | Action::RenameTable(_) => Pass::Other,
+            Action::SetDefault { .. } | Action::RenameColumn { .. } | Action::RenameTable(_) | Action::Bound(_) => {
+                Pass::Other
+            }
         }
     }
 }
@@ -94,10 +118,10 @@ impl Binder<'_> {
         let mut altered = Altered { table: Table::clone(&table), keys: Vec::new() };
         let mut actions = Vec::with_capacity(operations.len());
         for action in written {
-            actions.push(self.apply_action(action, &mut altered)?);
+            actions.push(self.checked_action(action, &mut altered)?);
         }
         for action in std::mem::take(&mut altered.keys).into_iter().map(Action::AddKey).chain(late) {
-            actions.push(self.apply_action(action, &mut altered)?);
+            actions.push(self.checked_action(action, &mut altered)?);
         }
         Ok(Define::AlterTable { table: table.id, actions })
     }
@@ -146,6 +170,12 @@ impl Binder<'_> {
                 Action::RenameTable(self.plain_name(name)?)
             }
             O::AlterColumn { column_name, op } => self.alter_column(column_name, op)?,
+            O::SetOptionsParens { options } => {
+                let keyspace = self.context.catalog.keyspace(table.keyspace);
+                let mode = keyspace.map(|keyspace| keyspace.replication.mode).unwrap_or_default();
+                let action = modes::change(&self.table_parameters(options, span)?, mode);
+                return Ok(action.map_err(|error| self.at(error, span))?.map(Action::Bound));
+            }
             other => return self.check_other_action(table, other, span).map(|()| None),
         }))
     }
@@ -172,9 +202,6 @@ impl Binder<'_> {
         use AlterTableOperation as O;
         let feature = match operation {
             O::OwnerTo { new_owner: ast::Owner::Ident(owner) } => return self.owner_role(owner).map(drop),
-            O::SetOptionsParens { options } => {
-                return self.table_parameters(options, span)?.reject_change().map_err(|error| self.at(error, span));
-            }
             O::ReplicaIdentity { identity: ast::ReplicaIdentity::Index(index) } => {
                 let (name, span) = located(index);
                 let is_key = table.primary_key.as_ref().is_some_and(|key| key.name == name);
@@ -203,6 +230,11 @@ impl Binder<'_> {
         let hint =
             "ALTER TABLE adds, drops and renames columns, changes keys, defaults and NOT NULL, and renames the table.";
         self.reject_feature(true, &format!("ALTER TABLE … {feature}"), hint, span)
+    }
+
+    fn checked_action(&mut self, action: Action<'_>, altered: &mut Altered) -> Result<AlterTable> {
+        let action = self.apply_action(action, altered)?;
+        modes::check_action(&altered.table, &action).map(|()| action)
     }
 
     fn apply_action(&mut self, action: Action<'_>, altered: &mut Altered) -> Result<AlterTable> {
@@ -251,6 +283,7 @@ impl Binder<'_> {
             Action::RenameColumn { column, name } => {
                 Ok(AlterTable::RenameColumn { position: self.altered_column(table, column)?, name })
             }
+            Action::Bound(action) => Ok(action),
             Action::RenameTable(name) => Ok(AlterTable::RenameTable { name }),
         }
     }
@@ -280,6 +313,8 @@ fn add_column(altered: &mut Altered, column: ColumnDefinition, keys: Vec<Key>, m
         default: None,
         missing: None,
         dropped: false,
+        crdt: column.crdt,
+        hidden: None,
     });
     altered.keys.extend(keys);
     Ok(AlterTable::AddColumn { column })

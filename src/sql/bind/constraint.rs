@@ -35,14 +35,19 @@ impl Binder<'_> {
     ) -> Result<(ColumnDefinition, Span)> {
         let ast::ColumnDef { name, data_type, options } = tree;
         let (name, span) = located(name);
-        let data_type = super::types::data_type(data_type).map_err(|error| self.at(error, self.behind(span)))?;
+        let crdt = super::modes::crdt_type(data_type);
+        let data_type = match crdt {
+            Some(kind) => kind.data_type(),
+            None => super::types::data_type(data_type).map_err(|error| self.at(error, self.behind(span)))?,
+        };
         if matches!(data_type.kind, TypeKind::Unknown | TypeKind::Void | TypeKind::Record) {
             let message = format!("column \"{name}\" has pseudo-type {}", data_type.name());
             return Err(self.error(SqlState::INVALID_TABLE_DEFINITION, message, span));
         }
         self.check_column_name(&name, span)?;
         self.check_column_options(options, &name, span)?;
-        let mut column = ColumnDefinition { name, data_type, not_null: false, default: None };
+        let default = crdt.map(|kind| super::modes::empty_default(kind).to_owned());
+        let mut column = ColumnDefinition { name, data_type, not_null: crdt.is_some(), default, crdt };
         for ast::ColumnOptionDef { name, option } in options {
             fiber::charge(100);
             let own = |key: Key| Key {

@@ -39,6 +39,7 @@ impl Binder<'_> {
             placement: Placement::default(),
             partition_columns: None,
             engine: Engine::default(),
+            multi: None,
         };
         if columns.len() > TABLE_COLUMNS_MAX {
             let message = format!("tables can have at most {TABLE_COLUMNS_MAX} columns");

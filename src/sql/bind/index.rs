@@ -43,7 +43,11 @@ impl Binder<'_> {
         self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
         self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
         self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
-        let hash = self.is_hash_method(method, span)?;
+        if *unique && table.is_multi() {
+            return Err(self.at(super::modes::no_unique(), span));
+        }
+        // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
+        let hash = self.is_hash_method(method, span)? && !table.is_multi();
         self.index_parameters(with, span)?;
         let field = match &columns[..] {
             [only] if !*unique => field_call(&only.column.expr),

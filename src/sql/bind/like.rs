@@ -36,7 +36,8 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 data_type: column.data_type,
                 not_null: column.not_null,
-                default: column.default.clone().filter(|_| includes("defaults")),
+                default: column.default.clone().filter(|_| includes("defaults") || column.crdt.is_some()),
+                crdt: column.crdt,
             });
         }
         if table.columns.len() > TABLE_COLUMNS_MAX {

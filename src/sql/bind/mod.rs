@@ -35,6 +35,7 @@ mod insert;
 mod join;
 mod like;
 mod literal;
+mod modes;
 mod modify;
 mod order;
 mod output_name;

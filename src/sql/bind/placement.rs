@@ -1,9 +1,15 @@
 //! PARTITION BY, and the options of CREATE TABLE that say how a table is partitioned, replicated and stored.
 
-use super::{Binder, constraint::located, storage::constant, types};
+use super::{
+    Binder,
+    constraint::located,
+    modes::{self, MODE_OPTIONS},
+    storage::constant,
+    types,
+};
 use crate::{
     base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
-    catalog::{Engine, Partitioning, Placement, Replication, ReplicationMode, Table},
+    catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode, Table},
     error::{Error, Result},
     sql::{bounds::BoundColumn, define::CreateTable, names, parse},
 };
@@ -12,22 +18,10 @@ use sqlparser::{ast, tokenizer::Span};
 const OPTIONS: &[&str] =
     &["replication", "replication_factor", "partitioning", "partitions", "partitions_per_node", "bounds", "engine"];
 
-/// Options of the other replication modes, each with its mode.
-const MODE_OPTIONS: &[(&str, &str)] = &[
-    ("conflict", "multi"),
-    ("write_quorum", "multi"),
-    ("read_quorum", "multi"),
-    ("sloppy", "multi"),
-    ("topology", "multi"),
-    ("sync_followers", "leader"),
-    ("failover", "leader"),
-];
-
 /// The options that belong to one partitioning.
 const PARTITIONING_OPTIONS: [(&str, &str); 3] =
     [("partitions", "hash"), ("partitions_per_node", "ring"), ("bounds", "range")];
 
-const REPLICATION_FACTOR_MAX: u16 = 9;
 const PARTITIONS_PER_NODE_MAX: u16 = 256;
 const PARTITIONS_PER_NODE_DEFAULT: u16 = 64;
 /// All bounds of a table are stored in one row of the catalog.
@@ -47,7 +41,8 @@ pub fn is_placement_option(name: &str) -> bool {
 
 /// The hint for a parameter that a table does not have.
 pub(super) fn known_options() -> String {
-    format!("Tables take {}, and PostgreSQL's storage parameters.", OPTIONS.join(", "))
+    let options: Vec<&str> = OPTIONS.iter().copied().chain(MODE_OPTIONS.iter().map(|(option, _)| *option)).collect();
+    format!("Tables take {}, and PostgreSQL's storage parameters.", options.join(", "))
 }
 
 /// The placement options of a statement, as written.
@@ -71,45 +66,34 @@ impl<'t> PlacementOptions<'t> {
         Ok(options)
     }
 
-    fn get(&self, name: &str) -> Option<&'t ast::Expr> {
+    /// The options that are given.
+    pub fn names(&self) -> impl Iterator<Item = &'static str> + '_ {
+        self.0.iter().map(|(name, _)| *name)
+    }
+
+    pub fn get(&self, name: &str) -> Option<&'t ast::Expr> {
         self.0.iter().find(|(option, _)| *option == name).map(|(_, value)| *value)
     }
 
     /// The value of an option that takes one of some words.
-    fn word(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>> {
+    pub fn word(&self, name: &str, words: &[&'static str]) -> Result<Option<&'static str>> {
         let valid = format!("Valid values are '{}'.", words.join("', '"));
         self.value(name, &valid, |value| words.iter().copied().find(|word| word.eq_ignore_ascii_case(value)))
     }
 
     /// The value of an option that takes a whole number from 1 on.
-    fn count(&self, name: &str, most: u16) -> Result<Option<u16>> {
+    pub fn count(&self, name: &str, most: u16) -> Result<Option<u16>> {
         let valid = format!("Valid values are whole numbers between 1 and {most}.");
         self.value(name, &valid, |value| value.trim().parse().ok().filter(|count| (1..=most).contains(count)))
     }
 
-    fn value<T>(&self, name: &str, valid: &str, read: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
+    pub fn value<T>(&self, name: &str, valid: &str, read: impl Fn(&str) -> Option<T>) -> Result<Option<T>> {
         let Some(tree) = self.get(name) else { return Ok(None) };
         let Some(written) = constant(tree) else {
             return Err(invalid(format!("invalid value for parameter \"{name}\""), valid));
         };
         let value = read(&written).map(Some);
         value.ok_or_else(|| invalid(format!("invalid value for parameter \"{name}\": {written}"), valid))
-    }
-
-    fn replication(&self) -> Result<Replication> {
-        if let Some(mode @ ("leader" | "multi")) = self.word("replication", &["raft", "leader", "multi"])? {
-            let error = Error::unsupported(format_args!("replication = '{mode}'"));
-            return Err(error.with_hint("Use replication = 'raft', the default."));
-        }
-        self.check_mode_options()?;
-        let factor = self.count("replication_factor", REPLICATION_FACTOR_MAX)?.map(|factor| factor as u8);
-        Ok(Replication { mode: ReplicationMode::Raft, factor })
-    }
-
-    fn check_mode_options(&self) -> Result<()> {
-        let Some((name, mode)) = MODE_OPTIONS.iter().find(|(name, _)| self.get(name).is_some()) else { return Ok(()) };
-        let message = format!("parameter \"{name}\" does not apply to a table with replication = 'raft'");
-        Err(invalid(message, format!("It belongs to replication = '{mode}'. Leave it out.")))
     }
 
     /// The kind of partitioning. A ring hashes the partition key, so it agrees with PARTITION BY HASH.
@@ -129,14 +113,6 @@ impl<'t> PlacementOptions<'t> {
             None => Ok(kind),
         }
     }
-
-    /// Fails if ALTER TABLE … SET names any of them.
-    pub fn reject_change(&self) -> Result<()> {
-        self.check_mode_options()?;
-        let Some((name, _)) = self.0.first() else { return Ok(()) };
-        let error = Error::unsupported(format_args!("changing the option \"{name}\" of a table"));
-        Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."))
-    }
 }
 
 impl Binder<'_> {
@@ -148,7 +124,10 @@ impl Binder<'_> {
         table: &mut CreateTable,
     ) -> Result<()> {
         let clause = partition_by.map(partition_clause).transpose()?;
-        let replication = options.replication()?;
+        let names = table.columns.iter().map(|column| column.name.as_str());
+        let is_namespace = self.context.catalog.namespace_schema() == Some(table.schema)
+            && names.take(RECORDS_COLUMNS.len()).eq(RECORDS_COLUMNS);
+        modes::replicate(options, is_namespace, table)?;
         let kind = options.partitioning(clause.map(|(strategy, _)| strategy))?;
         table.partition_columns = clause.map(|(_, columns)| partition_columns(columns, table)).transpose()?;
         let partitioning = match kind {
@@ -163,9 +142,13 @@ impl Binder<'_> {
                 let count = options.count("partitions_per_node", PARTITIONS_PER_NODE_MAX)?;
                 Partitioning::Ring { partitions_per_node: count.unwrap_or(PARTITIONS_PER_NODE_DEFAULT) }
             }
-            _ => Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)? },
+            _ => {
+                // Only transactions within one tablet commit without their followers.
+                let default = (table.placement.replication.mode == ReplicationMode::Leader).then_some(1);
+                Partitioning::Hash { partitions: options.count("partitions", PARTITIONS_MAX as u16)?.or(default) }
+            }
         };
-        table.placement = Placement { partitioning, replication };
+        table.placement.partitioning = partitioning;
         if options.word("engine", &["lsm", "memory"])? == Some("memory") {
             table.engine = Engine::Memory;
         }
@@ -311,6 +294,6 @@ fn is_of_type(written: &ast::DataType, wanted: DataType) -> bool {
     types::data_type(written).is_ok_and(|written| written.with_modifier(-1) == wanted)
 }
 
-fn invalid(message: String, hint: impl Into<String>) -> Error {
+pub(super) fn invalid(message: String, hint: impl Into<String>) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(hint)
 }

@@ -186,7 +186,17 @@ fn noise_never_panics() {
 
 fn column(number: u16, data_type: DataType, not_null: bool, dropped: bool) -> Column {
     let name = format!("c{number}");
-    Column { id: ColumnId(number), name, data_type, not_null, default: None, missing: None, dropped }
+    Column {
+        id: ColumnId(number),
+        name,
+        data_type,
+        not_null,
+        default: None,
+        missing: None,
+        dropped,
+        crdt: None,
+        hidden: None,
+    }
 }
 
 /// A table with a column of each kind that matters, a dropped one among them.
@@ -217,6 +227,7 @@ fn table(key: &[u16]) -> Table {
         next_index: IndexId(5),
         partition_columns: None,
         engine: Default::default(),
+        multi: None,
     }
 }
 

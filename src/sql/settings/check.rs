@@ -8,6 +8,7 @@ use crate::{
     base::{
         datetime::Zone,
         limits,
+        modes::Quorum,
         sqlstate::SqlState,
         text,
         types::{DataType, TypeKind},
@@ -29,7 +30,7 @@ pub(crate) fn check_changeable(name: &str) -> Result<String> {
         Some(Kind::ReadOnly) => {
             Err(Error::new(SqlState::CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed")))
         }
-        None if !name.contains('.') => Err(unknown(&name)),
+        None if !name.contains('.') || name.starts_with("distdb.") => Err(unknown(&name)),
         None if !name.split('.').all(is_identifier) => {
             Err(Error::new(SqlState::INVALID_NAME, format!("invalid configuration parameter name \"{name}\""))
                 .with_hint("Write a custom name as two or more identifiers separated by dots."))
@@ -79,6 +80,10 @@ pub(crate) fn checked(name: &str, value: &str, current: &dyn Fn(&str) -> Option<
         Kind::Duration => duration_millis(value).map(shown_duration).ok_or_else(|| {
             invalid(name, value).with_hint("Give 0 to 2147483647 ms; the units are us, ms, s, min, h and d.")
         }),
+        Kind::Quorum if value.trim().eq_ignore_ascii_case("default") => Ok("default".to_string()),
+        Kind::Quorum => Quorum::parse(value)
+            .map(|quorum| quorum.to_string())
+            .ok_or_else(|| invalid(name, value).with_hint("Available values: default, quorum, one, all, and 1 to 9.")),
         Kind::Word(words) => word(name, value, words, &[]),
         Kind::Only(words, missing) => word(name, value, words, missing),
     }

@@ -25,6 +25,8 @@ pub(super) enum Kind {
     Word(&'static [&'static str]),
     /// One of the first words; the others are values of PostgreSQL that are not implemented.
     Only(&'static [&'static str], &'static [&'static str]),
+    /// `default`, or a value of the table options `write_quorum` and `read_quorum`.
+    Quorum,
     /// The name of a locale that formats as C does.
     Locale,
     /// The encoding of text, of which there is one.
@@ -66,7 +68,7 @@ const MESSAGE_LEVELS: &[&str] =
 /// The version of PostgreSQL whose behaviour clients may expect.
 const SERVER_VERSION: &str = "15.0 (distdb)";
 
-/// Every setting that has a name of its own; any name with a dot in it may be set too.
+/// Every setting that has a name of its own; any name with a dot in it may be set too, unless it begins with `distdb.`.
 pub(crate) const DEFINITIONS: &[Definition] = &[
     reported("DateStyle", "ISO, MDY", Kind::Text),
     reported("IntervalStyle", "postgres", Kind::Word(&["postgres", "postgres_verbose", "sql_standard", "iso_8601"])),
@@ -86,6 +88,12 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("default_transaction_deferrable", "off", Kind::Bool),
     setting("default_transaction_isolation", "repeatable read", Kind::Word(ISOLATION_LEVELS)),
     reported("default_transaction_read_only", "off", Kind::Bool),
+    setting("distdb.mixed_transactions", "off", Kind::Bool),
+    setting("distdb.read_from", "leader", Kind::Word(&["leader", "any"])),
+    setting("distdb.read_quorum", "default", Kind::Quorum),
+    setting("distdb.session", "", Kind::Text),
+    setting("distdb.sloppy", "default", Kind::Word(&["default", "on", "off"])),
+    setting("distdb.write_quorum", "default", Kind::Quorum),
     setting("enable_hashagg", "on", Kind::Bool),
     setting("enable_hashjoin", "on", Kind::Bool),
     setting("enable_indexscan", "on", Kind::Bool),

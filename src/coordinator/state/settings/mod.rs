@@ -7,6 +7,7 @@ use crate::{
     base::{
         datetime::{DateOrder, IntervalStyle, Zone},
         limits,
+        modes::Quorum,
         sqlstate::SqlState,
         text::{ByteaOutput, Style},
     },
@@ -77,6 +78,19 @@ struct Derived {
     default_modes: Modes,
     search_path: Rc<[String]>,
     style: Style,
+    consistency: Consistency,
+}
+
+/// The `distdb.*` settings. `None` leaves the choice to the table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Consistency {
+    pub write_quorum: Option<Quorum>,
+    pub read_quorum: Option<Quorum>,
+    pub sloppy: Option<bool>,
+    /// Leader-follower tables are read on this node's follower.
+    pub read_from_any: bool,
+    /// Multi-leader tables may be used in a transaction block.
+    pub mixed_transactions: bool,
 }
 
 /// How long things may take; `None` is for ever.
@@ -275,6 +289,11 @@ impl Settings {
         self.derived.limits
     }
 
+    /// How replicas are read and written.
+    pub fn consistency(&self) -> Consistency {
+        self.derived.consistency
+    }
+
     /// What statements may hold.
     pub fn memory(&self) -> MemoryLimits {
         self.derived.memory
@@ -325,6 +344,13 @@ impl Settings {
             },
             search_path: schema_names(text("search_path")).into_iter().flatten().map(resolved).collect(),
             style: self.chosen_style(),
+            consistency: Consistency {
+                write_quorum: Quorum::parse(text("distdb.write_quorum")),
+                read_quorum: Quorum::parse(text("distdb.read_quorum")),
+                sloppy: Some(text("distdb.sloppy")).filter(|word| *word != "default").map(|word| word == "on"),
+                read_from_any: text("distdb.read_from") == "any",
+                mixed_transactions: text("distdb.mixed_transactions") == "on",
+            },
         };
     }
 

@@ -1,0 +1,106 @@
+//! What the descriptor of a multi-leader table has beyond that of other tables: its options and its hidden columns.
+
+use super::{Catalog, Column, Table};
+use crate::base::{
+    ids::ColumnId,
+    modes::{Conflict, Graph, Quorum},
+    types::{DataType, TypeKind},
+};
+use serde::{Deserialize, Serialize};
+
+/// The options of a multi-leader table that its tablets do not share with other tables.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MultiOptions {
+    pub conflict: Conflict,
+    pub write_quorum: Quorum,
+    pub read_quorum: Quorum,
+    /// Nodes without a replica may stand in for replicas that are down.
+    pub sloppy: bool,
+    /// The graph whose fingerprint is in the keyspace's links, if they are a graph.
+    pub graph: Option<Graph>,
+}
+
+/// A column that is computed from a row's merge state. `*` leaves it out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HiddenColumn {
+    Timestamp,
+    Siblings,
+    Context,
+    Versions,
+}
+
+impl HiddenColumn {
+    /// Those that a table has.
+    pub fn of(conflict: Conflict) -> &'static [HiddenColumn] {
+        use HiddenColumn as H;
+        if conflict == Conflict::Vector {
+            &[H::Timestamp, H::Siblings, H::Context, H::Versions]
+        } else {
+            &[H::Timestamp]
+        }
+    }
+
+    /// Its name in SQL.
+    pub fn name(self) -> &'static str {
+        match self {
+            HiddenColumn::Timestamp => "_timestamp",
+            HiddenColumn::Siblings => "_siblings",
+            HiddenColumn::Context => "_context",
+            HiddenColumn::Versions => "_versions",
+        }
+    }
+
+    /// Its type in SQL.
+    pub fn data_type(self) -> DataType {
+        DataType::of(match self {
+            HiddenColumn::Timestamp => TypeKind::Int8,
+            HiddenColumn::Siblings => TypeKind::Int4,
+            HiddenColumn::Context => TypeKind::Text,
+            HiddenColumn::Versions => TypeKind::Jsonb,
+        })
+    }
+}
+
+impl Table {
+    /// Whether every replica takes its writes.
+    #[inline]
+    pub fn is_multi(&self) -> bool {
+        self.multi.is_some()
+    }
+
+    /// How concurrent writes merge; `None` unless it is a multi-leader table.
+    pub fn conflict(&self) -> Option<Conflict> {
+        self.multi.as_ref().map(|options| options.conflict)
+    }
+
+    /// Makes a new table a multi-leader table, and adds its hidden columns.
+    pub fn set_multi(&mut self, options: MultiOptions) {
+        for &hidden in HiddenColumn::of(options.conflict) {
+            self.columns.push(Column {
+                id: ColumnId(self.columns.len() as u16),
+                name: hidden.name().into(),
+                data_type: hidden.data_type(),
+                not_null: false,
+                default: None,
+                missing: None,
+                dropped: true,
+                crdt: None,
+                hidden: Some(hidden),
+            });
+        }
+        self.multi = Some(options);
+    }
+
+    /// The hidden columns with their positions in `columns`.
+    pub fn hidden_columns(&self) -> impl Iterator<Item = (usize, HiddenColumn)> + '_ {
+        self.columns.iter().enumerate().filter_map(|(position, column)| Some((position, column.hidden?)))
+    }
+}
+
+impl Catalog {
+    /// The declared topology with this fingerprint, as long as a table has it.
+    pub fn graph(&self, fingerprint: u64) -> Option<&Graph> {
+        let mut graphs = self.tables().filter_map(|table| table.multi.as_ref()?.graph.as_ref());
+        graphs.find(|graph| graph.fingerprint() == fingerprint)
+    }
+}

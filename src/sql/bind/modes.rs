@@ -1,0 +1,201 @@
+//! The replication options of CREATE TABLE and ALTER TABLE, and what a multi-leader table may be declared with.
+
+use super::placement::{PlacementOptions, invalid};
+use crate::{
+    base::{
+        modes::{Conflict, CrdtKind, Failover, Graph, Links, Quorum, REPLICATION_FACTOR_MAX},
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table},
+    error::{Error, Result},
+    sql::{
+        define::{AlterTable, ColumnDefinition, CreateTable},
+        names,
+    },
+};
+use sqlparser::ast;
+
+/// The options that belong to one replication mode.
+pub(super) const MODE_OPTIONS: &[(&str, ReplicationMode)] = &[
+    ("conflict", ReplicationMode::Multi),
+    ("write_quorum", ReplicationMode::Multi),
+    ("read_quorum", ReplicationMode::Multi),
+    ("sloppy", ReplicationMode::Multi),
+    ("topology", ReplicationMode::Multi),
+    ("sync_followers", ReplicationMode::Leader),
+    ("failover", ReplicationMode::Leader),
+];
+
+const CHANGEABLE: [&str; 3] = ["write_quorum", "read_quorum", "sloppy"];
+/// A graph is stored in the table's descriptor.
+const GRAPH_BYTES_MAX: usize = 16 << 10;
+const TOPOLOGIES: &str =
+    r#"Valid values are 'mesh', 'ring', 'star', and graphs such as '{"node1":["node2"],"node2":["node1"]}'."#;
+
+/// Sets the replication options of a table whose columns and keys are bound. Quorums are checked against the replication
+/// factor when the table is created, since the default factor is the cluster's.
+pub(super) fn replicate(options: &PlacementOptions<'_>, is_namespace: bool, table: &mut CreateTable) -> Result<()> {
+    let mode = match options.word("replication", &["raft", "leader", "multi"])? {
+        Some("leader") => ReplicationMode::Leader,
+        Some("multi") => ReplicationMode::Multi,
+        _ => ReplicationMode::Raft,
+    };
+    check_mode(options, mode)?;
+    let factor = options.count("replication_factor", REPLICATION_FACTOR_MAX.into())?.map(|factor| factor as u8);
+    let followers = |value: &str| value.trim().parse::<u8>().ok().filter(|count| *count < REPLICATION_FACTOR_MAX);
+    let valid = "Valid values are whole numbers from 0 to the replication factor less one.";
+    let sync_followers = options.value("sync_followers", valid, followers)?.unwrap_or(0);
+    let failover = match options.word("failover", &["freshest", "sequential"])? {
+        Some("sequential") => Failover::Sequential,
+        _ => Failover::Freshest,
+    };
+    let (links, graph) = topology(options)?;
+    table.placement.replication = Replication { mode, factor, links, sync_followers, failover };
+    if mode == ReplicationMode::Multi {
+        let has_crdt = table.columns.iter().any(|column| column.crdt.is_some());
+        let named = options.word("conflict", &Conflict::ALL.map(Conflict::name))?;
+        let conflict = Conflict::ALL.into_iter().find(|conflict| Some(conflict.name()) == named);
+        table.multi = Some(MultiOptions {
+            conflict: conflict.unwrap_or(if has_crdt { Conflict::Crdt } else { Conflict::Lww }),
+            write_quorum: quorum(options, "write_quorum")?.unwrap_or_default(),
+            read_quorum: quorum(options, "read_quorum")?.unwrap_or_default(),
+            sloppy: sloppy(options)?.unwrap_or(is_namespace),
+            graph,
+        });
+    }
+    check_declarations(table)
+}
+
+/// The action of ALTER TABLE … SET; `None` if it has only storage parameters.
+pub(super) fn change(options: &PlacementOptions<'_>, mode: ReplicationMode) -> Result<Option<AlterTable>> {
+    check_mode(options, mode)?;
+    if let Some(name) = options.names().find(|name| !CHANGEABLE.contains(name)) {
+        let error = Error::unsupported(format_args!("changing the option \"{name}\" of a table"));
+        return Err(error.with_hint("Create a table with the new options, and fill it with INSERT … SELECT."));
+    }
+    let (write, read) = (quorum(options, "write_quorum")?, quorum(options, "read_quorum")?);
+    let action = AlterTable::SetQuorums { write, read, sloppy: sloppy(options)? };
+    Ok(options.names().next().map(|_| action))
+}
+
+fn check_mode(options: &PlacementOptions<'_>, mode: ReplicationMode) -> Result<()> {
+    let foreign = MODE_OPTIONS.iter().find(|(name, owner)| *owner != mode && options.get(name).is_some());
+    let Some((name, owner)) = foreign else { return Ok(()) };
+    let message = format!("parameter \"{name}\" does not apply to a table with replication = '{}'", mode.name());
+    Err(invalid(message, format!("It belongs to replication = '{}'. Leave it out.", owner.name())))
+}
+
+fn quorum(options: &PlacementOptions<'_>, name: &str) -> Result<Option<Quorum>> {
+    let valid = "Valid values are 'quorum', 'one', 'all', and whole numbers from 1 to the replication factor.";
+    options.value(name, valid, Quorum::parse)
+}
+
+fn sloppy(options: &PlacementOptions<'_>) -> Result<Option<bool>> {
+    options.value("sloppy", "Valid values are true and false.", |value| {
+        text::parse(value, DataType::of(TypeKind::Bool)).ok().map(|truth| matches!(truth, Value::Bool(true)))
+    })
+}
+
+fn topology(options: &PlacementOptions<'_>) -> Result<(Links, Option<Graph>)> {
+    let read = |value: &str| match value.to_ascii_lowercase().as_str() {
+        "mesh" => Some((Links::Mesh, None)),
+        "ring" => Some((Links::Ring, None)),
+        "star" => Some((Links::Star, None)),
+        _ if value.len() > GRAPH_BYTES_MAX => None,
+        _ => {
+            let graph = Graph(serde_json::from_str(value).ok()?);
+            (!graph.0.is_empty()).then(|| (Links::Graph(graph.fingerprint()), Some(graph)))
+        }
+    };
+    let (links, graph) = options.value("topology", TOPOLOGIES, read)?.unwrap_or_default();
+    if let Some((source, target)) = graph.as_ref().and_then(Graph::missing_path) {
+        let message = format!("the topology has no path from \"{source}\" to \"{target}\"");
+        return Err(invalid(message, "Add links until every node reaches every other one."));
+    }
+    Ok((links, graph))
+}
+
+fn check_declarations(table: &CreateTable) -> Result<()> {
+    let conflict = table.multi.as_ref().map(|options| options.conflict);
+    table.columns.iter().try_for_each(|column| check_column(column, conflict))?;
+    let keys = table.primary_key.iter().chain(&table.unique).flat_map(|(_, positions)| positions);
+    if let Some(column) = keys.map(|&position| &table.columns[position]).find(|column| column.crdt.is_some()) {
+        let message = format!("CRDT column \"{}\" cannot be part of a key", column.name);
+        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).with_hint("Use an ordinary column."));
+    }
+    if conflict.is_some() && table.primary_key.is_none() {
+        let message = format!("multi-leader table \"{}\" has no primary key", table.name);
+        return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
+            .with_hint("Add a PRIMARY KEY: replicas merge the rows that have the same key."));
+    }
+    if conflict.is_some() && !table.unique.is_empty() { Err(no_unique()) } else { Ok(()) }
+}
+
+/// Checks a new column of a table with this way of merging.
+pub(super) fn check_column(column: &ColumnDefinition, conflict: Option<Conflict>) -> Result<()> {
+    check_name(&column.name, conflict)?;
+    let Some(kind) = column.crdt.filter(|_| conflict != Some(Conflict::Crdt)) else { return Ok(()) };
+    let message = format!("column \"{}\" of type {} needs a table that merges CRDTs", column.name, kind.name());
+    Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
+        .with_hint("Create the table WITH (replication = 'multi', conflict = 'crdt')."))
+}
+
+/// Fails with 42701 for the name of a hidden column.
+pub(super) fn check_name(name: &str, conflict: Option<Conflict>) -> Result<()> {
+    if !conflict.is_some_and(|conflict| HiddenColumn::of(conflict).iter().any(|hidden| hidden.name() == name)) {
+        return Ok(());
+    }
+    let message = format!("column name \"{name}\" conflicts with a hidden column of multi-leader tables");
+    Err(Error::new(SqlState::DUPLICATE_COLUMN, message).with_hint("Choose another name."))
+}
+
+/// Refuses the actions of ALTER TABLE that a multi-leader table or a CRDT column does not take. `table` has the action applied.
+pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
+    let is_crdt = |position: &usize| table.columns[*position].crdt.is_some();
+    let refused = |feature: &str, hint: &'static str| Err(Error::unsupported(feature).with_hint(hint));
+    match action {
+        AlterTable::AddColumn { column } => {
+            check_column(column, table.conflict())?;
+            match column.crdt {
+                Some(kind) if column.default.as_deref() != Some(empty_default(kind)) => {
+                    refused("adding a CRDT column with a DEFAULT", "Leave it out: the column starts at 0 or empty.")
+                }
+                _ => Ok(()),
+            }
+        }
+        AlterTable::RenameColumn { name, .. } => check_name(name, table.conflict()),
+        AlterTable::AddUnique { .. } if table.is_multi() => Err(no_unique()),
+        AlterTable::DropConstraint { .. } if table.is_multi() => refused(
+            "dropping the primary key of a multi-leader table",
+            "Create a table with another key, and fill it with INSERT … SELECT.",
+        ),
+        AlterTable::SetNotNull { position, not_null: false } | AlterTable::SetDefault { position, default: None }
+            if is_crdt(position) =>
+        {
+            refused("a CRDT column that can be NULL", "A CRDT column keeps NOT NULL and a DEFAULT.")
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The error for a unique constraint or index on a multi-leader table.
+pub(super) fn no_unique() -> Error {
+    Error::unsupported("UNIQUE on a multi-leader table")
+        .with_detail("Replicas accept writes without asking each other, so two of them could accept the same value.")
+        .with_hint("Make the columns the primary key, or use replication = 'raft'.")
+}
+
+/// The CRDT type that a column is declared with, if it is one.
+pub(super) fn crdt_type(tree: &ast::DataType) -> Option<CrdtKind> {
+    let ast::DataType::Custom(name, modifiers) = tree else { return None };
+    let ([ast::ObjectNamePart::Identifier(name)], []) = (&name.0[..], &modifiers[..]) else { return None };
+    CrdtKind::parse(&names::fold(name))
+}
+
+/// The default of a CRDT column that is declared without one.
+pub(super) fn empty_default(kind: CrdtKind) -> &'static str {
+    if kind.is_counter() { "0" } else { "'{}'" }
+}
