@@ -20,6 +20,15 @@ pub const RECORD_ENCODED_KEY_BYTES_MAX: usize = 2 * KEY_BYTES_MAX;
 pub const RECORD_OVERHEAD_BYTES_MAX: usize = KEY_BYTES_MAX + 32;
 /// Longest encoded row, in bytes.
 pub const ROW_BYTES_MAX: usize = 64 << 20;
+/// Longest record that a write to a multi-leader table may make: a row with its siblings or its CRDT state.
+pub const MERGED_RECORD_BYTES_MAX: usize = ROW_BYTES_MAX + (64 << 10);
+
+/// Siblings that a write may leave under one key.
+pub const SIBLINGS_MAX: usize = 100;
+
+/// Elements that a write may leave in a `gset` or `orset`.
+pub const SET_ELEMENTS_MAX: usize = 10_000;
+
 /// Bytes of memory that an array or a parsed `jsonb` value may take while it is built.
 pub const NESTED_VALUE_BYTES_MAX: usize = 2 * ROW_BYTES_MAX;
 /// Arrays and objects within each other in a JSON value.

@@ -56,6 +56,18 @@ impl RowEncoder<'_> {
         write(value, self.out);
     }
 
+    /// One column alone, for [`RowEncoder::push_encoded`].
+    pub(crate) fn encode_column(value: &Value) -> Vec<u8> {
+        let mut column = Vec::new();
+        write(value, &mut column);
+        column
+    }
+
+    /// The next column, which is encoded already.
+    pub(crate) fn push_encoded(&mut self, column: &[u8]) {
+        self.out.extend_from_slice(column);
+    }
+
     /// The next column, which is NULL.
     #[inline]
     pub fn push_null(&mut self) {

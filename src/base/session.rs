@@ -1,0 +1,181 @@
+//! The session token: what a client has written and read on tables whose replicas may lag.
+//!
+//! A replica serves the session only once it has everything that the token lists, which gives read-your-writes and monotonic
+//! reads on any node. Raft tables are linearizable and leave no trace in it.
+
+use super::{
+    ids::{NodeId, TabletId},
+    sqlstate::SqlState,
+    time::Timestamp,
+    varint::{Reader, put_count, put_number, put_stamp},
+};
+use crate::error::{Error, Result};
+use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use std::{collections::BTreeMap, fmt, str::FromStr};
+
+/// The format version, which is also the whole text of an empty token.
+const PREFIX: &str = "s1";
+
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// The bits of a sequence number below its origin's incarnation.
+const SEQUENCE_BITS: u32 = 40;
+
+/// Incarnations of one origin that a token keeps for a tablet. It forgets the operations of older ones.
+const INCARNATIONS_MAX: usize = 8;
+
+/// A session's progress. Its text is opaque and URL-safe.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SessionToken {
+    clock: Timestamp,
+    /// Multi-leader tablets: the highest sequence number by origin and incarnation.
+    operations: BTreeMap<(TabletId, NodeId, u64), u64>,
+    /// Leader-follower tablets: an epoch and a log index.
+    positions: BTreeMap<TabletId, (u64, u64)>,
+}
+
+impl SessionToken {
+    /// Whether it asks nothing of any replica.
+    pub fn is_empty(&self) -> bool {
+        *self == SessionToken::default()
+    }
+
+    /// The greatest stamp that the session has seen. Its next write gets a greater one.
+    pub fn clock(&self) -> Timestamp {
+        self.clock
+    }
+
+    /// Advances the clock to a stamp.
+    pub fn observe(&mut self, stamp: Timestamp) {
+        self.clock = self.clock.max(stamp);
+    }
+
+    /// The sequence numbers up to which a replica of a multi-leader tablet must have each origin's operations.
+    pub fn operations(&self, tablet: TabletId) -> Vec<(NodeId, u64)> {
+        let entries = self.operations.range((tablet, NodeId(0), 0)..=(tablet, NodeId(u32::MAX), u64::MAX));
+        entries.map(|((_, origin, _), sequence)| (*origin, *sequence)).collect()
+    }
+
+    /// Records an operation that the session has made, or may have read.
+    pub fn note_operation(&mut self, tablet: TabletId, origin: NodeId, sequence: u64) {
+        let highest = self.operations.entry((tablet, origin, sequence >> SEQUENCE_BITS)).or_default();
+        *highest = sequence.max(*highest);
+        let mut of_origin = self.operations.range((tablet, origin, 0)..=(tablet, origin, u64::MAX));
+        if let Some((&oldest, _)) = of_origin.nth_back(INCARNATIONS_MAX) {
+            self.operations.remove(&oldest);
+        }
+    }
+
+    /// The epoch and log index that a replica of a leader-follower tablet must have applied.
+    pub fn position(&self, tablet: TabletId) -> Option<(u64, u64)> {
+        self.positions.get(&tablet).copied()
+    }
+
+    /// Records a log position that the session has written or read at.
+    pub fn note_position(&mut self, tablet: TabletId, epoch: u64, index: u64) {
+        let position = self.positions.entry(tablet).or_default();
+        *position = (epoch, index).max(*position);
+    }
+
+    /// Adds the progress of another token.
+    pub fn merge(&mut self, other: &SessionToken) {
+        self.observe(other.clock);
+        for (&(tablet, origin, _), &sequence) in &other.operations {
+            self.note_operation(tablet, origin, sequence);
+        }
+        for (&tablet, &(epoch, index)) in &other.positions {
+            self.note_position(tablet, epoch, index);
+        }
+    }
+
+    fn decode(text: &str) -> Option<SessionToken> {
+        let encoded = text.strip_prefix(PREFIX).filter(|_| text.len() <= TEXT_BYTES_MAX)?;
+        if encoded.is_empty() {
+            return Some(SessionToken::default());
+        }
+        let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
+        let (bytes, stored_checksum) = bytes.split_last_chunk()?;
+        let mut reader = Reader(Some(bytes).filter(|bytes| checksum(bytes) == *stored_checksum)?);
+        let mut token = SessionToken { clock: reader.stamp()?, ..SessionToken::default() };
+        reader.list::<(), ()>(|reader| {
+            let (tablet, origin) = (TabletId(reader.number()?), NodeId(reader.number()?));
+            let (incarnation, offset) = (reader.number::<u64>()?, reader.number::<u64>()?);
+            token.note_operation(tablet, origin, incarnation << SEQUENCE_BITS | offset);
+            Some(())
+        })?;
+        token.positions =
+            reader.list(|reader| Some((TabletId(reader.number()?), (reader.number()?, reader.number()?))))?;
+        reader.finish(token)
+    }
+}
+
+/// Catches a damaged token, which would otherwise ask for operations that never come.
+fn checksum(bytes: &[u8]) -> [u8; 4] {
+    (super::hash::bytes(bytes) as u32).to_be_bytes()
+}
+
+impl fmt::Display for SessionToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(PREFIX)?;
+        if self.is_empty() {
+            return Ok(());
+        }
+        let mut bytes = Vec::new();
+        put_stamp(self.clock, &mut bytes);
+        put_count(self.operations.len(), &mut bytes);
+        for (&(tablet, origin, incarnation), sequence) in &self.operations {
+            for number in [tablet.0.into(), origin.0.into(), incarnation, sequence % (1 << SEQUENCE_BITS)] {
+                put_number(number, &mut bytes);
+            }
+        }
+        put_count(self.positions.len(), &mut bytes);
+        for (tablet, &(epoch, index)) in &self.positions {
+            for number in [tablet.0.into(), epoch, index] {
+                put_number(number, &mut bytes);
+            }
+        }
+        bytes.extend(checksum(&bytes));
+        f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
+    }
+}
+
+impl FromStr for SessionToken {
+    type Err = Error;
+
+    /// Fails with 22023 for a token that no node has issued.
+    fn from_str(text: &str) -> Result<SessionToken> {
+        SessionToken::decode(text).ok_or_else(|| {
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, "the session token is not valid")
+                .with_hint("Pass the token of an earlier response, or of SHOW distdb.session, unchanged.")
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_token_keeps_the_highest_progress_and_survives_its_text() {
+        let (tablet, mut token, mut other) = (TabletId(70_000), SessionToken::default(), SessionToken::default());
+        assert_eq!(token.to_string(), "s1");
+        token.note_operation(tablet, NodeId(2), 7);
+        token.note_position(tablet, 1, 90);
+        other.observe(Timestamp(5 << 40));
+        other.note_operation(tablet, NodeId(2), 5);
+        other.note_operation(tablet, NodeId(2), 1 << 40 | 3);
+        other.note_position(tablet, 2, 80);
+        token.merge(&other);
+        assert_eq!(token.operations(tablet), [(NodeId(2), 7), (NodeId(2), 1 << 40 | 3)]);
+        assert_eq!((token.position(tablet), token.clock()), (Some((2, 80)), Timestamp(5 << 40)));
+        assert_eq!(token.operations(TabletId(1)), []);
+
+        let text = token.to_string();
+        assert_eq!(text.parse::<SessionToken>().unwrap(), token);
+        for end in (0..text.len()).filter(|end| *end != PREFIX.len()) {
+            assert!(text[..end].parse::<SessionToken>().is_err(), "{end}");
+        }
+        (2..100).for_each(|incarnation| token.note_operation(tablet, NodeId(2), incarnation << 40));
+        assert_eq!(token.operations(tablet).len(), INCARNATIONS_MAX);
+    }
+}
