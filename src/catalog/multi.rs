@@ -91,6 +91,16 @@ impl Table {
         self.multi = Some(options);
     }
 
+    /// The live and the hidden columns, with their positions in `columns`.
+    pub fn readable_columns(&self) -> impl Iterator<Item = (usize, &Column)> {
+        self.columns.iter().enumerate().filter(|(_, column)| !column.dropped || column.hidden.is_some())
+    }
+
+    /// How many columns `pg_attribute` has. Their numbers must have no gaps, so hidden columns that others follow show as dropped.
+    pub fn attribute_count(&self) -> usize {
+        self.columns.iter().rposition(|column| column.hidden.is_none()).map_or(0, |last| last + 1)
+    }
+
     /// The hidden columns with their positions in `columns`.
     pub fn hidden_columns(&self) -> impl Iterator<Item = (usize, HiddenColumn)> + '_ {
         self.columns.iter().enumerate().filter_map(|(position, column)| Some((position, column.hidden?)))

@@ -6,7 +6,7 @@ use super::{
     optimize,
     parse::Parsed,
     plan::{
-        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, OnConflict, PointRead,
+        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, OnConflict, PointRead,
         Statement, Subplan, Update,
         estimate::Estimate,
         expressions::data_type,
@@ -34,9 +34,25 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
             Subplan { plan, kind: bound.kind, runs: bound.runs, is_volatile: bound.is_volatile, estimate }
         };
         let subplans: Arc<[Subplan]> = subplans.into_iter().map(plan).collect();
-        let whole = Whole { parameters, subplans, dependencies, reads_sizes };
+        let is_multi = |(table, _): &&(_, u32)| bind.catalog.table(*table).is_some_and(|table| table.is_multi());
+        let multi_use = match dependencies.iter().filter(is_multi).count() {
+            0 => MultiUse::None,
+            _ if !touches_rows(&bound) => MultiUse::None,
+            all if all == dependencies.len() && !reads_sizes => MultiUse::Only,
+            _ => MultiUse::Mixed,
+        };
+        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use };
         whole.statement(bound, known)
     })
+}
+
+/// Whether it is a query, a change of rows or a COPY.
+fn touches_rows(bound: &Bound) -> bool {
+    match bound {
+        Bound::Define(_) => false,
+        Bound::Utility(utility) => matches!(utility, Utility::Copy(_)),
+        _ => true,
+    }
 }
 
 /// Adds to statistics what the catalog says about partitioning.
@@ -74,13 +90,14 @@ struct Whole {
     subplans: Arc<[Subplan]>,
     dependencies: Vec<(crate::base::ids::TableId, u32)>,
     reads_sizes: bool,
+    multi_use: MultiUse,
 }
 
 impl Whole {
     fn statement(self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let (body, fields, estimate) = self.body(bound, known)?;
-        let Whole { parameters, subplans, dependencies, reads_sizes } = self;
-        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, subplans, estimate })
+        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use } = self;
+        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate })
     }
 
     fn body(&self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {

@@ -2,7 +2,7 @@
 
 use crate::{
     base::{batch::Batch, ids::DatabaseId, types::DataType, value::Value},
-    catalog::{Catalog, Engine, Keyspace, Schema, Table},
+    catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
     coordinator::state::{report::ClusterReport, shared::Core},
     error::{Error, Result},
     sql::{execute::memory::Held, system},
@@ -79,19 +79,25 @@ async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, 
 }
 
 fn table_row(schema: &Schema, table: &Table, keyspace: &Keyspace, default_copies: usize) -> Row {
-    let mut row = vec![
+    let options = system::show::mode_options(table, &keyspace.replication);
+    let text = |name: &str| options.iter().find(|(it, _)| *it == name).map_or(Value::Null, |(_, it)| Value::text(it));
+    let is_leader = keyspace.replication.mode == ReplicationMode::Leader;
+    vec![
         Value::text(&schema.name),
         Value::text(&table.name),
         Value::text(keyspace.replication.mode.name()),
-        Value::Null,
+        text("conflict"),
         int4(keyspace.replication.factor.map_or(default_copies, usize::from)),
         Value::text(keyspace.partitioner().name()),
         int4(keyspace.partitions().len()),
-    ];
-    // The options of the other replication modes.
-    row.extend(std::iter::repeat_n(Value::Null, 6));
-    row.push(Value::text(if table.engine == Engine::Memory { "memory" } else { "lsm" }));
-    row
+        text("write_quorum"),
+        text("read_quorum"),
+        table.multi.as_ref().map_or(Value::Null, |multi| Value::Bool(multi.sloppy)),
+        text("topology"),
+        if is_leader { Value::Int4(keyspace.replication.sync_followers.into()) } else { Value::Null },
+        text("failover"),
+        Value::text(if table.engine == Engine::Memory { "memory" } else { "lsm" }),
+    ]
 }
 
 fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspace: &Keyspace) -> Vec<Row> {

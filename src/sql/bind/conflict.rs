@@ -109,13 +109,15 @@ impl Binder<'_> {
         let ast::DoUpdate { assignments: set, selection } = tree;
         let mut namespace = own.clone();
         let mut excluded = Namespace::of_table("excluded", None, own.columns.clone());
-        excluded.shift(own.columns.len());
+        let width = table.readable_columns().count();
+        excluded.shift(width);
         namespace.tables.extend(excluded.tables);
         namespace.columns.extend(excluded.columns);
         let mut assignments = Vec::with_capacity(set.len());
         for assignment in set {
             self.assignment(assignment, table, &namespace, &mut assignments)?;
         }
+        super::multi::check_key_stays(table, &mut assignments, Some(width))?;
         let condition = match selection {
             None => None,
             Some(tree) => {

@@ -176,7 +176,7 @@ impl Binder<'_> {
         let table = self.table(&name)?;
         let (plan, columns) = scan(&table, false);
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
-        Ok((plan, namespace.with_oid(table.id.0)))
+        Ok((plan, namespace.with_oid(table.id.0).with_hidden(&table)))
     }
 
     /// The plan of a subquery or WITH query, and its columns by the names that the alias gives them.
@@ -290,10 +290,11 @@ impl Binder<'_> {
     }
 }
 
-/// All columns of a table that are not dropped, as a scan and as names.
+/// All columns of a table that are not dropped, as a scan and as names. The scan also has the hidden columns.
 pub(super) fn scan(table: &Arc<Table>, with_key: bool) -> (Logical, Vec<ScopeColumn>) {
-    let columns: Vec<usize> = table.live_columns().map(|(position, _)| position).collect();
-    let named = table.live_columns().enumerate().map(|(output, (position, column))| {
+    let columns: Vec<usize> = table.readable_columns().map(|(position, _)| position).collect();
+    let live = table.readable_columns().enumerate().filter(|(_, (_, column))| !column.dropped);
+    let named = live.map(|(output, (position, column))| {
         let origin = u16::try_from(position + 1).ok().map(|number| (table.id.0, number));
         plain(&column.name, output, column.data_type, origin)
     });

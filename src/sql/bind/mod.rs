@@ -37,6 +37,7 @@ mod like;
 mod literal;
 mod modes;
 mod modify;
+mod multi;
 mod order;
 mod output_name;
 mod placement;

@@ -183,7 +183,7 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
 
 /// The error for a unique constraint or index on a multi-leader table.
 pub(super) fn no_unique() -> Error {
-    Error::unsupported("UNIQUE on a multi-leader table")
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a multi-leader table cannot have a UNIQUE constraint or index")
         .with_detail("Replicas accept writes without asking each other, so two of them could accept the same value.")
         .with_hint("Make the columns the primary key, or use replication = 'raft'.")
 }

@@ -7,8 +7,8 @@ use super::{
     scope::{Clause, Namespace, Scope},
 };
 use crate::{
-    base::sqlstate::SqlState,
-    catalog::Table,
+    base::{sqlstate::SqlState, value::Value},
+    catalog::{HiddenColumn, Table},
     error::Result,
     sql::{
         define::Define,
@@ -54,10 +54,14 @@ fn found(
     let Target { table, plan, .. } = target;
     let plan = plan.filtered(condition);
     // The table's own columns and the key; the others are read for RETURNING only.
-    let own = table.live_columns().count() + 1;
+    let own = table.readable_columns().count() + 1;
     let kept = if returning.is_some() { plan.width() } else { own };
     let types = plan.types().into_iter().enumerate().take(kept);
     let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
+    let versions = table.readable_columns().position(|(_, column)| column.hidden == Some(HiddenColumn::Versions));
+    if let Some(place) = versions.filter(|_| returning.is_none()) {
+        expressions[place] = Expr::Literal { value: Value::Null, data_type: HiddenColumn::Versions.data_type() };
+    }
     let updated = assignments.map(|assignments| {
         let (positions, values): (Vec<usize>, Vec<Expr>) = assignments.into_iter().unzip();
         expressions.extend(values);
@@ -121,10 +125,11 @@ impl Binder<'_> {
         for assignment in set {
             self.assignment(assignment, &target.table, &target.namespace, &mut assignments)?;
         }
+        super::multi::check_key_stays(&target.table, &mut assignments, None).map_err(|error| self.at(error, span))?;
         let condition = self.restriction(&target, selection.as_ref())?;
         let returning = self.returning(returning.as_deref(), &target.namespace)?;
         let values = assignments.iter().map(|(_, value)| value);
-        if !from.is_empty() || condition.iter().chain(values).any(runs_for_each_row) {
+        if target.table.is_multi() || !from.is_empty() || condition.iter().chain(values).any(runs_for_each_row) {
             return Ok(found(target, condition, Some(assignments), returning));
         }
         let (table, input) = target.restricted(condition);
@@ -156,7 +161,7 @@ impl Binder<'_> {
         let target = self.beside(target, using, span)?;
         let condition = self.restriction(&target, selection.as_ref())?;
         let returning = self.returning(returning.as_deref(), &target.namespace)?;
-        if !using.is_empty() || condition.iter().any(runs_for_each_row) {
+        if target.table.is_multi() || !using.is_empty() || condition.iter().any(runs_for_each_row) {
             return Ok(found(target, condition, None, returning));
         }
         let (table, input) = target.restricted(condition);
@@ -255,16 +260,18 @@ impl Binder<'_> {
         (table, namespace): (&Table, &Namespace),
         assignments: &mut Vec<(usize, Expr)>,
     ) -> Result<()> {
-        let position = self.target_column(table, name)?;
+        let position = self.hidden_target(table, name)?.map_or_else(|| self.target_column(table, name), Ok)?;
         let Some(stored) = table.columns.get(position) else { return Ok(()) };
         if assignments.iter().any(|(other, _)| *other == position) {
             let message = format!("multiple assignments to same column \"{}\"", stored.name);
             return Err(self.error(SqlState::SYNTAX_ERROR, message, name.span()));
         }
-        let expression = if is_default(value) {
+        let scope = Scope { namespace, clause: Clause::Update };
+        let expression = if let Some(kind) = stored.crdt {
+            self.crdt_operand(table, (position, kind), value, scope)?
+        } else if is_default(value) {
             self.default_of(stored)?
         } else {
-            let scope = Scope { namespace, clause: Clause::Update };
             let bound = self.expression(value, scope)?;
             self.assign(bound, &stored.name, stored.data_type, value.span())?
         };

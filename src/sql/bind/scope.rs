@@ -30,6 +30,8 @@ pub struct ScopeTable {
     /// Its schema, when it can be named with it (no alias).
     pub schema: Option<String>,
     pub columns: Vec<ScopeColumn>,
+    /// The hidden columns of a multi-leader table.
+    pub hidden: Vec<ScopeColumn>,
     /// What `tableoid` is in all of its rows; `None` where rows may be missing, or come from elsewhere.
     pub oid: Option<u32>,
     /// Its rows are those of a table, not of a query.
@@ -39,8 +41,11 @@ pub struct ScopeTable {
 }
 
 impl ScopeTable {
-    /// A column that every table has without `*` showing it.
+    /// A column that the table has without `*` showing it.
     fn hidden_column(&self, name: &str) -> Option<ScopeColumn> {
+        if let Some(column) = self.hidden.iter().find(|column| column.name == name) {
+            return Some(column.clone());
+        }
         let value = Value::Oid(self.oid.filter(|_| name == "tableoid")?);
         let expression = Expr::Literal { value, data_type: DataType::of(TypeKind::Oid) };
         Some(ScopeColumn { name: name.to_owned(), expression, origin: None })
@@ -60,14 +65,23 @@ impl Namespace {
     pub fn of_table(name: &str, schema: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let (name, schema) = (name.to_owned(), schema.map(str::to_owned));
         let table =
-            ScopeTable { name, schema, columns: columns.clone(), oid: None, is_relation: false, is_nullable: false };
+            ScopeTable { name, schema, columns: columns.clone(), hidden: Vec::new(), oid: None, is_relation: false, is_nullable: false };
         Namespace { tables: vec![table], columns }
     }
 
     /// The namespace of the table that a statement changes: by its alias, or else by its name with or without schema.
     pub fn of_target(table: &Table, name: &Name, alias: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let schema = name.schema.as_deref().filter(|_| alias.is_none());
-        Namespace::of_table(alias.unwrap_or(&table.name), schema, columns)
+        Namespace::of_table(alias.unwrap_or(&table.name), schema, columns).with_hidden(table)
+    }
+
+    /// The same with the hidden columns of its only table, at their places in [`scan`](super::from::scan).
+    pub fn with_hidden(mut self, table: &Table) -> Namespace {
+        let columns = table.readable_columns().enumerate().filter(|(_, (_, column))| column.hidden.is_some());
+        if let Some(own) = self.tables.first_mut().filter(|_| table.is_multi()) {
+            own.hidden = columns.map(|(place, (_, column))| plain(&column.name, place, column.data_type, None)).collect();
+        }
+        self
     }
 
     /// The same for rows that all come from one relation.
@@ -83,8 +97,8 @@ impl Namespace {
 
     /// Moves all columns by a number of positions, to stand right of others.
     pub fn shift(&mut self, by: usize) {
-        let columns = self.tables.iter_mut().flat_map(|table| &mut table.columns).chain(&mut self.columns);
-        for column in columns {
+        let of_tables = self.tables.iter_mut().flat_map(|table| table.columns.iter_mut().chain(&mut table.hidden));
+        for column in of_tables.chain(&mut self.columns) {
             expressions::move_columns(&mut column.expression, &|position| position + by);
         }
     }
@@ -172,6 +186,9 @@ impl Binder<'_> {
                     self.only_match(namespace.columns.iter(), name, span, || self.no_column(name, namespace, span));
                 match (found, namespace.tables.as_slice()) {
                     (Err(error), [table]) => table.hidden_column(name).ok_or(error),
+                    (Err(error), tables) if error.state() == SqlState::UNDEFINED_COLUMN => {
+                        self.only_match(tables.iter().flat_map(|table| &table.hidden), name, span, || error.clone())
+                    }
                     (found, _) => found,
                 }
             }

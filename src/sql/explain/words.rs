@@ -31,7 +31,7 @@ pub(super) fn column_name(table: &Table, position: usize) -> String {
 }
 
 pub(super) fn column_names(table: &Table) -> Vec<String> {
-    table.live_columns().map(|(_, column)| crate::sql::names::quote(&column.name)).collect()
+    table.readable_columns().map(|(_, column)| crate::sql::names::quote(&column.name)).collect()
 }
 
 /// Bounds on the leading columns of an index as a condition; `None` if there are none.

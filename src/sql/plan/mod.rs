@@ -256,11 +256,23 @@ pub struct Statement {
     pub dependencies: Vec<(crate::base::ids::TableId, u32)>,
     /// Whether it asks for the size of a table or database, which must be estimated before it runs.
     pub reads_sizes: bool,
+    pub multi_use: MultiUse,
     /// Subqueries in expressions. Those that are run once are run before the statement, in this order; their values are
     /// `Context::subplans`, and later ones may use earlier ones.
     pub subplans: Arc<[Subplan]>,
     /// What the optimizer expects of the plan in `body`.
     pub estimate: Estimate,
+}
+
+/// Whether a statement reads or writes the rows of multi-leader tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum MultiUse {
+    #[default]
+    None,
+    /// Beside those of other tables.
+    Mixed,
+    /// And of no other table, so it needs neither a snapshot nor the system tablet.
+    Only,
 }
 
 /// A subquery that gives one value.
@@ -398,6 +410,7 @@ pub struct Delete {
 }
 
 /// UPDATE or DELETE of rows that a whole query finds: with FROM or USING, or with a subquery that is run for each row.
+/// Multi-leader tables are always changed so; their hidden columns count among the table's here and in ON CONFLICT and RETURNING.
 #[derive(Clone, Debug)]
 pub struct ChangeFound {
     pub table: Arc<catalog::Table>,

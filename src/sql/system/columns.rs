@@ -126,7 +126,7 @@ fn attributes(view: &View<'_>) -> Vec<Vec<Value>> {
         }
     }
     for (_, table) in view.tables() {
-        for (position, column) in table.columns.iter().enumerate() {
+        for (position, column) in table.columns.iter().enumerate().take(table.attribute_count()) {
             let attribute = |relation: u32, number: usize| Attribute {
                 relation,
                 name: &column.name,

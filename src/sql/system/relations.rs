@@ -236,7 +236,7 @@ fn classes(view: &View<'_>) -> Vec<Vec<Value>> {
             has_index: has_index && kind == "r",
             size: size.as_ref().map(|size| size(kind)),
         };
-        rows.push(class(table.id.0, table.name.as_str(), HEAP_OID, "r", table.columns.len()).row());
+        rows.push(class(table.id.0, table.name.as_str(), HEAP_OID, "r", table.attribute_count()).row());
         if let Some(key) = &table.primary_key {
             rows.push(class(key.oid, key.name.as_str(), BTREE_OID, "i", key.columns.len()).row());
         }

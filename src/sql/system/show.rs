@@ -2,8 +2,8 @@
 
 use super::{constraints, relations};
 use crate::{
-    base::{ids::DatabaseId, key, sqlstate::SqlState, text},
-    catalog::{Catalog, Engine, Keyspace, Partitioner, SQL_KEYSPACE, Schema, Table},
+    base::{ids::DatabaseId, key, modes::{Graph, Links}, sqlstate::SqlState, text},
+    catalog::{Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table},
     error::{Error, Result},
     sql::{names::quote, utility::Listing},
 };
@@ -52,7 +52,8 @@ fn definition(schema: &Schema, table: &Table, keyspace: &Keyspace) -> String {
             true => format!(" DEFAULT ({default})"),
             false => format!(" DEFAULT {default}"),
         });
-        format!("\n    {} {}{not_null}{}", quote(&column.name), column.data_type.name(), default.unwrap_or_default())
+        let data_type = column.crdt.map_or_else(|| column.data_type.name().to_string(), |kind| kind.name().into());
+        format!("\n    {} {data_type}{not_null}{}", quote(&column.name), default.unwrap_or_default())
     });
     let keys = constraints::keys(table).into_iter().map(|key| {
         let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
@@ -92,11 +93,43 @@ fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
         Partitioner::Range => options.extend(bounds(table, keyspace).map(|bounds| format!("bounds = {bounds}"))),
     }
     options.extend(keyspace.replication.factor.map(|factor| format!("replication_factor = {factor}")));
+    options.extend(mode_options(table, &keyspace.replication).into_iter().map(|(name, value)| match name {
+        "sloppy" | "sync_followers" => format!("{name} = {value}"),
+        _ => format!("{name} = '{}'", value.replace('\'', "''")),
+    }));
     match table.engine {
         Engine::Lsm => {}
         Engine::Memory => options.push("engine = 'memory'".into()),
     }
     options
+}
+
+/// The replication mode with all of its options, as names and values; nothing for Raft.
+pub fn mode_options(table: &Table, replication: &Replication) -> Vec<(&'static str, String)> {
+    let mode = ("replication", replication.mode.name().to_owned());
+    match (&table.multi, replication.mode) {
+        (Some(multi), _) => {
+            let topology = match replication.links {
+                Links::Mesh => "mesh".into(),
+                Links::Ring => "ring".into(),
+                Links::Star => "star".into(),
+                Links::Graph(_) => multi.graph.as_ref().map(Graph::to_json).unwrap_or_default(),
+            };
+            vec![
+                mode,
+                ("conflict", multi.conflict.name().into()),
+                ("write_quorum", multi.write_quorum.to_string()),
+                ("read_quorum", multi.read_quorum.to_string()),
+                ("sloppy", multi.sloppy.to_string()),
+                ("topology", topology),
+            ]
+        }
+        (None, ReplicationMode::Leader) => {
+            let followers = ("sync_followers", replication.sync_followers.to_string());
+            vec![mode, followers, ("failover", replication.failover.name().into())]
+        }
+        (None, _) => Vec::new(),
+    }
 }
 
 /// The bounds that were declared or split by hand, as `ARRAY[…]`. The option takes only values of the first partition column.

@@ -128,10 +128,10 @@ fn meet(
 }
 
 /// Whether every core may compute a fragment for itself. A volatile function would give each core other rows, and an exchange
-/// within it would make cores wait for each other.
+/// within it would make cores wait for each other. Replicas of a multi-leader table may differ, and only the coordinator chooses one.
 fn is_repeatable(node: &Node) -> bool {
     let is_volatile = match node {
-        Node::Scan(scan) => scan.filter.iter().any(is_volatile),
+        Node::Scan(scan) => scan.table.is_multi() || scan.filter.iter().any(is_volatile),
         Node::Filter { predicate, .. } => is_volatile(predicate),
         Node::Project { expressions, .. } => expressions.iter().any(is_volatile),
         Node::HashJoin { residual: condition, .. } | Node::LoopJoin { condition, .. } => {

@@ -1,0 +1,110 @@
+//! Reads the records of a multi-leader table as rows: the visible row, and the hidden columns that its merge state gives.
+
+use crate::{
+    base::{
+        batch::Column,
+        ids::NodeId,
+        json::{self, Json},
+        merge::{self, Version},
+        row::{self, RowReader},
+        text,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{HiddenColumn, Table},
+    cluster::Topology,
+    error::{Error, Result},
+};
+use std::sync::Arc;
+
+/// Decodes some columns of a table's records.
+pub struct RecordReader {
+    table: Arc<Table>,
+    /// Positions in `table.columns`, ascending.
+    positions: Vec<usize>,
+    /// Type of each, and its value in rows that are older than the column.
+    wanted: Vec<(DataType, Value)>,
+    /// The hidden ones among them, by their place in the output.
+    hidden: Vec<(usize, HiddenColumn)>,
+    /// Names the nodes in version vectors.
+    topology: Arc<Topology>,
+}
+
+impl RecordReader {
+    /// A reader of the columns at these positions.
+    pub fn new(table: &Arc<Table>, positions: Vec<usize>, topology: Arc<Topology>) -> Result<RecordReader> {
+        let (mut wanted, mut hidden) = (Vec::with_capacity(positions.len()), Vec::new());
+        for (place, &position) in positions.iter().enumerate() {
+            let column = table.columns.get(position).ok_or_else(|| Error::internal("a read of an unknown column"))?;
+            wanted.push((column.data_type, column.missing_value()?));
+            hidden.extend(column.hidden.map(|kind| (place, kind)));
+        }
+        Ok(RecordReader { table: table.clone(), positions, wanted, hidden, topology })
+    }
+
+    /// Empty columns of the types that it reads.
+    pub fn empty_columns(&self) -> Vec<Column> {
+        self.wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect()
+    }
+
+    /// Appends the row of the record at a user key to the first columns; false, and nothing appended, for a tombstone.
+    pub fn push(&self, key: &[u8], record: &[u8], columns: &mut [Column]) -> Result<bool> {
+        let header = merge::header(record)?;
+        let Some(row) = header.row else { return Ok(false) };
+        let mut next = 0;
+        for &(place, hidden) in &self.hidden {
+            row::decode_columns(row, &self.positions[next..place], &self.wanted[next..place], &mut columns[next..place])?;
+            columns[place].push(match hidden {
+                HiddenColumn::Timestamp => Value::Int8(header.stamp.0 as i64),
+                HiddenColumn::Siblings => Value::Int4(merge::versions(record)?.len() as i32),
+                HiddenColumn::Context => Value::text(merge::context(record)?.to_context(key)),
+                HiddenColumn::Versions => self.versions(record)?,
+            });
+            next = place + 1;
+        }
+        row::decode_columns(row, &self.positions[next..], &self.wanted[next..], &mut columns[next..])?;
+        Ok(true)
+    }
+
+    /// The value of `_versions`.
+    fn versions(&self, record: &[u8]) -> Result<Value> {
+        let versions = merge::versions(record)?;
+        let versions = versions.iter().map(|version| self.version(version)).collect::<Result<_>>()?;
+        let mut text = String::new();
+        Json::Array(versions).write(&mut text);
+        Ok(Value::text(text))
+    }
+
+    fn version(&self, version: &Version<'_>) -> Result<Json> {
+        let (row, mut columns) = (RowReader::new(version.row)?, Vec::new());
+        for (position, column) in self.table.live_columns() {
+            let value = row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+            columns.push((column.name.clone(), to_json(&value, column.data_type)));
+        }
+        let stamps = version.vector.stamps().iter();
+        let vector = stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
+        Ok(Json::object(vec![
+            ("value".into(), Json::object(columns)),
+            ("timestamp".into(), Json::String(version.stamp.0.to_string())),
+            ("vector".into(), Json::object(vector.collect())),
+        ]))
+    }
+}
+
+/// Booleans, finite numbers, JSON, one-dimensional arrays and NULL are native; other values are their text.
+fn to_json(value: &Value, data_type: DataType) -> Json {
+    use TypeKind as K;
+    match value {
+        Value::Null => Json::Null,
+        Value::Bool(truth) => Json::Bool(*truth),
+        Value::Array(array) if array.dimensions.len() <= 1 => {
+            Json::Array(array.values.iter().map(|element| to_json(element, data_type.element())).collect())
+        }
+        _ => {
+            let text = text::to_text(value, data_type);
+            let is_number = matches!(data_type.kind, K::Int2 | K::Int4 | K::Int8 | K::Float4 | K::Float8 | K::Numeric);
+            let is_native = !data_type.array && (is_number || matches!(data_type.kind, K::Json | K::Jsonb));
+            is_native.then(|| json::parse(&text).ok()).flatten().unwrap_or(Json::String(text))
+        }
+    }
+}
