@@ -103,8 +103,9 @@ impl<'a> Mutator<'a> {
         }
         if let Some(Value::Int4(siblings @ 2..)) = self.hidden(old, HiddenColumn::Siblings) {
             let message = format!("a row of table \"{}\" has {siblings} siblings", self.table.name);
-            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
-                .with_hint("Read its _versions and _context, then UPDATE it with the merged values and that _context."));
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                "Read its _versions and _context, then UPDATE it with the merged values and that _context.",
+            ));
         }
         context_of(self.hidden(old, HiddenColumn::Context), key)
     }

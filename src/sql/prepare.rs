@@ -6,8 +6,8 @@ use super::{
     optimize,
     parse::Parsed,
     plan::{
-        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, OnConflict, PointRead,
-        Statement, Subplan, Update,
+        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, OnConflict,
+        PointRead, Statement, Subplan, Update,
         estimate::Estimate,
         expressions::data_type,
         logical::{BoundSubplan, Logical},

@@ -42,6 +42,11 @@ impl RecordReader {
         Ok(RecordReader { table: table.clone(), positions, wanted, hidden, topology })
     }
 
+    /// Whether it needs more of a record than the visible row.
+    pub fn reads_hidden(&self) -> bool {
+        !self.hidden.is_empty()
+    }
+
     /// Empty columns of the types that it reads.
     pub fn empty_columns(&self) -> Vec<Column> {
         self.wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect()
@@ -53,7 +58,12 @@ impl RecordReader {
         let Some(row) = header.row else { return Ok(false) };
         let mut next = 0;
         for &(place, hidden) in &self.hidden {
-            row::decode_columns(row, &self.positions[next..place], &self.wanted[next..place], &mut columns[next..place])?;
+            row::decode_columns(
+                row,
+                &self.positions[next..place],
+                &self.wanted[next..place],
+                &mut columns[next..place],
+            )?;
             columns[place].push(match hidden {
                 HiddenColumn::Timestamp => Value::Int8(header.stamp.0 as i64),
                 HiddenColumn::Siblings => Value::Int4(merge::versions(record)?.len() as i32),
@@ -82,7 +92,8 @@ impl RecordReader {
             columns.push((column.name.clone(), to_json(&value, column.data_type)));
         }
         let stamps = version.vector.stamps().iter();
-        let vector = stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
+        let vector =
+            stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
         Ok(Json::object(vec![
             ("value".into(), Json::object(columns)),
             ("timestamp".into(), Json::String(version.stamp.0.to_string())),

@@ -167,6 +167,11 @@ impl Session {
         std::mem::take(&mut self.connection.notices)
     }
 
+    /// The session token: with it, another session reads nothing older than this one has written or read.
+    pub fn token(&self) -> String {
+        self.connection.settings.token().borrow().to_string()
+    }
+
     /// `I` outside a transaction, `T` in one, `E` in a failed one.
     pub fn transaction_status(&self) -> u8 {
         match &self.connection.transaction {

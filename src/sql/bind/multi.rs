@@ -26,7 +26,9 @@ impl Binder<'_> {
             Some((position, HiddenColumn::Context)) => Ok(Some(position)),
             Some(_) => {
                 let message = format!("cannot assign to hidden column \"{name}\"");
-                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span).with_hint("Leave it out: it is computed."))
+                Err(self
+                    .error(SqlState::FEATURE_NOT_SUPPORTED, message, span)
+                    .with_hint("Leave it out: it is computed."))
             }
         }
     }
@@ -128,7 +130,11 @@ fn not_an_update(column: &Column, kind: CrdtKind) -> Error {
 
 /// Refuses assignments to the primary key of a multi-leader table. `excluded` is where the proposed row of ON CONFLICT begins:
 /// assigning a key column from it changes nothing, and is left out.
-pub(super) fn check_key_stays(table: &Table, assignments: &mut Vec<(usize, Expr)>, excluded: Option<usize>) -> Result<()> {
+pub(super) fn check_key_stays(
+    table: &Table,
+    assignments: &mut Vec<(usize, Expr)>,
+    excluded: Option<usize>,
+) -> Result<()> {
     if !table.is_multi() {
         return Ok(());
     }

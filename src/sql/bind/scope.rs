@@ -64,8 +64,15 @@ impl Namespace {
     /// The namespace of one table whose columns come in order from position 0.
     pub fn of_table(name: &str, schema: Option<&str>, columns: Vec<ScopeColumn>) -> Namespace {
         let (name, schema) = (name.to_owned(), schema.map(str::to_owned));
-        let table =
-            ScopeTable { name, schema, columns: columns.clone(), hidden: Vec::new(), oid: None, is_relation: false, is_nullable: false };
+        let table = ScopeTable {
+            name,
+            schema,
+            columns: columns.clone(),
+            hidden: Vec::new(),
+            oid: None,
+            is_relation: false,
+            is_nullable: false,
+        };
         Namespace { tables: vec![table], columns }
     }
 
@@ -79,7 +86,8 @@ impl Namespace {
     pub fn with_hidden(mut self, table: &Table) -> Namespace {
         let columns = table.readable_columns().enumerate().filter(|(_, (_, column))| column.hidden.is_some());
         if let Some(own) = self.tables.first_mut().filter(|_| table.is_multi()) {
-            own.hidden = columns.map(|(place, (_, column))| plain(&column.name, place, column.data_type, None)).collect();
+            own.hidden =
+                columns.map(|(place, (_, column))| plain(&column.name, place, column.data_type, None)).collect();
         }
         self
     }

@@ -91,7 +91,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     setting("distdb.mixed_transactions", "off", Kind::Bool),
     setting("distdb.read_from", "leader", Kind::Word(&["leader", "any"])),
     setting("distdb.read_quorum", "default", Kind::Quorum),
-    setting("distdb.session", "", Kind::Text),
+    setting("distdb.session", "s1", Kind::Text),
     setting("distdb.sloppy", "default", Kind::Word(&["default", "on", "off"])),
     setting("distdb.write_quorum", "default", Kind::Quorum),
     setting("enable_hashagg", "on", Kind::Bool),

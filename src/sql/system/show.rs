@@ -2,7 +2,13 @@
 
 use super::{constraints, relations};
 use crate::{
-    base::{ids::DatabaseId, key, modes::{Graph, Links}, sqlstate::SqlState, text},
+    base::{
+        ids::DatabaseId,
+        key,
+        modes::{Graph, Links},
+        sqlstate::SqlState,
+        text,
+    },
     catalog::{Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table},
     error::{Error, Result},
     sql::{names::quote, utility::Listing},

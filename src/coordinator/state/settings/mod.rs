@@ -8,6 +8,7 @@ use crate::{
         datetime::{DateOrder, IntervalStyle, Zone},
         limits,
         modes::Quorum,
+        session::SessionToken,
         sqlstate::SqlState,
         text::{ByteaOutput, Style},
     },
@@ -21,6 +22,7 @@ use crate::{
     },
 };
 use std::{
+    cell::RefCell,
     collections::{BTreeMap, BTreeSet},
     rc::Rc,
     time::Duration,
@@ -28,6 +30,9 @@ use std::{
 
 /// What an entry of a map takes besides its texts.
 const ENTRY_BYTES: usize = 100;
+
+/// The setting that shows and takes the session token.
+const SESSION: &str = "distdb.session";
 
 /// The values of one session.
 #[derive(Debug, Default)]
@@ -48,6 +53,8 @@ pub struct Settings {
     /// Grows with every change.
     version: u64,
     derived: Derived,
+    /// What the session has written and read on tables without linearizable reads. No rollback undoes that.
+    token: Rc<RefCell<SessionToken>>,
 }
 
 /// Entries as they were before their first change; `None` where there was none.
@@ -128,6 +135,10 @@ impl Settings {
         settings.initial.extend(connections_max.map(|count| ("max_connections".into(), count.to_string())));
         for (name, value) in parameters {
             let name = check_changeable(name)?;
+            if name == SESSION {
+                settings.set_token(Some(value))?;
+                continue;
+            }
             match settings.checked(&name, value) {
                 // The transaction that they would be for ends before the first statement.
                 Ok(_) if is_mode(&name) => {}
@@ -181,6 +192,9 @@ impl Settings {
     /// after it ends in any way if `local`. `has_queried`: the transaction has run a query, so most of its modes are fixed.
     pub fn set(&mut self, name: &str, value: Option<&str>, local: bool, has_queried: bool) -> Result<()> {
         let name = check_changeable(name)?;
+        if name == SESSION {
+            return self.set_token(value);
+        }
         let value = value.map(|value| self.checked(&name, value)).transpose()?;
         if is_mode(&name) {
             return self.set_mode(&name, value.as_deref(), has_queried);
@@ -200,6 +214,33 @@ impl Settings {
         }
         self.changed();
         Ok(())
+    }
+
+    /// Adds what another session has seen to the token. RESET and an empty text forget all.
+    fn set_token(&mut self, text: Option<&str>) -> Result<()> {
+        match text.filter(|text| !text.is_empty()) {
+            Some(text) => self.token.borrow_mut().merge(&text.parse()?),
+            None => _ = self.token.take(),
+        }
+        self.publish_token();
+        Ok(())
+    }
+
+    /// The session token.
+    pub fn token(&self) -> &Rc<RefCell<SessionToken>> {
+        &self.token
+    }
+
+    /// Makes `distdb.session` show the token as it is now. That is left out after writes, where it would cost every statement.
+    pub fn publish_token(&mut self) {
+        if self.token.borrow().is_empty() && !self.initial.contains_key(SESSION) {
+            return;
+        }
+        let text = self.token.borrow().to_string();
+        if self.initial.get(SESSION) != Some(&text) {
+            self.initial.insert(SESSION.into(), text);
+            self.version += 1;
+        }
     }
 
     /// Admits one more value, and makes a custom name known.

@@ -11,7 +11,6 @@ use crate::{
         parameters::{invalid, shorten},
         request::Request,
         response::Response,
-        session_token,
         table::{Group, Route},
     },
 };
@@ -44,7 +43,6 @@ pub(super) fn group() -> Group {
 async fn answer(request: &Request) -> Result<Response> {
     request.query()?.finish()?;
     let body: Body = request.json()?;
-    session_token::check(body.session.as_deref())?;
     refuse_nul("sql", &body.sql)?;
     let mut session = request.coordinator()?.open_session(startup(&body)?)?;
     // A PostgreSQL client only gets a warning for some bad settings.
@@ -78,6 +76,7 @@ fn startup(body: &Body) -> Result<Startup> {
         refuse_nul("a setting", &text)?;
         parameters.push((name.clone(), text));
     }
+    parameters.extend(body.session.clone().map(|token| ("distdb.session".to_owned(), token)));
     let database = body.database.clone().unwrap_or_else(|| DEFAULT_NAME.into());
     Ok(Startup { user: DEFAULT_NAME.into(), database, parameters, remote: "http".into() })
 }
@@ -133,7 +132,7 @@ impl Run<'_> {
                 .with_detail("The transaction was rolled back.")
                 .with_hint("End it with COMMIT in the same request."));
         }
-        Ok(rows.finish(&tag))
+        Ok(rows.finish(&tag, &self.session.token()))
     }
 
     /// The rows and the command tag of the last statement.

@@ -16,7 +16,6 @@ use crate::{
         budget::Reservation,
         request::Request,
         response::{JSON_TYPE, Response},
-        session_token::TOKEN,
     },
 };
 use serde_json::json;
@@ -67,11 +66,11 @@ impl Rows {
         self.memory.grow_to(self.json.len())
     }
 
-    /// Completes the body with a command tag such as `INSERT 0 2` or `CREATE TABLE`.
-    pub fn finish(mut self, tag: &str) -> Response {
+    /// Completes the body with a command tag such as `INSERT 0 2` or `CREATE TABLE`, and the session token.
+    pub fn finish(mut self, tag: &str, token: &str) -> Response {
         let command = json!(tag.trim_end_matches(|c: char| c.is_ascii_digit() || c == ' '));
         let count = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(self.count);
-        let end = format!("],\"command\":{command},\"row_count\":{count},\"session\":\"{TOKEN}\"}}\n");
+        let end = format!("],\"command\":{command},\"row_count\":{count},\"session\":\"{token}\"}}\n");
         self.json.extend_from_slice(end.as_bytes());
         Response::new(JSON_TYPE, self.json).with_memory(self.memory)
     }
