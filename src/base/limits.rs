@@ -225,6 +225,10 @@ pub const PARTITIONS_PER_KEYSPACE_MAX: usize = 65_536;
 /// The default and the least value of the setting `split-bytes`.
 pub const SPLIT_BYTES: u64 = 1 << 30;
 pub const SPLIT_BYTES_MIN: u64 = 1 << 20;
+/// The default of the setting `op-log-bytes`: what a core keeps for multi-leader replicas that are behind.
+pub const OP_LOG_BYTES: u64 = 1 << 30;
+/// The default of the setting `anti-entropy-interval`.
+pub const ANTI_ENTROPY_SECONDS: u64 = 86_400;
 /// Bytes, and keys passed by, of a page of a partition that goes to another tablet; a row may reach over the end.
 pub const PARTITION_PAGE_BYTES: usize = 256 << 10;
 pub const PARTITION_PAGE_KEYS_MAX: usize = 10_000;

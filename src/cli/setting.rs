@@ -3,7 +3,10 @@
 use super::{door::Door, http, show, table};
 use crate::{
     Error, Result,
-    base::{limits::SPLIT_BYTES, sqlstate::SqlState},
+    base::{
+        limits::{ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, SPLIT_BYTES},
+        sqlstate::SqlState,
+    },
     config,
 };
 use clap::{Args, Subcommand, ValueEnum};
@@ -59,6 +62,10 @@ enum Name {
     SplitBytes,
     /// Seconds between checks that split hot partitions and merge cold ones [default: off]
     HotSpotInterval,
+    /// Operations that a core keeps for multi-leader replicas that are behind [default: 1GiB]
+    OpLogBytes,
+    /// Seconds between comparisons of multi-leader replicas [default: 86400]
+    AntiEntropyInterval,
 }
 
 impl Name {
@@ -68,6 +75,8 @@ impl Name {
             Name::ReplaceAfter => "replace_after",
             Name::SplitBytes => "split_bytes",
             Name::HotSpotInterval => "hot_spot_interval",
+            Name::OpLogBytes => "op_log_bytes",
+            Name::AntiEntropyInterval => "anti_entropy_interval",
         }
     }
 
@@ -77,9 +86,14 @@ impl Name {
         match self {
             Name::MaxTransferRate => Ok(load(text)?.max_transfer_rate),
             Name::ReplaceAfter => Ok(load(text)?.replace_after.as_secs()),
-            Name::SplitBytes => config::parse_bytes(&text).ok_or_else(|| {
-                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("split-bytes cannot be \"{text}\""));
+            Name::SplitBytes | Name::OpLogBytes => config::parse_bytes(&text).ok_or_else(|| {
+                let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
+                let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
+            }),
+            Name::AntiEntropyInterval => text.parse().map_err(|_| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("anti-entropy-interval cannot be \"{text}\""))
+                    .with_hint("Give a number of seconds.")
             }),
             Name::HotSpotInterval => text.parse().map_err(|_| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("hot-spot-interval cannot be \"{text}\""))
@@ -94,6 +108,10 @@ impl Name {
     fn line(self, settings: &Value) -> Vec<String> {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
+            (Name::OpLogBytes, bytes) => HumanBytes(bytes.unwrap_or(OP_LOG_BYTES)).to_string(),
+            (Name::AntiEntropyInterval, seconds) => {
+                format!("{} s", seconds.unwrap_or(ANTI_ENTROPY_SECONDS))
+            }
             (Name::HotSpotInterval, None) => "off".into(),
             (_, None) => "not set: each node uses its startup option".into(),
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),

@@ -324,6 +324,10 @@ impl Topology {
     /// Fails if a tablet has no tables, or is being changed.
     fn check_reshapable(&mut self, id: TabletId) -> Result<()> {
         self.tablet(id)?;
+        if self.is_multi(id) {
+            let message = format!("partition {id} holds multi-leader tables, so it cannot be split or merged");
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Its replicas can be moved."));
+        }
         if self.is_reshaped(id) {
             let message = format!("partition {id} is being split or merged already");
             return Err(refused(message, "`SHOW JOBS` shows how that goes on; try again when it is over."));

@@ -334,6 +334,21 @@ impl Topology {
         self.tablets.get(&tablet).into_iter().flat_map(Tablet::places)
     }
 
+    /// Whether every replica of a tablet takes writes. Never on a single node, whose tablets hold tables of all modes.
+    pub fn is_multi(&self, tablet: TabletId) -> bool {
+        self.tablets.get(&tablet).is_some_and(|tablet| tablet.mode == Mode::Multi)
+    }
+
+    /// The replicas that a tablet had before the moves that are under way, oldest first.
+    pub fn established(&self, tablet: TabletId) -> Vec<Place> {
+        let mut places: Vec<Place> = self.places(tablet).copied().collect();
+        places.sort_by_key(|place| place.incarnation);
+        // Each move has added the newest replica, and all but a copy have marked one as going.
+        let added = self.tablets.get(&tablet).map_or(0, |it| it.going.len() + usize::from(it.is_growing));
+        places.truncate(places.len().saturating_sub(added));
+        places
+    }
+
     /// Replicas that a core has, or shall have.
     pub fn places_at(&self, seat: Seat) -> impl Iterator<Item = (TabletId, &Tablet, &Place)> {
         self.tablets.iter().flat_map(move |(id, tablet)| {

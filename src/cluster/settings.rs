@@ -4,7 +4,8 @@
 use crate::{
     base::{
         limits::{
-            REPLACE_AFTER_SECONDS, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN,
+            ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, REPLACE_AFTER_SECONDS, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE,
+            TRANSFER_BYTES_PER_SECOND_MIN,
         },
         sqlstate::SqlState,
     },
@@ -40,6 +41,12 @@ pub struct Settings {
     pub split_bytes: Option<u64>,
     /// Seconds between two checks for hot and cold partitions; `None` turns them off.
     pub hot_spot_interval: Option<u64>,
+    /// The bytes of operations that a core keeps for multi-leader replicas that are behind; `None` is 1 GiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub op_log_bytes: Option<u64>,
+    /// Seconds between two comparisons of a multi-leader replica with each peer; `None` is a day.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub anti_entropy_interval: Option<u64>,
     pub reads: Reads,
     /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
     pub tablets_per_core: usize,
@@ -52,6 +59,8 @@ impl Default for Settings {
             replace_after: None,
             split_bytes: None,
             hot_spot_interval: None,
+            op_log_bytes: None,
+            anti_entropy_interval: None,
             reads: Reads::default(),
             tablets_per_core: TABLETS_PER_CORE,
         }
@@ -64,6 +73,16 @@ impl Settings {
         self.split_bytes.unwrap_or(SPLIT_BYTES)
     }
 
+    /// The quota of a core's op logs.
+    pub fn op_log_bytes(&self) -> u64 {
+        self.op_log_bytes.unwrap_or(OP_LOG_BYTES)
+    }
+
+    /// The time between two rounds of anti-entropy.
+    pub fn anti_entropy_interval(&self) -> std::time::Duration {
+        std::time::Duration::from_secs(self.anti_entropy_interval.unwrap_or(ANTI_ENTROPY_SECONDS))
+    }
+
     /// Changes one by its name; fails with 22023 if there is none that can be changed, or the value makes no sense.
     pub(super) fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let refused = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
@@ -72,11 +91,14 @@ impl Settings {
             "replace_after" => (&mut self.replace_after, REPLACE_AFTER_SECONDS),
             "split_bytes" => (&mut self.split_bytes, SPLIT_BYTES_MIN..=u64::MAX),
             "hot_spot_interval" => (&mut self.hot_spot_interval, HOT_SPOT_INTERVAL_SECONDS),
+            "op_log_bytes" => (&mut self.op_log_bytes, 1 << 20..=u64::MAX),
+            "anti_entropy_interval" => (&mut self.anti_entropy_interval, 1..=365 * 86_400),
             _ => {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
-                return Err(
-                    error.with_hint("These are max_transfer_rate, replace_after, split_bytes and hot_spot_interval.")
-                );
+                return Err(error.with_hint(
+                    "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes and \
+                     anti_entropy_interval.",
+                ));
             }
         };
         if let Some(value) = value.filter(|value| !allowed.contains(value)) {

@@ -2,15 +2,16 @@
 //!
 //! Each keeps connecting to all others and inspects their greetings, until [`Topology::begin`] is satisfied.
 
-use super::{epochs::Epochs, topology_file};
+use super::{catalog_file, catalog_sync::CatalogSync, epochs::Epochs, topology_file};
 use crate::{
     base::{
         ids::{NodeId, Seat, ShardId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
     cluster::{Met, Topology},
-    env::Env,
+    env::{Env, TaskClass},
     error::{Error, Result},
     rpc::{Network, Router, calls},
     transport::{LinkState, LinkStatus},
@@ -27,6 +28,9 @@ use std::{
 pub(super) const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// The pause after a failed request for the catalog.
 const CATALOG_PAUSE: Duration = Duration::from_millis(200);
+
+/// How long a node that has multi-leader tables waits for the system tablet before it serves them.
+const OWN_CATALOG_AFTER: Duration = Duration::from_secs(3);
 
 /// Waits until the cluster is bootstrapped. If it is new, the first core meets the other nodes and sets `first` for the other cores.
 pub(super) async fn wait(router: &Router, network: &Network, first: &OnceLock<Arc<Topology>>) -> Result<()> {
@@ -80,9 +84,46 @@ fn greetings(network: &Network, counts: impl Fn(&LinkStatus) -> bool) -> BTreeMa
     met.collect()
 }
 
+/// The catalog that the node begins to serve with. If the system tablet does not answer soon and the node's own copy has
+/// multi-leader tables, it serves those, and goes on waiting in the background.
+pub(super) async fn first_catalog(router: &Router, network: &Network, epochs: &Rc<Epochs>) -> Result<Arc<Catalog>> {
+    let own_copy = async {
+        router.env().sleep(OWN_CATALOG_AFTER).await;
+        match catalog_file::read(router.env(), &network.options.folder).await {
+            Some(catalog) => Ok((Arc::new(catalog), true)),
+            None => future::pending().await,
+        }
+    };
+    let stored = async { wait_for_catalog(router, network, epochs).await.map(|catalog| (catalog, false)) };
+    let (catalog, is_provisional) = future::or(stored, own_copy).await?;
+    if is_provisional {
+        tracing::warn!("the system partition does not answer: until it does, only multi-leader tables are served");
+        router.tablets().clock().shared().set_floor(Timestamp::MAX);
+        let rejoining = rejoin(router.clone(), network.clone(), epochs.clone());
+        router.env().spawn(TaskClass::Background, rejoining).detach();
+    }
+    Ok(catalog)
+}
+
+/// Ends the time in which a node serves only multi-leader tables.
+async fn rejoin(router: Router, network: Network, epochs: Rc<Epochs>) {
+    let joining = async {
+        let catalog = wait_for_catalog(&router, &network, &epochs).await?;
+        CatalogSync::new(router.clone()).install_on_node(&catalog).await
+    };
+    match unless_shut_down(router.env(), joining).await {
+        Ok(()) => {
+            let sequencer = router.tablets().clock().shared();
+            sequencer.set_floor(sequencer.last());
+            tracing::info!("the system partition answers: all tables are served");
+        }
+        Err(error) => tracing::warn!(%error, "the node has not reached the system partition"),
+    }
+}
+
 /// Waits for an epoch and the catalog. Transactions are named by timestamps: in the epoch that its log ends with, a restarted node
 /// would reuse the ids of transactions that may still await their decision.
-pub(super) async fn wait_for_catalog(router: &Router, network: &Network, epochs: &Rc<Epochs>) -> Result<Arc<Catalog>> {
+async fn wait_for_catalog(router: &Router, network: &Network, epochs: &Rc<Epochs>) -> Result<Arc<Catalog>> {
     loop {
         network.check_membership()?;
         // Fails if so many nodes belong to other clusters that there can be no majority.

@@ -14,10 +14,12 @@
 //! | `compaction.rs` | compaction on request, on all cores |
 //! | `takeover.rs` | what an elected replica learns before it serves |
 //! | `catalog_sync.rs` | stores, distributes and refreshes the catalog |
+//! | `catalog_file.rs` | the node's own copy of the catalog, for multi-leader tables |
 //!
 //! It does not know SQL, and does not touch user transactions.
 
 mod bootstrap;
+mod catalog_file;
 mod catalog_sync;
 mod compaction;
 mod epochs;
@@ -115,6 +117,7 @@ impl Control {
         }
         if router.core() == ShardId(0) {
             tasks.spawn(TaskClass::Background, heartbeat::run(topology.clone(), network.clone()));
+            tasks.spawn(TaskClass::Background, catalog_file::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Replication, self.0.horizon.clone().run());
             tasks.spawn(TaskClass::Replication, pings.clone().run(topology.clone(), network));
         }
@@ -128,15 +131,18 @@ impl Control {
             router.call_core(core, calls::AwaitRecovery).await?;
         }
         let catalog = match router.network() {
-            Some(network) => {
-                unless_shut_down(router.env(), bootstrap::wait_for_catalog(router, network, epochs)).await?
-            }
+            Some(network) => unless_shut_down(router.env(), bootstrap::first_catalog(router, network, epochs)).await?,
             None => {
                 topology.restore().await?;
                 catalogs.load_or_create().await?
             }
         };
         catalogs.install_on_node(&catalog).await
+    }
+
+    /// Whether the node serves by its own copy of the catalog, and has not reached the system tablet since it started.
+    pub fn is_provisional(&self) -> bool {
+        self.0.router.tablets().clock().shared().floor() == Timestamp::MAX
     }
 
     /// Starts a control call at a tablet that is led here.

@@ -15,7 +15,7 @@ use crate::{
     error::{Error, Result},
     replication::raft::{self, ReplicaId},
     rpc::{Network, Router},
-    tablet::raft::{Replica, Replicas},
+    tablet::raft::{Replica, Replicas, placed_incarnation},
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -50,7 +50,8 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     while !network.has_left() {
         let topology = network.topology();
         if placed != Some(topology.version) {
-            match place(&replicas, &network, &topology, Seat { node: network.own(), core: router.core() }).await {
+            match place(router, &replicas, &network, &topology, Seat { node: network.own(), core: router.core() }).await
+            {
                 Ok(()) => placed = Some(topology.version),
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }
@@ -70,7 +71,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
 pub(super) async fn host_initial(router: &Router, network: &Network) -> Result<()> {
     let Some(replicas) = router.tablets().raft() else { return Ok(()) };
     let (topology, seat) = (network.topology(), Seat { node: network.own(), core: router.core() });
-    match place(replicas, network, &topology, seat).await {
+    match place(router, replicas, network, &topology, seat).await {
         // A full disk does not keep the other replicas from serving, and `run` tries again.
         Err(error) if error.state() == SqlState::DISK_FULL && !lacks_initial_replicas(replicas, &topology, seat) => {
             tracing::warn!(%error, "replicas of this core are not where they shall be");
@@ -85,20 +86,26 @@ fn id_of((node, incarnation): (NodeId, u32)) -> ReplicaId {
 }
 
 /// Begins the replicas that shall be on a core, and removes those that are there no more.
-async fn place(replicas: &Replicas, network: &Network, topology: &Topology, seat: Seat) -> Result<()> {
+async fn place(router: &Router, replicas: &Replicas, network: &Network, topology: &Topology, seat: Seat) -> Result<()> {
     let well = replicas.all().into_iter().map(|replica| (replica.tablet, Some(replica.id.incarnation)));
     let others = replicas.out_of_service().into_iter().map(|(tablet, out)| (tablet, out.incarnation));
     for (tablet, incarnation) in well.chain(others) {
         let mut here = topology.places(tablet).filter(|place| place.seat == seat);
         // Of one that is so damaged that it has forgotten its name, any may be it.
-        let is_wanted = here.any(|place| incarnation.is_none_or(|incarnation| incarnation == place.incarnation));
+        let is_wanted =
+            here.any(|place| incarnation.is_none_or(|stored| placed_incarnation(stored) == place.incarnation));
         if topology.tablets.contains_key(&tablet) && !is_wanted || topology.is_removed(tablet) {
             tracing::info!(%tablet, "the replica has moved away and is removed");
+            router.tablets().multi().remove(tablet);
             replicas.remove(tablet).await?;
         }
     }
     for (id, tablet, place) in topology.places_at(seat) {
         if replicas.replica(id).is_some() || network.has_left() {
+            continue;
+        }
+        if topology.is_multi(id) {
+            replicas.host_private(id, place.incarnation).await?;
             continue;
         }
         if tablet.founders().any(|founder| founder == place) {
@@ -134,6 +141,12 @@ async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, h
             continue;
         };
         is_busy |= !tablet.going.is_empty();
+        if replica.is_private() {
+            if let Err(error) = tend_multi(store, replicas, replica.tablet, tablet).await {
+                tracing::debug!(%error, tablet = %replica.tablet, "a multi-leader replica does not move on yet");
+            }
+            continue;
+        }
         let own = (replica.id.node, replica.id.incarnation);
         if !tablet.is_moving() && tablet.wanted.first().is_some_and(|first| first.id() == own) {
             // That is nearly always so, and there may be thousands.
@@ -150,6 +163,24 @@ async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, h
         }
     }
     is_busy
+}
+
+/// Keeps a multi-leader replica running, and reports the end of its tablet's move.
+async fn tend_multi(store: &TopologyStore, replicas: &Replicas, id: TabletId, tablet: &cluster::Tablet) -> Result<()> {
+    let (router, version) = (&store.router, store.router.topology().version);
+    let is_complete = router.tablets().multi().tend(id, replace_after(router.require_network()?)).await?;
+    // The replica judges by the newest topology, which may have another move.
+    let is_current = router.topology().version == version && router.topology().tablets.get(&id) == Some(tablet);
+    if !is_complete || !is_current {
+        return Ok(());
+    }
+    let voters = tablet.wanted.iter().map(cluster::Place::id).collect();
+    take(store, replicas, id, Step::Settle, Standing { voters, ..Standing::default() }).await
+}
+
+/// The silence after which a node counts as dead.
+fn replace_after(network: &Network) -> Duration {
+    network.topology().settings.replace_after.map_or(network.options.replace_after, Duration::from_secs)
 }
 
 impl Handovers {
@@ -230,8 +261,7 @@ async fn plan(store: &TopologyStore, network: &Network) -> Result<()> {
         return store.apply(&system, &Change::Name(ClusterId(store.router.env().random_u64()))).await.map(drop);
     }
     let silent = store.heartbeats.silent(&topology, network.own(), now);
-    let replace_after =
-        network.topology().settings.replace_after.map_or(network.options.replace_after, Duration::from_secs);
+    let replace_after = replace_after(network);
     let others = topology.members.keys().copied().filter(|node| *node != network.own());
     let gone = others.filter(|node| store.heartbeats.silence_of(*node, now) >= replace_after).collect();
     match cluster::plan(&topology, &gone, &silent) {

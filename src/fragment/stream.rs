@@ -11,7 +11,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
-        ids::{ShardId, TabletId},
+        ids::{Seat, ShardId, TabletId},
         limits::{
             FRAGMENT_BATCHES_MAX, FRAGMENT_WINDOW_BYTES, FRAGMENTS_PER_PEER_MAX, STATEMENT_FRAGMENTS_PER_PEER_MAX,
             WAITING_FRAGMENTS_PER_PEER_MAX,
@@ -101,6 +101,14 @@ impl Fragments {
     /// Starts a fragment on the tablet that holds its rows.
     pub async fn start(&self, tablet: TabletId, request: FragmentRequest) -> Result<FragmentStream> {
         self.own_fragment(tablet, request, STATEMENT_FRAGMENTS_PER_PEER_MAX).await
+    }
+
+    /// Starts a fragment on one replica of a multi-leader tablet. It is not run again elsewhere if that fails.
+    pub async fn start_at(&self, seat: Seat, tablet: TabletId, request: FragmentRequest) -> Result<FragmentStream> {
+        match self.router().locate_fragment_at((seat, tablet), &request, self.scratch().budget()).await? {
+            Location::Core(core) => self.fragment_core(core, tablet, request, STATEMENT_FRAGMENTS_PER_PEER_MAX).await,
+            Location::Node(distant) => Ok(FragmentStream::new(Source::Distant(distant), request.context)),
+        }
     }
 
     /// Starts a fragment for another one that runs here.

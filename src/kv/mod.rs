@@ -157,7 +157,9 @@ impl Kv {
         let keyspace = table.and_then(|table| catalog.keyspace(catalog.table(table)?.keyspace));
         let own =
             keyspace.into_iter().flat_map(|keyspace| keyspace.tablets()).map(|(tablet, _)| topology.pool_of(tablet));
-        let pools: BTreeSet<Pool> = own.chain([Pool::default()]).collect();
+        // Multi-leader replicas know no table locks, and some of them may be down.
+        let pools: BTreeSet<Pool> =
+            own.filter(|pool| pool.mode != crate::cluster::Mode::Multi).chain([Pool::default()]).collect();
         let all = topology.local_tablets().into_iter().chain(catalog.tablets());
         all.filter(|tablet| pools.contains(&topology.pool_of(*tablet))).collect()
     }
@@ -184,7 +186,12 @@ impl Kv {
     /// Advances the clock without the system tablet, so that new snapshots see what these tablets have acknowledged, each of one key
     /// if that is given.
     pub async fn catch_up_with(&self, asked: impl IntoIterator<Item = (TabletId, Option<Vec<u8>>)>) -> Result<()> {
-        let calls = asked.into_iter().map(|(tablet, key)| self.router().call(tablet, calls::LatestTimestamp { key }));
+        // The clock of a multi-leader replica is not the cluster's.
+        let topology = self.router().topology();
+        let calls = asked
+            .into_iter()
+            .filter(|(tablet, _)| !topology.is_multi(*tablet))
+            .map(|(tablet, key)| self.router().call(tablet, calls::LatestTimestamp { key }));
         for at in all(calls.collect()).await? {
             self.router().tablets().clock().shared().observe(at);
         }

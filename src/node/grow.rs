@@ -20,7 +20,7 @@ use crate::{
         ids::{ClusterId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
     },
-    catalog::CLUSTER_SYSTEM_TABLET,
+    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
     cluster::{Member, Settings, Topology},
     config::NodeConfig,
     control::topology_file,
@@ -75,7 +75,7 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
     let (env, folder) = (node.env, &node.config.data_dir);
     if identity.growth.is_none() {
         tracing::info!("growing the single node into a cluster of one");
-        node.checkpoint(identity.shards).await?.catalog()?;
+        check_tables(&node.checkpoint(identity.shards).await?.catalog()?)?;
         (identity.growth, identity.is_member) = (Some(Step::Trees), true);
         identity.write(env, folder).await?;
     }
@@ -87,6 +87,16 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
     replace_logs(node, identity).await?;
     identity.growth = None;
     identity.write(env, folder).await
+}
+
+/// A multi-leader table shares the tablets of a single node with other tables, and these become Raft groups.
+fn check_tables(catalog: &Catalog) -> Result<()> {
+    let Some(table) = catalog.tables().find(|table| table.is_multi()) else { return Ok(()) };
+    let message = format!("a single node with the multi-leader table \"{}\" cannot grow into a cluster", table.name);
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
+        "Start it without --join, copy the rows of its multi-leader tables to other tables, and drop them. \
+         Create them again once the node has grown.",
+    ))
 }
 
 async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settings) -> Result<()> {

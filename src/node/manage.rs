@@ -100,6 +100,9 @@ fn ailing(topology: &Topology, statuses: &[Status]) -> Vec<Value> {
 /// leader. `statuses` are those of its cores.
 pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result::Result<(), String> {
     let Some(topology) = replicated(shard) else { return Ok(()) };
+    if shard.control().is_provisional() {
+        return Err(format!("only multi-leader tables are served, {}", awaited(shard)));
+    }
     let ailing = || statuses.iter().flat_map(|status| &status.ailing);
     let out = out_of_service(statuses);
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {

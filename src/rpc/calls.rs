@@ -1,13 +1,20 @@
-//! Every call, in four families. `tablet/call.rs` explains the tables.
+//! Every call, in five families. `tablet/call.rs` explains the tables.
 //!
 //! | Family | Addressed to | Table | Handlers |
 //! |---|---|---|---|
 //! | tablet | a tablet | `tablet/calls.rs` | `tablet/execute.rs` |
+//! | multi | a replica of a multi-leader tablet | `tablet/multi/calls.rs` | `tablet/multi/mod.rs` |
 //! | fragment | a tablet | below | `fragment/owner.rs` |
 //! | control | a tablet, usually the system tablet | below | `control/mod.rs` |
 //! | core | a core | below | `shard/dispatch.rs` |
 
-pub use crate::tablet::calls::{CommitResult, KeyValue, Lookup, Version};
+pub use crate::tablet::{
+    calls::{CommitResult, KeyValue, Lookup, Version},
+    multi::calls::{
+        CatchUp, Digest, FetchUpdates, MergeRecords, MultiReply, MultiRequest, Mutate, PushOperations, ReadRecords,
+        Repair, ScanRecords,
+    },
+};
 
 use super::codec::calls::encode_calls;
 use crate::{
@@ -25,8 +32,9 @@ use crate::{
         },
     },
     env::queue::{Receiver, Sender},
+    replication::multi::proto::CoreStatus,
     rpc::{FragmentRequest, Reread, Status, Summary},
-    tablet::{backup::HoldReport, call::define_calls, calls::tablet_calls},
+    tablet::{backup::HoldReport, call::define_calls, calls::tablet_calls, multi::calls::multi_calls},
     txn::WaitsFor,
 };
 use serde::{Deserialize, Serialize};
@@ -53,6 +61,7 @@ macro_rules! export_calls {
 
 tablet_calls!(export_calls);
 tablet_calls!(encode_calls);
+multi_calls!(encode_calls);
 
 // The calls that evaluate SQL on a tablet and have a single reply. A fragment that streams batches is no call.
 family! {
@@ -158,6 +167,10 @@ family! {
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
+    /// The state of the core's multi-leader replicas.
+    179 GetMultiStatus -> Proto<CoreStatus>, idempotent;
+    /// Pauses or resumes the core's background replication. Raft is not affected.
+    180 SetPaused { is_paused: bool } -> (), idempotent;
 }
 
 /// A field that has no encoding, so that its call cannot leave the node.

@@ -15,6 +15,7 @@ pub mod calls;
 pub mod codec;
 mod lock_wait;
 pub(crate) mod mailbox;
+mod multi;
 mod multi_get;
 mod network;
 pub(crate) mod peer;
@@ -30,6 +31,7 @@ mod topology;
 
 pub use calls::{Heartbeat, Stop};
 pub use mailbox::{Mailbox, connect};
+pub use multi::AntiEntropy;
 pub use network::{Network, NodeOptions};
 pub use plan::{FragmentRequest, Modify, ModifyKind, Reread, Summary};
 pub use request::{Request, Response, Routed, ToTablet};

@@ -94,6 +94,10 @@ impl Network {
         self.topology.with(|topology| topology.own(&self.options.name, self.options.identity).map(drop))
     }
 
+    pub(super) fn is_multi(&self, tablet: TabletId) -> bool {
+        self.topology.with(|topology| topology.is_multi(tablet))
+    }
+
     /// Whether this node is no member any more.
     pub fn has_left(&self) -> bool {
         self.check_membership().is_err()

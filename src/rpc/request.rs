@@ -1,10 +1,11 @@
 //! Calls and replies of any family, as they travel. Only the router and the dispatcher see these enums.
 
 use super::calls::{
-    ControlReply, ControlRequest, CoreReply, CoreRequest, FragmentCall, FragmentReply, TabletReply, TabletRequest,
+    ControlReply, ControlRequest, CoreReply, CoreRequest, FragmentCall, FragmentReply, MultiReply, MultiRequest,
+    TabletReply, TabletRequest,
 };
 use crate::{
-    base::time::Timestamp,
+    base::{ids::TransactionId, time::Timestamp},
     error::{Effect, Error, Result},
     tablet::{Call, Family},
 };
@@ -25,6 +26,7 @@ pub trait ToTablet: Routed {}
 impl ToTablet for TabletRequest {}
 impl ToTablet for FragmentCall {}
 impl ToTablet for ControlRequest {}
+impl ToTablet for MultiRequest {}
 
 macro_rules! families {
     ($($name:ident($request:ident, $reply:ident),)*) => {
@@ -72,6 +74,7 @@ families! {
     Fragment(FragmentCall, FragmentReply),
     Control(ControlRequest, ControlReply),
     Core(CoreRequest, CoreReply),
+    Multi(MultiRequest, MultiReply),
 }
 
 impl Request {
@@ -87,7 +90,18 @@ impl Request {
             Request::Tablet(request) => request.timestamp(),
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
-            Request::Control(_) | Request::Core(_) => Timestamp::MIN,
+            Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
+        }
+    }
+
+    /// The transaction that the call begins to write or lock for.
+    pub(super) fn writer(&self) -> Option<TransactionId> {
+        match self {
+            Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
+            Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.modify.as_ref().map(|it| it.transaction),
+            _ => None,
         }
     }
 

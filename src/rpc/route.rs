@@ -124,6 +124,13 @@ pub fn strip_forward_mark(body: &Bytes) -> Option<Bytes> {
 }
 
 impl Network {
+    /// Remembers the route on which a tablet has accepted a request. A multi-leader tablet is always asked nearby first.
+    pub(super) fn note_route(&self, tablet: TabletId, route: Route) {
+        if self.leaders.get(tablet) != Some(route) && !self.is_multi(tablet) {
+            self.leaders.record(tablet, route);
+        }
+    }
+
     /// The route that led straight to a tablet's leader the last time, unless it has broken since.
     pub(super) fn usual_route(&self, tablet: TabletId) -> Option<Route> {
         let last = self.leaders.get(tablet);

@@ -2,21 +2,26 @@
 
 use super::{
     NodeOptions, Routed, ToTablet,
-    calls::{self, CoreRequest},
+    calls::{self, CoreRequest, MultiReply, MultiRequest},
     mailbox::{Answer, Ask},
+    multi,
     peer::Peer,
     search::{self, Location, is_elsewhere},
     topology::TopologyCache,
 };
 use crate::{
-    base::ids::{NodeId, Seat, ShardId, TabletId},
+    base::{
+        ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
     catalog::Catalog,
     cluster::Topology,
     env::{Env, queue::Sender},
     error::{Error, Result},
     rpc::{FragmentRequest, Network, Origin, Request, Response},
     sql::execute::memory::Budget,
-    tablet::{Call, TabletSet},
+    tablet::{Call, TabletSet, multi::Peers},
     transport::{Class, Transport},
 };
 use bytes::Bytes;
@@ -25,6 +30,7 @@ use std::{
     pin::Pin,
     rc::{Rc, Weak},
     sync::Arc,
+    time::Duration,
 };
 
 /// Fills the envelope's tablet field for a call that is addressed to a core. The receiver ignores it.
@@ -90,7 +96,9 @@ impl Router {
     ) -> Router {
         let peers = queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all)).collect();
         let topology = Rc::new(TopologyCache::new(topology));
-        Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher }))
+        let router = Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher }));
+        router.tablets().multi().connect(Box::new(WeakRouter(Rc::downgrade(&router.0))));
+        router
     }
 
     /// Calls a tablet, wherever it is served. Dropping the future does not withdraw the call: it may still take effect.
@@ -131,6 +139,12 @@ impl Router {
 
     /// Delivers a request to the core that serves a tablet.
     pub(crate) async fn send(&self, tablet: TabletId, origin: Origin, mut request: Request) -> Result<Response> {
+        if let Request::Multi(request) = request {
+            return Box::pin(multi::send(self, tablet, request)).await;
+        }
+        if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && !matches!(request, Request::Control(_)) {
+            self.check_floor(tablet, request.writer())?;
+        }
         if let Some(here) = self.0.tablets.get(tablet) {
             let copy = if here.is_replicated() { request.copy_for_retry() } else { None };
             let response = match request {
@@ -178,6 +192,9 @@ impl Router {
         if let Some(core) = self.local_core(tablet) {
             return Ok(Location::Core(core));
         }
+        if self.floor() != Timestamp::MIN && origin == Origin::ThisNode {
+            self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))?;
+        }
         if let Some(here) = self.0.tablets.get(tablet) {
             match here.read_barrier().await {
                 Ok(()) => return Ok(Location::Core(self.core())),
@@ -187,6 +204,45 @@ impl Router {
             }
         }
         Box::pin(search::fragment(self, self.require_network()?, (tablet, origin), request, budget)).await
+    }
+
+    /// The same for one particular replica.
+    pub(crate) async fn locate_fragment_at(
+        &self,
+        (seat, tablet): (Seat, TabletId),
+        request: &FragmentRequest,
+        budget: &Budget,
+    ) -> Result<Location> {
+        if seat.node == self.node() {
+            return Ok(Location::Core(seat.core));
+        }
+        let (body, time) =
+            (search::encode(tablet, request, &self.catalog())?, request.time_left.unwrap_or(Duration::MAX));
+        let answer =
+            self.require_network()?.transport.stream(seat.node, seat.core, Class::Fragments, body, time).await?;
+        super::Distant::open(self.env(), budget, answer).await.map(Location::Node)
+    }
+
+    fn floor(&self) -> Timestamp {
+        self.0.tablets.clock().shared().floor()
+    }
+
+    /// Keeps a node that began to serve without an epoch from using any but multi-leader tablets with the timestamps of that time.
+    #[cold]
+    fn check_floor(&self, tablet: TabletId, writer: Option<TransactionId>) -> Result<()> {
+        let floor = self.floor();
+        if self.0.topology.with(|topology| topology.is_multi(tablet)) {
+            Ok(())
+        } else if floor == Timestamp::MAX {
+            let message = "the node has not reached a majority of the cluster since it started";
+            Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+                .with_hint("Until then it serves only multi-leader tables."))
+        } else if writer.is_some_and(|writer| writer.0 < floor.0) {
+            let message = "the transaction began before the node had reached the cluster";
+            Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."))
+        } else {
+            Ok(())
+        }
     }
 
     /// Succeeds if a core of this node leads a tablet.
@@ -301,5 +357,32 @@ impl Router {
     /// The newest catalog that this core knows.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.0.tablets.catalog()
+    }
+}
+
+/// The router as the core's multi-leader replicas hold it. It owns them, so the reference is weak.
+struct WeakRouter(Weak<Inner>);
+
+impl Peers for WeakRouter {
+    fn topology(&self) -> Arc<Topology> {
+        self.0.upgrade().map(|router| router.topology.get()).unwrap_or_default()
+    }
+
+    fn is_reachable(&self, seat: Seat) -> bool {
+        self.0.upgrade().is_some_and(|router| Router(router).is_reachable(seat))
+    }
+
+    fn call(
+        &self,
+        seat: Seat,
+        tablet: TabletId,
+        request: MultiRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<MultiReply>>>> {
+        let router = self.0.upgrade().map(Router);
+        Box::pin(async move {
+            let response = multi::send_to(&router.ok_or_else(super::peer::stopping)?, seat, tablet, request).await?;
+            <MultiRequest as Routed>::reply(response)
+                .ok_or_else(|| Error::internal("a replica has answered another call"))
+        })
     }
 }

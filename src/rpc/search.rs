@@ -12,6 +12,7 @@ use crate::{
     base::{
         ids::{ShardId, TabletId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
     env::Env,
@@ -68,7 +69,7 @@ async fn search<T, F: Future<Output = Result<T>>>(
                     last = Some(error);
                 }
                 outcome => {
-                    network.leaders.record(tablet, route);
+                    network.note_route(tablet, route);
                     return outcome;
                 }
             }
@@ -88,6 +89,10 @@ pub(super) async fn call(
     origin: Origin,
     request: Request,
 ) -> Result<Response> {
+    // The snapshots of a multi-leader replica mean nothing to another one.
+    if ![Timestamp::MIN, Timestamp::MAX].contains(&request.timestamp()) && network.is_multi(tablet) {
+        return Err(super::multi::no_replica(tablet));
+    }
     let catalog = router.catalog();
     let body = encode(tablet, &request, &catalog)?;
     let lock_wait = network.lock_waits.grant(request.lock_timeout(), body.len());

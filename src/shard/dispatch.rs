@@ -57,6 +57,9 @@ impl Dispatcher for Parts {
             Request::Core(request) => return Shard(self).start_core_call(request),
             Request::Fragment(call) => self.tablets.require(tablet).map(|tablet| self.fragments.handle(tablet, call)),
             Request::Control(call) => self.tablets.require(tablet).map(|tablet| self.control.handle(tablet, call)),
+            Request::Multi(call) => {
+                Ok(Handling::pending(async move { self.tablets.multi().execute(tablet, call).await }, Response::Multi))
+            }
             Request::Tablet(_) => Err(Error::internal("a tablet call was passed to the dispatcher")),
         };
         started.unwrap_or_else(|error| Handling::Done(Err(error)))
@@ -185,6 +188,7 @@ impl Shard {
                 let (replicas, ops) = (self.tablets().replica_reports(), self.kv().ops().report());
                 CoreReply::GetReport(Proto(CoreReport { replicas, ops }))
             }
+            CoreRequest::GetMultiStatus(_) => CoreReply::GetMultiStatus(Proto(self.tablets().multi().status())),
             CoreRequest::GetNodeLinks(_) => CoreReply::GetNodeLinks(Proto(monitor::node_links(&self))),
             CoreRequest::GetLoad(call) => CoreReply::GetLoad(Proto(self.kv().ops().load(call.filter.0))),
             CoreRequest::GetHotKeys(call) => CoreReply::GetHotKeys(Proto(self.kv().ops().hot_keys(call.filter.0))),
@@ -239,6 +243,10 @@ impl Shard {
                 replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
             }
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
+            CoreRequest::SetPaused(call) => {
+                self.tablets().multi().set_paused(call.is_paused).await;
+                Ok(CoreReply::SetPaused(()))
+            }
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;
                 Ok(CoreReply::ReportRowCounts(()))

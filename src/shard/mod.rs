@@ -69,12 +69,12 @@ use crate::{
     fragment::{Fragments, scratch::Scratch},
     kv::Kv,
     rpc::{Dispatcher, NodeOptions, Router, calls},
-    sql::execute::memory::Budget,
+    sql::{execute::memory::Budget, modify::Layout},
     storage::{
         log::{self, Log},
         lsm,
     },
-    tablet::{self, TabletSet, Upkeep},
+    tablet::{self, TabletSet, Upkeep, multi::IndexKey},
     transport::Transport,
     txn::{self, Transactions},
 };
@@ -134,7 +134,11 @@ impl Shard {
     pub async fn open(env: Env, options: Options) -> Result<Shard> {
         let Options { id, node_name, mailbox, sequencer, log, lsm, transactions, replication, catalog, .. } = options;
         let Mailbox { requests_to, answers_to, requests, answers } = mailbox;
-        let storage = tablet::Options { core: id, sequencer, log, lsm, transactions, raft: replication, catalog };
+        let index_key: IndexKey = |table, keyspace, index, key, values| {
+            Layout::new(table, keyspace).index_entry(index, key, values).map(|(entry, _)| entry)
+        };
+        let storage =
+            tablet::Options { index_key, core: id, sequencer, log, lsm, transactions, raft: replication, catalog };
         let tablets = TabletSet::open(env.clone(), storage).await?;
         let budget = Budget::new(options.statements_bytes_max);
         let scratch = Scratch::open(env.clone(), options.temporary_folder, budget).await?;

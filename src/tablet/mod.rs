@@ -2,7 +2,7 @@
 //!
 //! A [`TabletSet`] holds everything that a core stores. It hands out a [`Tablet`] for each tablet that the core serves, which
 //! executes the calls of [`calls`]. [`Replication`] has one variant per mode: `local.rs` writes to the core's log, and [`raft`]
-//! proposes to a Raft group.
+//! proposes to a Raft group. A replica of a [`multi`] tablet stores its data in either of them.
 //!
 //! This folder does not route requests (`rpc`), does not decide where tablets are (`control`), and does not know SQL.
 //!
@@ -22,6 +22,7 @@ mod gc;
 mod handle;
 pub mod inspect;
 mod local;
+pub mod multi;
 pub mod raft;
 mod recovery;
 mod replication;

@@ -24,7 +24,7 @@ impl TabletSet {
             let status = replica.group.borrow().status();
             ReplicaReport {
                 tablet: replica.tablet.0,
-                is_leader: replica.leads().is_some(),
+                is_leader: replica.leads().is_some() && !replica.is_private(),
                 term: status.term.0,
                 last_index: status.last.index.0,
                 commit_index: status.commit.0,

@@ -3,6 +3,7 @@
 use super::{
     Clock, Replication, Tablet,
     handle::client_error,
+    multi::{IndexKey, Multi},
     raft::{self, Replicas, Turn},
     recovery,
 };
@@ -34,6 +35,8 @@ pub struct Options {
     pub raft: Option<raft::Options>,
     /// The catalog until a stored one is installed.
     pub catalog: Arc<Catalog>,
+    /// How multi-leader replicas derive index entries.
+    pub index_key: IndexKey,
 }
 
 /// The tablets of one core. Cheap to clone.
@@ -48,21 +51,26 @@ struct Inner {
     /// Over the core's own tree. It shares the catalog and the snapshots with every tablet.
     own: Transactions,
     modes: Vec<Replication>,
+    multi: Multi,
 }
 
 impl TabletSet {
     /// Opens the log and the trees, and replays the log. In-doubt transactions stay undecided.
     pub async fn open(env: Env, options: Options) -> Result<TabletSet> {
-        let Options { core, sequencer, log, lsm, transactions, raft, catalog } = options;
+        let Options { core, sequencer, log, lsm, transactions, raft, catalog, index_key } = options;
+        let controls = transactions.multi_controls;
         let clock = Clock { sequencer: sequencer.clone(), env: env.clone() };
         let common = Common::new(env.clone(), core, transactions, sequencer, catalog);
         let (log, own, recovered) = recovery::read(&common, log, lsm, raft.as_ref()).await?;
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
-        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes })))
+        let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
+        let multi = Multi::new(storage, clock.sequencer.clone(), index_key, controls);
+        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi })))
     }
 
     /// Closes the trees and the log. The next start rolls back what is still open.
     pub async fn close(&self) -> Result<()> {
+        self.0.multi.close();
         for mode in &self.0.modes {
             mode.close().await?;
         }
@@ -127,6 +135,11 @@ impl TabletSet {
         if let Some(replicas) = self.raft() {
             replicas.pace(bytes).await;
         }
+    }
+
+    /// The core's replicas of multi-leader tablets.
+    pub fn multi(&self) -> &Multi {
+        &self.0.multi
     }
 
     pub(super) fn modes(&self) -> &[Replication] {

@@ -254,7 +254,7 @@ impl Transactions {
     }
 
     /// From here on the commit happens, unless the node stops before the log has synced.
-    fn start_commit(
+    pub(super) fn start_commit(
         &self,
         transaction: Option<TransactionId>,
         changes: Changes,

@@ -70,6 +70,7 @@ mod spill;
 mod state;
 mod step_down;
 mod two_phase;
+mod unlocked;
 mod waits;
 mod write;
 
@@ -99,12 +100,13 @@ pub use schema::SchemaVersion;
 pub use sequencer::{Sequencer, Snapshot, Snapshots};
 pub use state::Statistics;
 pub use two_phase::{InDoubt, Outcome};
+pub use unlocked::{UnlockedCommit, UnlockedWriter};
 pub use waits::WaitsFor;
 pub use write::Writer;
 
 use crate::{
     base::{
-        ids::{ShardId, StorageId, TableId, TransactionId},
+        ids::{NodeId, ShardId, StorageId, TableId, TransactionId},
         limits,
         sqlstate::SqlState,
         time::Timestamp,
@@ -181,6 +183,8 @@ pub struct Options {
     /// Deliberately broken: explicit row locks are neither checked nor taken. A control.
     #[doc(hidden)]
     pub ignore_row_locks: bool,
+    #[doc(hidden)]
+    pub multi_controls: crate::replication::multi::Controls,
 }
 
 impl Default for Options {
@@ -197,6 +201,7 @@ impl Default for Options {
             write_anywhere: false,
             trust_read_schemas: false,
             ignore_row_locks: false,
+            multi_controls: Default::default(),
         }
     }
 }
@@ -228,6 +233,12 @@ impl Common {
             catalog: Rc::new(RefCell::new(catalog)),
             counters: Rc::default(),
         }
+    }
+
+    /// The same with a sequencer of this core alone, which follows the wall clock and puts the node's number in its timestamps.
+    pub fn with_own_clock(&self, node: NodeId) -> Common {
+        let sequencer = Arc::new(Sequencer::hybrid(self.shard.0 + 1, node.0));
+        Common { snapshots: Snapshots::new(sequencer.clone(), self.shard), sequencer, ..self.clone() }
     }
 }
 

@@ -38,6 +38,7 @@ pub struct Sequencer {
     oldest: Box<[Padded]>,
     /// The last horizon that the nodes of a cluster have agreed on.
     cluster_horizon: Padded,
+    floor: AtomicU64,
     waits: Waits,
     newest_catalog: super::NewestCatalog,
 }
@@ -56,6 +57,23 @@ impl Sequencer {
         Sequencer::of_node(shards, u64::from(node) % Timestamp::NODES_MAX, true)
     }
 
+    /// A hybrid logical clock of one of several nodes, which needs no epochs.
+    pub fn hybrid(shards: u16, node: u32) -> Sequencer {
+        Sequencer::of_node(shards, u64::from(node) % Timestamp::NODES_MAX, false)
+    }
+
+    /// The least id of a transaction of this node that Raft tablets may see. It is above [`Timestamp::MIN`] only if the node has
+    /// served before its first epoch, when it may have drawn the ids of transactions from before its restart.
+    #[inline]
+    pub fn floor(&self) -> Timestamp {
+        Timestamp(self.floor.load(Ordering::Acquire))
+    }
+
+    /// Sets that id; [`Timestamp::MAX`] while the node has no epoch.
+    pub fn set_floor(&self, floor: Timestamp) {
+        self.floor.store(floor.0, Ordering::Release);
+    }
+
     fn of_node(shards: u16, node: u64, follows: bool) -> Sequencer {
         let oldest = (0..shards).map(|_| Padded(AtomicU64::new(NO_SNAPSHOT))).collect();
         let (handed, handed_at_millis) = Default::default();
@@ -67,6 +85,7 @@ impl Sequencer {
             handed_at_millis,
             oldest,
             cluster_horizon: Padded(AtomicU64::new(0)),
+            floor: AtomicU64::new(0),
             waits: Waits::default(),
             newest_catalog: Default::default(),
         }

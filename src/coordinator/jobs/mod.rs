@@ -15,9 +15,12 @@ mod tablet;
 
 use super::state::shared::Core;
 use crate::{
-    base::ids::{KeyspaceId, TabletId},
+    base::{
+        ids::{KeyspaceId, TabletId},
+        sqlstate::SqlState,
+    },
     catalog::{Catalog, repartition},
-    cluster::Change,
+    cluster::{Change, Topology},
     env::TaskClass,
     error::{Error, Result},
     tablet::raft::Turn,
@@ -144,11 +147,24 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
 /// Changes the catalog in a transaction of its own; an error changes nothing.
 pub async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
     let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
-    match transaction.catalog_mut().and_then(change) {
+    let topology = core.shard.control().topology();
+    let checked =
+        |catalog: &mut Catalog| change(catalog).and_then(|outcome| check_moves(catalog, &topology).map(|()| outcome));
+    match transaction.catalog_mut().and_then(checked) {
         Ok(outcome) => transaction.commit().await.map(|()| outcome),
         Err(error) => {
             transaction.rollback().await;
             Err(error)
         }
     }
+}
+
+/// Refuses to move rows between multi-leader tablets (0A000).
+fn check_moves(catalog: &Catalog, topology: &Topology) -> Result<()> {
+    if !catalog.keyspaces().any(|keyspace| placement::is_fixed(topology, keyspace) && keyspace.is_changing()) {
+        return Ok(());
+    }
+    let message = "partitions of a multi-leader table cannot be merged unless they are in the same tablet";
+    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+        .with_hint("system.partitions shows their tablets. transfer_partition moves the replicas of one."))
 }

@@ -61,7 +61,7 @@ pub(super) async fn run(core: Weak<Core>) {
     while let Some(core) = running(&core) {
         let tablets = core.shard.tablets();
         estimates.retain(|tablet, _| tablets.peek(*tablet).is_some());
-        for tablet in tablets.due(&mut turn) {
+        for tablet in tablets.due(&mut turn).into_iter().filter(|it| !core.shard.control().topology().is_multi(*it)) {
             let Some(transactions) = tablets.peek(tablet) else { continue };
             let estimate = estimates.entry(tablet).or_default();
             if let Err(error) = check(&core, tablet, &transactions, estimate).await {

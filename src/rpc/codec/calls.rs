@@ -105,8 +105,8 @@ macro_rules! any_family {
     };
 }
 
-any_family!(Request, "request": Tablet Fragment Control Core);
-any_family!(Response, "answer": Tablet Fragment Control Core);
+any_family!(Request, "request": Tablet Fragment Control Core Multi);
+any_family!(Response, "answer": Tablet Fragment Control Core Multi);
 
 choice!(Lookup, "result of a read":
     1 Committed(value),
@@ -153,12 +153,18 @@ impl<T> Form for NodeLocal<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rpc::calls::{ControlRequest, CoreRequest, FragmentCall, TabletRequest};
+    use crate::rpc::calls::{ControlRequest, CoreRequest, FragmentCall, MultiRequest, TabletRequest};
 
     #[test]
     fn no_two_calls_share_a_number() {
-        let mut numbers =
-            [TabletRequest::NUMBERS, FragmentCall::NUMBERS, ControlRequest::NUMBERS, CoreRequest::NUMBERS].concat();
+        let mut numbers = [
+            TabletRequest::NUMBERS,
+            FragmentCall::NUMBERS,
+            ControlRequest::NUMBERS,
+            CoreRequest::NUMBERS,
+            MultiRequest::NUMBERS,
+        ]
+        .concat();
         numbers.sort_unstable();
         assert_eq!(numbers.windows(2).find(|pair| pair[0] == pair[1]), None);
     }

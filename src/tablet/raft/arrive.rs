@@ -97,7 +97,8 @@ impl Replicas {
             }
             Some(Arrival::Tables { handle: known, arriving }) if known == handle => {
                 arriving.finish().await?;
-                let follower = Box::new(self.open_tree(tablet, replica.slot.get().other()).await?);
+                let follower =
+                    Box::new(self.open_tree(tablet, replica.slot.get().other(), replica.id.incarnation).await?);
                 Ok((Arrival::Ready { handle, follower }, Bytes::new()))
             }
             _ => Err(Error::new(SqlState::PROTOCOL_VIOLATION, "a piece of a snapshot came that does not follow")),

@@ -131,7 +131,11 @@ impl Replicas {
                 inner.push(&replica);
             }
         };
-        replica.lead(term, &self.0.common, Box::new(Proposer { replica: weak, term, push: Box::new(push) }));
+        replica.lead(
+            term,
+            self.0.common_of(replica.id.incarnation),
+            Box::new(Proposer { replica: weak, term, push: Box::new(push) }),
+        );
         if tables == Tables::Changing
             && let Some(transactions) = replica.transactions()
         {
@@ -148,7 +152,7 @@ impl Replicas {
 
     /// Does what must be done before a replica serves, as long as it is wanted.
     async fn get_ready(&self, replica: &Rc<Replica>, is_wanted: impl Fn() -> bool) -> Tables {
-        let before = self.0.before_leading.borrow().clone();
+        let before = self.0.before_leading.borrow().clone().filter(|_| !replica.is_private());
         while let Some(before) = &before
             && is_wanted()
         {

@@ -25,6 +25,7 @@ mod hearsay;
 mod keep;
 mod part;
 mod post;
+mod private;
 mod record;
 mod recover;
 mod replica;
@@ -37,6 +38,7 @@ mod watch;
 
 pub use ailing::{Ailing, Ailment};
 pub use due::Turn;
+pub use private::placed_incarnation;
 pub use record::{MARK, Record};
 pub(crate) use recover::Recovered;
 pub use recover::read_needed;
@@ -155,6 +157,8 @@ pub struct Replicas(Rc<Inner>);
 
 struct Inner {
     common: Common,
+    /// The same with the clock of private groups.
+    private: Common,
     options: Options,
     log: Log,
     link: RefCell<Option<Rc<dyn Link>>>,
@@ -192,6 +196,7 @@ impl Replicas {
         recovered: Recovered,
     ) -> Result<Replicas> {
         let replicas = Replicas(Rc::new(Inner {
+            private: common.with_own_clock(options.node),
             common,
             options,
             log,
@@ -244,7 +249,7 @@ impl Replicas {
             // A snapshot that came too late to be installed, or the state before one.
             lsm::clear(&self.0.common.env, &beside).await?;
         }
-        let follower = self.open_tree(tablet, slot).await?;
+        let follower = self.open_tree(tablet, slot, incarnation).await?;
         stored.applied = stored.applied.max(raft::Index(follower.end().0));
         let replica = self.start_replica(tablet, incarnation, stored, follower, slot)?;
         *replica.placed.borrow_mut() = placed;
@@ -304,7 +309,7 @@ impl Replicas {
         };
         let snapshot = Snapshot { id: EntryId::default(), membership: membership.clone(), handle: 0 };
         let base = record::Base { incarnation: own.incarnation, applied: 0, snapshot, state };
-        let follower = self.open_tree(tablet, Slot(0)).await?;
+        let follower = self.open_tree(tablet, Slot(0), own.incarnation).await?;
         if self.replica(tablet).is_some() {
             return Ok(());
         }
@@ -365,8 +370,8 @@ impl Replicas {
         lsm::Options { dir, retention, ..self.0.options.lsm.clone() }
     }
 
-    async fn open_tree(&self, tablet: TabletId, slot: Slot) -> Result<Follower> {
-        let sequencer = self.0.common.sequencer.clone();
+    async fn open_tree(&self, tablet: TabletId, slot: Slot, incarnation: u32) -> Result<Follower> {
+        let sequencer = self.0.common_of(incarnation).sequencer.clone();
         Follower::open(&self.0.common.env, self.tree_options(tablet, slot), sequencer).await
     }
 
@@ -433,6 +438,9 @@ impl Replicas {
     /// pending, is all that was acknowledged before.
     pub async fn confirm(&self, tablet: TabletId) -> Result<()> {
         let Some((replica, _)) = self.leading(tablet) else { return Err(self.led_elsewhere(tablet)) };
+        if replica.is_private() {
+            return replica.check_readable();
+        }
         let reading = replica.join_round()?;
         self.push(&replica);
         match self.0.common.env.timeout(CONFIRM_MAX, reading.confirmed()).await {
@@ -443,7 +451,9 @@ impl Replicas {
 
     /// After a read that was confirmed before: a lease may have run out meanwhile, which a round of messages cannot.
     pub async fn confirm_again(&self, tablet: TabletId) -> Result<()> {
-        if !self.0.options.raft.lease_reads || self.replica(tablet).is_some_and(|replica| self.lease_holds(&replica)) {
+        if !self.0.options.raft.lease_reads
+            || self.replica(tablet).is_some_and(|replica| replica.is_private() || self.lease_holds(&replica))
+        {
             return Ok(());
         }
         self.confirm(tablet).await

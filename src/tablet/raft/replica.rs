@@ -61,6 +61,8 @@ pub struct Replica {
     pub is_queued: Cell<bool>,
     /// It is among those that were asked for something lately.
     pub is_used: Cell<bool>,
+    /// Of a private group: its multi-leader replica has the data to answer reads.
+    pub is_readable: Cell<bool>,
     /// When it was first looked after without knowing of a leader, of late.
     leaderless: Cell<Option<Duration>>,
 }
@@ -124,6 +126,7 @@ impl Replica {
             is_awake: Cell::new(false),
             is_queued: Cell::new(false),
             is_used: Cell::new(false),
+            is_readable: Cell::new(super::placed_incarnation(id.incarnation) == 0),
             leaderless: Cell::new(None),
         }
     }

@@ -242,11 +242,11 @@ fn strays(topology: &Topology, door: &Door) -> Vec<String> {
     let strays = replicas.iter().filter_map(|replica| {
         let (tablet, own) = (replica.tablet, replica.id);
         let is_wanted = |(node, incarnation)| topology.places(tablet).any(|place| place.id() == (node, incarnation));
-        if !is_wanted((own.node, own.incarnation)) {
+        if !is_wanted(replica.name()) {
             return Some(format!("n{} keeps a replica of {tablet} that has moved away", own.node));
         }
         let group = replica.group.borrow();
-        let members = group.settled_membership().filter(|_| replica.leads().is_some())?;
+        let members = group.settled_membership().filter(|_| replica.leads().is_some() && !replica.is_private())?;
         let mut all = members.voters.iter().chain(&members.learners);
         let other = all.find(|member| !is_wanted((member.node, member.incarnation)))?;
         Some(format!("the group of {tablet} has a member on n{} that has moved away", other.node))

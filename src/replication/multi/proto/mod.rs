@@ -1,0 +1,44 @@
+//! The protobuf messages of `proto/multi.proto`. After a change there, run this module's test with `DISTDB_REWRITE=1`.
+
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "generated")]
+mod generated;
+
+pub use generated::{
+    CoreStatus, DigestReply, DigestRequest, Entry, FetchReply, FetchRequest, Freshness, LinkStatus, LogRow,
+    LoggedOperation, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId, Position,
+    PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus, Run, ScanReply,
+    ScanRequest, Segment, StorageCount, Summary,
+};
+
+impl Entry {
+    /// The bytes of its key and record.
+    pub fn bytes(&self) -> usize {
+        self.key.len() + self.record.len()
+    }
+}
+
+impl Operation {
+    /// About the memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Operation>() + self.entries.iter().map(Entry::bytes).sum::<usize>()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_generated_code_is_current() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let described = protox::compile([root.join("proto/multi.proto")], [root.join("proto")]).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
+        let code = std::fs::read_to_string(out.path().join("distdb.multi.rs")).unwrap();
+        let code = format!("//! Generated from `proto/multi.proto`. Do not edit; see `mod.rs`.\n\n{code}");
+        let path = root.join("src/replication/multi/proto/generated.rs");
+        if std::env::var_os("DISTDB_REWRITE").is_some() {
+            std::fs::write(&path, &code).unwrap();
+        }
+        assert!(std::fs::read_to_string(&path).unwrap() == code, "run this test with DISTDB_REWRITE=1");
+    }
+}

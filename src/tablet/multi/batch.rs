@@ -1,0 +1,323 @@
+//! The changes of one commit, while the writer computes them.
+//!
+//! Invariant: a mutation or operation that fails leaves nothing in the batch.
+
+use super::{
+    index::{self, Indexes},
+    not_yet,
+    oplog::Appender,
+    read::check_table,
+    replica::{Layout, Replica},
+    state::{State, tombstone_key},
+    unavailable,
+    writer::{Outcome, Source},
+};
+use crate::{
+    base::{
+        ids::{IndexId, StorageId},
+        key,
+        merge::{self, Mutation},
+        time::Timestamp,
+    },
+    catalog::{Catalog, RECORDS_STORAGE},
+    error::{Error, Result},
+    replication::multi::{
+        AppliedSet,
+        proto::{Entry, MutateRequest, Operation},
+    },
+    storage::lsm::View,
+    txn::{Changes, UnlockedWriter},
+};
+use bytes::Bytes;
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// A key's record before the batch and after it.
+struct Row {
+    stored: Option<Bytes>,
+    new: Option<Bytes>,
+}
+
+/// The new records of one job, before they enter the batch.
+type Draft = BTreeMap<Bytes, Row>;
+
+/// A batch that is ready to be committed.
+pub(super) struct Staged {
+    pub changes: Changes,
+    pub state: State,
+    pub indexes: Indexes,
+}
+
+/// See the module.
+pub(super) struct Batch<'a> {
+    pub replica: &'a Rc<Replica>,
+    pub writer: &'a UnlockedWriter<'a>,
+    pub layout: Rc<Layout>,
+    pub catalog: Arc<Catalog>,
+    pub state: State,
+    /// The indexes whose progress changes.
+    pub indexes: Indexes,
+    /// Changes of other keys than those of records.
+    pub changes: Changes,
+    rows: Draft,
+    log: Appender,
+    latest: View,
+    bytes: usize,
+}
+
+/// The storage of a row's user key.
+pub(super) fn storage_of(key: &[u8]) -> Result<StorageId> {
+    match key::split(key) {
+        Some((storage, IndexId::PRIMARY, ..)) if storage >= RECORDS_STORAGE => Ok(storage),
+        _ => Err(Error::internal("a record's key is not that of a row")),
+    }
+}
+
+impl<'a> Batch<'a> {
+    pub fn new(replica: &'a Rc<Replica>, writer: &'a UnlockedWriter<'a>) -> Batch<'a> {
+        let (layout, catalog, state) =
+            (replica.layout(), replica.transactions().catalog(), replica.state.borrow().clone());
+        let (indexes, changes, rows, log) = Default::default();
+        Batch {
+            replica,
+            writer,
+            layout,
+            catalog,
+            state,
+            indexes,
+            changes,
+            rows,
+            log,
+            latest: View::at(Timestamp::MAX),
+            bytes: 0,
+        }
+    }
+
+    /// About the bytes that it writes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The purge mark of a storage. Fails if the replica has indexes of it that this catalog could not maintain.
+    fn admit(&self, storage: StorageId) -> Result<Timestamp> {
+        self.replica.indexes.borrow().check_known(&self.catalog, storage)?;
+        if self.catalog.table_of_storage(storage).is_some_and(|table| !table.is_multi()) {
+            return Err(Error::internal("a record was sent to a table that is not multi-leader"));
+        }
+        Ok(self.replica.purge_mark(&self.catalog, storage, self.state.mark))
+    }
+
+    /// A key's row in a draft, with its current record. A tombstone up to `mark` counts as none.
+    async fn row<'d>(&self, draft: &'d mut Draft, key: &Bytes, mark: Timestamp) -> Result<&'d mut Row> {
+        let mut row = match (draft.remove(key), self.rows.get(key)) {
+            (Some(row), _) => row,
+            (None, Some(row)) => Row { stored: row.stored.clone(), new: row.new.clone() },
+            (None, None) => {
+                self.replica.env().yield_if_needed().await;
+                let stored = self.replica.transactions().lsm().get(&self.latest, key).await?;
+                let stored = stored.map(|record| Bytes::copy_from_slice(&record));
+                Row { new: stored.clone(), stored }
+            }
+        };
+        row.new.take_if(|record| merge::is_purgeable(record, mark));
+        Ok(draft.entry(key.clone()).or_insert(row))
+    }
+
+    /// Merges a record into a draft, and tells whether that changes it. `None`: it was dropped, since it is no later than `oldest`
+    /// and the key has no record. All operations up to a purge mark are here, so its row must have been deleted since.
+    async fn merge_entry(
+        &self,
+        draft: &mut Draft,
+        entry: &Entry,
+        mark: Timestamp,
+        oldest: Timestamp,
+    ) -> Result<Option<bool>> {
+        let (latest, row) = (merge::latest_stamp(&entry.record)?, self.row(draft, &entry.key, mark).await?);
+        let merged = match &row.new {
+            Some(old) => merge::merge(old, &entry.record)?.map(Bytes::from),
+            None if latest <= oldest => return Ok(None),
+            None => Some(entry.record.clone()),
+        };
+        self.replica.host.sequencer.observe(latest);
+        Ok(Some(merged.map(|merged| row.new = Some(merged)).is_some()))
+    }
+
+    fn take(&mut self, draft: Draft) {
+        for (key, row) in draft {
+            self.bytes += key.len() + row.new.as_ref().map_or(0, Bytes::len);
+            self.rows.insert(key, row);
+        }
+    }
+
+    /// Removes the record of a key, with its entry in the queue of tombstones.
+    pub async fn purge(&mut self, key: &Bytes, mark: Timestamp) -> Result<bool> {
+        let mut draft = Draft::new();
+        let is_purged = self.row(&mut draft, key, mark).await.map(|row| row.stored.is_some() && row.new.is_none())?;
+        self.take(draft);
+        Ok(is_purged)
+    }
+
+    fn check_may_originate(&self) -> Result<()> {
+        // A replica that is being added may have a predecessor on its node, whose writes it must have first.
+        match self.replica.is_ready() && !self.state.is_retired && self.layout.is_established(self.replica.name) {
+            true => Ok(()),
+            false => Err(not_yet("the replica is being moved")),
+        }
+    }
+
+    /// Makes a draft the replica's next operation.
+    fn originate(&mut self, draft: Draft, mark: Timestamp) -> Operation {
+        let entry = |(key, row): (&Bytes, &Row)| Some(Entry { key: key.clone(), record: row.new.clone()? });
+        let (id, stamp) = (self.state.applied.next_of(self.replica.name), self.replica.host.sequencer.last());
+        let operation =
+            Operation { id: Some(id), stamp: stamp.0, mark: mark.0, entries: draft.iter().filter_map(entry).collect() };
+        self.take(draft);
+        self.note_applied(&operation);
+        operation
+    }
+
+    fn note_applied(&mut self, operation: &Operation) {
+        let id = operation.id.unwrap_or_default();
+        self.bytes += size_of::<Operation>();
+        self.state.applied.insert(id);
+        if self.replica.host.controls.drops_gaps {
+            self.state.applied.union(&AppliedSet::up_to(&[id]));
+        }
+        if !self.layout.peers.is_empty() {
+            self.log.append(&mut self.state, operation);
+        }
+    }
+
+    pub async fn mutate(&mut self, request: &MutateRequest) -> Result<Outcome> {
+        self.check_may_originate()?;
+        let (tablet, mutations) = (&self.replica.tablet, merge::decode_mutations(&request.mutations)?);
+        let storage = storage_of(mutations.first().map_or(&[], |first| first.key.as_slice()))?;
+        check_table(&self.catalog, request.table, request.version, storage)?;
+        let keys = mutations.iter().map(|mutation| mutation.key.as_slice());
+        let keys = keys.chain(request.seen.iter().map(|entry| &*entry.key));
+        if !keys.clone().all(|key| storage_of(key).is_ok_and(|own| own == storage)) {
+            return Err(Error::internal("an operation has keys of several tables"));
+        }
+        self.writer.admit(keys).await.map_err(|failure| tablet.error(failure))?;
+        let contexts = mutations.iter().filter_map(|mutation| Some(mutation.change.context()?.latest()));
+        self.follow(contexts.fold(Timestamp(request.after), Timestamp::max))?;
+        let (mark, mut draft, mut records) = (self.admit(storage)?, Draft::new(), Vec::with_capacity(mutations.len()));
+        // A lone replica has all that was read, and keeps no tombstone that would stop a row from coming back.
+        for entry in request.seen.iter().filter(|entry| !entry.record.is_empty() && !self.layout.peers.is_empty()) {
+            self.merge_entry(&mut draft, entry, mark, mark).await?;
+        }
+        for Mutation { key, change } in mutations {
+            let key = Bytes::from(key);
+            let row = self.row(&mut draft, &key, mark).await?;
+            let mut record = change.apply(row.new.as_deref(), self.replica.transactions().draw())?;
+            if self.replica.host.controls.applies_twice && self.replica.env().random_u64().is_multiple_of(64) {
+                record = change.apply(Some(&record), self.replica.transactions().draw())?;
+            }
+            self.replica.host.sequencer.observe(merge::latest_stamp(&record)?);
+            let visible = merge::header(&record)?.row;
+            self.writer.check_row(&key, visible).map_err(|failure| tablet.error(failure))?;
+            index::check_row(self, storage, &key, visible)?;
+            records.push(row.new.insert(record.into()).clone());
+        }
+        Ok(Outcome { operations: vec![self.originate(draft, mark)], records, ..Outcome::default() })
+    }
+
+    /// Moves the clock up to a stamp that a client has seen.
+    fn follow(&self, stamp: Timestamp) -> Result<()> {
+        if self.replica.is_ahead(stamp) {
+            let error = unavailable("the session token or context is ahead of this replica's clock");
+            return Err(error.with_hint("Check that the clocks of all nodes are within 500 ms of each other."));
+        }
+        self.replica.host.sequencer.observe(stamp);
+        Ok(())
+    }
+
+    /// Applies those of the operations that are new here.
+    pub async fn receive(&mut self, operations: &[Operation], source: Source) -> Result<Outcome> {
+        let mut outcome = Outcome::default();
+        for operation in operations {
+            let id = operation.id.ok_or_else(|| Error::internal("an operation has no id"))?;
+            if self.state.applied.contains(id) {
+                continue;
+            }
+            if self.replica.is_ahead(Timestamp(operation.stamp)) {
+                self.replica.held_back.update(|count| count + 1);
+                continue;
+            }
+            // Stability has not waited for a hint whose origin was removed.
+            let is_orphan = source == Source::Hint && self.layout.peer(id.origin()).is_none();
+            let mut draft = Draft::new();
+            for entry in &operation.entries {
+                let storage = storage_of(&entry.key)?;
+                if !self.catalog.is_gone(storage) {
+                    let own = self.admit(storage)?;
+                    let oldest = if is_orphan { own } else { Timestamp::MIN };
+                    self.merge_entry(&mut draft, entry, own.max(Timestamp(operation.mark)), oldest).await?;
+                }
+            }
+            self.replica.host.sequencer.observe(Timestamp(operation.stamp));
+            self.take(draft);
+            self.note_applied(operation);
+            outcome.changed += 1;
+            outcome.operations.extend(matches!(source, Source::Push(_)).then(|| operation.clone()));
+        }
+        Ok(outcome)
+    }
+
+    /// Merges records that belong to no operation.
+    pub async fn merge(&mut self, entries: &[Entry], is_operation: bool) -> Result<Outcome> {
+        if is_operation {
+            self.check_may_originate()?;
+        }
+        let keys = entries.iter().map(|entry| &*entry.key);
+        self.writer.admit(keys).await.map_err(|failure| self.replica.tablet.error(failure))?;
+        let (mut outcome, mut draft) = (Outcome::default(), Draft::new());
+        for entry in entries.iter().filter(|entry| !entry.record.is_empty()) {
+            let storage = storage_of(&entry.key)?;
+            if !self.catalog.is_gone(storage) {
+                let mark = self.admit(storage)?;
+                match self.merge_entry(&mut draft, entry, mark, mark).await? {
+                    Some(has_changed) => outcome.changed += u32::from(has_changed),
+                    None => outcome.too_old += 1,
+                }
+            }
+        }
+        if is_operation {
+            outcome.operations.push(self.originate(draft, Timestamp::MIN));
+        } else {
+            self.take(draft);
+        }
+        Ok(outcome)
+    }
+
+    /// Derives the index entries and the queue of tombstones from the records. `None` if nothing changes.
+    pub async fn finish(mut self) -> Result<Option<Staged>> {
+        // No other replica can ever have a single node's rows, so it needs no tombstones.
+        let keeps_tombstones = self.replica.host.raft.is_some();
+        for (key, Row { stored, new }) in std::mem::take(&mut self.rows) {
+            let new = new.filter(|record| keeps_tombstones || !merge::is_purgeable(record, Timestamp::MAX));
+            if new == stored {
+                continue;
+            }
+            let storage = storage_of(&key)?;
+            let (before, after) =
+                (stored.as_deref().map(merge::header).transpose()?, new.as_deref().map(merge::header).transpose()?);
+            let tombstone = |header: Option<merge::Header>| header.filter(|it| it.row.is_none()).map(|it| it.stamp);
+            for (stamp, step) in [(tombstone(before), -1), (tombstone(after), 1)] {
+                if let Some(stamp) = stamp.filter(|_| tombstone(before) != tombstone(after)) {
+                    self.changes.push((tombstone_key(storage, stamp, &key), (step > 0).then(|| key.to_vec())));
+                    self.state.count_tombstone(storage, step);
+                }
+            }
+            index::update(&mut self, storage, &key, [before.and_then(|it| it.row), after.and_then(|it| it.row)])?;
+            self.changes.push((key.to_vec(), new.map(|record| record.to_vec())));
+            self.replica.env().yield_if_needed().await;
+        }
+        let Batch { replica, mut changes, state, indexes, log, .. } = self;
+        changes.extend(log.into_rows().chain(indexes.rows()));
+        if changes.is_empty() && state == *replica.state.borrow() {
+            return Ok(None);
+        }
+        changes.push(state.to_row());
+        Ok(Some(Staged { changes, state, indexes }))
+    }
+}

@@ -1,0 +1,237 @@
+//! Secondary indexes. Each replica derives the entries from its own merged rows, in the same commit; they are never replicated.
+//!
+//! A schema change cannot stop the writers of all replicas, some of which may be cut off. So a replica builds a new index by
+//! itself when its catalog shows it, a page at a time between other writes, and reads of the index wait for that.
+
+use super::{
+    batch::Batch,
+    not_yet,
+    replica::Replica,
+    state::{HEAD_BYTES, Kind, field, row_key, rows_between},
+    writer::Work,
+};
+use crate::{
+    base::{
+        ids::{IndexId, PartitionId, StorageId},
+        key::{self, PREFIX_BYTES},
+        merge,
+        row::RowReader,
+        sqlstate::SqlState,
+        time::Timestamp,
+        value::Value,
+    },
+    catalog::{Catalog, Index, Table},
+    error::{Error, Result},
+    storage::lsm::Lsm,
+};
+use std::{collections::BTreeMap, rc::Rc};
+
+/// Rows that one commit indexes.
+const PAGE_ROWS: usize = 1024;
+/// A page also ends at so many bytes of entries.
+const PAGE_BYTES: usize = 1 << 20;
+
+/// How far an index is built.
+#[derive(Clone, Debug, Default)]
+struct Progress {
+    /// The tablet's last change of ownership when the build began. Rows that have moved here since may lack their entries.
+    ownership: Timestamp,
+    /// The row to go on from; `None` when all are indexed.
+    next: Option<Vec<u8>>,
+}
+
+/// The indexes that a replica has entries of. `None` removes one, in a batch.
+#[derive(Default)]
+pub(super) struct Indexes(BTreeMap<(StorageId, IndexId), Option<Progress>>);
+
+impl Indexes {
+    pub async fn read(lsm: &Lsm) -> Result<Indexes> {
+        let (prefix, mut indexes) = (row_key(Kind::Index, &[]), Indexes::default());
+        let mut cursor = rows_between(lsm, prefix.clone(), &prefix);
+        while cursor.next().await? {
+            let storage = StorageId(u32::from_be_bytes(field(cursor.key(), HEAD_BYTES)?));
+            let index = IndexId(u16::from_be_bytes(field(cursor.key(), HEAD_BYTES + 4)?));
+            let progress = match cursor.value() {
+                [] => Progress::unbuilt(),
+                value => Progress { ownership: Timestamp(u64::from_be_bytes(field(value, 0)?)), next: None },
+            };
+            indexes.0.insert((storage, index), Some(progress));
+        }
+        Ok(indexes)
+    }
+
+    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Option<Vec<u8>>)> + '_ {
+        self.0.iter().map(|((storage, index), progress)| {
+            let value =
+                |it: &Progress| if it.next.is_none() { it.ownership.0.to_be_bytes().to_vec() } else { Vec::new() };
+            (row_key(Kind::Index, &[&storage.0.to_be_bytes(), &index.0.to_be_bytes()]), progress.as_ref().map(value))
+        })
+    }
+
+    /// Takes over the changes of a batch that was committed.
+    pub fn publish(&mut self, changes: Indexes) {
+        for (index, progress) in changes.0 {
+            match progress {
+                None => self.0.remove(&index),
+                progress => self.0.insert(index, progress),
+            };
+        }
+    }
+
+    /// Fails if a catalog is older than an index here, as it may be after a restart: a write would leave its entries behind.
+    pub fn check_known(&self, catalog: &Catalog, storage: StorageId) -> Result<()> {
+        let newest = self.0.range((storage, IndexId::PRIMARY)..=(storage, IndexId(u16::MAX))).next_back();
+        match newest.is_some_and(|((_, index), _)| is_newer(catalog, storage, *index)) {
+            true => Err(outdated_catalog()),
+            false => Ok(()),
+        }
+    }
+
+    /// The removal of those that were dropped. Their entries are collected with other dropped data.
+    pub fn dropped(&self, catalog: &Catalog) -> Indexes {
+        let is_dropped = |(storage, index): &&(StorageId, IndexId)| {
+            !is_newer(catalog, *storage, *index) && find(catalog, *storage, *index).is_none()
+        };
+        Indexes(self.0.keys().filter(is_dropped).map(|index| (*index, None)).collect())
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The row at which the build goes on; `None` if it is complete.
+    fn next_row(&self, storage: StorageId, index: IndexId, ownership: Timestamp) -> Option<Vec<u8>> {
+        let progress = self.0.get(&(storage, index)).and_then(Option::as_ref).filter(|it| it.ownership == ownership);
+        progress.map_or(Some(Vec::new()), |progress| progress.next.clone())
+    }
+}
+
+impl Progress {
+    fn unbuilt() -> Progress {
+        Progress { ownership: Timestamp::MIN, next: Some(Vec::new()) }
+    }
+}
+
+fn is_newer(catalog: &Catalog, storage: StorageId, index: IndexId) -> bool {
+    catalog.table_of_storage(storage).map_or(!catalog.is_gone(storage), |table| index >= table.next_index)
+}
+
+fn find(catalog: &Catalog, storage: StorageId, index: IndexId) -> Option<(&Table, &Index)> {
+    let table = catalog.table_of_storage(storage)?;
+    Some((table, table.index(index)?))
+}
+
+fn outdated_catalog() -> Error {
+    not_yet("this replica does not have the table's newest definition yet")
+}
+
+/// The key of a row's entry in an index.
+fn entry(batch: &Batch<'_>, table: &Table, index: &Index, key: &[u8], row: &[u8]) -> Result<Vec<u8>> {
+    let keyspace = batch.catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
+    let (reader, mut values) = (RowReader::new(row)?, vec![Value::Null; table.columns.len()]);
+    for position in index.columns.iter().map(|part| usize::from(part.column.0)) {
+        let column = &table.columns[position];
+        values[position] = reader.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+    }
+    (batch.replica.host.index_key)(table, keyspace, index, key, &values)
+}
+
+/// The same for a row that cannot be refused any more: its origin did not know the index. A value that is too long gets no entry.
+fn entry_if_any(
+    batch: &Batch<'_>,
+    table: &Table,
+    index: &Index,
+    key: &[u8],
+    row: Option<&[u8]>,
+) -> Result<Option<Vec<u8>>> {
+    match row.map(|row| entry(batch, table, index, key, row)).transpose() {
+        Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => {
+            tracing::warn!(%error, index = index.name, "a row is missing from an index");
+            Ok(None)
+        }
+        entry => entry,
+    }
+}
+
+/// Fails if an origin must refuse a row because one of its entries would be too long (54000).
+pub(super) fn check_row(batch: &Batch<'_>, storage: StorageId, key: &[u8], row: Option<&[u8]>) -> Result<()> {
+    let Some((table, row)) = batch.catalog.table_of_storage(storage).zip(row) else { return Ok(()) };
+    table.indexes.iter().try_for_each(|index| entry(batch, table, index, key, row).map(drop))
+}
+
+/// Adds the changes of the entries of a row, given as it was and as it will be.
+pub(super) fn update(
+    batch: &mut Batch<'_>,
+    storage: StorageId,
+    key: &[u8],
+    [old, new]: [Option<&[u8]>; 2],
+) -> Result<()> {
+    let Some(table) = batch.catalog.table_of_storage(storage).filter(|_| old != new) else { return Ok(()) };
+    for index in &table.indexes {
+        if !batch.replica.indexes.borrow().0.contains_key(&(storage, index.id)) {
+            batch.indexes.0.entry((storage, index.id)).or_insert_with(|| Some(Progress::unbuilt()));
+        }
+        let before = entry_if_any(batch, table, index, key, old)?;
+        let after = entry_if_any(batch, table, index, key, new)?;
+        if before != after {
+            batch.changes.extend(before.map(|entry| (entry, None)));
+            batch.changes.extend(after.map(|entry| (entry, Some(Vec::new()))));
+        }
+    }
+    Ok(())
+}
+
+/// Indexes the next page of rows.
+pub(super) async fn build_page(batch: &mut Batch<'_>, storage: StorageId, id: IndexId) -> Result<()> {
+    let (replica, catalog) = (batch.replica, batch.catalog.clone());
+    let ownership = replica.transactions().ownership_changed_at();
+    let from = replica.indexes.borrow().next_row(storage, id, ownership);
+    let (Some(from), Some((table, index))) = (from, find(&catalog, storage, id)) else { return Ok(()) };
+    let first = key::prefix(storage, IndexId::PRIMARY, PartitionId(0));
+    let mut cursor = rows_between(replica.transactions().lsm(), from.max(first.to_vec()), &first[..PREFIX_BYTES - 2]);
+    let (mut entries, mut rows, mut bytes, mut next) = (Vec::new(), 0, 0, None);
+    while cursor.next().await? {
+        if rows == PAGE_ROWS || bytes >= PAGE_BYTES {
+            next = Some(cursor.key().to_vec());
+            break;
+        }
+        let row = merge::header(cursor.value())?.row.filter(|_| batch.writer.owns(cursor.key()));
+        if let Some(entry) = entry_if_any(batch, table, index, cursor.key(), row)? {
+            bytes += entry.len();
+            entries.push((entry, Some(Vec::new())));
+        }
+        rows += 1;
+        replica.env().yield_if_needed().await;
+    }
+    batch.changes.append(&mut entries);
+    batch.indexes.0.insert((storage, id), Some(Progress { ownership, next }));
+    Ok(())
+}
+
+/// Builds an index unless it is complete.
+pub(super) async fn ensure_built(replica: &Replica, storage: StorageId, index: IndexId) -> Result<()> {
+    let transactions = replica.transactions();
+    while index != IndexId::PRIMARY
+        && replica.indexes.borrow().next_row(storage, index, transactions.ownership_changed_at()).is_some()
+    {
+        if transactions.with_catalog(|catalog| find(catalog, storage, index).is_none()) {
+            let error = Error::new(SqlState::SERIALIZATION_FAILURE, "the index was dropped or is not known here yet");
+            return Err(error.with_hint("Run the statement again.").with_stale_catalog());
+        }
+        replica.queue.submit(Work::BuildIndex(storage, index)).await?;
+    }
+    Ok(())
+}
+
+/// Builds the indexes of all tables in the tablet, so that no read has to wait for that.
+pub(super) async fn build_all(replica: &Rc<Replica>) -> Result<()> {
+    let catalog = replica.transactions().catalog();
+    let is_here =
+        |table: &Table| catalog.keyspace(table.keyspace).is_some_and(|it| !it.owned_by(replica.tablet.id).is_empty());
+    for table in catalog.tables().filter(|table| table.is_multi() && !table.indexes.is_empty() && is_here(table)) {
+        for index in &table.indexes {
+            ensure_built(replica, table.storage, index.id).await?;
+        }
+    }
+    Ok(())
+}

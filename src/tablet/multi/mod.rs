@@ -1,0 +1,281 @@
+//! Multi-leader replicas: any of them takes writes, and they converge.
+//!
+//! A replica stores its data in a [`Transactions`](crate::txn::Transactions) that no other node sees: the local tablet of a single
+//! node, or a Raft group with one voter. So the core's log, recovery and garbage collection need nothing new. The value of a row is
+//! its record (`base::merge`), and one commit writes records, index entries, the op log and the applied set.
+//!
+//! | File | Mechanism |
+//! |---|---|
+//! | `writer.rs`, `batch.rs` | the one task that changes a replica: read, merge, commit |
+//! | `state.rs`, `oplog.rs`, `index.rs` | the replica's own rows |
+//! | `push.rs` | writes at the origin, and pushing along the table's topology |
+//! | `pull.rs` | summaries, `FetchUpdates`, and catching up for a read |
+//! | `read.rs` | reads |
+//! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
+//! | `collect.rs` | purges tombstones and truncates the op log |
+//! | `moves.rs` | when a replica move is complete |
+//!
+//! Invariants:
+//! - An operation leaves its origin only after the sync, so no sequence number is used twice.
+//! - A replica's records include the effect of every operation in its applied set.
+//! - Nothing here needs the system tablet.
+
+mod batch;
+pub mod calls;
+mod collect;
+mod index;
+mod moves;
+mod oplog;
+mod peer;
+mod pull;
+mod push;
+mod read;
+mod repair;
+mod replica;
+mod state;
+mod writer;
+
+pub use repair::records_of;
+
+use self::{
+    calls::{MultiReply, MultiRequest},
+    replica::Replica,
+};
+use super::{Replication, Tablet, raft::Replicas};
+use crate::{
+    base::{
+        ids::{IndexId, NodeId, Seat, TabletId},
+        join::join_all,
+        sqlstate::SqlState,
+        time::Timestamp,
+        value::Value,
+    },
+    catalog::{Index, Keyspace, Table},
+    cluster::{Topology, proto::Proto},
+    env::Env,
+    error::{Error, NotOwner, Result},
+    replication::multi::{
+        Controls,
+        proto::{CoreStatus, Freshness},
+    },
+    txn::{Sequencer, Snapshot},
+};
+use std::{
+    cell::{Cell, OnceCell, RefCell},
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
+
+/// How long pausing or resuming waits for the peers to hear of it.
+const ANNOUNCE_MAX: Duration = Duration::from_secs(1);
+
+/// How replicas reach each other.
+pub trait Peers {
+    /// The newest topology that this core has seen.
+    fn topology(&self) -> Arc<Topology>;
+    /// False while the connection to a core is known to be broken.
+    fn is_reachable(&self, seat: Seat) -> bool;
+    /// Calls one replica.
+    fn call(
+        &self,
+        seat: Seat,
+        tablet: TabletId,
+        request: MultiRequest,
+    ) -> Pin<Box<dyn Future<Output = Result<MultiReply>>>>;
+}
+
+/// Gives the key of a row's entry in an index, from the row's key and its values by position. It is a part of SQL.
+pub type IndexKey = fn(&Table, &Keyspace, &Index, &[u8], &[Value]) -> Result<Vec<u8>>;
+
+/// What the replicas of a core share.
+struct Host {
+    env: Env,
+    /// The hybrid logical clock of the stamps.
+    sequencer: Arc<Sequencer>,
+    /// The storage of the replicas in a cluster.
+    raft: Option<Replicas>,
+    peers: OnceCell<Box<dyn Peers>>,
+    is_paused: Cell<bool>,
+    /// Other nodes whose last summary said that they are paused.
+    paused_nodes: RefCell<BTreeSet<NodeId>>,
+    replica_count: Cell<usize>,
+    index_key: IndexKey,
+    controls: Controls,
+}
+
+impl Host {
+    fn topology(&self) -> Arc<Topology> {
+        self.peers.get().map(|peers| peers.topology()).unwrap_or_default()
+    }
+
+    fn is_reachable(&self, seat: Seat) -> bool {
+        self.peers.get().is_some_and(|peers| peers.is_reachable(seat))
+    }
+
+    /// Whether operations are pushed to another replica now.
+    fn is_live(&self, seat: Seat) -> bool {
+        !self.is_paused.get() && !self.paused_nodes.borrow().contains(&seat.node) && self.is_reachable(seat)
+    }
+
+    /// The wall clock as a stamp.
+    fn wall(&self) -> Timestamp {
+        Timestamp::from_millis(u64::try_from(self.env.wall_micros() / 1000).unwrap_or(0))
+    }
+}
+
+/// The multi-leader replicas of one core.
+pub struct Multi {
+    host: Rc<Host>,
+    /// The mode that stores them.
+    storage: Replication,
+    /// Those that have been opened.
+    replicas: RefCell<BTreeMap<TabletId, Rc<Replica>>>,
+    is_closed: Cell<bool>,
+}
+
+impl Multi {
+    pub(super) fn new(
+        storage: Replication,
+        node_sequencer: Arc<Sequencer>,
+        index_key: IndexKey,
+        controls: Controls,
+    ) -> Multi {
+        let env = storage.env().clone();
+        let raft = if let Replication::Raft(replicas) = &storage { Some(replicas.clone()) } else { None };
+        let sequencer = raft.as_ref().map_or(node_sequencer, Replicas::private_sequencer);
+        let (peers, is_paused, paused_nodes, replica_count) = Default::default();
+        let host = Host { env, sequencer, raft, peers, is_paused, paused_nodes, replica_count, index_key, controls };
+        Multi { host: Rc::new(host), storage, replicas: RefCell::default(), is_closed: Cell::new(false) }
+    }
+
+    /// Lets the replicas reach their peers.
+    pub fn connect(&self, peers: Box<dyn Peers>) {
+        self.host.peers.get_or_init(|| peers);
+    }
+
+    /// The replica that is stored in a tablet. It is opened if it is not yet.
+    async fn replica(&self, id: TabletId) -> Result<Rc<Replica>> {
+        let name = Replica::name_in(&self.host, id)?;
+        let transactions = self.storage.transactions(id).ok_or_else(|| not_yet("the replica does not serve yet"))?;
+        let find = || self.replicas.borrow().get(&id).filter(|open| open.name == name).cloned();
+        if let Some(open) = find() {
+            return Ok(open);
+        }
+        let tablet = Tablet { id, transactions, replication: self.storage.clone() };
+        let loaded = Box::pin(Replica::load(self.host.clone(), tablet, name)).await?;
+        if self.is_closed.get() {
+            return Err(not_yet("the node is stopping"));
+        }
+        // Another call may have opened it meanwhile.
+        Ok(find().unwrap_or_else(|| {
+            let replica = loaded.start();
+            self.replicas.borrow_mut().insert(id, replica.clone()).inspect(|old| old.stop());
+            self.host.replica_count.set(self.replicas.borrow().len());
+            replica
+        }))
+    }
+
+    fn all(&self) -> Vec<Rc<Replica>> {
+        self.replicas.borrow().values().cloned().collect()
+    }
+
+    /// Opens the replica of a tablet, so that it catches up without waiting for a call. Tells whether a move of it is complete.
+    pub async fn tend(&self, tablet: TabletId, replace_after: Duration) -> Result<bool> {
+        Ok(moves::is_complete(&self.replica(tablet).await?, replace_after))
+    }
+
+    /// Stops the replica of a tablet, before its storage is removed.
+    pub fn remove(&self, tablet: TabletId) {
+        self.replicas.borrow_mut().remove(&tablet).inspect(|replica| replica.stop());
+        self.host.replica_count.set(self.replicas.borrow().len());
+    }
+
+    pub(super) fn close(&self) {
+        self.is_closed.set(true);
+        self.replicas.take().values().for_each(|replica| replica.stop());
+    }
+
+    /// Executes a call. Rare ones are boxed, or every call would pay for their size.
+    pub async fn execute(&self, tablet: TabletId, request: MultiRequest) -> Result<MultiReply> {
+        use {MultiReply as Reply, MultiRequest as Request};
+        let replica = &self.replica(tablet).await?;
+        Ok(match request {
+            Request::Mutate(call) => Reply::Mutate(Proto(push::mutate(replica, call.request.0).await?)),
+            Request::ReadRecords(call) => Reply::ReadRecords(Proto(read::records(replica, call.request.0).await?)),
+            Request::PushOperations(call) => {
+                Reply::PushOperations(Proto(push::receive(replica, call.request.0).await?))
+            }
+            Request::ScanRecords(call) => {
+                Reply::ScanRecords(Proto(Box::pin(read::scan(replica, call.request.0)).await?))
+            }
+            Request::CatchUp(call) => {
+                read::prepare(replica, Some(&call.request.0)).await?;
+                Reply::CatchUp(Proto(replica.position()))
+            }
+            Request::MergeRecords(call) => Reply::MergeRecords(Proto(push::merge(replica, call.request.0).await?)),
+            Request::FetchUpdates(call) => {
+                Reply::FetchUpdates(Proto(Box::pin(pull::serve(replica, call.request.0)).await?))
+            }
+            Request::Digest(call) => Reply::Digest(Proto(Box::pin(repair::digest(replica, call.request.0)).await?)),
+            Request::Repair(call) => Reply::Repair(Proto(Box::pin(repair::page(replica, call.request.0)).await?)),
+        })
+    }
+
+    /// The snapshot at which a fragment reads one index of a table, once the replica is fresh enough and has built that index.
+    pub async fn begin_scan(
+        &self,
+        tablet: TabletId,
+        table: &Table,
+        index: IndexId,
+        freshness: &Freshness,
+    ) -> Result<Snapshot> {
+        let replica = self.replica(tablet).await?;
+        read::prepare(&replica, Some(freshness)).await?;
+        index::ensure_built(&replica, table.storage, index).await?;
+        Ok(replica.transactions().begin_snapshot())
+    }
+
+    /// Whether this node's replicas neither send nor take operations in the background.
+    pub fn is_paused(&self) -> bool {
+        self.host.is_paused.get()
+    }
+
+    /// Whether another node was paused when it was last heard of.
+    pub fn is_node_paused(&self, node: NodeId) -> bool {
+        self.host.paused_nodes.borrow().contains(&node)
+    }
+
+    /// Pauses or resumes replication, and tells the peers.
+    pub async fn set_paused(&self, is_paused: bool) {
+        self.host.is_paused.set(is_paused);
+        let replicas = self.all();
+        let announcing = join_all(replicas.iter().map(|replica| Box::pin(pull::announce(replica))).collect());
+        self.host.env.timeout(ANNOUNCE_MAX, announcing).await;
+    }
+
+    /// A new stamp of this node.
+    pub fn stamp(&self) -> Timestamp {
+        self.host.sequencer.draw(self.host.env.wall_micros())
+    }
+
+    /// The state of the open replicas.
+    pub fn status(&self) -> CoreStatus {
+        CoreStatus {
+            replicas: self.all().iter().map(|replica| replica.status()).collect(),
+            is_paused: self.is_paused(),
+        }
+    }
+}
+
+/// A refusal (57P03) that another replica may not have.
+fn unavailable(message: impl Into<String>) -> Error {
+    Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+}
+
+/// The same for a reason that soon passes, so that the router tries again.
+fn not_yet(message: &str) -> Error {
+    unavailable(message).with_hint("Try again.").with_not_owner(NotOwner { leader: None, replicas: Vec::new() })
+}

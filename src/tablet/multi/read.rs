@@ -1,0 +1,101 @@
+//! Reads of one replica. Each sees a snapshot of the replica's own clock, taken when it is fresh enough.
+
+use super::{batch::storage_of, index, pull, replica::Replica, unavailable};
+use crate::{
+    base::{
+        ids::{IndexId, StorageId, TableId},
+        key, merge,
+        sqlstate::SqlState,
+    },
+    catalog::Catalog,
+    error::{Error, Result},
+    replication::multi::proto::{Entry, Freshness, ReadReply, ReadRequest, ScanReply, ScanRequest},
+    storage::lsm::Direction,
+    txn::ReadView,
+};
+use bytes::Bytes;
+use std::{ops::Bound, rc::Rc};
+
+/// A reply ends with the record that brings it to this size.
+const REPLY_BYTES: usize = 1 << 20;
+
+/// Fails with 40001 if a request was planned with a table that has changed since. One that is newer than the catalog here is
+/// served: records describe themselves, and indexes are built later.
+pub(super) fn check_table(catalog: &Catalog, table: u32, version: u32, storage: StorageId) -> Result<()> {
+    if !catalog.is_gone(storage) && catalog.table(TableId(table)).is_none_or(|own| own.version <= version) {
+        return Ok(());
+    }
+    let error = Error::new(SqlState::SERIALIZATION_FAILURE, "table was changed by another session");
+    Err(error.with_hint("Run the statement again.").with_stale_snapshot().with_stale_catalog())
+}
+
+/// Makes the replica as fresh as a read needs it, or fails with 57P03.
+pub(super) async fn prepare(replica: &Rc<Replica>, freshness: Option<&Freshness>) -> Result<()> {
+    if !replica.is_readable() {
+        let message = format!("this replica of tablet {} is being synchronised", replica.tablet.id);
+        return Err(unavailable(message).with_hint("Try again when system.replicas no longer shows needs_sync."));
+    }
+    match freshness.and_then(|freshness| Some((freshness.others, pull::lacks(replica, freshness)?))) {
+        Some((others, session)) => Box::pin(pull::catch_up(replica, others, session)).await,
+        None => Ok(()),
+    }
+}
+
+/// Handles [`ReadRecords`](super::calls::ReadRecords).
+pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Result<ReadReply> {
+    let (transactions, refused) = (replica.transactions(), |failure| replica.tablet.error(failure));
+    prepare(replica, request.freshness.as_ref()).await?;
+    let snapshot = transactions.begin_snapshot();
+    let (view, mut records, mut bytes) =
+        (ReadView::at(snapshot.timestamp()), Vec::with_capacity(request.keys.len()), 0);
+    for key in &request.keys {
+        let storage = storage_of(key)?;
+        transactions.with_catalog(|catalog| check_table(catalog, request.table, request.version, storage))?;
+        let record = transactions.get_with(&view, key, Bytes::copy_from_slice).await.map_err(refused)?;
+        if !transactions.try_check_read(&view, key).map_err(refused)? {
+            transactions.check_read(&view, &[key.to_vec()]).await.map_err(refused)?;
+        }
+        bytes += record.as_ref().map_or(0, Bytes::len);
+        records.push(record.unwrap_or_default());
+        if bytes >= REPLY_BYTES {
+            break;
+        }
+        if records.len().is_multiple_of(16) {
+            replica.env().yield_if_needed().await;
+        }
+    }
+    Ok(ReadReply { records, position: Some(replica.position()) })
+}
+
+/// Handles [`ScanRecords`](super::calls::ScanRecords).
+pub(super) async fn scan(replica: &Rc<Replica>, request: ScanRequest) -> Result<ScanReply> {
+    let (transactions, refused) = (replica.transactions(), |failure| replica.tablet.error(failure));
+    let (storage, index, ..) = key::split(&request.start).ok_or_else(|| Error::internal("a scan has no key prefix"))?;
+    transactions.with_catalog(|catalog| check_table(catalog, request.table, request.version, storage))?;
+    prepare(replica, request.freshness.as_ref()).await?;
+    index::ensure_built(replica, storage, index).await?;
+    let (snapshot, catalog) = (transactions.begin_snapshot(), transactions.catalog());
+    let view = ReadView::at(snapshot.timestamp());
+    let mut only = None;
+    if let Some(keyspace) = catalog.table_of_storage(storage).and_then(|table| catalog.keyspace(table.keyspace)) {
+        let owned = keyspace.owned_by(replica.tablet.id);
+        only = transactions.check_scan(&view, keyspace.id, &owned).await.map_err(refused)?.then_some(owned);
+    }
+    let is_owned = |key: &[u8]| {
+        only.as_ref().is_none_or(|only| catalog.position_of_key(key).is_some_and(|(_, at)| only.contains(&at)))
+    };
+    let range = (Bound::Included(request.start.to_vec()), Bound::Excluded(request.end.to_vec()));
+    let (mut scan, mut reply, mut bytes) =
+        (transactions.scan(view, range, Direction::Forward).await, ScanReply::default(), 0);
+    while !reply.has_more && scan.next().await.map_err(refused)? {
+        if is_owned(scan.key()) && (index != IndexId::PRIMARY || merge::header(scan.value())?.row.is_some()) {
+            let entry = Entry { key: Bytes::copy_from_slice(scan.key()), record: Bytes::copy_from_slice(scan.value()) };
+            bytes += entry.bytes();
+            reply.entries.push(entry);
+            reply.has_more = reply.entries.len() >= request.limit as usize || bytes >= REPLY_BYTES;
+        }
+        replica.env().yield_if_needed().await;
+    }
+    reply.position = Some(replica.position());
+    Ok(reply)
+}

@@ -1,0 +1,200 @@
+//! The one task that changes a replica.
+//!
+//! Every change reads before it writes, so changes of one key must not overlap. The writer takes all jobs that wait, computes them
+//! into one [`Batch`], and commits that. What arrives during the sync forms the next batch, as in the log below it.
+
+use super::{batch::Batch, collect, index, not_yet, push, replica::Replica};
+use crate::{
+    base::{
+        ids::{IndexId, NodeId, StorageId},
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    env::{
+        Stage,
+        signal::{OneshotSender, Signal, oneshot},
+    },
+    error::{Effect, Error, Result},
+    replication::multi::{
+        AppliedSet,
+        proto::{Entry, MutateRequest, Operation},
+    },
+};
+use bytes::Bytes;
+use std::{
+    cell::{Cell, RefCell},
+    collections::VecDeque,
+    rc::Rc,
+};
+
+/// Jobs that may wait for one replica. Each belongs to a call that waits, so their bytes are bounded by the callers.
+const JOBS_MAX: usize = 1 << 16;
+/// A batch takes no further job once it has so many bytes.
+const BATCH_BYTES: usize = 1 << 20;
+
+/// Where operations come from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    /// They are relayed to the next replicas of the topology.
+    Push(NodeId),
+    Pull,
+    Hint,
+}
+
+/// A change of the replica.
+pub(super) enum Work {
+    Mutate(MutateRequest),
+    Receive(Vec<Operation>, Source),
+    /// Records that belong to no operation, and whether they become one.
+    Merge(Vec<Entry>, bool),
+    /// The records include these operations now. The stamps are the purge mark and the promise of the replica that had them.
+    Adopt(AppliedSet, Timestamp, Timestamp),
+    Retire(bool),
+    /// Indexes one more page of rows.
+    BuildIndex(StorageId, IndexId),
+    /// Purges and truncates one page.
+    Collect,
+}
+
+impl Work {
+    /// These scan the LSM tree, so they would miss what other jobs of their batch have written.
+    fn runs_alone(&self) -> bool {
+        matches!(self, Work::BuildIndex(..) | Work::Collect)
+    }
+}
+
+/// What a job has done.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// The operations to push.
+    pub operations: Vec<Operation>,
+    /// The new record of each mutation.
+    pub records: Vec<Bytes>,
+    /// Records that have changed, or rows that were removed.
+    pub changed: u32,
+    pub too_old: u32,
+}
+
+struct Job {
+    work: Work,
+    reply: OneshotSender<Result<Outcome>>,
+}
+
+/// The jobs that wait for the writer.
+#[derive(Default)]
+pub(super) struct Queue {
+    jobs: RefCell<VecDeque<Job>>,
+    queued: Signal,
+    is_closed: Cell<bool>,
+}
+
+impl Queue {
+    /// Has the writer do a job, and waits until it is durable. Dropping the future does not withdraw the job.
+    pub async fn submit(&self, work: Work) -> Result<Outcome> {
+        if self.is_closed.get() {
+            return Err(not_yet("the replica has stopped"));
+        }
+        if self.jobs.borrow().len() >= JOBS_MAX {
+            let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many writes wait for a replica");
+            return Err(error.with_hint("Try again later, or with fewer connections."));
+        }
+        let (reply, outcome) = oneshot();
+        self.jobs.borrow_mut().push_back(Job { work, reply });
+        self.queued.set();
+        outcome.await.unwrap_or_else(|| {
+            let error = Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, "the replica has stopped during the write");
+            Err(error.with_effect(Effect::Unknown))
+        })
+    }
+
+    pub fn close(&self) {
+        self.is_closed.set(true);
+        self.jobs.take().into_iter().for_each(|job| job.reply.send(Err(not_yet("the replica has stopped"))));
+    }
+}
+
+pub(super) async fn run(replica: Rc<Replica>) {
+    let queue = &replica.queue;
+    loop {
+        if queue.jobs.borrow().is_empty() {
+            queue.queued.wait().await;
+            // What else arrives in this turn of the event loop shares the commit.
+            replica.env().after_turn(Stage::Replicate).await;
+        }
+        let mut done = Vec::new();
+        match commit_batch(&replica, &mut done).await {
+            Ok(true) => done.into_iter().for_each(|(job, outcome)| answer(&replica, job, outcome)),
+            Ok(false) => done.into_iter().rev().for_each(|(job, _)| queue.jobs.borrow_mut().push_front(job)),
+            Err(error) => {
+                let waiting = if done.is_empty() { queue.jobs.take() } else { VecDeque::new() };
+                let failed = done.into_iter().map(|(job, _)| job).chain(waiting);
+                failed.for_each(|job| job.reply.send(Err(error.clone())));
+            }
+        }
+        replica.env().yield_if_needed().await;
+    }
+}
+
+/// Computes waiting jobs into `done`, and commits them. False if they must be computed again.
+async fn commit_batch(replica: &Rc<Replica>, done: &mut Vec<(Job, Result<Outcome>)>) -> Result<bool> {
+    let writer = replica.transactions().unlocked_writer().await.map_err(|failure| replica.tablet.error(failure))?;
+    let mut batch = Batch::new(replica, &writer);
+    // Those that arrive meanwhile must not keep the first ones waiting.
+    let waiting = replica.queue.jobs.borrow().len();
+    while batch.bytes() < BATCH_BYTES && done.len() < waiting {
+        let fits = |job: &mut Job| done.is_empty() || !job.work.runs_alone();
+        let Some(job) = replica.queue.jobs.borrow_mut().pop_front_if(fits) else { break };
+        let (outcome, is_last) = (compute(&mut batch, &job.work).await, job.work.runs_alone());
+        done.push((job, outcome));
+        if is_last {
+            break;
+        }
+    }
+    let Some(staged) = batch.finish().await? else { return Ok(true) };
+    let Some(commit) = writer.commit(staged.changes).map_err(|failure| replica.tablet.error(failure))? else {
+        return Ok(false);
+    };
+    let mut state = staged.state;
+    replica.committing.replace(Some((commit.end, state.applied.clone())));
+    let finished = writer.finish(commit).await;
+    replica.committing.take();
+    finished.map_err(|failure| replica.tablet.error(failure))?;
+    state.promise = commit.at;
+    replica.state.replace(state);
+    replica.indexes.borrow_mut().publish(staged.indexes);
+    replica.active_at.set(replica.env().now());
+    Ok(true)
+}
+
+async fn compute(batch: &mut Batch<'_>, work: &Work) -> Result<Outcome> {
+    match work {
+        Work::Mutate(request) => batch.mutate(request).await,
+        Work::Receive(operations, source) => batch.receive(operations, *source).await,
+        Work::Merge(entries, is_operation) => batch.merge(entries, *is_operation).await,
+        Work::Adopt(applied, mark, promise) => {
+            batch.replica.host.sequencer.observe(*promise);
+            batch.state.applied.union(applied);
+            if !batch.replica.is_ready() {
+                (batch.state.has_copied, batch.state.mark) = (true, *mark);
+            }
+            Ok(Outcome::default())
+        }
+        Work::Retire(is_retired) => {
+            batch.state.is_retired = *is_retired;
+            Ok(Outcome::default())
+        }
+        Work::BuildIndex(storage, id) => {
+            Box::pin(index::build_page(batch, *storage, *id)).await.map(|()| Outcome::default())
+        }
+        Work::Collect => Box::pin(collect::page(batch)).await.map(|changed| Outcome { changed, ..Outcome::default() }),
+    }
+}
+
+/// Pushes the job's operations, also if its caller has gone away, and replies.
+fn answer(replica: &Rc<Replica>, job: Job, outcome: Result<Outcome>) {
+    let sender = if let Work::Receive(_, Source::Push(sender)) = job.work { Some(sender) } else { None };
+    if let Ok(outcome) = &outcome {
+        push::enqueue(replica, &outcome.operations, sender);
+    }
+    job.reply.send(outcome);
+}
