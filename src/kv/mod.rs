@@ -3,13 +3,14 @@
 //! [`Kv`] holds one core's part of them. A [`Transaction`] reads, writes and commits through it (`transaction/`).
 //! It registers the transactions that the core coordinates (`registry.rs`), resolves in-doubt
 //! transactions (`in_doubt.rs`), aborts orphaned ones (`liveness.rs`, `orphans.rs`), and detects deadlocks that span nodes
-//! (`deadlocks.rs`). [`records`] has the key-value calls. It does not know SQL.
+//! (`deadlocks.rs`). [`quorum`] coordinates multi-leader tables, and [`records`] has the key-value calls. It does not know SQL.
 
 mod deadlocks;
 mod in_doubt;
 mod liveness;
 mod ops;
 mod orphans;
+pub mod quorum;
 pub mod records;
 mod registry;
 mod transaction;
@@ -21,6 +22,7 @@ pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Scan, Tran
 use self::{
     liveness::Liveness,
     orphans::Orphans,
+    quorum::HintStore,
     records::RecordCache,
     registry::Registry,
     transaction::{Forgettable, all, outcome_unknown},
@@ -57,6 +59,7 @@ struct Inner {
     forgettable: Forgettable,
     is_stopping: Cell<bool>,
     records: RecordCache,
+    hints: HintStore,
 }
 
 impl Kv {
@@ -64,6 +67,7 @@ impl Kv {
     pub fn new(router: Router, control: Control) -> Kv {
         let orphans = Orphans::new(router.clone(), control.clone());
         Kv(Rc::new(Inner {
+            hints: HintStore::new(router.clone()),
             router,
             control,
             registry: Rc::default(),
@@ -81,6 +85,8 @@ impl Kv {
         tasks.spawn(TaskClass::Background, self.0.orphans.clone().sweep());
         if self.router().core() == ShardId(0) {
             tasks.spawn(TaskClass::Background, deadlocks::run(self.router().clone(), network));
+            let kv = self.clone();
+            tasks.spawn(TaskClass::Background, async move { kv.hints().run().await });
         }
     }
 
@@ -92,6 +98,11 @@ impl Kv {
     /// The operations by key that this core has coordinated.
     pub fn ops(&self) -> &OpCounts {
         &self.0.ops
+    }
+
+    /// The hints that this node keeps for other nodes, if this is its first core.
+    pub fn hints(&self) -> &HintStore {
+        &self.0.hints
     }
 
     fn record_cache(&self) -> &RecordCache {

@@ -27,7 +27,7 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CoreMetrics, CoreReport, HotKeys, LoadReport, LogListing, MemtableListing, NodeLinks,
+            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing, MemtableListing, NodeLinks,
             OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
         },
     },
@@ -163,6 +163,12 @@ family! {
     154 ListSstables { limit: usize } -> Proto<SstableListing>, idempotent;
     /// The operations by key that the core has coordinated, by partition and as a sample of positions.
     155 GetLoad { filter: Proto<OpsFilter> } -> Proto<LoadReport>, idempotent;
+    /// Has the first core keep an operation for a replica that is down. Replies when that is durable.
+    190 StoreHint { hint: Proto<Hint> } -> (), idempotent;
+    /// For each user key, the merge of the records in the first core's hints.
+    191 ReadHints { keys: Vec<Vec<u8>> } -> Vec<Option<Vec<u8>>>, idempotent;
+    /// The hints that the first core has not delivered yet.
+    192 GetHintCounts -> Proto<HintCounts>, idempotent;
     /// The keys that the core has used most.
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
     /// Forgets these operations.

@@ -255,6 +255,11 @@ impl Shard {
                 let of_clients = self.0.dispatch.on_metrics.borrow().as_ref().and_then(|handler| handler());
                 monitor::metrics(&self, of_clients).map(|metrics| CoreReply::GetMetrics(Proto(metrics)))
             }
+            CoreRequest::StoreHint(call) => {
+                Box::pin(self.kv().hints().store(call.hint.0)).await.map(CoreReply::StoreHint)
+            }
+            CoreRequest::ReadHints(call) => Box::pin(self.kv().hints().read(call.keys)).await.map(CoreReply::ReadHints),
+            CoreRequest::GetHintCounts(_) => Ok(CoreReply::GetHintCounts(Proto(self.kv().hints().counts()))),
             CoreRequest::ListLog(call) => {
                 Ok(CoreReply::ListLog(Proto(Box::pin(inspect::log(self.tablets(), call.limit)).await?)))
             }

@@ -282,3 +282,28 @@ pub struct HotKey {
     #[prost(uint64, tag = "3")]
     pub ops: u64,
 }
+/// An operation that a substitute keeps for a replica that is down.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Hint {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint32, tag = "2")]
+    pub hinted_for: u32,
+    /// An encoded `distdb.multi.Operation`. It has no id if no replica has taken it.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub operation: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HintCounts {
+    #[prost(message, repeated, tag = "1")]
+    pub counts: ::prost::alloc::vec::Vec<HintCount>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HintCount {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint32, tag = "2")]
+    pub hinted_for: u32,
+    #[prost(uint64, tag = "3")]
+    pub ops: u64,
+}

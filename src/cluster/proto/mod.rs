@@ -8,7 +8,7 @@
 mod generated;
 
 pub use generated::{
-    CompactionRequest, CoreMetrics, CoreReport, HotKey, HotKeys, Latency, LoadReport, LogEntry, LogListing, Median,
+    CompactionRequest, CoreMetrics, CoreReport, Hint, HintCount, HintCounts, HotKey, HotKeys, Latency, LoadReport, LogEntry, LogListing, Median,
     MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks, OpsFilter, PartitionLoad, PartitionOps,
     ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports, SstableEntry, SstableListing,
     StorageRowCounts,

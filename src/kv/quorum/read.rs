@@ -1,0 +1,259 @@
+//! Point reads at R with read repair, and scans of one replica that has caught up with R - 1 others.
+
+use super::Quorums;
+use crate::{
+    base::{
+        ids::{NodeId, Seat, ShardId, TabletId},
+        join::{join_all, try_join_all},
+        merge,
+        time::Timestamp,
+    },
+    cluster::proto::Proto,
+    error::{Effect, Error, Result},
+    replication::multi::proto::{Entry, Freshness, MergeRequest, OperationId, Position, ReadRequest, ScanRequest},
+    rpc::calls::{self, Version},
+};
+use bytes::Bytes;
+use std::{collections::BTreeMap, future::poll_fn, ops::Range, pin::Pin, task::Poll, time::Duration};
+
+/// Keys in one request to a replica.
+const KEYS_AT_ONCE: usize = 1024;
+
+/// After so long without an answer a further replica is asked. A node that has just died is not suspected yet.
+const HEDGE_AFTER: Duration = Duration::from_millis(100);
+
+/// How long a read waits for its repairs. They go on afterwards.
+const REPAIR_WAIT: Duration = Duration::from_secs(1);
+
+/// One replica's records of some keys; empty where it has none.
+struct Answer {
+    replica: Seat,
+    records: Vec<Bytes>,
+}
+
+impl Quorums<'_> {
+    /// The merged records of user keys of any tablets, in order. Some may be tombstones.
+    pub async fn read(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
+        let (keyspace, mut by_tablet) = (self.keyspace()?, BTreeMap::<TabletId, Vec<usize>>::new());
+        for (place, key) in keys.iter().enumerate() {
+            by_tablet.entry(self.tablet_of(&keyspace, key)?).or_default().push(place);
+        }
+        let reads = by_tablet.iter().map(|(tablet, places)| {
+            Box::pin(async move {
+                let mut records = Vec::with_capacity(places.len());
+                for chunk in places.chunks(KEYS_AT_ONCE) {
+                    let keys: Vec<Bytes> = chunk.iter().map(|place| Bytes::copy_from_slice(&keys[*place])).collect();
+                    records.extend(self.read_tablet(*tablet, &keys).await?);
+                }
+                Ok::<_, Error>(records)
+            })
+        });
+        let (found, mut records) = (try_join_all(reads.collect()).await?, vec![None; keys.len()]);
+        for (place, record) in by_tablet.values().flatten().zip(found.into_iter().flatten()) {
+            if !record.is_empty() {
+                self.session.borrow_mut().observe(merge::latest_stamp(&record)?);
+                records[*place] = Some(Vec::from(record));
+            }
+        }
+        Ok(records)
+    }
+
+    /// The replica of a tablet to scan. It has all that the session has seen, and all that R - 1 others had applied.
+    pub async fn prepare_scan(self, tablet: TabletId) -> Result<Seat> {
+        let (nearest, freshness) = self.scan_freshness(tablet)?;
+        if freshness == Freshness::default() {
+            return Ok(nearest);
+        }
+        let position = self.router().call(tablet, calls::CatchUp { request: Proto(freshness) }).await;
+        let position = position.map_err(not_done)?.0;
+        Ok(Seat { node: NodeId(position.node), core: ShardId(position.core as u16) })
+    }
+
+    /// Adds to the session token all that a scan which has begun on a replica may see.
+    pub async fn finish_scan(self, tablet: TabletId, replica: Seat) -> Result<()> {
+        let call = calls::CatchUp { request: Proto(Freshness::default()) };
+        let position = self.router().call_replica(replica, tablet, call).await.map_err(not_done)?;
+        self.note_position(tablet, Some(position.0));
+        self.session.borrow_mut().observe(self.router().tablets().multi().stamp());
+        Ok(())
+    }
+
+    /// The first live records or index entries in a range of user keys of one tablet, at R, and whether more may follow.
+    pub async fn scan_page(self, tablet: TabletId, keys: Range<Vec<u8>>, limit: u32) -> Result<(Vec<Version>, bool)> {
+        let (table, version, freshness) = (self.table.id.0, self.table.version, Some(self.scan_freshness(tablet)?.1));
+        let request = ScanRequest { table, version, start: keys.start.into(), end: keys.end.into(), limit, freshness };
+        let reply = self.router().call(tablet, calls::ScanRecords { request: Proto(request) }).await;
+        let reply = reply.map_err(not_done)?.0;
+        self.note_position(tablet, reply.position);
+        let version = |Entry { key, record }: Entry| {
+            let stamp = if record.is_empty() { Timestamp::MIN } else { merge::header(&record)?.stamp };
+            self.session.borrow_mut().observe(stamp);
+            Ok(((Vec::from(key), Vec::from(record)), stamp))
+        };
+        Ok((reply.entries.into_iter().map(version).collect::<Result<_>>()?, reply.has_more))
+    }
+
+    /// The nearest replica, and what it needs before a scan. Substitutes count towards R, but their hints are not scanned.
+    fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
+        let replicas = self.router().replicas_of(tablet);
+        let needed = self.read_quorum(replicas.len());
+        let live = replicas.iter().filter(|seat| self.router().is_reachable(**seat)).count();
+        let has_quorum = live >= needed || live > 0 && live + self.substitutes(tablet, &replicas).len() >= needed;
+        let nearest = replicas.first().filter(|_| has_quorum).ok_or_else(|| self.too_few("read", tablet, needed, live))?;
+        Ok((*nearest, Freshness { others: needed.min(live) as u32 - 1, ..self.session_freshness(tablet) }))
+    }
+
+    fn session_freshness(self, tablet: TabletId) -> Freshness {
+        let operations = self.session.borrow().operations(tablet).into_iter();
+        Freshness { others: 0, operations: operations.map(|(node, sequence)| OperationId { node: node.0, sequence }).collect() }
+    }
+
+    fn note_position(self, tablet: TabletId, position: Option<Position>) {
+        let mut session = self.session.borrow_mut();
+        for id in position.into_iter().flat_map(|position| position.operations) {
+            session.note_operation(tablet, NodeId(id.node), id.sequence);
+        }
+    }
+
+    async fn read_tablet(self, tablet: TabletId, keys: &[Bytes]) -> Result<Vec<Bytes>> {
+        let replicas = self.router().replicas_of(tablet);
+        let needed = self.read_quorum(replicas.len());
+        let (answers, failure) = self.ask_replicas(tablet, &replicas, needed, keys).await?;
+        let mut merged = vec![Bytes::new(); keys.len()];
+        answers.iter().try_for_each(|answer| merge_into(&mut merged, &answer.records))?;
+        if answers.iter().any(|answer| answer.records != merged) {
+            Box::pin(self.repair(tablet, keys, &merged, &answers)).await;
+        }
+        let mut answered = answers.len();
+        if answered < needed {
+            let substitutes = self.substitutes(tablet, &replicas);
+            answered += Box::pin(self.ask_substitutes(substitutes, needed - answered, keys, &mut merged)).await?;
+        }
+        // Substitutes have only recent writes. So they cannot tell that a key is absent, nor that the session has seen nothing newer.
+        let needs_replica = merged.iter().any(Bytes::is_empty) || !self.session.borrow().operations(tablet).is_empty();
+        if answered >= needed && !(answers.is_empty() && needs_replica) {
+            return Ok(merged);
+        }
+        Err(match failure {
+            Some(error) if answers.is_empty() && !error.has_lost_leader() => not_done(error),
+            Some(error) => self.too_few("read", tablet, needed, answers.len()).with_detail(format!(
+                "The read quorum is {needed}, and {} replicas of tablet {tablet} have answered. Another one: {error}.",
+                answers.len()
+            )),
+            None => self.too_few("read", tablet, needed, answers.len()),
+        })
+    }
+
+    /// Asks the nearest replicas until `needed` have answered or none is left. Also returns the last failure of one.
+    async fn ask_replicas(
+        self,
+        tablet: TabletId,
+        replicas: &[Seat],
+        needed: usize,
+        keys: &[Bytes],
+    ) -> Result<(Vec<Answer>, Option<Error>)> {
+        let router = self.router();
+        let mut spare = replicas.iter().copied().filter(|seat| router.is_reachable(*seat)).peekable();
+        // At R = 1 the own replica answers, however long its disk takes.
+        let may_hedge = needed > 1 || spare.peek().is_some_and(|seat| seat.node != router.node());
+        let (mut asking, mut answers, mut failure, mut wanted) = (Vec::new(), Vec::new(), None, needed);
+        while answers.len() < needed {
+            let more = spare.by_ref().take(wanted.saturating_sub(answers.len() + asking.len()));
+            asking.extend(more.map(|replica| Box::pin(self.ask_replica(tablet, replica, keys))));
+            let outcome = match spare.peek() {
+                _ if asking.is_empty() => break,
+                Some(_) if may_hedge => router.env().timeout(HEDGE_AFTER, first_ready(&mut asking)).await,
+                _ => Some(first_ready(&mut asking).await),
+            };
+            match outcome {
+                None => wanted += 1,
+                Some(Ok(answer)) => answers.push(answer),
+                Some(Err(error)) if error.is_retryable() => return Err(error),
+                Some(Err(error)) => failure = Some(error),
+            }
+        }
+        Ok((answers, failure))
+    }
+
+    async fn ask_replica(self, tablet: TabletId, replica: Seat, keys: &[Bytes]) -> Result<Answer> {
+        let (table, version, mut records) = (self.table.id.0, self.table.version, Vec::with_capacity(keys.len()));
+        while let Some(rest @ [_, ..]) = keys.get(records.len()..) {
+            let request = ReadRequest { table, version, keys: rest.to_vec(), freshness: Some(self.session_freshness(tablet)) };
+            let call = calls::ReadRecords { request: Proto(request) };
+            let reply = self.router().call_replica(replica, tablet, call).await?.0;
+            if reply.records.is_empty() {
+                return Err(Error::internal("a replica has answered a read without records"));
+            }
+            self.note_position(tablet, reply.position);
+            records.extend(reply.records);
+        }
+        Ok(Answer { replica, records })
+    }
+
+    /// Merges in what up to `wanted` substitutes keep of the keys. Returns how many have answered.
+    async fn ask_substitutes(
+        self,
+        substitutes: Vec<Seat>,
+        wanted: usize,
+        keys: &[Bytes],
+        merged: &mut [Bytes],
+    ) -> Result<usize> {
+        let mut answered = 0;
+        for seat in substitutes {
+            let call = calls::ReadHints { keys: keys.iter().map(|key| key.to_vec()).collect() };
+            if let Ok(records) = self.router().call_seat(seat, call).await {
+                merge_into(merged, &Vec::from_iter(records.into_iter().map(|it| Bytes::from(it.unwrap_or_default()))))?;
+                answered += 1;
+            }
+            if answered == wanted {
+                break;
+            }
+        }
+        Ok(answered)
+    }
+
+    /// Sends the merged records to the replicas that have answered with others. A repair that fails is left to the op log.
+    async fn repair(self, tablet: TabletId, keys: &[Bytes], merged: &[Bytes], answers: &[Answer]) {
+        let repairs = answers.iter().filter(|answer| answer.records != merged).map(|answer| {
+            let stale = keys.iter().zip(merged).zip(&answer.records).filter(|((_, merged), own)| merged != own);
+            let entries = stale.map(|((key, record), _)| Entry { key: key.clone(), record: record.clone() }).collect();
+            let call = calls::MergeRecords { request: Proto(MergeRequest { entries, is_operation: false }) };
+            Box::pin(self.router().call_replica(answer.replica, tablet, call))
+        });
+        let outcomes = self.router().env().timeout(REPAIR_WAIT, join_all(repairs.collect())).await;
+        for error in outcomes.into_iter().flatten().filter_map(Result::err) {
+            tracing::debug!(%error, %tablet, "a read repair has failed");
+        }
+    }
+}
+
+/// Merges records pairwise. An empty one stands for none.
+fn merge_into(merged: &mut [Bytes], records: &[Bytes]) -> Result<()> {
+    for (known, record) in merged.iter_mut().zip(records).filter(|(_, record)| !record.is_empty()) {
+        if known.is_empty() {
+            *known = record.clone();
+        } else if let Some(newer) = merge::merge(known, record)? {
+            *known = newer.into();
+        }
+    }
+    Ok(())
+}
+
+/// Removes the first future that completes, and gives its output.
+async fn first_ready<F: Future>(futures: &mut Vec<Pin<Box<F>>>) -> F::Output {
+    poll_fn(|context| {
+        for place in 0..futures.len() {
+            if let Poll::Ready(output) = futures[place].as_mut().poll(context) {
+                futures.remove(place);
+                return Poll::Ready(output);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}
+
+/// A read changes nothing that a client could see, even if its answer was lost.
+fn not_done(error: Error) -> Error {
+    error.with_effect(Effect::NotDone)
+}
