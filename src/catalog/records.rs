@@ -53,11 +53,13 @@ impl Table {
         self.keyspace == KEY_VALUE_KEYSPACE
     }
 
-    /// The type of its keys and values, `text` or `bytea`, if it has the columns and the primary key of a key-value namespace.
+    /// The type of its keys, `text` or `bytea`, if it has the columns and the primary key of a key-value namespace. Its values have
+    /// the same type, or are counters or sets.
     pub fn namespace_type(&self) -> Option<TypeKind> {
         let data_type = self.columns.first()?.data_type;
         let fits = |(column, name): (&Column, &str)| {
-            column.name == name && column.data_type == data_type && !column.dropped && column.missing.is_none()
+            let is_plain = column.data_type == data_type && column.missing.is_none();
+            column.name == name && !column.dropped && (is_plain || column.crdt.is_some())
         };
         let fitting = self.columns.iter().zip(RECORDS_COLUMNS).filter(|pair| fits(*pair)).count();
         let is_namespace = fitting == RECORDS_COLUMNS.len() && self.key_positions().eq([0, 1]);

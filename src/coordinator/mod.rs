@@ -29,11 +29,12 @@ use std::rc::Rc;
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
-    Change, DEFAULT_NAMESPACE, Listing, LockStrategy, NamespaceInfo, NamespaceOptions, Namespaces, Page, Record,
-    RecordKey, Records, TransactionHandle, TransactionOptions, TransactionRegistry,
+    Change, DEFAULT_NAMESPACE, Listing, LockStrategy, MergeState, MultiReceipt, NamespaceInfo, NamespaceOptions,
+    Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Sibling, TransactionHandle,
+    TransactionOptions, TransactionRegistry, WriteReceipt,
 };
 pub use monitor::{Monitor, NodeInfo, Statistics, StorageListing};
-pub use partitions::{HotKey, HotSpots, PartitionAction, Partitions, TableName};
+pub use partitions::{Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName};
 pub use session::{
     Session,
     prepared::Prepared,
@@ -46,6 +47,7 @@ pub use state::{
 };
 
 // What the doors need of the rows below.
+pub use crate::kv::quorum::Consistency;
 pub use crate::sql::{
     execute::memory::Held as Memory,
     parse::{Parsed, Script},

@@ -26,7 +26,7 @@ impl Node {
     }
 
     /// Writes values and removes keys (`None`), all or nothing, wherever the keys lie; of two changes of one key the last
-    /// counts.
+    /// counts. If `kv.records` was created anew as a multi-leader table, only each change by itself is atomic.
     pub fn batch<K, V>(&self, changes: impl IntoIterator<Item = (K, Option<V>)>) -> Result<()>
     where
         K: AsRef<[u8]>,

@@ -27,8 +27,8 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing, MemtableListing, NodeLinks,
-            OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
+            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing,
+            MemtableListing, NodeLinks, OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
         },
     },
     env::queue::{Receiver, Sender},

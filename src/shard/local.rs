@@ -3,6 +3,9 @@
 //! They work on the rows of `kv.records` whose tablets this core leads, and fail with 55000 for others. Writes are blind: the last
 //! one wins. A batch is atomic, and durable when its call returns, except with [`Shard::local_batch_unsynced`]. Writes also fail
 //! with 55000 if the table has an index or a further column. [`records`] does the work.
+//!
+//! If `kv.records` is a multi-leader table, they work on every core that has a replica. Reads then ask that replica alone, writes
+//! wait for the table's write quorum, and a batch is atomic only within one tablet and up to 1 MiB.
 
 use super::Shard;
 use crate::{
@@ -43,7 +46,9 @@ impl Shard {
     /// The write that changes a key of any core, and the tablet that takes it. It does not maintain indexes.
     pub fn key_value_write(&self, key: &[u8], value: Option<&[u8]>) -> Result<(TabletId, Write)> {
         records::check_value(self.kv(), value)?;
-        records::writable_layout(self.kv())?.write(key, value)
+        let layout = records::writable_layout(self.kv())?;
+        layout.check_ordered("a transactional write")?;
+        layout.write(key, value)
     }
 
     /// Gives the value of a key to `read`. On a single node it is not copied.

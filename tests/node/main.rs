@@ -37,6 +37,7 @@ mod machine;
 mod membership;
 mod memory;
 mod monitoring;
+mod multi_leader;
 mod operation;
 mod partitions;
 mod plans;

@@ -6,8 +6,13 @@ use super::{
     plain::{in_schema, run},
 };
 use crate::{
-    base::{limits::IDENTIFIER_BYTES_MAX, sqlstate::SqlState, text::shorten},
-    catalog::{Catalog, Engine, Partitioner},
+    base::{
+        limits::IDENTIFIER_BYTES_MAX,
+        modes::{CrdtKind, Links},
+        sqlstate::SqlState,
+        text::shorten,
+    },
+    catalog::{Catalog, Engine, MultiOptions, Partitioner, ReplicationMode},
     coordinator::{Coordinator, Session},
     error::{Error, Result},
     kv::records::Retry,
@@ -26,7 +31,7 @@ const FIELDS_MAX: usize = 64;
 /// What a request says about a namespace. `None` keeps the default, or what is there.
 #[derive(Clone, Debug, Default)]
 pub struct NamespaceOptions {
-    /// `text`, which is the default, or `bytea`.
+    /// `text`, which is the default, `bytea`, or a CRDT type.
     pub value_type: Option<String>,
     /// Options of CREATE TABLE, by name.
     pub table_options: Vec<(String, String)>,
@@ -50,13 +55,14 @@ pub struct NamespaceInfo {
     partitions_per_node: Option<u16>,
     bounds: Option<Vec<String>>,
     engine: &'static str,
-    conflict: Option<String>,
+    conflict: Option<&'static str>,
     write_quorum: Option<String>,
     read_quorum: Option<String>,
     sloppy: Option<bool>,
-    topology: Option<String>,
+    /// A word, or a graph.
+    topology: Option<serde_json::Value>,
     sync_followers: Option<u8>,
-    failover: Option<String>,
+    failover: Option<&'static str>,
     index_fields: Vec<String>,
     global_index_fields: Vec<String>,
 }
@@ -88,7 +94,9 @@ impl Namespaces<'_> {
             return Err(invalid(format!("a namespace cannot be named \"{}\"", shorten(name)), hint));
         }
         options.check()?;
-        let kind = options.column_type()?;
+        let (kind, value_type) = options.column_types()?;
+        let is_multi = options.option("replication").is_some_and(|mode| mode.eq_ignore_ascii_case("multi"));
+        let options = &if is_multi { options.with_local_indexes(Vec::new()) } else { options.clone() };
         let list = options.option_list(kind);
         let is_range = options.option("partitioning").is_some_and(|value| value.eq_ignore_ascii_case("range"));
         let strategy = if is_range { "RANGE" } else { "HASH" };
@@ -96,7 +104,7 @@ impl Namespaces<'_> {
         let indexes = options.fields().flat_map(|(fields, hash)| fields.iter().map(move |field| (field, hash)));
         let statements = move |table: &str| {
             let create = format!(
-                "CREATE TABLE {table} (partition_key {kind}, clustering_key {kind}, value {kind}, \
+                "CREATE TABLE {table} (partition_key {kind}, clustering_key {kind}, value {value_type}, \
                  PRIMARY KEY (partition_key, clustering_key)) PARTITION BY {strategy} (partition_key){with}"
             );
             std::iter::once(create)
@@ -113,7 +121,7 @@ impl Namespaces<'_> {
         self.describe(&self.0.shard().catalog(), name)
     }
 
-    /// Replaces the lists of indexed fields that are given. New indexes are filled before it returns.
+    /// Changes the quorums, and replaces the lists of indexed fields that are given. New indexes are filled before it returns.
     pub async fn update(self, name: &str, options: &NamespaceOptions) -> Result<NamespaceInfo> {
         options.check()?;
         let catalog = self.current_catalog().await;
@@ -122,6 +130,8 @@ impl Namespaces<'_> {
             let error = Error::unsupported("changing the value_type of a namespace");
             return Err(error.with_hint("Create another namespace, and copy the records."));
         }
+        let indexed = || namespace.field_indexes().map(|(_, field)| field.to_owned()).collect();
+        let options = &if namespace.table.is_multi() { options.with_local_indexes(indexed()) } else { options.clone() };
         let schema = catalog.schema(namespace.table.schema).map(|schema| identifier(&schema.name)).unwrap_or_default();
         let (mut drops, mut missing) = (Vec::new(), Vec::new());
         for (fields, hash) in options.fields() {
@@ -189,9 +199,12 @@ impl Namespaces<'_> {
         let bounds =
             keyspace.partitions().iter().filter_map(|partition| decode_column(&mut partition.start.as_slice()));
         let default_copies = self.0.shard().control().topology().default_copies();
+        let (replication, multi) = (keyspace.replication, namespace.table.multi.as_ref());
+        let is_leader = replication.mode == ReplicationMode::Leader;
+        let key_type = if namespace.is_text { "text" } else { "bytea" };
         Ok(NamespaceInfo {
             name: name.into(),
-            value_type: if namespace.is_text { "text" } else { "bytea" },
+            value_type: namespace.crdt().map_or(key_type, CrdtKind::name),
             replication: keyspace.replication.mode.name(),
             replication_factor: keyspace.replication.factor.map_or(default_copies, usize::from),
             partitioning: partitioner.name(),
@@ -204,8 +217,23 @@ impl Namespaces<'_> {
             engine: if namespace.table.engine == Engine::Memory { "memory" } else { "lsm" },
             index_fields: fields(false),
             global_index_fields: fields(true),
-            ..NamespaceInfo::default()
+            conflict: multi.map(|options| options.conflict.name()),
+            write_quorum: multi.map(|options| options.write_quorum.to_string()),
+            read_quorum: multi.map(|options| options.read_quorum.to_string()),
+            sloppy: multi.map(|options| options.sloppy),
+            topology: multi.map(|options| topology(replication.links, options)),
+            sync_followers: is_leader.then_some(replication.sync_followers),
+            failover: is_leader.then(|| replication.failover.name()),
         })
+    }
+}
+
+fn topology(links: Links, options: &MultiOptions) -> serde_json::Value {
+    match links {
+        Links::Mesh => "mesh".into(),
+        Links::Ring => "ring".into(),
+        Links::Star => "star".into(),
+        Links::Graph(_) => serde_json::json!(options.graph.as_ref().map(|graph| &graph.0)),
     }
 }
 
@@ -250,19 +278,23 @@ impl NamespaceOptions {
         local.chain(self.global_index_fields.iter().map(|fields| (fields, true)))
     }
 
-    fn column_type(&self) -> Result<&'static str> {
-        let is_multi = self.option("replication").is_some_and(|mode| mode.eq_ignore_ascii_case("multi"));
+    /// The same options for a multi-leader namespace, whose indexes are all local. `indexed` are the fields that have one now.
+    fn with_local_indexes(&self, indexed: Vec<String>) -> NamespaceOptions {
+        let Some(global) = &self.global_index_fields else { return self.clone() };
+        let mut fields = self.index_fields.clone().unwrap_or(indexed);
+        fields.extend(Vec::from_iter(global.iter().filter(|field| !fields.contains(field)).cloned()));
+        NamespaceOptions { index_fields: Some(fields), global_index_fields: None, ..self.clone() }
+    }
+
+    /// The types of the keys and of the value.
+    fn column_types(&self) -> Result<(&'static str, &'static str)> {
         match self.value_type.as_deref() {
-            None | Some("text") => Ok("text"),
-            Some("bytea") => Ok("bytea"),
-            Some(crdt @ ("gcounter" | "pncounter" | "gset" | "orset")) => Err(match is_multi {
-                true => Error::unsupported("replication = 'multi'"),
-                false => {
-                    Error::new(SqlState::INVALID_TABLE_DEFINITION, format!("type {crdt} needs replication = 'multi'"))
-                }
-            }
-            .with_hint("Use the value_type text or bytea.")),
-            Some(other) => Err(invalid(format!("value_type cannot be \"{}\"", shorten(other)), "Use text or bytea.")),
+            None | Some("text") => Ok(("text", "text")),
+            Some("bytea") => Ok(("bytea", "bytea")),
+            Some(other) => CrdtKind::parse(other).map(|kind| ("text", kind.name())).ok_or_else(|| {
+                let hint = "Use text, bytea, gcounter, pncounter, gset or orset.";
+                invalid(format!("value_type cannot be \"{}\"", shorten(other)), hint)
+            }),
         }
     }
 

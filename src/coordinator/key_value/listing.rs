@@ -2,6 +2,7 @@
 
 use super::{
     invalid,
+    multi::{MultiRecords, RecordOptions},
     namespace::{Namespace, Record, RecordKey, decode_key, encode_column},
     transaction::Accesses,
 };
@@ -97,6 +98,8 @@ pub(super) struct Reader<'a> {
     /// What the reading transaction has done to the namespace.
     pub own: Option<&'a Accesses>,
     pub budget: &'a Budget,
+    /// The options of the request, exactly if the namespace is a multi-leader table. It is then read at R instead of at `at`.
+    pub multi: Option<&'a RecordOptions>,
 }
 
 impl Reader<'_> {
@@ -141,7 +144,11 @@ impl Reader<'_> {
         let rest = rows.last().filter(|_| has_more).map(|((key, _), _)| successor(&key[PREFIX_BYTES..]));
         let mut records = BTreeMap::new();
         for ((key, row), at) in rows {
-            records.extend(self.namespace.decode(row, at)?.map(|record| (key[PREFIX_BYTES..].to_vec(), record)));
+            let record = match self.multi {
+                Some(options) => MultiRecords { kv: self.kv, namespace: self.namespace, options }.decode(&key, &row)?,
+                None => self.namespace.decode(row, at)?,
+            };
+            records.extend(record.map(|record| (key[PREFIX_BYTES..].to_vec(), record)));
         }
         let end = rest.as_deref().or(listing.end.as_deref()).map_or(Bound::Unbounded, Bound::Excluded);
         for (columns, access) in
@@ -196,6 +203,7 @@ impl Reader<'_> {
             index,
             partition_key,
             limit,
+            quorums: self.multi.map(|options| options.quorums(self.kv, table)),
         }
     }
 }

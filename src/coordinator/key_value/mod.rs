@@ -2,10 +2,13 @@
 //!
 //! A namespace is an ordinary table (`namespace.rs`), which DDL statements create and change (`definition.rs`). [`Records`] has
 //! the calls that are a transaction each. `transaction.rs` has the longer transactions, and `registry.rs` makes these reachable
-//! from any core or thread. `plain.rs` has the library's calls on `kv.records`.
+//! from any core or thread. `plain.rs` has the library's calls on `kv.records`. `multi.rs` reads and writes multi-leader
+//! namespaces, and `mixed.rs` has what a transaction may do with them.
 
 mod definition;
 mod listing;
+mod mixed;
+mod multi;
 mod namespace;
 mod plain;
 mod registry;
@@ -13,6 +16,7 @@ mod transaction;
 
 pub use definition::{NamespaceInfo, NamespaceOptions, Namespaces};
 pub use listing::{Listing, Page};
+pub use multi::{MergeState, MultiReceipt, RecordChange, RecordOptions, Sibling, WriteReceipt};
 pub use namespace::{DEFAULT_NAMESPACE, Record, RecordKey};
 pub use plain::Change;
 pub use registry::{TransactionHandle, TransactionRegistry};
@@ -20,6 +24,8 @@ pub use transaction::{LockStrategy, TransactionOptions};
 
 use self::{
     listing::Reader,
+    mixed::DeferredWrite,
+    multi::MultiRecords,
     namespace::{Namespace, NamespaceCache},
     transaction::RecordTransaction,
 };
@@ -47,18 +53,23 @@ pub struct Records<'a>(pub(super) &'a Coordinator);
 
 impl Records<'_> {
     /// The latest version of a record.
-    pub async fn get(self, namespace: &str, key: RecordKey<'_>) -> Result<Option<Record>> {
+    pub async fn get(self, namespace: &str, key: RecordKey<'_>, options: &RecordOptions) -> Result<Option<Record>> {
         let (kv, mut retry, mut is_first) = (self.kv(), Retry::default(), true);
         loop {
             let namespace = self.namespace(namespace).await?;
+            options.check(kv, &namespace)?;
             let stored = namespace.stored_key(key)?;
             if take(&mut is_first) {
                 namespace.count_op(kv, &stored);
             }
-            // Keeps the version from being collected during the read.
-            let snapshot = kv.router().tablets().own().begin_snapshot();
-            let at = kv.control().read_timestamp_for_latest(snapshot.timestamp());
-            match namespace.read(kv, stored, at).await {
+            let found = if namespace.table.is_multi() {
+                Box::pin(MultiRecords { kv, namespace: &namespace, options }.get(&stored)).await
+            } else {
+                // Keeps the version from being collected during the read.
+                let snapshot = kv.router().tablets().own().begin_snapshot();
+                namespace.read(kv, stored, kv.control().read_timestamp_for_latest(snapshot.timestamp())).await
+            };
+            match found {
                 Ok(record) => return Ok(record),
                 Err(error) => Box::pin(retry.after(kv, error)).await?,
             }
@@ -68,42 +79,85 @@ impl Records<'_> {
     /// Writes a record, whatever was there, or removes it (`None`). Returns the commit timestamp when that is durable. The
     /// future must be run to its end.
     pub async fn write(self, namespace: &str, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<Timestamp> {
+        let change = RecordChange::Write { value, context: None };
+        Ok(self.change(namespace, key, change, &RecordOptions::default()).await?.timestamp)
+    }
+
+    /// The same for any change that the namespace has.
+    pub async fn change(
+        self,
+        namespace: &str,
+        key: RecordKey<'_>,
+        change: RecordChange<'_>,
+        options: &RecordOptions,
+    ) -> Result<WriteReceipt> {
         let (kv, mut retry, mut is_first) = (self.kv(), Retry::default(), true);
         loop {
             let (found, is_first) = (self.namespace(namespace).await?, take(&mut is_first));
+            options.check(kv, &found)?;
+            change.check(&found)?;
             let stored = found.stored_key(key)?;
             if is_first {
                 found.count_op(kv, &stored);
             }
-            let blind = match found.is_plain() {
-                true => {
-                    let tablet = found.tablet_of(&stored)?;
-                    kv.commit_blind(tablet, found.version(), found.blind_write(kv, stored, key, value)?).await
+            let written = match change {
+                RecordChange::Write { value, .. } if !found.table.is_multi() => {
+                    let committed = self.commit((namespace, &found), (key, stored), value, is_first).await;
+                    committed.map(|timestamp| WriteReceipt { timestamp, multi: None })
                 }
-                false => Ok(None),
-            };
-            // Waiting for the lock is slower, but of many optimistic writers of one key each could lose every time.
-            let strategy =
-                if is_first && !found.is_plain() { LockStrategy::Optimistic } else { LockStrategy::TwoPhase };
-            let written = match blind.transpose() {
-                Some(written) => written,
-                None => Box::pin(self.write_in_transaction(namespace, key, value, strategy)).await,
+                _ => Box::pin(MultiRecords { kv, namespace: &found, options }.write(key, &stored, change)).await,
             };
             match written {
-                Ok(at) => return Ok(at),
+                Ok(receipt) => return Ok(receipt),
                 Err(error) => Box::pin(retry.after(kv, error)).await?,
             }
         }
     }
 
-    /// A page of records, all at one snapshot.
-    pub async fn list(self, namespace: &str, listing: &Listing) -> Result<Page> {
-        self.at_snapshot(namespace, async |reader| reader.list(listing).await).await
+    /// Buffers a change in a transaction.
+    pub async fn change_in(
+        self,
+        transaction: &TransactionHandle,
+        namespace: &str,
+        key: RecordKey<'_>,
+        change: RecordChange<'_>,
+        options: &RecordOptions,
+    ) -> Result<()> {
+        self.check_change(namespace, change).await?;
+        match (change, self.is_multi(namespace, options).await?) {
+            (RecordChange::Write { value, .. }, false) => transaction.write(namespace, key, value.map(Vec::from)).await,
+            _ => {
+                transaction.check_mixed(false).await?;
+                transaction.defer(self.deferred(namespace, key, change, options).await?).await
+            }
+        }
+    }
+
+    /// Fails unless a namespace has such a change.
+    pub async fn check_change(self, namespace: &str, change: RecordChange<'_>) -> Result<()> {
+        change.check(&*self.namespace(namespace).await?)
+    }
+
+    /// Whether a namespace is a multi-leader table. Fails unless it takes the options.
+    pub async fn is_multi(self, namespace: &str, options: &RecordOptions) -> Result<bool> {
+        let namespace = self.namespace(namespace).await?;
+        options.check(self.kv(), &namespace).map(|()| namespace.table.is_multi())
+    }
+
+    /// A page of records, all at one snapshot unless the namespace is a multi-leader table.
+    pub async fn list(self, namespace: &str, listing: &Listing, options: &RecordOptions) -> Result<Page> {
+        self.at_snapshot(namespace, options, async |reader| reader.list(listing).await).await
     }
 
     /// The partition and clustering keys of the records whose value has a field with this text. 42704 unless the field is indexed.
-    pub async fn query_index(self, namespace: &str, field: &str, value: &str) -> Result<Vec<[Vec<u8>; 2]>> {
-        self.at_snapshot(namespace, async |reader| {
+    pub async fn query_index(
+        self,
+        namespace: &str,
+        field: &str,
+        value: &str,
+        options: &RecordOptions,
+    ) -> Result<Vec<[Vec<u8>; 2]>> {
+        self.at_snapshot(namespace, options, async |reader| {
             if reader.namespace.index_on(field).is_err() {
                 // Another node may just have created it.
                 self.kv().control().try_refresh_catalog().await;
@@ -147,19 +201,68 @@ impl<'a> Records<'a> {
         self.0.1.namespaces.get(self.kv(), name)
     }
 
-    async fn at_snapshot<T>(self, namespace: &str, read: impl AsyncFn(Reader<'_>) -> Result<T>) -> Result<T> {
+    async fn at_snapshot<T>(
+        self,
+        namespace: &str,
+        options: &RecordOptions,
+        read: impl AsyncFn(Reader<'_>) -> Result<T>,
+    ) -> Result<T> {
         let (kv, mut retry) = (self.kv(), Retry::default());
         loop {
             // Before the snapshot, which must not be older than the table or its indexes.
             let namespace = self.namespace(namespace).await?;
-            kv.catch_up().await?;
+            options.check(kv, &namespace)?;
+            // Multi-leader replicas take their own snapshots, and serve without the system tablet.
+            let multi = namespace.table.is_multi().then_some(options);
+            if multi.is_none() {
+                kv.catch_up().await?;
+            }
             let snapshot = self.0.shard().begin_snapshot();
             let (at, budget) = (snapshot.timestamp(), self.0.shard().scratch().budget());
-            match read(Reader { kv, namespace: &namespace, at, own: None, budget }).await {
+            match read(Reader { kv, namespace: &namespace, at, own: None, budget, multi }).await {
                 Ok(found) => return Ok(found),
                 Err(error) => retry.after(kv, error).await?,
             }
         }
+    }
+
+    /// One attempt at a write to a namespace that has a leader. It and the key come both as named and as resolved.
+    async fn commit(
+        self,
+        (name, namespace): (&str, &Namespace),
+        (key, stored): (RecordKey<'_>, Vec<u8>),
+        value: Option<&[u8]>,
+        is_first: bool,
+    ) -> Result<Timestamp> {
+        let kv = self.kv();
+        if namespace.is_plain() {
+            let tablet = namespace.tablet_of(&stored)?;
+            let write = namespace.blind_write(kv, stored, key, value)?;
+            if let Some(at) = kv.commit_blind(tablet, namespace.version(), write).await? {
+                return Ok(at);
+            }
+        }
+        // Waiting for the lock is slower, but of many optimistic writers of one key each could lose every time.
+        let strategy =
+            if is_first && !namespace.is_plain() { LockStrategy::Optimistic } else { LockStrategy::TwoPhase };
+        Box::pin(self.write_in_transaction(name, key, value, strategy)).await
+    }
+
+    /// A change of a multi-leader namespace, for a mixed transaction to send after its commit.
+    async fn deferred(
+        self,
+        namespace: &str,
+        key: RecordKey<'_>,
+        change: RecordChange<'_>,
+        options: &RecordOptions,
+    ) -> Result<DeferredWrite> {
+        let (kv, namespace) = (self.kv(), self.namespace(namespace).await?);
+        change.check(&namespace)?;
+        let stored = namespace.stored_key(key)?;
+        namespace.count_op(kv, &stored);
+        let mutation = MultiRecords { kv, namespace: &namespace, options }.mutation(key, &stored, change).await?;
+        let (consistency, seen) = (options.consistency, options.session.borrow().clock());
+        Ok(DeferredWrite { table: namespace.table.clone(), mutation, consistency, seen })
     }
 
     async fn write_in_transaction(

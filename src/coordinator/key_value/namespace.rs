@@ -3,12 +3,13 @@
 //! An absent clustering key is the empty string. A row whose value is NULL is no record. Keys encode `text` and `bytea` alike, so
 //! their order is that of their bytes.
 
-use super::invalid;
+use super::{invalid, multi::MergeState};
 use crate::{
     base::{
         ids::{ColumnId, IndexId, SchemaId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::{KEY_BYTES_MAX, RECORD_KEY_BYTES_MAX},
+        modes::CrdtKind,
         row::{RowEncoder, RowReader},
         sqlstate::SqlState,
         text::shorten,
@@ -48,13 +49,14 @@ pub struct Record {
     columns: [Range<usize>; 3],
     /// When it was committed. For a transaction's own write, the snapshot at which that was made.
     pub timestamp: Timestamp,
+    pub(super) state: Option<Box<MergeState>>,
 }
 
 impl Record {
     pub(super) fn uncommitted(key: RecordKey<'_>, value: &[u8], timestamp: Timestamp) -> Record {
         let bytes = [key.partition, key.clustering, value].concat();
         let (first, second) = (key.partition.len(), key.partition.len() + key.clustering.len());
-        Record { columns: [0..first, first..second, second..bytes.len()], bytes, timestamp }
+        Record { columns: [0..first, first..second, second..bytes.len()], bytes, timestamp, state: None }
     }
 
     /// Its keys.
@@ -62,14 +64,19 @@ impl Record {
         RecordKey { partition: &self.bytes[self.columns[0].clone()], clustering: &self.bytes[self.columns[1].clone()] }
     }
 
-    /// Its value.
+    /// Its value; empty for a counter or set.
     pub fn value(&self) -> &[u8] {
         &self.bytes[self.columns[VALUE].clone()]
     }
 
+    /// Its siblings, or the value of a counter or set.
+    pub fn state(&self) -> Option<&MergeState> {
+        self.state.as_deref()
+    }
+
     /// The memory that it takes.
     pub fn bytes(&self) -> usize {
-        self.bytes.len() + size_of::<Record>()
+        self.bytes.len() + self.state().map_or(0, MergeState::bytes) + size_of::<Record>()
     }
 }
 
@@ -138,6 +145,11 @@ impl Namespace {
     /// Whether a row can be written without reading the old one.
     pub fn is_plain(&self) -> bool {
         self.is_plain
+    }
+
+    /// The type of its values, if they are counters or sets.
+    pub fn crdt(&self) -> Option<CrdtKind> {
+        self.table.columns.get(VALUE)?.crdt
     }
 
     pub fn catalog_version(&self) -> u64 {
@@ -223,16 +235,27 @@ impl Namespace {
     /// The record in a stored row, which is not copied.
     pub fn decode(&self, row: Vec<u8>, at: Timestamp) -> Result<Option<Record>> {
         let reader = RowReader::new(&row)?;
-        let columns = match self.is_text {
-            true => reader.leading_text()?.map(|column| column.map(str::as_bytes)),
-            false => reader.leading_bytes()?,
+        let columns = match self.crdt() {
+            None => self.leading_columns(reader)?,
+            Some(_) => {
+                let [partition, clustering] = self.leading_columns(reader)?;
+                [partition, clustering, Some(&row[..0])]
+            }
         };
         let [Some(partition), Some(clustering), Some(value)] = columns else { return Ok(None) };
         let columns = [partition, clustering, value].map(|column| {
             let start = column.as_ptr().addr() - row.as_ptr().addr();
             start..start + column.len()
         });
-        Ok(Some(Record { bytes: row, columns, timestamp: at }))
+        Ok(Some(Record { bytes: row, columns, timestamp: at, state: None }))
+    }
+
+    #[inline]
+    fn leading_columns<'r, const N: usize>(&self, reader: RowReader<'r>) -> Result<[Option<&'r [u8]>; N]> {
+        match self.is_text {
+            true => Ok(reader.leading_text::<N>()?.map(|column| column.map(str::as_bytes))),
+            false => reader.leading_bytes(),
+        }
     }
 
     /// Fails for a value that is too long, or is not of the namespace's type.
@@ -245,6 +268,11 @@ impl Namespace {
     pub fn blind_write(&self, kv: &Kv, stored: Vec<u8>, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<Write> {
         check_value(kv, value)?;
         let Some(value) = value else { return Ok(Write { key: stored, kind: WriteKind::Delete }) };
+        Ok(Write { key: stored, kind: WriteKind::Put(self.encode_row(key, value)?) })
+    }
+
+    /// The stored row of a record, without further columns.
+    pub fn encode_row(&self, key: RecordKey<'_>, value: &[u8]) -> Result<Vec<u8>> {
         let mut row = Vec::with_capacity(key.partition.len() + key.clustering.len() + value.len() + 24);
         let mut encoder = RowEncoder::new(self.table.version, RECORDS_COLUMNS.len(), &mut row);
         for column in [key.partition, key.clustering, value] {
@@ -253,7 +281,7 @@ impl Namespace {
                 false => encoder.push_bytes(column),
             }
         }
-        Ok(Write { key: stored, kind: WriteKind::Put(row) })
+        Ok(row)
     }
 
     /// The writes of a row and its index entries, given the stored row that they replace. Further columns keep their values.
@@ -297,13 +325,13 @@ impl Namespace {
         Ok(values)
     }
 
-    fn to_value(&self, bytes: &[u8]) -> Result<Value> {
+    pub fn to_value(&self, bytes: &[u8]) -> Result<Value> {
         Ok(if self.is_text { Value::text(as_text(bytes)?) } else { Value::bytea(bytes) })
     }
 }
 
 #[inline]
-fn as_text(bytes: &[u8]) -> Result<&str> {
+pub(super) fn as_text(bytes: &[u8]) -> Result<&str> {
     std::str::from_utf8(bytes).ok().filter(|_| memchr::memchr(0, bytes).is_none()).ok_or_else(|| {
         Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "a text namespace takes only UTF-8 without NUL characters")
             .with_hint("Use a namespace whose value_type is bytea.")

@@ -7,6 +7,7 @@
 
 use super::{
     listing::{Listing, Page},
+    mixed::DeferredWrite,
     namespace::{Record, RecordKey},
     transaction::RecordTransaction,
 };
@@ -193,6 +194,15 @@ impl TransactionHandle {
     pub async fn query_index(&self, namespace: &str, field: &str, value: &str) -> Result<Vec<[Vec<u8>; 2]>> {
         let (namespace, field, value) = (namespace.to_owned(), field.to_owned(), value.to_owned());
         self.call(async move |transaction| transaction.query_index(&namespace, &field, &value).await).await
+    }
+
+    /// Fails with 0A000 unless the transaction may read or write multi-leader namespaces, or with `for_update` lock their records.
+    pub async fn check_mixed(&self, for_update: bool) -> Result<()> {
+        self.call(async move |transaction| transaction.check_mixed(for_update)).await
+    }
+
+    pub(super) async fn defer(&self, write: DeferredWrite) -> Result<()> {
+        self.call(async move |transaction| transaction.defer(write)).await
     }
 
     /// Ends the transaction after the calls that were made before, whether it commits or not. Returns the commit timestamp.

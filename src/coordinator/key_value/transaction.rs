@@ -11,6 +11,8 @@
 use super::{
     Records, invalid,
     listing::{Listing, Page, Reader, columns_of},
+    mixed::{self, DeferredWrite, DeferredWrites},
+    multi::{RecordChange, RecordOptions},
     namespace::{Namespace, Record, RecordKey, decode_key},
 };
 use crate::{
@@ -59,11 +61,14 @@ pub struct TransactionOptions {
     pub lock_strategy: LockStrategy,
     /// The longest wait for one lock, after which the call fails with 55P03. Five seconds by default, ten minutes at most.
     pub lock_timeout: Duration,
+    /// Permits multi-leader tables, which are otherwise refused with 0A000. They are read outside of the snapshot. Writes to them
+    /// are invisible to the transaction, and are sent after the rest has committed.
+    pub mixed: bool,
 }
 
 impl Default for TransactionOptions {
     fn default() -> TransactionOptions {
-        TransactionOptions { lock_strategy: LockStrategy::default(), lock_timeout: LOCK_TIMEOUT_DEFAULT }
+        TransactionOptions { lock_strategy: LockStrategy::default(), lock_timeout: LOCK_TIMEOUT_DEFAULT, mixed: false }
     }
 }
 
@@ -76,6 +81,11 @@ impl TransactionOptions {
     /// The same options with another lock timeout.
     pub fn with_lock_timeout(self, lock_timeout: Duration) -> TransactionOptions {
         TransactionOptions { lock_timeout, ..self }
+    }
+
+    /// The same options, with or without multi-leader tables.
+    pub fn with_mixed(self, mixed: bool) -> TransactionOptions {
+        TransactionOptions { mixed, ..self }
     }
 
     pub(super) fn check(&self) -> Result<()> {
@@ -122,6 +132,7 @@ pub(super) struct RecordTransaction {
     /// The tables and indexes that the snapshot shows.
     made: Made,
     tables: BTreeMap<TableId, TableAccesses>,
+    deferred: DeferredWrites,
     keys: usize,
     memory: Held,
     /// A request for locks has failed in a way that leaves open whether it still waits.
@@ -142,6 +153,7 @@ impl RecordTransaction {
             options,
             made,
             tables: BTreeMap::new(),
+            deferred: DeferredWrites::default(),
             keys: 0,
             memory,
             is_broken: false,
@@ -154,6 +166,9 @@ impl RecordTransaction {
     }
 
     pub async fn get(&mut self, name: &str, key: RecordKey<'_>, for_update: bool) -> Result<Option<Record>> {
+        if self.is_multi(name, for_update).await? {
+            return Box::pin(Records(&self.coordinator).get(name, key, &RecordOptions::default())).await;
+        }
         self.attempt(name, async |this, namespace| {
             let stored = namespace.stored_key(key)?;
             let columns = stored[PREFIX_BYTES..].to_vec();
@@ -175,9 +190,32 @@ impl RecordTransaction {
     }
 
     pub async fn write(&mut self, name: &str, key: RecordKey<'_>, value: Option<&[u8]>) -> Result<()> {
+        if self.is_multi(name, false).await? {
+            let (change, options) = (RecordChange::Write { value, context: None }, RecordOptions::default());
+            let write = Box::pin(Records(&self.coordinator).deferred(name, key, change, &options)).await?;
+            return self.defer(write);
+        }
         let (namespace, stored) = self.buffer(name, key, value).await?;
         namespace.count_op(self.kv(), &stored);
         Ok(())
+    }
+
+    pub fn check_mixed(&self, for_update: bool) -> Result<()> {
+        mixed::check_access(self.options.mixed, for_update)
+    }
+
+    pub fn defer(&mut self, write: DeferredWrite) -> Result<()> {
+        self.check_room(1, write.bytes())?;
+        self.keys += 1;
+        self.memory.change(self.memory.bytes() + write.bytes());
+        self.deferred.push(write);
+        Ok(())
+    }
+
+    /// Whether a namespace is a multi-leader table. Fails if it is one, and the transaction may not use it.
+    async fn is_multi(&self, name: &str, for_update: bool) -> Result<bool> {
+        let is_multi = Records(&self.coordinator).namespace(name).await?.table.is_multi();
+        if is_multi { self.check_mixed(for_update).map(|()| true) } else { Ok(false) }
     }
 
     /// A write that is not counted in the statistics. Returns its namespace and user key.
@@ -204,6 +242,9 @@ impl RecordTransaction {
     }
 
     pub async fn list(&mut self, name: &str, listing: &Listing) -> Result<Page> {
+        if self.is_multi(name, false).await? {
+            return Box::pin(Records(&self.coordinator).list(name, listing, &RecordOptions::default())).await;
+        }
         self.attempt(name, async |this, namespace| {
             let at = this.snapshot();
             let page = this.reader(namespace, at).list(listing).await?;
@@ -229,7 +270,10 @@ impl RecordTransaction {
     /// Returns the commit timestamp. The future must be run to its end.
     pub async fn commit(mut self) -> Result<Timestamp> {
         match self.batch().await {
-            Ok(batch) => self.inner.commit_with(batch, self.options.lock_wait()).await,
+            Ok(batch) => {
+                let at = self.inner.commit_with(batch, self.options.lock_wait()).await?;
+                self.deferred.send(self.coordinator.shard().kv()).await.map(|()| at)
+            }
             Err(error) => {
                 self.rollback().await;
                 Err(error.with_effect(Effect::NotDone))
@@ -250,6 +294,9 @@ impl RecordTransaction {
         for _ in 0..SNAPSHOT_MOVES_MAX {
             let namespace = Records(&self.coordinator).namespace(name).await?;
             self.check_tables(&self.kv().router().catalog())?;
+            if namespace.table.is_multi() {
+                return Err(stale_snapshot().with_detail("The namespace has just been created anew."));
+            }
             let is_too_new = self.newer().has_rows_of(&namespace.table);
             let error = match if is_too_new { Err(stale_snapshot()) } else { call(self, &namespace).await } {
                 Err(error) if error.is_stale_snapshot() || error.is_stale_catalog() => error,
@@ -337,6 +384,7 @@ impl RecordTransaction {
     async fn batch(&mut self) -> Result<WriteBatch> {
         let (catalog, at) = (self.kv().router().catalog(), self.snapshot());
         self.check_tables(&catalog)?;
+        self.deferred.check(self.kv())?;
         let versions = self.tables.values().map(|table| table.namespace.version()).collect();
         let mut batch = WriteBatch::new(catalog, versions);
         for table in std::mem::take(&mut self.tables).into_values() {
@@ -409,7 +457,7 @@ impl RecordTransaction {
 
     fn reader<'r>(&'r self, namespace: &'r Namespace, at: Timestamp) -> Reader<'r> {
         let budget = self.coordinator.shard().scratch().budget();
-        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget }
+        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget, multi: None }
     }
 }
 

@@ -3,11 +3,13 @@
 mod actions;
 mod hot_spots;
 mod name;
+mod repair;
 
 pub use actions::PartitionAction;
 pub(super) use actions::member;
 pub use hot_spots::{HotKey, HotSpots};
 pub use name::TableName;
+pub use repair::{Convergence, Fingerprints};
 
 use super::state::{
     report::{ClusterReport, PartitionInfo},

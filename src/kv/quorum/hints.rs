@@ -140,7 +140,10 @@ impl HintStore {
                 }
             }
             if bytes > PAGE_BYTES {
-                return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the hinted records are too long for one read"));
+                return Err(Error::new(
+                    SqlState::PROGRAM_LIMIT_EXCEEDED,
+                    "the hinted records are too long for one read",
+                ));
             }
             bytes += record.as_ref().map_or(0, Vec::len);
             records.push(record);
@@ -263,7 +266,8 @@ impl Pages {
 
     async fn next(&mut self, router: &Router) -> Result<Option<Vec<KeyValue>>> {
         router.env().yield_if_needed().await;
-        let (tablets, end) = (router.tablets(), key::prefix_end(&self.prefix).map_or(Bound::Unbounded, Bound::Excluded));
+        let (tablets, end) =
+            (router.tablets(), key::prefix_end(&self.prefix).map_or(Bound::Unbounded, Bound::Excluded));
         let snapshot = tablets.own().begin_snapshot();
         let view = ReadView::at(snapshot.timestamp());
         let mut scan = tablets.own().scan(view, (self.from.clone(), end), Direction::Forward).await;

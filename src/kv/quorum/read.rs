@@ -99,13 +99,17 @@ impl Quorums<'_> {
         let needed = self.read_quorum(replicas.len());
         let live = replicas.iter().filter(|seat| self.router().is_reachable(**seat)).count();
         let has_quorum = live >= needed || live > 0 && live + self.substitutes(tablet, &replicas).len() >= needed;
-        let nearest = replicas.first().filter(|_| has_quorum).ok_or_else(|| self.too_few("read", tablet, needed, live))?;
+        let nearest =
+            replicas.first().filter(|_| has_quorum).ok_or_else(|| self.too_few("read", tablet, needed, live))?;
         Ok((*nearest, Freshness { others: needed.min(live) as u32 - 1, ..self.session_freshness(tablet) }))
     }
 
     fn session_freshness(self, tablet: TabletId) -> Freshness {
         let operations = self.session.borrow().operations(tablet).into_iter();
-        Freshness { others: 0, operations: operations.map(|(node, sequence)| OperationId { node: node.0, sequence }).collect() }
+        Freshness {
+            others: 0,
+            operations: operations.map(|(node, sequence)| OperationId { node: node.0, sequence }).collect(),
+        }
     }
 
     fn note_position(self, tablet: TabletId, position: Option<Position>) {
@@ -178,7 +182,8 @@ impl Quorums<'_> {
     async fn ask_replica(self, tablet: TabletId, replica: Seat, keys: &[Bytes]) -> Result<Answer> {
         let (table, version, mut records) = (self.table.id.0, self.table.version, Vec::with_capacity(keys.len()));
         while let Some(rest @ [_, ..]) = keys.get(records.len()..) {
-            let request = ReadRequest { table, version, keys: rest.to_vec(), freshness: Some(self.session_freshness(tablet)) };
+            let request =
+                ReadRequest { table, version, keys: rest.to_vec(), freshness: Some(self.session_freshness(tablet)) };
             let call = calls::ReadRecords { request: Proto(request) };
             let reply = self.router().call_replica(replica, tablet, call).await?.0;
             if reply.records.is_empty() {

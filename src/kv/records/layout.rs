@@ -8,6 +8,7 @@ use crate::{
         ids::{ColumnId, IndexId, PartitionId, TabletId},
         key::{self, PREFIX_BYTES},
         limits::{KEY_BYTES_MAX, RECORD_KEY_BYTES_MAX},
+        modes::Conflict,
         position::Intervals,
         row::{RowEncoder, RowReader},
         sqlstate::SqlState,
@@ -38,6 +39,7 @@ pub struct RecordLayout {
     /// Whether the first key column alone decides a row's position.
     is_placed_by_key: bool,
     is_plain: bool,
+    is_multi: bool,
 }
 
 /// Room for one stored key.
@@ -66,6 +68,9 @@ impl RecordLayout {
         if usable < RECORDS_COLUMNS.len() || !has_key {
             return Err(unusable(catalog, "has other columns or another primary key than the key-value calls need"));
         }
+        if table.conflict().is_some_and(|conflict| conflict != Conflict::Lww) {
+            return Err(unusable(catalog, "has another conflict mode than 'lww', which the key-value calls need"));
+        }
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
         let only_tablet = |bucket| {
             let positions = positions_of(keyspace, PartitionId(bucket));
@@ -76,7 +81,10 @@ impl RecordLayout {
             catalog_version: catalog.version(),
             bucket_tablets: (0..keyspace.partitioner().buckets()).map(only_tablet).collect(),
             is_placed_by_key: table.partition_columns == Some(1),
-            is_plain: table.indexes.is_empty() && table.live_columns().count() == RECORDS_COLUMNS.len(),
+            // Multi-leader replicas derive their indexes themselves.
+            is_plain: (table.indexes.is_empty() || table.is_multi())
+                && table.live_columns().count() == RECORDS_COLUMNS.len(),
+            is_multi: table.is_multi(),
             table: table.clone(),
             keyspace: keyspace.clone(),
         })
@@ -105,6 +113,22 @@ impl RecordLayout {
     /// Whether a row can be written without reading the old one: the table has neither indexes nor further columns.
     pub fn is_plain(&self) -> bool {
         self.is_plain
+    }
+
+    /// Whether it is a multi-leader table, whose stored values are records instead of rows.
+    #[inline]
+    pub fn is_multi(&self) -> bool {
+        self.is_multi
+    }
+
+    /// Fails with 0A000 if it is a multi-leader table, which has no order of writes and no snapshots that `what` could rely on.
+    pub fn check_ordered(&self, what: &str) -> Result<()> {
+        if !self.is_multi {
+            return Ok(());
+        }
+        let message = format!("{what} is not possible in the multi-leader table \"{}\"", self.table.name);
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_hint("Use the calls on single keys, or create the table anew with replication = 'raft'."))
     }
 
     /// The stored key of a key, and the tablet that has it.

@@ -1,7 +1,8 @@
 //! The key-value calls, as reads and writes of the table `kv.records` that need no planning.
 //!
 //! `layout.rs` encodes and routes keys. `read.rs`, `write.rs` and `scan.rs` have the calls. Those whose names end in `here` work
-//! only on tablets that this core leads, and fail with 55000 elsewhere.
+//! only on tablets that this core leads, and fail with 55000 elsewhere. If the table is a multi-leader table, they work
+//! on any core that has a replica (`multi.rs`).
 //!
 //! Invariants:
 //! - Rows are encoded for one version of the table, and the tablet refuses them if that is locked or replaced.
@@ -9,6 +10,7 @@
 //! - A table with an index or a further column is only read. Writing it takes SQL (`coordinator/key_value`).
 
 mod layout;
+mod multi;
 mod read;
 mod scan;
 mod write;

@@ -37,7 +37,10 @@ fn try_get_here<R>(kv: &Kv, key: &[u8], read: &mut Option<impl FnOnce(&[u8]) -> 
     let (stored, tablet) = layout.locate(key, &mut buffer)?;
     let tablet = led_here(kv, tablet, "key")?;
     let view = ReadView::at(kv.router().tablets().clock().now());
-    if tablet.is_replicated() || !matches!(tablet.transactions.try_check_read(&view, stored), Ok(true)) {
+    if tablet.is_replicated()
+        || layout.is_multi()
+        || !matches!(tablet.transactions.try_check_read(&view, stored), Ok(true))
+    {
         return Ok(None);
     }
     match tablet.transactions.look_with(&view, stored, |row| read_value(row, read)) {
@@ -65,6 +68,10 @@ async fn get_waiting<R>(
         let here = if is_here_only { Some(led_here(kv, id, "key")?) } else { None };
         let snapshot = kv.router().tablets().own().begin_snapshot();
         let found = match here.filter(|tablet| !tablet.is_replicated()) {
+            _ if layout.is_multi() => {
+                let row = Box::pin(super::multi::get(kv, &layout, stored, is_here_only)).await;
+                row.and_then(|row| row.map_or(Ok(None), |row| read_value(&row, read)))
+            }
             Some(tablet) => get_in_place(&tablet, stored, snapshot.timestamp(), read).await,
             None => get_copy(kv, &layout, id, stored, snapshot.timestamp())
                 .await

@@ -55,7 +55,7 @@ async fn try_scan(
     visit: impl FnMut(&[u8], &[u8]) -> bool,
 ) -> Result<()> {
     let range = layout.range(bucket, from, None);
-    let Some(tablet) = layout.tablet_of_bucket(bucket) else {
+    let Some(tablet) = layout.tablet_of_bucket(bucket).filter(|_| !layout.is_multi()) else {
         return Box::pin(scan_parts(kv, layout, bucket, range, visit)).await;
     };
     let tablet = led_here(kv, tablet, "partition")?;
@@ -68,6 +68,7 @@ async fn try_scan(
 /// The first keys that this core leads from `from` on, `limit` at most, with their values at the timestamp of an open snapshot.
 pub async fn first_here(kv: &Kv, from: &[u8], limit: usize, at: Timestamp) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
     let (layout, mut first) = (layout(kv)?, BTreeMap::new());
+    layout.check_ordered("reading at a snapshot")?;
     for bucket in layout.buckets() {
         for (tablet, positions) in parts_of(&layout, bucket)? {
             let Some(tablet) = kv.router().tablets().get(tablet) else { continue };
@@ -151,7 +152,9 @@ async fn scan_parts(
     if parts.iter().all(|(tablet, _)| tablets.peek(*tablet).is_none()) {
         return Err(led_elsewhere(kv, parts.first().map(|(tablet, _)| *tablet).unwrap_or_default(), "partition"));
     }
-    kv.control().catch_up().await?;
+    if !layout.is_multi() {
+        kv.control().catch_up().await?;
+    }
     let snapshot = tablets.own().begin_snapshot();
     let mut cursors = Vec::new();
     for (tablet, positions) in parts {
@@ -189,6 +192,13 @@ impl PageCursor<'_> {
     /// Reads on until there is a row, or none is left.
     async fn fill(&mut self) -> Result<()> {
         while let Some(Range { start, end }) = self.rest.take_if(|_| self.rows.is_empty()) {
+            if self.layout.is_multi() {
+                let rows;
+                (rows, self.rest) =
+                    super::multi::scan(self.kv, self.layout, self.tablet, start..end, PAGE_ROWS).await?;
+                self.rows.extend(rows);
+                continue;
+            }
             let view = view_of(self.layout, self.at);
             let owned = Some(Span { keyspace: self.layout.keyspace().id, positions: self.positions.clone() });
             let call = calls::ScanRange { view, start, end: Some(end.clone()), limit: PAGE_ROWS, owned };

@@ -42,6 +42,9 @@ pub async fn write_here(kv: &Kv, changes: &[Change<'_>]) -> Result<()> {
 /// One attempt at the same, for a layout that [is plain](RecordLayout::is_plain).
 pub async fn try_write(kv: &Kv, layout: &RecordLayout, changes: &[Change<'_>], scope: Scope) -> Result<()> {
     let mut by_tablet = encode(kv, layout, changes, scope)?;
+    if layout.is_multi() {
+        return Box::pin(super::multi::write(kv, layout, by_tablet)).await;
+    }
     if by_tablet.len() > 1 {
         return Box::pin(commit_across(kv, layout, by_tablet)).await;
     }
@@ -114,6 +117,9 @@ struct EncodedChange<'a> {
 /// False if nothing was done, and the changes have to be synced.
 async fn try_write_unsynced(kv: &Kv, changes: &mut [EncodedChange<'_>], encoded: &mut Vec<u8>) -> Result<bool> {
     let (layout, mut buffer, mut only) = (writable_layout(kv)?, KeyBuffer::default(), None);
+    if layout.is_multi() {
+        return Ok(false);
+    }
     for EncodedChange { change: (key, value), ends } in changes.iter_mut() {
         let (stored, tablet) = layout.locate(key, &mut buffer)?;
         let start = encoded.len();
@@ -143,6 +149,7 @@ pub async fn replace_range_here(
     changes: &[Change<'_>],
 ) -> Result<()> {
     let layout = writable_layout(kv)?;
+    layout.check_ordered("deleting a range of keys")?;
     let span = Span { keyspace: layout.keyspace().id, positions: layout.positions(bucket)? };
     let tablet = layout.tablet_of_bucket(bucket).ok_or_else(|| {
         Error::new(SqlState::SERIALIZATION_FAILURE, format!("partition {bucket} is spread over several tablets"))

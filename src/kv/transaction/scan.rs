@@ -11,6 +11,7 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
+    kv::quorum::Quorums,
     rpc::{
         Router,
         calls::{ScanVersions, Version},
@@ -34,6 +35,8 @@ pub struct Scan<'a> {
     /// The encoded columns that place all wanted keys, if they are known: then one tablet is asked.
     pub partition_key: Option<&'a [u8]>,
     pub limit: usize,
+    /// For a multi-leader table, which is read at R instead of at `view`. Its rows come as records.
+    pub quorums: Option<Quorums<'a>>,
 }
 
 /// The unread part of a range of user keys on one tablet.
@@ -102,9 +105,9 @@ impl Scan<'_> {
                 return Ok((smallest.rows.into_values().collect(), smallest.end.as_deref() != end));
             }
             let pages = all(round.iter().map(|cursor| self.read_page(cursor, limit)).collect()).await?;
-            for (cursor, page) in round.into_iter().zip(pages) {
+            for (cursor, (page, has_more)) in round.into_iter().zip(pages) {
                 let tablet = cursor.tablet;
-                if let Some(((last, _), _)) = page.last().filter(|_| ScanVersions::may_have_more(&page, limit)) {
+                if let Some(((last, _), _)) = page.last().filter(|_| has_more) {
                     cursors.push(Cursor { start: successor(last), ..cursor });
                 }
                 // A bucket can also hold rows that are moving to this tablet, or have moved away.
@@ -134,10 +137,16 @@ impl Scan<'_> {
         cursors
     }
 
-    async fn read_page(&self, cursor: &Cursor, limit: u32) -> Result<Vec<Version>> {
-        let owned = Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) };
+    /// The first entries of a range, and whether more may follow.
+    async fn read_page(&self, cursor: &Cursor, limit: u32) -> Result<(Vec<Version>, bool)> {
         let (start, end) = (cursor.start.clone(), cursor.end.clone());
-        self.router.call(cursor.tablet, ScanVersions { view: self.view, start, end, limit, owned }).await
+        if let Some(quorums) = self.quorums {
+            return Box::pin(quorums.scan_page(cursor.tablet, start..end, limit)).await;
+        }
+        let owned = Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) };
+        let page = self.router.call(cursor.tablet, ScanVersions { view: self.view, start, end, limit, owned }).await?;
+        let has_more = ScanVersions::may_have_more(&page, limit);
+        Ok((page, has_more))
     }
 }
 

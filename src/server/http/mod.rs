@@ -20,7 +20,6 @@ mod request;
 mod response;
 mod routes;
 mod serve;
-mod session_token;
 mod stream;
 mod table;
 

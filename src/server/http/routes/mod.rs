@@ -7,7 +7,9 @@ mod namespaces;
 mod nodes;
 mod openapi;
 mod partitions;
+mod record_bodies;
 mod records;
+mod replication;
 mod sql;
 mod statistics;
 mod status;
@@ -28,6 +30,7 @@ pub(super) fn groups() -> Vec<Group> {
         transactions::group(),
         // The cluster.
         partitions::group(),
+        replication::group(),
         hot_spots::group(),
         nodes::group(),
         statistics::group(),

@@ -1,31 +1,28 @@
 //! Records and index lookups. With `tx_id` a request is a step of that transaction; otherwise it is a transaction of its own.
 
+use super::record_bodies::{self, Encoding, RecordBody};
 use crate::{
-    base::{sqlstate::SqlState, time::Timestamp},
-    coordinator::{Coordinator, DEFAULT_NAMESPACE, Listing, Record, RecordKey, TransactionHandle},
+    base::{modes::Quorum, sqlstate::SqlState},
+    coordinator::{
+        Consistency, Coordinator, DEFAULT_NAMESPACE, Listing, Record, RecordChange, RecordKey, RecordOptions,
+        TransactionHandle,
+    },
     error::{Error, Result},
     server::http::{
         bounded,
         parameters::{Parameters, invalid, missing, shorten, utf8},
         request::Request,
         response::{JSON_TYPE, Response},
-        session_token::{self, TOKEN},
         table::{Group, Route},
     },
 };
-use base64::{
-    Engine,
-    alphabet::URL_SAFE,
-    engine::{DecodePaddingMode, GeneralPurpose, general_purpose},
-};
+use base64::{Engine, engine::general_purpose};
 use hyper::{Method, StatusCode};
-use serde::{Deserialize, Serialize, Serializer, de::IgnoredAny};
-use std::borrow::Cow;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::{borrow::Cow, cell::RefCell};
 
 const LIMIT_DEFAULT: usize = 100;
-/// Writes padding, and reads with or without it.
-const BASE64: GeneralPurpose =
-    GeneralPurpose::new(&URL_SAFE, general_purpose::PAD.with_decode_padding_mode(DecodePaddingMode::Indifferent));
 
 pub(super) fn group() -> Group {
     let mut routes = vec![
@@ -40,6 +37,9 @@ pub(super) fn group() -> Group {
             Route::new(Method::DELETE, path, |request| counted(request, delete)),
         ]);
     }
+    for path in ["/data/crdt/{partition_key}", "/data/crdt/{partition_key}/{clustering_key}"] {
+        routes.push(Route::post(path, |request| counted(request, update_crdt)));
+    }
     Group { routes, openapi: include_str!("records.json") }
 }
 
@@ -48,54 +48,13 @@ async fn counted(request: Request, handler: impl AsyncFnOnce(Request) -> Result<
     request.coordinator()?.count_kv_request(handler(request)).await
 }
 
-/// How keys and values are written in URLs and in JSON.
-#[derive(Clone, Copy)]
-enum Encoding {
-    Utf8,
-    Base64,
-}
-
-impl Encoding {
-    fn decode<'a>(self, name: &str, written: impl Into<Cow<'a, [u8]>>) -> Result<Cow<'a, [u8]>> {
-        let written = written.into();
-        match self {
-            Encoding::Utf8 if std::str::from_utf8(&written).is_ok() => Ok(written),
-            Encoding::Utf8 => Err(not_utf8(name)),
-            Encoding::Base64 => BASE64.decode(written).map(Cow::Owned).map_err(|cause| {
-                invalid(format!("{name} is not base64"), "Use the URL-safe alphabet, with - and _.")
-                    .with_detail(cause.to_string())
-            }),
-        }
-    }
-
-    fn encode<'a>(self, name: &str, bytes: &'a [u8]) -> Result<Cow<'a, str>> {
-        match self {
-            Encoding::Utf8 => std::str::from_utf8(bytes).map(Cow::Borrowed).map_err(|_| not_utf8(name)),
-            Encoding::Base64 => Ok(BASE64.encode(bytes).into()),
-        }
-    }
-
-    fn partition_key<'a>(self, written: impl Into<Cow<'a, [u8]>>) -> Result<Cow<'a, [u8]>> {
-        let key = Some(self.decode("partition_key", written)?).filter(|key| !key.is_empty());
-        key.ok_or_else(|| invalid("partition_key is empty", "Give a key of at least one byte."))
-    }
-
-    fn keys_of_path(self, request: &Request) -> Result<[Cow<'static, [u8]>; 2]> {
-        let partition = self.partition_key(request.path_bytes("partition_key")?)?;
-        Ok([partition, self.decode("clustering_key", request.path_bytes("clustering_key")?)?])
-    }
-}
-
-fn not_utf8(name: &str) -> Error {
-    Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, format!("{name} is not UTF-8")).with_hint("Use encoding=base64.")
-}
-
 /// What all routes of `/data` take.
 struct Target {
     coordinator: Coordinator,
     namespace: Cow<'static, str>,
     transaction: Option<TransactionHandle>,
     encoding: Encoding,
+    options: RecordOptions,
 }
 
 impl Target {
@@ -113,93 +72,84 @@ impl Target {
         if let Some(other) = parameters.text("read_from")?.filter(|place| place != "leader" && place != "any") {
             return Err(invalid(format!("read_from cannot be \"{}\"", shorten(&other)), "Give leader or any."));
         }
-        session_token::check(parameters.text("session")?.as_deref())?;
+        let session = parameters.text("session")?.map(|token| token.parse()).transpose()?.unwrap_or_default();
         let id = parameters.text("tx_id")?;
-        for name in ["w", "r", "sloppy"] {
-            refuse_multi_only(name, parameters.bytes(name)?.is_some())?;
-        }
+        let (write, read) = (quorum(&mut parameters, "w")?, quorum(&mut parameters, "r")?);
+        let consistency = Consistency { write, read, sloppy: parameters.parsed("sloppy", "true or false")? };
         parameters.finish()?;
         let coordinator = request.coordinator()?;
         let transaction = id.map(|id| coordinator.records().transaction(&id)).transpose()?;
-        Ok(Target { coordinator, namespace, transaction, encoding })
+        let options = RecordOptions { consistency, session: RefCell::new(session) };
+        Ok(Target { coordinator, namespace, transaction, encoding, options })
     }
 
-    /// Writes or removes a record, and answers with the receipt.
-    async fn write(&self, [partition, clustering]: &[Cow<'_, [u8]>; 2], value: Option<&str>) -> Result<Response> {
-        let key = RecordKey { partition, clustering };
-        let value = value.map(|value| self.encoding.decode("value", value.as_bytes())).transpose()?;
+    /// The token for the response.
+    fn session(&self) -> String {
+        self.options.session.borrow().to_string()
+    }
+
+    /// The transaction that a read is part of. Even a mixed one reads a multi-leader namespace from outside.
+    async fn reading_transaction(&self, for_update: bool) -> Result<Option<&TransactionHandle>> {
+        let Some(transaction) = &self.transaction else { return Ok(None) };
+        if !Box::pin(self.coordinator.records().is_multi(&self.namespace, &self.options)).await? {
+            return Ok(Some(transaction));
+        }
+        Box::pin(transaction.check_mixed(for_update)).await.map(|()| None)
+    }
+
+    /// Changes a record, and answers with the receipt.
+    async fn change(&self, [partition, clustering]: &[Cow<'_, [u8]>; 2], change: RecordChange<'_>) -> Result<Response> {
+        let (key, records) = (RecordKey { partition, clustering }, self.coordinator.records());
         if let Some(transaction) = &self.transaction {
-            Box::pin(transaction.write(&self.namespace, key, value.map(Cow::into_owned))).await?;
+            Box::pin(records.change_in(transaction, &self.namespace, key, change, &self.options)).await?;
             return Ok(Response::new(JSON_TYPE, "{}\n"));
         }
-        let timestamp = self.coordinator.records().write(&self.namespace, key, value.as_deref()).await?;
-        Response::json(&Receipt { timestamp, session: TOKEN })
+        let receipt = records.change(&self.namespace, key, change, &self.options).await?;
+        record_bodies::receipt(&receipt, self.encoding, self.session())
+    }
+
+    async fn write(&self, keys: &[Cow<'_, [u8]>; 2], value: &str, context: Option<&str>) -> Result<Response> {
+        let value = self.encoding.decode("value", value.as_bytes())?;
+        self.change(keys, RecordChange::Write { value: Some(&value), context }).await
+    }
+
+    /// The body of a write. If the namespace takes no values at all, that is a better answer than that a number is no string.
+    async fn body<'r, T: Deserialize<'r>>(&self, request: &'r Request) -> Result<T> {
+        let error = match request.json() {
+            Err(error) if error.state() == SqlState::INVALID_PARAMETER_VALUE => error,
+            outcome => return outcome,
+        };
+        let any_value = RecordChange::Write { value: Some(&[]), context: None };
+        let refusal = Box::pin(self.coordinator.records().check_change(&self.namespace, any_value)).await.err();
+        Err(refusal.filter(|refusal| refusal.state() == SqlState::FEATURE_NOT_SUPPORTED).unwrap_or(error))
     }
 }
 
-fn refuse_multi_only(name: &str, is_given: bool) -> Result<()> {
-    if !is_given {
-        return Ok(());
-    }
-    let message = format!("parameter \"{name}\" does not apply to a namespace with replication = 'raft'");
-    Err(invalid(message, "It belongs to replication = 'multi'. Leave it out."))
-}
-
-#[derive(Serialize)]
-struct Receipt {
-    #[serde(serialize_with = "decimal")]
-    timestamp: Timestamp,
-    session: &'static str,
-}
-
-#[derive(Serialize)]
-struct RecordBody<'a> {
-    partition_key: Cow<'a, str>,
-    clustering_key: Option<Cow<'a, str>>,
-    value: Cow<'a, str>,
-    #[serde(serialize_with = "decimal")]
-    timestamp: Timestamp,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    session: Option<&'static str>,
-}
-
-impl RecordBody<'_> {
-    fn of(record: &Record, encoding: Encoding) -> Result<RecordBody<'_>> {
-        let RecordKey { partition, clustering } = record.key();
-        Ok(RecordBody {
-            partition_key: encoding.encode("a partition key", partition)?,
-            clustering_key: (!clustering.is_empty())
-                .then(|| encoding.encode("a clustering key", clustering))
-                .transpose()?,
-            value: encoding.encode("a value", record.value())?,
-            timestamp: record.timestamp,
-            session: None,
-        })
-    }
-}
-
-/// A string, since JSON's numbers lose precision in many readers.
-fn decimal<S: Serializer>(timestamp: &Timestamp, serializer: S) -> std::result::Result<S::Ok, S::Error> {
-    serializer.serialize_str(itoa::Buffer::new().format(timestamp.0))
+fn quorum(parameters: &mut Parameters, name: &'static str) -> Result<Option<Quorum>> {
+    let refuse = |text: &str| {
+        invalid(format!("{name} cannot be \"{}\"", shorten(text)), "Give one, quorum, all, or a number of replicas.")
+    };
+    parameters.text(name)?.map(|text| Quorum::parse(&text).ok_or_else(|| refuse(&text))).transpose()
 }
 
 async fn get(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let for_update = parameters.flag("for_update")?;
-    let Target { coordinator, namespace, transaction, encoding } = Target::of(&request, parameters)?;
+    let target = Target::of(&request, parameters)?;
+    let Target { coordinator, namespace, encoding, options, .. } = &target;
     let [partition, clustering] = &encoding.keys_of_path(&request)?;
     let key = RecordKey { partition, clustering };
-    if for_update && transaction.is_none() {
+    if for_update && target.transaction.is_none() {
         return Err(invalid("for_update needs a tx_id", "Begin a transaction with POST /transactions."));
     }
+    let transaction = target.reading_transaction(for_update).await?;
     bounded::respond(&request, async |memory| {
-        let record = match &transaction {
-            Some(transaction) => Box::pin(transaction.get(&namespace, key, for_update)).await?,
-            None => coordinator.records().get(&namespace, key).await?,
+        let record = match transaction {
+            Some(transaction) => Box::pin(transaction.get(namespace, key, for_update)).await?,
+            None => coordinator.records().get(namespace, key, options).await?,
         };
         let record = record.ok_or_else(|| Error::new(SqlState::NO_DATA, "there is no such record"))?;
-        let body = RecordBody { session: Some(TOKEN), ..RecordBody::of(&record, encoding)? };
-        bounded::encode(&body, record.bytes(), memory)
+        bounded::encode(&RecordBody::of(&record, *encoding, Some(target.session()))?, record.bytes(), memory)
     })
     .await
 }
@@ -209,14 +159,13 @@ async fn get(request: Request) -> Result<Response> {
 struct PutBody<'a> {
     #[serde(borrow)]
     value: Cow<'a, str>,
-    context: Option<IgnoredAny>,
+    context: Option<String>,
 }
 
 async fn put(request: Request) -> Result<Response> {
     let target = Target::of(&request, request.query()?)?;
-    let PutBody { value, context } = request.json()?;
-    refuse_multi_only("context", context.is_some())?;
-    target.write(&target.encoding.keys_of_path(&request)?, Some(&value)).await
+    let PutBody { value, context } = target.body(&request).await?;
+    target.write(&target.encoding.keys_of_path(&request)?, &value, context.as_deref()).await
 }
 
 #[derive(Deserialize)]
@@ -226,23 +175,47 @@ struct PostBody<'a> {
     clustering_key: Option<String>,
     #[serde(borrow)]
     value: Cow<'a, str>,
-    context: Option<IgnoredAny>,
+    context: Option<String>,
 }
 
 async fn post(request: Request) -> Result<Response> {
     let target = Target::of(&request, request.query()?)?;
-    let PostBody { partition_key, clustering_key, value, context } = request.json()?;
-    refuse_multi_only("context", context.is_some())?;
+    let PostBody { partition_key, clustering_key, value, context } = target.body(&request).await?;
     let partition = target.encoding.partition_key(partition_key.into_bytes())?;
     let clustering = target.encoding.decode("clustering_key", clustering_key.unwrap_or_default().into_bytes())?;
-    Ok(target.write(&[partition, clustering], Some(&value)).await?.with_status(StatusCode::CREATED))
+    Ok(target.write(&[partition, clustering], &value, context.as_deref()).await?.with_status(StatusCode::CREATED))
 }
 
 async fn delete(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
-    refuse_multi_only("context", parameters.bytes("context")?.is_some())?;
+    let context = parameters.text("context")?;
     let target = Target::of(&request, parameters)?;
-    target.write(&target.encoding.keys_of_path(&request)?, None).await
+    let change = RecordChange::Write { value: None, context: context.as_deref() };
+    target.change(&target.encoding.keys_of_path(&request)?, change).await
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct CrdtBody {
+    op: String,
+    value: Value,
+}
+
+async fn update_crdt(request: Request) -> Result<Response> {
+    let target = Target::of(&request, request.query()?)?;
+    let CrdtBody { op, value } = request.json()?;
+    let refuse = |hint: &str| invalid(format!("the value of {op} cannot be {}", shorten(&value.to_string())), hint);
+    let element;
+    let change = match op.as_str() {
+        "increment" => RecordChange::Increment(value.as_i64().ok_or_else(|| refuse("Give a 64-bit integer."))?),
+        "add" | "remove" => {
+            element =
+                target.encoding.decode("value", value.as_str().ok_or_else(|| refuse("Give a string."))?.as_bytes())?;
+            if op == "add" { RecordChange::Add(&element) } else { RecordChange::Remove(&element) }
+        }
+        other => return Err(invalid(format!("op cannot be \"{}\"", shorten(other)), "Give increment, add or remove.")),
+    };
+    target.change(&target.encoding.keys_of_path(&request)?, change).await
 }
 
 #[derive(Serialize)]
@@ -261,7 +234,8 @@ async fn list(request: Request) -> Result<Response> {
         (_, Some(cursor)) => listing.after(&Encoding::Base64.decode("after", cursor)?)?,
         (offset, None) => listing.skip(offset.unwrap_or(0)),
     };
-    let Target { coordinator, namespace, transaction, encoding } = Target::of(&request, parameters)?;
+    let target = Target::of(&request, parameters)?;
+    let Target { coordinator, namespace, encoding, options, .. } = &target;
     let bound = |name, written: Option<Vec<u8>>| written.map(|written| encoding.decode(name, written)).transpose();
     let listing = match (partition_key, bound("from", from)?, bound("to", to)?) {
         (Some(key), from, to) => listing.within(&encoding.partition_key(key)?, from.as_deref(), to.as_deref())?,
@@ -270,12 +244,14 @@ async fn list(request: Request) -> Result<Response> {
             return Err(invalid("from and to need a partition_key", "They bound the clustering keys of one."));
         }
     };
+    let transaction = target.reading_transaction(false).await?;
     bounded::respond(&request, async |memory| {
-        let page = match &transaction {
-            Some(transaction) => transaction.list(&namespace, listing.clone()).await?,
-            None => coordinator.records().list(&namespace, &listing).await?,
+        let page = match transaction {
+            Some(transaction) => transaction.list(namespace, listing.clone()).await?,
+            None => coordinator.records().list(namespace, &listing, options).await?,
         };
-        let records = page.records.iter().map(|record| RecordBody::of(record, encoding)).collect::<Result<_>>()?;
+        let records =
+            page.records.iter().map(|record| RecordBody::of(record, *encoding, None)).collect::<Result<_>>()?;
         let next = page.next.as_ref().map(|cursor| general_purpose::URL_SAFE_NO_PAD.encode(cursor));
         bounded::encode(&PageBody { records, next }, page.records.iter().map(Record::bytes).sum(), memory)
     })
@@ -290,14 +266,16 @@ struct KeysBody {
 async fn query_index(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let (field, value) = (parameters.required("field")?, parameters.bytes("value")?);
-    let Target { coordinator, namespace, transaction, encoding } = Target::of(&request, parameters)?;
+    let target = Target::of(&request, parameters)?;
+    let Target { coordinator, namespace, encoding, options, .. } = &target;
     let value = utf8("value", encoding.decode("value", value.ok_or_else(|| missing("value"))?)?.into_owned())?;
     let part =
         |bytes: &[u8]| Ok::<_, Error>(encoding.encode("a key", bytes)?.replace('\\', "\\\\").replace('|', "\\|"));
+    let transaction = target.reading_transaction(false).await?;
     bounded::respond(&request, async |memory| {
-        let found = match &transaction {
-            Some(transaction) => transaction.query_index(&namespace, &field, &value).await?,
-            None => coordinator.records().query_index(&namespace, &field, &value).await?,
+        let found = match transaction {
+            Some(transaction) => transaction.query_index(namespace, &field, &value).await?,
+            None => coordinator.records().query_index(namespace, &field, &value, options).await?,
         };
         let mut keys = Vec::with_capacity(found.len());
         for [partition, clustering] in found {

@@ -39,8 +39,7 @@ async fn begin(request: Request) -> Result<Response> {
     if let Some(millis) = parameters.parsed("lock_timeout_ms", "a whole number of milliseconds")? {
         options.lock_timeout = Duration::from_millis(millis);
     }
-    // It permits multi-leader namespaces, and every namespace is a Raft table.
-    parameters.flag("mixed")?;
+    options.mixed = parameters.flag("mixed")?;
     parameters.finish()?;
     let transaction = request.coordinator()?.records().begin(options).await?;
     Ok(Response::json(&json!({ "tx_id": transaction.id() }))?.with_status(StatusCode::CREATED))

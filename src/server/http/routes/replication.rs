@@ -1,0 +1,35 @@
+//! The routes that pause replication, and compare and repair the replicas of multi-leader tables.
+
+use super::partitions::table_name;
+use crate::{
+    error::Result,
+    server::http::{
+        parameters::missing,
+        request::Request,
+        response::Response,
+        table::{Group, Route},
+    },
+};
+use serde_json::json;
+
+pub(super) fn group() -> Group {
+    let routes =
+        vec![Route::post("/nodes/{id}/replication", pause), Route::post("/cluster/actions/anti_entropy", anti_entropy)];
+    Group { routes, openapi: include_str!("replication.json") }
+}
+
+async fn pause(request: Request) -> Result<Response> {
+    let (node, mut parameters) = (request.path_text("id")?, request.parameters()?);
+    let paused = parameters.parsed("paused", "true or false")?;
+    parameters.finish()?;
+    let paused: bool = paused.ok_or_else(|| missing("paused"))?;
+    request.coordinator()?.partitions().set_replication_paused(&node, paused).await?;
+    Response::json(&json!({ "paused": paused }))
+}
+
+async fn anti_entropy(request: Request) -> Result<Response> {
+    let mut parameters = request.parameters()?;
+    let (table, repair) = (table_name(&mut parameters)?, parameters.parsed("repair", "true or false")?);
+    parameters.finish()?;
+    Response::json(&request.coordinator()?.partitions().anti_entropy(&table, repair.unwrap_or(true)).await?)
+}
