@@ -217,14 +217,16 @@ impl HintStore {
     async fn hand_over(&self, replica: Seat, tablet: TabletId, operations: Vec<Operation>) -> Result<()> {
         let (operations, unnumbered): (Vec<_>, Vec<_>) = operations.into_iter().partition(|it| it.id.is_some());
         if !operations.is_empty() {
-            let call = calls::PushOperations { request: Proto(PushRequest { sender: None, operations }) };
+            let call = calls::PushOperations { request: Proto(PushRequest { operations, ..PushRequest::default() }) };
             self.router.call_replica(replica, tablet, call).await?;
         }
         let catalog = self.router.catalog();
         let mut entries = Vec::from_iter(unnumbered.into_iter().flat_map(|operation| operation.entries));
         entries.retain(|entry| key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)));
         if !entries.is_empty() {
-            let call = calls::MergeRecords { request: Proto(MergeRequest { entries, is_operation: true }) };
+            let call = calls::MergeRecords {
+                request: Proto(MergeRequest { entries, is_operation: true, operations: Vec::new() }),
+            };
             let dropped = self.router.call_replica(replica, tablet, call).await?.0.too_old;
             if dropped > 0 {
                 tracing::warn!(dropped, %tablet, "hinted writes were dropped: they could undo deletes that are purged");

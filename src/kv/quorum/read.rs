@@ -222,7 +222,10 @@ impl Quorums<'_> {
         let repairs = answers.iter().filter(|answer| answer.records != merged).map(|answer| {
             let stale = keys.iter().zip(merged).zip(&answer.records).filter(|((_, merged), own)| merged != own);
             let entries = stale.map(|((key, record), _)| Entry { key: key.clone(), record: record.clone() }).collect();
-            let call = calls::MergeRecords { request: Proto(MergeRequest { entries, is_operation: false }) };
+            // The token has the positions of all replicas that have answered.
+            let operations = self.session_freshness(tablet).operations;
+            let call =
+                calls::MergeRecords { request: Proto(MergeRequest { entries, is_operation: false, operations }) };
             Box::pin(self.router().call_replica(answer.replica, tablet, call))
         });
         let outcomes = self.router().env().timeout(REPAIR_WAIT, join_all(repairs.collect())).await;
