@@ -26,6 +26,9 @@ pub const MERGED_RECORD_BYTES_MAX: usize = ROW_BYTES_MAX + (64 << 10);
 /// Siblings that a write may leave under one key.
 pub const SIBLINGS_MAX: usize = 100;
 
+/// Salted keys of one table. A scan reads the buckets of each.
+pub const SALTED_KEYS_MAX: usize = 64;
+
 /// Elements that a write may leave in a `gset` or `orset`.
 pub const SET_ELEMENTS_MAX: usize = 10_000;
 

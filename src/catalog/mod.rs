@@ -5,7 +5,7 @@
 //! every core. Nothing here reads a disk, a clock or a network, and nothing here checks privileges.
 //!
 //! Invariants: names are unique within their schema (tables and indexes share one name space); ids and storages are never
-//! used twice; every table's keyspace and schema exist. Start with [`Catalog::bootstrap`], then `stored.rs`.
+//! used twice; every table's keyspace exists, and its schema too but for those of `salting.rs`. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
 mod descriptor;
 mod duplicate;
@@ -17,6 +17,7 @@ mod partitioner;
 mod records;
 pub mod repartition;
 pub mod ring;
+mod salting;
 mod statistics;
 mod stored;
 
@@ -28,6 +29,7 @@ pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
+pub use salting::{SaltedKey, Salting};
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 
@@ -378,6 +380,9 @@ impl Catalog {
 
     /// Removes a table with its indexes and statistics, and its keyspace unless that is built in or has other tables.
     pub fn remove_table(&mut self, id: TableId) {
+        if let Some(companion) = self.table(id).and_then(|table| table.salting()).map(|salting| salting.companion) {
+            self.forget_table(companion);
+        }
         let keyspace = self.table(id).map(|table| table.keyspace).filter(|keyspace| keyspace.0 >= FIRST_USER_OID);
         self.forget_table(id);
         if let Some(unused) = keyspace.filter(|keyspace| self.keyspace_tables.get(keyspace).is_none()) {

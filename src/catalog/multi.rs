@@ -18,6 +18,8 @@ pub struct MultiOptions {
     pub sloppy: bool,
     /// The graph whose fingerprint is in the keyspace's links, if they are a graph.
     pub graph: Option<Graph>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub salting: Option<super::Salting>,
 }
 
 /// A column that is computed from a row's merge state. `*` leaves it out.

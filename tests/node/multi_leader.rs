@@ -10,6 +10,7 @@ use crate::{
 use distdb::node::TransactionOptions;
 use serde_json::{Value, json};
 use std::{
+    collections::BTreeSet,
     thread,
     time::{Duration, Instant},
 };
@@ -218,11 +219,42 @@ fn mixed_transactions_write_after_their_commit(http: &Http) {
     assert_eq!(http.status(1, "GET", "t?namespace=lww"), "404 02000");
 }
 
+fn salting_spreads_writes_and_hides_nothing(http: &Http) {
+    http.create(json!({ "name": "scores", "index_fields": ["n"] }));
+    let mark =
+        |query: &str| http.outcome(1, &format!("POST /cluster/actions/mark_hot_key?key=hot&{query}"), Value::Null);
+    let listed = || http.ok(2, "GET /data/records?namespace=scores", Value::Null)["records"].take();
+    let tables = || http.count("SELECT count(*) FROM (SELECT 1 FROM system.tables UNION ALL SELECT 1 FROM pg_class) t");
+    let (value, tables_before) = (|number: usize| json!({ "n": number }).to_string(), tables());
+    let tablets_written = || {
+        let put = |number| http.put(number, "hot?namespace=scores&w=all", &value(number))["tablet"].to_string();
+        (0..=30).map(put).collect::<BTreeSet<_>>().len()
+    };
+    http.put(0, "hot?namespace=scores", "old");
+    assert_eq!([mark("namespace=carts"), mark("namespace=scores&buckets=32")], ["400 0A000", "200"]);
+    assert_eq!((http.get(2, "hot?namespace=scores")["value"].take(), tables()), (json!("old"), tables_before));
+    assert!(tablets_written() > 1);
+    assert_eq!(http.get(1, "hot?namespace=scores")["value"], value(30));
+    assert_eq!(http.count("SELECT count(*) FROM kv.scores WHERE distdb_field(value, 'n') = '30'"), 1);
+    assert_eq!(mark("namespace=scores&buckets=2"), "200");
+    assert_eq!(http.status(0, "DELETE", "hot?namespace=scores"), "200");
+    assert_eq!((listed(), http.status(1, "GET", "hot?namespace=scores")), (json!([]), "404 02000".into()));
+
+    http.put(0, "hot?namespace=scores", "last");
+    assert_eq!(mark("namespace=scores&buckets=1"), "200");
+    assert_eq!((listed()[0]["value"].take(), tablets_written()), (json!("last"), 1));
+    // The buckets of an earlier time do not bring a deleted record back.
+    assert_eq!([http.status(0, "DELETE", "hot?namespace=scores"), mark("namespace=scores")], ["200", "200"]);
+    assert_eq!(http.status(1, "GET", "hot?namespace=scores"), "404 02000");
+    http.ok(0, "DELETE /namespaces/scores", Value::Null);
+}
+
 fn namespaces_work(http: &Http) {
     last_write_wins(http);
     contexts_replace_siblings(http);
     counters_and_sets_merge(http);
     mixed_transactions_write_after_their_commit(http);
+    salting_spreads_writes_and_hides_nothing(http);
     eventually("the replicas are equal", || http.is_converged(""));
     assert_eq!(http.outcome(0, "POST /cluster/actions/anti_entropy?namespace=records", Value::Null), "400 0A000");
     assert_eq!(http.outcome(0, "POST /nodes/none/replication", json!({ "paused": true })), "404 42704");

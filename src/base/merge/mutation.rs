@@ -3,7 +3,7 @@
 use super::{
     Header,
     crdt::{Cell, CrdtRow},
-    latest_stamp, malformed,
+    latest_stamp, malformed, merge,
     siblings::Siblings,
     vector::VersionVector,
 };
@@ -41,6 +41,8 @@ pub enum Change {
     Update { version: u32, cells: Vec<Cell> },
     /// `crdt`: deletes all that the origin has seen of the row.
     Clear,
+    /// Any mode: merges a record that was made elsewhere. Its stamps stay.
+    Merge(Vec<u8>),
 }
 
 impl Change {
@@ -66,6 +68,10 @@ impl Change {
             Change::DeleteVersions(context) => siblings()?.write(context, None, stamp)?.encode(),
             Change::Update { version, cells } => crdt()?.update(*version, cells, stamp)?.encode(),
             Change::Clear => crdt()?.clear(stamp).encode(),
+            Change::Merge(record) => match old {
+                Some(old) => merge(old, record)?.unwrap_or_else(|| old.to_vec()),
+                None => latest_stamp(record).map(|_| record.clone())?,
+            },
         };
         check_row_bytes(record.len(), MERGED_RECORD_BYTES_MAX)?;
         Ok(record)
@@ -80,7 +86,7 @@ impl Change {
     pub fn context(&self) -> Option<&VersionVector> {
         match self {
             Change::PutVersion { context, .. } | Change::DeleteVersions(context) => Some(context),
-            Change::Put(_) | Change::Delete | Change::Update { .. } | Change::Clear => None,
+            Change::Put(_) | Change::Delete | Change::Update { .. } | Change::Clear | Change::Merge(_) => None,
         }
     }
 
@@ -92,7 +98,7 @@ impl Change {
             Cell::Elements { remove, add } => remove.iter().chain(add).map(|it| it.len() + size_of::<String>()).sum(),
         };
         let values = match self {
-            Change::Put(row) | Change::PutVersion { row, .. } => row.len(),
+            Change::Put(row) | Change::PutVersion { row, .. } | Change::Merge(row) => row.len(),
             Change::Update { cells, .. } => cells.iter().map(|cell| of_cell(cell) + size_of::<Cell>()).sum(),
             Change::Delete | Change::DeleteVersions(_) | Change::Clear => 0,
         };
@@ -122,6 +128,10 @@ impl Change {
                 cells.iter().for_each(|cell| encode_cell(cell, out));
             }
             Change::Clear => out.push(5),
+            Change::Merge(record) => {
+                out.push(6);
+                put_bytes(record, out);
+            }
         }
     }
 
@@ -133,6 +143,7 @@ impl Change {
             3 => Change::DeleteVersions(VersionVector::decode(reader)?),
             4 => Change::Update { version: reader.number()?, cells: reader.list(decode_cell)? },
             5 => Change::Clear,
+            6 => Change::Merge(reader.bytes()?.to_vec()),
             _ => return None,
         })
     }

@@ -62,10 +62,8 @@ fn history(conflict: Conflict, mut seed: u64) -> (Vec<Vec<u8>>, Vec<Mutation>) {
             (Conflict::Crdt, 1) => update([Some(word), None], -2, &[word], &[]),
             (Conflict::Crdt, _) => update([None, Some(word)], 5, &[], &[word]),
         };
-        let new = match (old, earlier) {
-            (Some(old), Some(earlier)) if below(2) == 0 => merged(old, earlier),
-            _ => change.apply(old, stamp(1 + below(40) as u64, node as u64)).unwrap(),
-        };
+        let change = earlier.filter(|_| below(2) == 0).map_or(change, |record| Change::Merge(record.to_vec()));
+        let new = change.apply(old, stamp(1 + below(40) as u64, node as u64)).unwrap();
         assert!(old.is_none_or(|old| merged(old, &new) == new), "a write or a merge only adds to the old record");
         replicas[node] = Some(new.clone());
         states.push(new);

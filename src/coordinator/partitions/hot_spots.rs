@@ -2,21 +2,31 @@
 
 use super::{Partitions, TableName, actions::Pending};
 use crate::{
-    base::sqlstate::SqlState,
+    base::{
+        key,
+        limits::KEY_BYTES_MAX,
+        modes::{Conflict, Quorum},
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+        write::check_key_bytes,
+    },
     catalog::{Table, key_text},
     cluster::Job,
     coordinator::{
         jobs::{
+            change_catalog,
             hot_spots::Repartitioning,
             load::{self, ColdRule, HotRule, Load},
         },
         state::report::{ANSWER_MAX, ask_all_cores},
     },
-    error::{Error, Result},
+    error::{Effect, Error, Result},
+    kv::quorum::{Consistency, Quorums},
     rpc::calls,
 };
 use serde::Serialize;
-use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
+use std::{cell::RefCell, cmp::Reverse, collections::BTreeMap, sync::Arc};
 
 /// A key of a table with the number of its reads and writes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -95,15 +105,43 @@ impl HotSpots {
         Ok((pairs, jobs))
     }
 
-    /// Would spread the writes of a key over several positions, which only a multi-leader table can do (0A000).
-    pub async fn mark_hot_key(&self, name: &TableName, key: &str) -> Result<()> {
-        let (catalog, table) = self.0.resolve(name).await?;
-        name.partition_key(&table, key)?;
-        let mode = super::name::keyspace_of(&catalog, &table)?.replication.mode.name();
-        let message = format!("keys of table \"{}\" cannot be salted: its replication is '{mode}'", table.name);
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
-            "Salting needs replication = 'multi' and conflict = 'lww'. check_hot_partitions can move a hot key's neighbours away.",
-        ))
+    /// Spreads the writes of a row over so many buckets; 1 ends that. In a namespace, `key` names the record without a clustering key.
+    pub async fn mark_hot_key(&self, name: &TableName, key: &str, buckets: u8) -> Result<()> {
+        let (_, table) = self.0.resolve(name).await?;
+        let mut primary_key = name.partition_key(&table, key)?;
+        let refuse = |why: &str, hint: &str| {
+            let message = format!("keys of table \"{}\" cannot be salted: {why}", table.name);
+            Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(hint))
+        };
+        if table.conflict() != Some(Conflict::Lww) {
+            let hint = "check_hot_partitions can move a hot key's neighbours away.";
+            return refuse("that needs replication = 'multi' and conflict = 'lww'", hint);
+        }
+        if table.partition_positions().count() < table.key_positions().count() {
+            if table.namespace_type().is_none() {
+                return refuse("a partition key has many rows", "Partition the table by its whole primary key.");
+            }
+            key::encode_value(&Value::bytea([]), DataType::of(TypeKind::Bytea), false, false, &mut primary_key);
+        }
+        check_key_bytes(key::PREFIX_BYTES + primary_key.len(), KEY_BYTES_MAX)?;
+        let core = self.0.0.clone();
+        let marking = async move {
+            let (kv, session) = (core.shard.kv(), RefCell::default());
+            let consistency = Consistency { write: Some(Quorum::All), read: None, sloppy: Some(false) };
+            let quorums = Quorums { kv, table: &table, consistency, session: &session };
+            // A replica that misses the change would go on writing to the row alone.
+            quorums
+                .check_writable()
+                .map_err(|error| error.with_hint("Salting changes only while all replicas are up."))?;
+            change_catalog(&core, |catalog| catalog.salt_key(table.id, &primary_key, buckets)).await?;
+            let drained = quorums.drain_buckets(&primary_key).await.map_err(|error| {
+                let hint = "Salting ends only while all replicas answer. Send the request again; no write is lost.";
+                error.with_effect(Effect::Unknown).with_hint(hint)
+            })?;
+            let Some(companion) = drained else { return Ok(()) };
+            change_catalog(&core, |catalog| catalog.unsalt_key(table.id, &primary_key, &companion)).await
+        };
+        self.0.detached(marking).await
     }
 
     async fn load(&self, name: &TableName) -> Result<(Arc<Table>, Load)> {

@@ -68,7 +68,9 @@ impl Partitions {
         self.0.shard.control().try_refresh_catalog().await;
         let catalog = self.0.shard.catalog();
         let tables = match name {
-            TableName::Unspecified => catalog.tables().filter(|table| table.is_multi()).cloned().collect(),
+            TableName::Unspecified => {
+                catalog.tables().filter(|table| table.is_multi() && !table.is_companion()).cloned().collect()
+            }
             name => vec![name.resolve(&catalog)?],
         };
         let mut by_tablet = BTreeMap::<_, Vec<_>>::new();
@@ -80,7 +82,9 @@ impl Partitions {
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
                     .with_hint("Its replicas copy one log. system.replicas shows how far they lag."));
             }
-            keyspace.tablets().for_each(|(tablet, _)| by_tablet.entry(tablet).or_default().push(table.storage));
+            let companion = table.salting().and_then(|salting| catalog.table(salting.companion));
+            let storages = [&table].into_iter().chain(companion).map(|table| table.storage);
+            keyspace.tablets().for_each(|(tablet, _)| by_tablet.entry(tablet).or_default().extend(storages.clone()));
         }
         Ok(by_tablet)
     }

@@ -3,6 +3,7 @@
 //! A write goes to one replica, its origin, which passes it to the others and answers when W have synced it (`write.rs`). A point
 //! read asks R replicas, merges their records and repairs those that lag. A scan runs on one replica, which first pulls what R - 1
 //! others have (`read.rs`). Under a sloppy quorum, nodes without a replica stand in for those that are down (`hints.rs`).
+//! The writes of a hot key may be spread over several tablets (`salting.rs`).
 //!
 //! Invariants:
 //! - 57P03 means that nothing was written. Once any replica may have a write, a failure has an unknown effect.
@@ -10,6 +11,7 @@
 
 mod hints;
 mod read;
+mod salting;
 mod write;
 
 pub use hints::{HintCount, HintStore, hint_counts};

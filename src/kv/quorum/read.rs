@@ -34,6 +34,18 @@ struct Answer {
 impl Quorums<'_> {
     /// The merged records of user keys of any tablets, in order. Some may be tombstones.
     pub async fn read(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
+        let salted = self.salted_keys();
+        let mut records = self.read_rows(keys).await?;
+        if let Some(salted) = salted {
+            for (key, record) in keys.iter().zip(&mut records) {
+                Box::pin(self.merge_buckets(&salted, key, record)).await?;
+            }
+        }
+        Ok(records)
+    }
+
+    /// The same without regard to salting.
+    pub(super) async fn read_rows(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
         let (keyspace, mut by_tablet) = (self.keyspace()?, BTreeMap::<TabletId, Vec<usize>>::new());
         for (place, key) in keys.iter().enumerate() {
             by_tablet.entry(self.tablet_of(&keyspace, key)?).or_default().push(place);
@@ -60,7 +72,7 @@ impl Quorums<'_> {
 
     /// The replica of a tablet to scan. It has all that the session has seen, and all that R - 1 others had applied.
     pub async fn prepare_scan(self, tablet: TabletId) -> Result<Seat> {
-        let (nearest, freshness) = self.scan_freshness(tablet)?;
+        let (nearest, freshness) = self.scan_freshness(tablet).await?;
         if freshness == Freshness::default() {
             return Ok(nearest);
         }
@@ -80,7 +92,8 @@ impl Quorums<'_> {
 
     /// The first live records or index entries in a range of user keys of one tablet, at R, and whether more may follow.
     pub async fn scan_page(self, tablet: TabletId, keys: Range<Vec<u8>>, limit: u32) -> Result<(Vec<Version>, bool)> {
-        let (table, version, freshness) = (self.table.id.0, self.table.version, Some(self.scan_freshness(tablet)?.1));
+        let (table, version, freshness) =
+            (self.table.id.0, self.table.version, Some(self.scan_freshness(tablet).await?.1));
         let request = ScanRequest { table, version, start: keys.start.into(), end: keys.end.into(), limit, freshness };
         let reply = self.router().call(tablet, calls::ScanRecords { request: Proto(request) }).await;
         let reply = reply.map_err(not_done)?.0;
@@ -94,7 +107,10 @@ impl Quorums<'_> {
     }
 
     /// The nearest replica, and what it needs before a scan. Substitutes count towards R, but their hints are not scanned.
-    fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
+    async fn scan_freshness(self, tablet: TabletId) -> Result<(Seat, Freshness)> {
+        if let Some(salted) = self.salted_keys() {
+            Box::pin(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
+        }
         let replicas = self.router().replicas_of(tablet);
         let needed = self.read_quorum(replicas.len());
         let live = replicas.iter().filter(|seat| self.router().is_reachable(**seat)).count();

@@ -57,6 +57,14 @@ impl Quorums<'_> {
     /// Writes mutations of any tablets, and returns a receipt for each. Those of one key keep their order. They are atomic only as
     /// far as they share a tablet and fit one operation.
     pub async fn write(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
+        match self.salted_keys() {
+            Some(salted) => Box::pin(self.write_salted(&salted, mutations, wants_records)).await,
+            None => self.write_rows(mutations, wants_records).await,
+        }
+    }
+
+    /// The same without regard to salting.
+    pub(super) async fn write_rows(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
         let mut pending: Vec<(usize, Mutation)> = mutations.into_iter().enumerate().collect();
         let (mut receipts, mut retry) = (Vec::with_capacity(pending.len()), Retry::default());
         while !pending.is_empty() {

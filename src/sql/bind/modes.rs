@@ -64,6 +64,7 @@ pub(super) fn replicate(options: &PlacementOptions<'_>, is_namespace: bool, tabl
             read_quorum: quorum(options, "read_quorum")?.unwrap_or_default(),
             sloppy: sloppy(options)?.unwrap_or(is_namespace),
             graph,
+            salting: None,
         });
     }
     check_declarations(table)

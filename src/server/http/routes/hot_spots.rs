@@ -77,7 +77,7 @@ async fn mark_hot_key(request: Request) -> Result<Response> {
     let buckets = parameters.within("buckets", 1..=BUCKETS_MAX)?.unwrap_or(4);
     parameters.flag("migrate")?;
     parameters.finish()?;
-    request.coordinator()?.hot_spots().mark_hot_key(&table, &key).await?;
+    request.coordinator()?.hot_spots().mark_hot_key(&table, &key, buckets).await?;
     Response::json(&json!({ "key": key, "buckets": buckets }))
 }
 
