@@ -72,6 +72,7 @@ impl Http {
     fn pause(&self, node: usize, paused: bool) {
         let body = json!({ "paused": paused });
         assert_eq!(self.ok(0, &format!("POST /nodes/node{node}/replication"), body.clone()), body);
+        assert_eq!(self.ok(1, &format!("GET /nodes/node{node}/replication"), Value::Null), body);
     }
 
     fn count(&self, query: &str) -> i64 {

@@ -54,13 +54,17 @@ impl Partitions {
         let node = member(&topology, name)?;
         for core in (0..topology.members.get(&node).map_or(0, |member| member.cores)).map(ShardId) {
             router.call_seat(Seat { node, core }, calls::SetPaused { is_paused }).await.map_err(|cause| {
-                Error::new(SqlState::CANNOT_CONNECT_NOW, format!("node \"{name}\" does not answer"))
-                    .with_detail(cause.message())
-                    .with_hint("Repeat the request when it is back. A restart ends a pause.")
-                    .with_effect(if core == ShardId(0) { cause.effect() } else { Effect::Unknown })
+                no_answer(name, &cause).with_effect(if core == ShardId(0) { cause.effect() } else { Effect::Unknown })
             })?;
         }
         Ok(())
+    }
+
+    /// Whether a node's background replication is paused.
+    pub async fn is_replication_paused(&self, name: &str) -> Result<bool> {
+        let seat = Seat { node: member(&self.0.shard.control().topology(), name)?, core: ShardId(0) };
+        let status = self.0.shard.router().call_seat(seat, calls::GetMultiStatus).await;
+        status.map(|status| status.0.is_paused).map_err(|cause| no_answer(name, &cause))
     }
 
     /// The storages of the named table, or of all multi-leader tables, by tablet.
@@ -88,4 +92,10 @@ impl Partitions {
         }
         Ok(by_tablet)
     }
+}
+
+fn no_answer(node: &str, cause: &Error) -> Error {
+    Error::new(SqlState::CANNOT_CONNECT_NOW, format!("node \"{node}\" does not answer"))
+        .with_detail(cause.message())
+        .with_hint("Repeat the request when it is back. A restart ends a pause.")
 }

@@ -13,9 +13,18 @@ use crate::{
 use serde_json::json;
 
 pub(super) fn group() -> Group {
-    let routes =
-        vec![Route::post("/nodes/{id}/replication", pause), Route::post("/cluster/actions/anti_entropy", anti_entropy)];
+    let routes = vec![
+        Route::get("/nodes/{id}/replication", is_paused),
+        Route::post("/nodes/{id}/replication", pause),
+        Route::post("/cluster/actions/anti_entropy", anti_entropy),
+    ];
     Group { routes, openapi: include_str!("replication.json") }
+}
+
+async fn is_paused(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    let paused = request.coordinator()?.partitions().is_replication_paused(&request.path_text("id")?).await?;
+    Response::json(&json!({ "paused": paused }))
 }
 
 async fn pause(request: Request) -> Result<Response> {
