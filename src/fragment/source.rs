@@ -16,6 +16,7 @@ use crate::{
         ids::{IndexId, TabletId},
         key,
         limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
+        merge,
         position::Intervals,
         row,
         sqlstate::SqlState,
@@ -25,8 +26,8 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
-    sql::{expr::Context, plan},
-    txn::ReadView,
+    sql::{expr::Context, plan, record::RecordReader},
+    txn::{ReadView, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
 
@@ -95,6 +96,10 @@ pub struct Source {
     missing_bytes: usize,
     /// How many rows the next batch is likely to have.
     expected_rows: usize,
+    /// Of a multi-leader table, whose stored values are records.
+    records: Option<RecordReader>,
+    /// The replica's own snapshot, which such a scan reads at.
+    _snapshot: Option<Snapshot>,
 }
 
 impl Source {
@@ -108,7 +113,11 @@ impl Source {
     ) -> Result<Source> {
         let keyspace = keyspace_of(&tablet, &plan.table, context)?;
         let wanted = wanted(&plan)?;
+        let reader = || RecordReader::new(&plan.table, plan.columns.clone(), tablet.fragments.router().topology());
+        let records = plan.table.is_multi().then(reader).transpose()?;
         Ok(Source {
+            records,
+            _snapshot: None,
             tablet,
             keyspace,
             view,
@@ -158,6 +167,9 @@ impl Source {
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
         if self.has_strays.is_none() {
+            if self.records.is_some() {
+                Box::pin(self.take_replica_snapshot()).await?;
+            }
             self.has_strays = Some(self.check_ownership().await?);
         }
         if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
@@ -181,6 +193,16 @@ impl Source {
         Ok((batch.rows > 0).then_some(batch))
     }
 
+    /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up.
+    async fn take_replica_snapshot(&mut self) -> Result<()> {
+        let replicas = self.tablet.fragments.router().tablets().multi();
+        let snapshot =
+            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &Default::default()).await?;
+        self.view = ReadView::at(snapshot.timestamp());
+        self._snapshot = Some(snapshot);
+        Ok(())
+    }
+
     /// Fails unless the tablet owns the positions to read; tells whether entries must be filtered by position.
     async fn check_ownership(&self) -> Result<bool> {
         let checked = self.tablet.transactions.check_scan(&self.view, self.keyspace.id, &self.positions).await;
@@ -188,13 +210,16 @@ impl Source {
         Ok(has_strays && !self.keyspace.partitioner().has_exact_ranges(self.plan.index, &self.positions))
     }
 
-    /// Goes to the next entry at a wanted position; false at the end.
+    /// Goes to the next entry at a wanted position that is no tombstone; false at the end.
     async fn advance(&mut self) -> Result<bool> {
         let mut skipped = 0usize;
+        let has_strays = self.has_strays == Some(true);
+        let has_tombstones = self.records.is_some() && self.plan.index == IndexId::PRIMARY;
         while self.position.advance(&self.tablet, self.view).await? {
-            let Some(scan) = self.position.current().filter(|_| self.has_strays == Some(true)) else { return Ok(true) };
-            let position = self.keyspace.partitioner().position_of_key(&self.plan.table, scan.key());
-            if position.is_some_and(|position| self.positions.contains(&position)) {
+            let Some(scan) = self.position.current().filter(|_| has_strays || has_tombstones) else { return Ok(true) };
+            let position = || self.keyspace.partitioner().position_of_key(&self.plan.table, scan.key());
+            let is_wanted = !has_strays || position().is_some_and(|position| self.positions.contains(&position));
+            if is_wanted && (!has_tombstones || merge::header(scan.value())?.row.is_some()) {
                 return Ok(true);
             }
             skipped += 1;
@@ -222,8 +247,7 @@ impl Source {
     /// Reads the only row, if there is one.
     async fn read_row(&mut self, batch: &mut Batch) -> Result<()> {
         let Some(key) = self.point.take() else { return Ok(()) };
-        let (plan, wanted) = (&self.plan, &self.wanted);
-        let read = |row: &[u8]| push_row(batch, plan, wanted, &key, row);
+        let read = |stored: &[u8]| self.push(batch, &key, stored);
         let read = self.tablet.transactions.get_with(&self.view, &key, read).await;
         read.map_err(|failure| self.tablet.error(failure))?.unwrap_or(Ok(()))
     }
@@ -234,7 +258,7 @@ impl Source {
         let mut looked_at = 0;
         while self.advance().await? {
             let Some(scan) = self.position.current() else { break };
-            push_row(batch, &self.plan, &self.wanted, scan.key(), scan.value())?;
+            self.push(batch, scan.key(), scan.value())?;
             gauge.estimate += scan.key().len() + scan.value().len() + self.missing_bytes;
             let is_long = scan.value().len() > SHORT_BATCH_BYTES;
             if gauge.is_full(batch) {
@@ -255,10 +279,15 @@ impl Source {
         let may_drain = room > 0
             && self.has_strays == Some(false)
             && !self.plan.with_key
+            && !self.records.as_ref().is_some_and(RecordReader::reads_hidden)
             && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX;
         let Some(scan) = self.position.only_scan().filter(|_| may_drain) else { return Ok(()) };
         let mut rows = Vec::new();
         scan.drain(room, &mut rows).map_err(|failure| self.tablet.error(failure))?;
+        if self.records.is_some() {
+            let visible = rows.into_iter().filter_map(|record| merge::header(record).map(|it| it.row).transpose());
+            rows = visible.collect::<Result<_>>()?;
+        }
         batch.rows += rows.len();
         gauge.estimate += rows.iter().map(|row| row.len() + self.missing_bytes).sum::<usize>();
         row::decode_rows(&rows, &self.plan.columns, &self.wanted, &mut batch.columns)
@@ -291,7 +320,8 @@ impl Source {
         self.position.release_permit();
         let keys = &self.row_keys[..self.row_keys.len().min(rows_max)];
         let rows = self.tablet.fragments.router().get_prefix(self.view, keys).await?;
-        for ((_, key), row) in self.row_keys.drain(..rows.len()).zip(rows) {
+        let count = rows.len();
+        for ((_, key), row) in self.row_keys.iter().zip(rows) {
             // Entry and row are written by the same transaction, so one snapshot sees both or none.
             let Some(row) = row else {
                 return Err(Error::corrupt(format!(
@@ -299,7 +329,18 @@ impl Source {
                     self.plan.index, self.plan.table.name
                 )));
             };
-            push_row(batch, &self.plan, &self.wanted, &key, &row)?;
+            self.push(batch, key, &row)?;
+        }
+        self.row_keys.drain(..count);
+        Ok(())
+    }
+
+    /// Adds what is stored under a row's key to a batch.
+    #[inline]
+    fn push(&self, batch: &mut Batch, key: &[u8], stored: &[u8]) -> Result<()> {
+        let Some(records) = &self.records else { return push_row(batch, &self.plan, &self.wanted, key, stored) };
+        if records.push(key, stored, &mut batch.columns)? {
+            end_row(batch, &self.plan, key);
         }
         Ok(())
     }
@@ -361,11 +402,17 @@ pub(super) fn push_row(
     row: &[u8],
 ) -> Result<()> {
     row::decode_columns(row, &plan.columns, wanted, &mut batch.columns)?;
+    end_row(batch, plan, key);
+    Ok(())
+}
+
+/// Counts a row whose columns were added, and adds its key if the scan puts that out.
+#[inline]
+fn end_row(batch: &mut Batch, plan: &plan::Scan, key: &[u8]) {
     if plan.with_key
         && let Some(keys) = batch.columns.last_mut()
     {
         keys.push(Value::Bytea(key.into()));
     }
     batch.rows += 1;
-    Ok(())
 }

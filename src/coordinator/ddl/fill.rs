@@ -136,9 +136,14 @@ pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Q
     let columns: Vec<usize> = table.live_columns().map(|(position, _)| position).collect();
     let mut types: Vec<_> = table.live_columns().map(|(_, column)| column.data_type).collect();
     types.push(crate::base::types::DataType::of(crate::base::types::TypeKind::Bytea));
-    let scan = Scan::whole(table.clone(), columns, true);
-    let input = Arc::new(Node::Scan(scan));
-    let gather = Node::Gather(Gather { input, targets: Targets::All, merge: None, types });
+    let committed = execution.connection.core.shard.catalog();
+    let gather = if table.is_multi() && committed.table_of_storage(table.storage).is_none() {
+        // Replicas do not know the storage yet, and no transaction can write to it before they do.
+        Node::Values { rows: Vec::new(), types }
+    } else {
+        let input = Arc::new(Node::Scan(Scan::whole(table.clone(), columns, true)));
+        Node::Gather(Gather { input, targets: Targets::All, merge: None, types })
+    };
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());
@@ -149,6 +154,7 @@ pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Q
         catalog: &catalog,
         database: execution.connection.database,
         scratch: execution.connection.core.shard.scratch(),
+        access: execution.connection.replicas(),
     };
     let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;
     query.deadline = execution.connection.cancel.deadline();

@@ -4,6 +4,7 @@
 //! data comes, all under the statement's transaction. That is done in tasks of the class for bulk loads, so that statements
 //! of others come first. TO: a query whose batches are written in the format asked for.
 
+use super::multi::Inserter;
 use crate::{
     base::{
         batch::Batch,
@@ -65,6 +66,8 @@ pub struct CopyIn {
     /// Most rows go through it, if the table lets them.
     direct: Option<Direct>,
     loader: Loader,
+    /// Takes the rows of a multi-leader table in place of `loader`.
+    inserter: Option<Inserter>,
     /// One value per stored position, reused from row to row.
     values: Vec<Value>,
     rows: u64,
@@ -177,11 +180,12 @@ fn start_copy_in(
     let keyspace = catalog.keyspace(table.keyspace);
     let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
     let style = context.style();
-    let is_whole = defaults.is_empty();
+    let is_whole = defaults.is_empty() && !table.is_multi();
     let direct = is_whole.then(|| Direct::new(table, keyspace, columns, options, style.clone())).flatten();
     Ok(CopyStream::In(Box::new(CopyIn {
         direct,
         loader: loader_for(execution.connection, table),
+        inserter: table.is_multi().then(|| Inserter::new(execution, table, &context)),
         catalog: catalog.clone(),
         columns: columns.to_vec(),
         format: options.format,
@@ -217,7 +221,10 @@ pub async fn feed_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, byt
 pub async fn finish_copy(execution: &mut Execution<'_>, copy: Box<CopyIn>) -> Result<u64> {
     let (flight, table) = (copy.loader.flight(), copy.table.clone());
     let taken = match copy_rows(execution, copy, true).await {
-        Ok(mut copy) => end_load(execution, &mut copy.loader).await.map(|()| copy.rows),
+        Ok(mut copy) => match copy.inserter.take() {
+            Some(inserter) => Box::pin(inserter.finish(execution)).await.map(|()| copy.rows),
+            None => end_load(execution, &mut copy.loader).await.map(|()| copy.rows),
+        },
         Err(error) => Err(error),
     };
     match taken {
@@ -228,7 +235,7 @@ pub async fn finish_copy(execution: &mut Execution<'_>, copy: Box<CopyIn>) -> Re
 
 /// Ends the load without keeping its rows; returns the error to answer with.
 pub async fn abort_copy(execution: &mut Execution<'_>, copy: &CopyIn, error: Error) -> Error {
-    fail_load(execution, &copy.loader.flight(), error).await
+    fail_load(execution, &copy.loader.flight(), copy.after_failure(error)).await
 }
 
 /// Reads the rows that are there and sends them.
@@ -240,10 +247,13 @@ async fn copy_rows(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, last: b
         let read = execution.connection.cancel.race(async { Ok(task.await) }).await?;
         let (read, has_more) = read.ok_or_else(|| Error::internal("COPY failed inside the server"))?;
         copy = read;
-        if !has_more? {
-            return Ok(copy);
-        }
-        send_packs(execution, &mut copy.loader).await?;
+        let sent = match (has_more, &mut copy.inserter) {
+            (Ok(false), _) => return Ok(copy),
+            (Ok(true), Some(inserter)) => Box::pin(inserter.decide(execution, None)).await,
+            (Ok(true), None) => send_packs(execution, &mut copy.loader).await,
+            (Err(error), _) => Err(error),
+        };
+        sent.map_err(|error| copy.after_failure(error))?;
     }
 }
 
@@ -298,6 +308,10 @@ impl CopyIn {
         self.columns.len()
     }
 
+    fn after_failure(&self, error: Error) -> Error {
+        self.inserter.iter().fold(error, |error, inserter| inserter.after_failure(error))
+    }
+
     /// Reads rows until a pack is full, or none is left: then it gives false.
     async fn read_rows(mut self: Box<Self>, core: Rc<Core>, last: bool) -> (Box<Self>, Result<bool>) {
         let (table, catalog) = (self.table.clone(), self.catalog.clone());
@@ -317,7 +331,7 @@ impl CopyIn {
             }
             let read = core.shard.env().run_preemptible(|| self.read_row(&layout, row_id(), last)).await;
             match read {
-                Ok(true) if !self.loader.is_full() => {}
+                Ok(true) if !self.loader.is_full() && !self.inserter.as_ref().is_some_and(Inserter::is_full) => {}
                 outcome => return (self, outcome),
             }
         }
@@ -359,6 +373,12 @@ impl CopyIn {
         self.fields.release();
         for (position, default) in &self.defaults {
             self.values[*position] = sql::expr::constant(default, &self.context)?;
+        }
+        if let Some(inserter) = &mut self.inserter {
+            let values = std::mem::replace(&mut self.values, vec![Value::Null; self.table.columns.len()]);
+            inserter.push(values, Some(self.reader.line()));
+            self.rows += 1;
+            return Ok(true);
         }
         let writes = layout.insert(&self.values, row_id).map_err(|error| self.located(error, None))?;
         self.values.fill(Value::Null);

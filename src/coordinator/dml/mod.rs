@@ -3,6 +3,7 @@
 pub mod copy;
 mod insert;
 mod modify;
+mod multi;
 mod query_driven;
 mod upsert;
 
@@ -23,6 +24,12 @@ use upsert::run_upsert;
 /// How many rows were changed, and what RETURNING asks for.
 pub async fn run_change(execution: &mut Execution<'_>, body: &Body, context: &Arc<Context>) -> Result<(u64, Kept)> {
     match body {
+        Body::Insert(insert) if insert.table.is_multi() => {
+            Box::pin(multi::run_insert(execution, insert, context)).await
+        }
+        Body::ChangeFound(change) if change.table.is_multi() => {
+            Box::pin(multi::run_modify(execution, change, context)).await
+        }
         // Boxed: it is much larger than the rest, and rarer.
         Body::Insert(insert @ Insert { on_conflict: Some(on_conflict), .. }) => {
             Box::pin(run_upsert(execution, insert, on_conflict, context)).await

@@ -17,7 +17,10 @@ use crate::{
     control::OVERDUE,
     coordinator::state::{connection::Connection, visibility::Newer},
     error::{Error, Result},
-    sql::plan::{Body, Insert, Node, Statement, table_of},
+    sql::{
+        plan::{Body, Insert, MultiUse, Node, Statement, table_of},
+        utility::Utility,
+    },
     txn::stale_snapshot,
 };
 use futures_lite::future;
@@ -63,6 +66,7 @@ pub async fn current_plan(
 async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
     let has_snapshot = execution.connection.kv().is_some_and(|open| open.snapshot().is_some());
     let needs_none = match &statement.body {
+        _ if statement.multi_use == MultiUse::Only => true,
         _ if !statement.subplans.is_empty() => false,
         // It reads what its tablet has now.
         Body::PointRead(_) => execution.connection.transaction.is_none(),
@@ -166,6 +170,13 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.made = execution.connection.made_by_now();
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
+        execution.state.multi_use = statement.multi_use;
+        if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
+            continue;
+        }
+        if statement.dependencies.is_empty() && may_show_settings(&statement.body) {
+            execution.connection.settings.publish_token();
+        }
         let Some(table) = too_new(execution.connection, &statement) else { return Ok(statement) };
         let mark = execution.connection.mark();
         // Boxed: every statement would have to have room for it.
@@ -174,6 +185,10 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
             return Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."));
         }
     }
+}
+
+fn may_show_settings(body: &Body) -> bool {
+    matches!(body, Body::Query(_) | Body::Utility(Utility::Show(_)))
 }
 
 /// A table of the statement of which the transaction's snapshot shows nothing.
@@ -185,5 +200,5 @@ fn too_new(connection: &Connection, statement: &Statement) -> Option<Arc<Table>>
     }
     let catalog = connection.catalog();
     let mut tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
-    tables.find(|table| newer.has_rows_of(table)).cloned()
+    tables.find(|table| !table.is_multi() && newer.has_rows_of(table)).cloned()
 }

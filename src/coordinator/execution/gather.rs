@@ -6,7 +6,10 @@
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
 use super::subplans::Correlated;
-use super::views::ViewScan;
+use super::{
+    multi::{RowFragment, ScannedReplicas, each_scan},
+    views::ViewScan,
+};
 use crate::{
     base::{
         batch::Batch,
@@ -15,7 +18,7 @@ use crate::{
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::{Catalog, Keyspace},
-    coordinator::state::{connection::Connection, shared::Core},
+    coordinator::state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
     fragment::{
         FragmentStream,
@@ -65,6 +68,8 @@ pub struct Query {
     pub deadline: Option<Duration>,
     /// What fragments did, by source; empty unless the query is watched.
     fragments: Vec<Measurements>,
+    access: ReplicaAccess,
+    scanned: ScannedReplicas,
 }
 
 /// Where a source of the executor gets its batches.
@@ -84,6 +89,8 @@ enum Feed {
         later: Later,
     },
     Merge(Merging),
+    /// One row of a multi-leader table, which is not read yet.
+    Row(RowFragment),
     /// Rows made from the catalog.
     Ready(VecDeque<Batch>),
     /// Rows made from the state of the cluster.
@@ -106,10 +113,12 @@ struct FragmentStarter<'a> {
     watched: bool,
     in_background: bool,
     deadline: Option<Duration>,
+    access: &'a ReplicaAccess,
+    scanned: &'a ScannedReplicas,
 }
 
 impl FragmentStarter<'_> {
-    fn start(&self, plan: &Arc<Node>, target: Target) -> impl Future<Output = Result<FragmentStream>> {
+    async fn start(&self, plan: &Arc<Node>, target: Target) -> Result<FragmentStream> {
         let request = FragmentRequest {
             plan: plan.clone(),
             context: self.context.clone(),
@@ -120,8 +129,21 @@ impl FragmentStarter<'_> {
             in_background: self.in_background,
             time_left: self.deadline.map(|deadline| deadline.saturating_sub(self.shard.env().now())),
         };
-        self.shard.fragments().start(target.tablet, request)
+        if !is_multi(plan) {
+            return self.shard.fragments().start(target.tablet, request).await;
+        }
+        // Boxed: every fragment would have to have room for it.
+        Box::pin(async {
+            let seat = self.scanned.choose(self.shard, self.access, plan, target.tablet).await?;
+            self.shard.fragments().start_at(seat, target.tablet, request).await
+        })
+        .await
     }
+}
+
+/// Whether a fragment runs on the replicas of a multi-leader table.
+fn is_multi(plan: &Node) -> bool {
+    sql::plan::table_of(plan).is_some_and(|table| table.is_multi())
 }
 
 /// Where a query runs.
@@ -129,6 +151,7 @@ pub struct Place<'a> {
     pub catalog: &'a Catalog,
     pub database: DatabaseId,
     pub scratch: &'a Scratch,
+    pub access: ReplicaAccess,
 }
 
 impl Query {
@@ -141,7 +164,7 @@ impl Query {
         place: Place<'_>,
         clock: Option<Clock>,
     ) -> Result<Query> {
-        let Place { catalog, database, scratch } = place;
+        let Place { catalog, database, scratch, access } = place;
         let watched = clock.is_some();
         let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock.clone())?;
         let held = scratch.budget().hold_result(0);
@@ -149,7 +172,10 @@ impl Query {
         let mut feeds = Vec::new();
         for source in executor.sources() {
             feeds.push(match source {
-                Source::Gather(gather) => Feed::exchange(gather, catalog, &context)?,
+                Source::Gather(gather) => match RowFragment::new(gather, catalog, &context)? {
+                    Some(row) if !watched => Feed::Row(row),
+                    _ => Feed::exchange(gather, catalog, &context)?,
+                },
                 Source::Virtual { relation, columns, types }
                     if let Some(scan) = ViewScan::new(relation, columns, types, catalog, database) =>
                 {
@@ -163,7 +189,7 @@ impl Query {
                     *number,
                     (slots.clone(), types.clone()),
                     context.clone(),
-                    view,
+                    (view, access.clone()),
                     clock.clone(),
                 )?)),
                 Source::Scan(_) => return Err(Error::internal("a scan outside of a fragment")),
@@ -184,6 +210,8 @@ impl Query {
             in_background: false,
             deadline: None,
             fragments,
+            access,
+            scanned: ScannedReplicas::default(),
         })
     }
 
@@ -199,6 +227,14 @@ impl Query {
     pub fn remember(&self, reads: &mut ReadSet) {
         for feed in &self.feeds {
             match feed {
+                // Nothing is promised of these rows. Those of other tables that are joined there cannot be read again.
+                Feed::Waiting { plan, .. } | Feed::Serial { plan, .. } if is_multi(plan) => {
+                    each_scan(plan, &mut |scan| {
+                        if !scan.table.is_multi() {
+                            reads.give_up();
+                        }
+                    });
+                }
                 Feed::Waiting { plan, targets, .. } => {
                     targets.iter().for_each(|target| reads.add(target.tablet, self.reread(plan)));
                 }
@@ -206,7 +242,12 @@ impl Query {
                     targets.tablets().into_iter().for_each(|tablet| reads.add(tablet, self.reread(plan)));
                 }
                 Feed::Subquery(_) => reads.give_up(),
-                Feed::Streams(_) | Feed::Serial { .. } | Feed::Merge(_) | Feed::Ready(_) | Feed::View(_) => {}
+                Feed::Streams(_)
+                | Feed::Serial { .. }
+                | Feed::Merge(_)
+                | Feed::Row(_)
+                | Feed::Ready(_)
+                | Feed::View(_) => {}
             }
         }
     }
@@ -236,7 +277,7 @@ impl Query {
                         return Ok(Some(batch));
                     }
                 }
-                Step::Done => return Ok(None),
+                Step::Done => return self.note_seen(core).await.map(|()| None),
                 Step::Spill => {
                     self.scratch.carry_out(&mut self.executor).await?;
                     core.shard.env().yield_if_needed().await;
@@ -244,6 +285,10 @@ impl Query {
                 Step::Need(source) => {
                     self.start(source..source + 1, core).await?;
                     let began = self.executor.is_watched().then(|| core.shard.env().now());
+                    if let Feed::Row(row) = &self.feeds[source] {
+                        let batches = Box::pin(row.run(core, &self.access, &self.context)).await?;
+                        self.feeds[source] = Feed::Ready(batches);
+                    }
                     let batch = match &mut self.feeds[source] {
                         Feed::Subquery(subquery) => {
                             let asked = self.executor.asked(source);
@@ -264,6 +309,11 @@ impl Query {
                 }
             }
         }
+    }
+
+    /// Adds what it has read of multi-leader tables to the session's token. It does so itself after its last rows.
+    pub async fn note_seen(&self, core: &Core) -> Result<()> {
+        if self.scanned.is_empty() { Ok(()) } else { Box::pin(self.scanned.note_seen(&core.shard, &self.access)).await }
     }
 
     /// To be called before a batch goes to a client, which may take any time over it: 53200 if too many results wait.
@@ -292,7 +342,7 @@ impl Query {
                     }
                     continue;
                 }
-                Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) => continue,
+                Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => continue,
             };
             // Fragments tell what they did when they end, and a LIMIT may have had enough before. Each may go as far as it could
             // have run ahead of its reader; what fails there is no part of the answer.
@@ -321,6 +371,8 @@ impl Query {
             watched: !self.fragments.is_empty(),
             in_background: self.in_background,
             deadline: self.deadline,
+            access: &self.access,
+            scanned: &self.scanned,
         };
         (starter, &mut self.feeds, &mut self.fragments)
     }
@@ -379,7 +431,7 @@ impl Feed {
         match self {
             Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
             Feed::Serial { stream, .. } => stream.as_slice(),
-            Feed::Waiting { .. } | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => &[],
+            Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => &[],
         }
     }
 
@@ -390,7 +442,7 @@ impl Feed {
         mut measured: Option<&mut Measurements>,
     ) -> Result<Option<Batch>> {
         match self {
-            Feed::Waiting { .. } | Feed::View(_) | Feed::Subquery(_) => {
+            Feed::Waiting { .. } | Feed::Row(_) | Feed::View(_) | Feed::Subquery(_) => {
                 Err(Error::internal("a source was read before it was started"))
             }
             Feed::Ready(batches) => Ok(batches.pop_front()),

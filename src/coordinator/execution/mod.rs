@@ -8,6 +8,7 @@ pub mod explain;
 pub mod gather;
 pub mod kept;
 
+pub mod multi;
 pub mod plan;
 pub mod point;
 pub mod sample;
@@ -17,7 +18,7 @@ mod views;
 pub mod write;
 
 use crate::{
-    base::value::Value,
+    base::{time::Timestamp, value::Value},
     catalog::{Catalog, Table},
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
@@ -25,7 +26,7 @@ use crate::{
     sql::{
         execute::Clock,
         expr::Context,
-        plan::{Body, ChangeFound, Node, Targets, table_of},
+        plan::{Body, ChangeFound, MultiUse, Node, Targets, table_of},
     },
     txn::{ReadView, SchemaVersion},
 };
@@ -56,6 +57,7 @@ pub struct StatementState {
     /// No statement follows it in its batch, so an implicit transaction may commit with it.
     pub last_in_batch: bool,
     pub ops: OpTally,
+    pub multi_use: MultiUse,
 }
 
 /// Keeps a statement that is retried from counting its operations by key again.
@@ -151,7 +153,12 @@ impl Execution<'_> {
     /// What the next statement of this session reads, with a snapshot drawn if there is none. It sees the writes of its
     /// transaction's statements so far, not those that it is about to make.
     pub fn read_view(&mut self) -> ReadView {
-        ReadView { schema: self.schema_version(), ..self.transaction().view() }
+        let schema = self.schema_version();
+        match self.state.multi_use {
+            // Each replica takes a snapshot of its own. One drawn here would be too old for the transaction's next statement.
+            MultiUse::Only => ReadView { schema, ..ReadView::at(Timestamp::MIN) },
+            MultiUse::None | MultiUse::Mixed => ReadView { schema, ..self.transaction().view() },
+        }
     }
 
     /// The transaction, with its snapshot taken. Reads and writes go through this, so that the tables that the snapshot shows are known.
@@ -197,6 +204,7 @@ impl Execution<'_> {
             catalog: &catalog,
             database: self.connection.database,
             scratch: self.connection.core.shard.scratch(),
+            access: self.connection.replicas(),
         };
         let mut query = Query::new(node, context.clone(), view, snapshot, place, clock)?;
         for gather in query.gathers() {
@@ -207,7 +215,9 @@ impl Execution<'_> {
             }
         }
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
-        query.remember(self.connection.open_transaction().kv.reads_mut());
+        if self.state.multi_use != MultiUse::Only {
+            query.remember(self.connection.open_transaction().kv.reads_mut());
+        }
         Ok(query)
     }
 }

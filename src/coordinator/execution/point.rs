@@ -26,6 +26,13 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
         return Ok(read.no_rows());
     };
     let cancel = execution.connection.cancel.clone();
+    if read.table.is_multi() {
+        let (shard, access) = (&execution.connection.core.shard, execution.connection.replicas());
+        // Boxed: every point read would have to have room for it.
+        let reading = Box::pin(super::multi::read_row(shard, &access, (&read.table, &user_key[..]), &read.positions));
+        let Some(batch) = cancel.race(reading).await? else { return Ok(read.no_rows()) };
+        return projected(execution, read, batch, context).await;
+    }
     let bytes = if execution.connection.transaction.is_some() {
         let view = execution.read_view().of_table(&read.table);
         cancel.race(execution.transaction().get_at(view, tablet, user_key)).await?
@@ -37,6 +44,10 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
     let Some(bytes) = bytes else { return Ok(read.no_rows()) };
     let mut batch = Batch { rows: 1, columns: read.empty_columns() };
     row::decode_columns(&bytes, &read.positions, &read.stored, &mut batch.columns)?;
+    projected(execution, read, batch, context).await
+}
+
+async fn projected(execution: &Execution<'_>, read: &PointRead, batch: Batch, context: &Context) -> Result<Batch> {
     match &read.project {
         None => Ok(batch),
         Some(list) => {

@@ -15,7 +15,7 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    coordinator::state::shared::Core,
+    coordinator::state::{replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
     rpc::Stop,
     sql::{
@@ -90,7 +90,7 @@ async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context
     let mut held = core.shard.scratch().budget().hold(0);
     while let Some(batch) = query.next(core).await? {
         match kind {
-            SubplanKind::Exists if batch.rows > 0 => return Ok(Value::Bool(true)),
+            SubplanKind::Exists if batch.rows > 0 => return query.note_seen(core).await.map(|()| Value::Bool(true)),
             SubplanKind::Exists => {}
             _ => {
                 let Some(column) = batch.columns.first() else {
@@ -142,6 +142,7 @@ pub struct Correlated {
     types: Vec<DataType>,
     context: Arc<Context>,
     view: ReadView,
+    access: ReplicaAccess,
     data_type: DataType,
     /// Values by encoded keys; rows with the same keys have the same value, unless the subquery is volatile.
     known: BTreeMap<Vec<u8>, Value>,
@@ -158,7 +159,7 @@ impl Correlated {
         number: usize,
         (slots, types): (Vec<usize>, Vec<DataType>),
         context: Arc<Context>,
-        view: ReadView,
+        (view, access): (ReadView, ReplicaAccess),
         clock: Option<Clock>,
     ) -> Result<Correlated> {
         let data_type = match plan_of(&context, number)? {
@@ -172,7 +173,19 @@ impl Correlated {
             }
         };
         let (known, measured) = (BTreeMap::new(), SubplanMeasurements::new());
-        Ok(Correlated { number, slots, types, context, view, data_type, known, known_bytes: 0, clock, measured })
+        Ok(Correlated {
+            number,
+            slots,
+            types,
+            context,
+            view,
+            access,
+            data_type,
+            known,
+            known_bytes: 0,
+            clock,
+            measured,
+        })
     }
 
     /// The values for rows of keys, as a batch of one column. It is boxed because a subquery may have subqueries.
@@ -210,7 +223,12 @@ impl Correlated {
         let context = Arc::new(context);
         let Subplan { plan, kind, .. } = plan_of(&self.context, self.number)?;
         let session = &self.context.session;
-        let place = Place { catalog: &session.catalog, database: session.database_id, scratch: core.shard.scratch() };
+        let place = Place {
+            catalog: &session.catalog,
+            database: session.database_id,
+            scratch: core.shard.scratch(),
+            access: self.access.clone(),
+        };
         // The query around it keeps what both read.
         let mut query = Query::new(plan, context.clone(), self.view, None, place, self.clock.clone())?;
         query.deadline = deadline;

@@ -10,6 +10,7 @@ use crate::{
     coordinator::execution::{Execution, READ_TRIES_MAX},
     error::{Effect, Error, Result},
     kv::Mark,
+    sql::plan::MultiUse,
 };
 use std::time::Duration;
 
@@ -36,7 +37,9 @@ impl Retry {
 
     pub fn of_change(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
-        Retry { is_read: false, is_autocommit, tries_left: CONFLICT_TRIES_MAX - 1, mark }
+        // Multi-leader tables have no conflicts and no elections to wait out.
+        let tries = if execution.state.multi_use == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
+        Retry { is_read: false, is_autocommit, tries_left: tries - 1, mark }
     }
 
     pub fn is_read(&self) -> bool {
@@ -66,6 +69,8 @@ impl Retry {
         }
         let keeps_transaction = match self.is_read {
             true => !self.is_autocommit,
+            // It has left nothing in the transaction.
+            false if session.state.multi_use == MultiUse::Only => !self.is_autocommit,
             false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
         if keeps_transaction {

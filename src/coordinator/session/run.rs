@@ -241,6 +241,9 @@ impl Session {
     /// Puts the running portal aside after its row limit was met.
     async fn suspend(&mut self) -> Result<Fetch> {
         // The rest may never be asked for, and what the rows so far have done must count.
+        if let Run::Query(query) = &self.run {
+            query.note_seen(&self.connection.core).await?;
+        }
         let context = self.state.context.clone();
         self.execution().apply_effects().await?;
         let run = std::mem::replace(&mut self.run, Run::None);

@@ -2,6 +2,7 @@
 
 use super::{
     cancel::Cancel,
+    replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
     transaction::SessionTransaction,
@@ -116,10 +117,33 @@ impl Connection {
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
     pub async fn commit(&mut self) -> Result<()> {
+        if self.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty()) {
+            // Boxed: every commit would have to have room for it.
+            return Box::pin(self.commit_mixed()).await;
+        }
         let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
         let committed = committing.await;
         self.settings.end_transaction(committed.is_ok());
         committed
+    }
+
+    /// Commits, and then sends the writes to multi-leader tables. If these are sure to fail, it rolls back instead.
+    async fn commit_mixed(&mut self) -> Result<()> {
+        let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
+        if let Err(error) = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv())) {
+            self.roll_back().await;
+            return Err(error);
+        }
+        Box::pin(self.commit()).await?;
+        for writes in deferred {
+            writes.send(core.shard.kv()).await?;
+        }
+        Ok(())
+    }
+
+    /// How the next statement reads and writes replicas.
+    pub fn replicas(&self) -> ReplicaAccess {
+        ReplicaAccess { consistency: self.settings.consistency(), token: self.settings.token().clone() }
     }
 
     /// Rolls the open transaction back.

@@ -4,6 +4,7 @@
 pub mod cancel;
 pub mod connection;
 pub mod live;
+pub mod replicas;
 pub mod report;
 pub mod settings;
 pub mod shared;

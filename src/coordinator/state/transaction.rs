@@ -1,6 +1,6 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
-use super::visibility::Made;
+use super::{replicas::DeferredWrites, visibility::Made};
 use crate::{
     error::Result,
     kv::{self, Kv},
@@ -15,6 +15,8 @@ pub struct SessionTransaction {
     pub explicit: bool,
     /// A statement failed: only ROLLBACK (also to a savepoint) is taken.
     pub failed: bool,
+    /// Its writes to multi-leader tables, in order.
+    pub deferred: Vec<DeferredWrites>,
     /// At the same positions as those of `kv`.
     savepoints: Vec<Savepoint>,
     /// What now() says, in microseconds since the Unix epoch.
@@ -25,6 +27,8 @@ struct Savepoint {
     name: String,
     /// Portals made since this mark end with it.
     portals: u64,
+    /// How many deferred writes came before it.
+    deferred: usize,
 }
 
 impl SessionTransaction {
@@ -35,6 +39,7 @@ impl SessionTransaction {
             made: Made::default(),
             explicit: false,
             failed: false,
+            deferred: Vec::new(),
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
         }
@@ -47,7 +52,7 @@ impl SessionTransaction {
 
     pub fn set_savepoint(&mut self, name: &str, portals: u64) -> Result<()> {
         self.kv.savepoint()?;
-        self.savepoints.push(Savepoint { name: name.to_string(), portals });
+        self.savepoints.push(Savepoint { name: name.to_string(), portals, deferred: self.deferred.len() });
         Ok(())
     }
 
@@ -65,6 +70,7 @@ impl SessionTransaction {
     /// Also ends the failed state.
     pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
         self.savepoints.truncate(position + 1);
+        self.deferred.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.deferred));
         self.kv.rollback_to_savepoint(position).await?;
         self.failed = false;
         Ok(())

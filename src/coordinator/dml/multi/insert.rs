@@ -1,0 +1,160 @@
+//! Decides what becomes of the rows that INSERT and COPY propose, by reading their keys at R.
+
+use super::{read_values, writer::Writer};
+use crate::{
+    base::{
+        batch::{Batch, value_bytes},
+        merge::{self, Mutation},
+        modes::Conflict,
+        sqlstate::SqlState,
+        value::Value,
+    },
+    catalog::{Table, duplicate_key},
+    coordinator::execution::{Execution, write::layout},
+    error::{Error, Result},
+    sql::{
+        expr::{self, Context, Expr},
+        mutation::Mutator,
+        plan::{ConflictUpdate, OnConflict},
+        record::RecordReader,
+    },
+};
+use std::{iter, sync::Arc};
+
+/// Rows and bytes whose keys are read at the same time.
+const ROWS_AT_ONCE: usize = 1024;
+const BYTES_AT_ONCE: usize = 1 << 20;
+
+/// The rows that a statement is about to insert.
+pub struct Inserter {
+    writer: Writer,
+    /// Values by stored position, and the line of COPY.
+    proposed: Vec<(Vec<Value>, Option<u64>)>,
+    bytes: usize,
+}
+
+impl Inserter {
+    /// For COPY.
+    pub fn new(execution: &Execution<'_>, table: &Arc<Table>, context: &Arc<Context>) -> Inserter {
+        Inserter::with_writer(Writer::new(execution, table, None, context, true))
+    }
+
+    pub(super) fn with_writer(writer: Writer) -> Inserter {
+        Inserter { writer, proposed: Vec::new(), bytes: 0 }
+    }
+
+    pub(super) fn into_writer(self) -> Writer {
+        self.writer
+    }
+
+    /// Proposes a row; errors about it name the line.
+    pub fn push(&mut self, values: Vec<Value>, line: Option<u64>) {
+        self.bytes += values.iter().map(value_bytes).sum::<usize>();
+        self.proposed.push((values, line));
+    }
+
+    /// Whether it is time for [`Inserter::decide`].
+    pub fn is_full(&self) -> bool {
+        self.proposed.len() >= ROWS_AT_ONCE || self.bytes >= BYTES_AT_ONCE
+    }
+
+    /// Writes the rest of a COPY.
+    pub async fn finish(mut self, execution: &mut Execution<'_>) -> Result<()> {
+        let decided = self.decide(execution, None).await;
+        self.writer.finish(execution, decided).await.map(drop)
+    }
+
+    /// See [`Writer::after_failure`].
+    pub fn after_failure(&self, error: Error) -> Error {
+        self.writer.after_failure(error)
+    }
+
+    /// Turns the proposed rows into mutations.
+    pub async fn decide(&mut self, execution: &mut Execution<'_>, on_conflict: Option<&OnConflict>) -> Result<()> {
+        let (proposed, _) = (std::mem::take(&mut self.proposed), std::mem::take(&mut self.bytes));
+        let (core, catalog) = (execution.connection.core.clone(), execution.connection.catalog());
+        let table = self.writer.table.clone();
+        let mutator = Mutator::new(&table, layout(&catalog, &table)?);
+        let located = |error: Error, line: Option<u64>| line.into_iter().fold(error, Error::with_row);
+        let insert = |(values, line): &(Vec<Value>, _)| mutator.insert(values).map_err(|error| located(error, *line));
+        let inserts: Vec<Mutation> =
+            execution.connection.preemptible().run(|| proposed.iter().map(insert).collect()).await?;
+        inserts.iter().for_each(|insert| execution.count_op(&catalog, &table, &insert.key));
+        let update = on_conflict.and_then(|on_conflict| on_conflict.update.as_ref());
+        let records = if inserts.is_empty() || update.is_some_and(|update| overwrites(&table, update)) {
+            vec![None; inserts.len()]
+        } else {
+            let keys: Vec<Vec<u8>> = inserts.iter().map(|insert| insert.key.clone()).collect();
+            execution.connection.cancel.race(self.writer.access.quorums(core.shard.kv(), &table).read(&keys)).await?
+        };
+        for (((values, line), insert), record) in proposed.into_iter().zip(inserts).zip(records) {
+            let record = match record {
+                Some(record) if merge::header(&record)?.row.is_some() => Some(record),
+                _ => None,
+            };
+            let decided = match (self.writer.has_key(&insert.key), record, update) {
+                (false, None, _) => Some((insert, values)),
+                _ if on_conflict.is_none() => return Err(located(duplicate_key(&catalog, &insert.key), line)),
+                (_, _, None) => None,
+                (true, _, Some(_)) => return Err(affected_twice()),
+                (false, Some(record), Some(update)) => {
+                    let positions = table.readable_columns().map(|(position, _)| position).collect();
+                    let reader = RecordReader::new(&table, positions, core.shard.control().topology())?;
+                    let mut old = Batch { rows: 1, columns: reader.empty_columns() };
+                    reader.push(&insert.key, &record, &mut old.columns)?;
+                    let updating = || updated(&mutator, (&table, update), old, &values, &self.writer.context);
+                    execution.connection.preemptible().run(updating).await?
+                }
+            };
+            let Some((mutation, shown)) = decided else { continue };
+            self.writer.note_key(&mutation.key)?;
+            self.writer.push(mutation, &shown, iter::empty())?;
+        }
+        self.writer.send_if_full(execution).await?;
+        if update.is_none() {
+            self.writer.forget_sent_keys();
+        }
+        core.shard.env().yield_if_needed().await;
+        Ok(())
+    }
+}
+
+/// Whether DO UPDATE leaves the proposed row whatever there is, so that nothing need be read.
+fn overwrites(table: &Table, update: &ConflictUpdate) -> bool {
+    let width = table.readable_columns().count();
+    let mut columns = table.readable_columns().enumerate();
+    let is_overwritten = |(place, (position, column)): (usize, (usize, &crate::catalog::Column))| {
+        let from_excluded = |value: &Expr| matches!(value, Expr::Column { position, .. } if *position == width + place);
+        column.dropped
+            || table.key_positions().any(|key| key == position)
+            || update.assignments.iter().any(|(target, value)| *target == position && from_excluded(value))
+    };
+    table.conflict() == Some(Conflict::Lww) && update.condition.is_none() && columns.all(is_overwritten)
+}
+
+/// The mutation and the new values of a row that is there; nothing if the condition of DO UPDATE does not hold.
+fn updated(
+    mutator: &Mutator<'_>,
+    (table, update): (&Table, &ConflictUpdate),
+    mut both: Batch,
+    proposed: &[Value],
+    context: &Context,
+) -> Result<Option<(Mutation, Vec<Value>)>> {
+    let old = read_values(table, &both, 0);
+    let mut excluded = Batch::new(table.readable_columns().map(|(_, column)| column.data_type));
+    excluded.push_row(table.readable_columns().map(|(position, _)| proposed[position].clone()));
+    both.columns.extend(excluded.columns);
+    if let Some(condition) = &update.condition
+        && expr::predicate(condition, &both, context)? != [true]
+    {
+        return Ok(None);
+    }
+    let value = |(position, value): &(usize, Expr)| Ok((*position, expr::evaluate(value, &both, context)?.value(0)));
+    let assigned = update.assignments.iter().map(value).collect::<Result<Vec<_>>>()?;
+    mutator.update(&old, &assigned).map(Some)
+}
+
+fn affected_twice() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
+        .with_hint("Ensure that no rows proposed for insertion within the same command have the same key.")
+}

@@ -1,0 +1,127 @@
+//! INSERT, UPDATE, DELETE and COPY FROM on multi-leader tables.
+//!
+//! A statement reads at R, makes a mutation for each row (`sql/mutation.rs`) and writes at W. It takes no locks and has no
+//! snapshot: it is atomic per row, and isolated from nothing.
+
+mod insert;
+mod writer;
+
+pub use insert::Inserter;
+
+use self::writer::Writer;
+use super::insert::{insert_input, stored_values};
+use crate::{
+    base::{batch::Batch, value::Value},
+    catalog::Table,
+    coordinator::execution::{Execution, gather::next_of_query, kept::Kept, multi::each_scan, write::layout},
+    error::{Error, Result},
+    sql::{
+        execute::output_types,
+        expr::Context,
+        mutation::Mutator,
+        plan::{ChangeFound, Insert, Node},
+    },
+};
+use std::sync::Arc;
+
+/// Runs an INSERT; gives the number of rows that were inserted or updated, and these for RETURNING.
+pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context: &Arc<Context>) -> Result<(u64, Kept)> {
+    let mut input = execution.connection.preemptible().run(|| insert_input(execution, &insert.input, context)).await?;
+    let may_stream = scans_of(&insert.table, &insert.input, context) == 0;
+    let writer = Writer::new(execution, &insert.table, insert.returning.clone(), context, may_stream);
+    let mut inserter = Inserter::with_writer(writer);
+    let inserting = async {
+        while let Some(batch) = input.next(execution).await? {
+            for row in 0..batch.rows {
+                inserter.push(stored_values(&insert.table, &batch, row), None);
+                if inserter.is_full() {
+                    inserter.decide(execution, insert.on_conflict.as_ref()).await?;
+                }
+            }
+        }
+        inserter.decide(execution, insert.on_conflict.as_ref()).await
+    };
+    let inserted = inserting.await;
+    inserter.into_writer().finish(execution, inserted).await
+}
+
+/// Runs an UPDATE or DELETE; gives the number of rows, and for RETURNING the new ones, or the old ones of a DELETE.
+pub async fn run_modify(
+    execution: &mut Execution<'_>,
+    change: &ChangeFound,
+    context: &Arc<Context>,
+) -> Result<(u64, Kept)> {
+    let may_stream = scans_of(&change.table, &change.input, context) == 1;
+    let mut writer = Writer::new(execution, &change.table, change.returning.clone(), context, may_stream);
+    let changed = modify_rows(execution, change, context, &mut writer).await;
+    writer.finish(execution, changed).await
+}
+
+async fn modify_rows(
+    execution: &mut Execution<'_>,
+    change: &ChangeFound,
+    context: &Arc<Context>,
+    writer: &mut Writer,
+) -> Result<()> {
+    let mut query = execution.connection.preemptible().run(|| execution.main_query(&change.input, context)).await?;
+    let (catalog, table) = (execution.connection.catalog(), &change.table);
+    let mutator = Mutator::new(table, layout(&catalog, table)?);
+    let (own, updated) = (table.readable_columns().count(), change.updated.as_deref());
+    let types = output_types(&change.input);
+    let read_columns = types.len() - updated.map_or(0, <[usize]>::len);
+    writer.return_also(&types[own..read_columns]);
+    let may_repeat = has_join(&change.input);
+    while let Some(batch) = next_of_query(execution.connection, &mut query).await? {
+        let (read, assigned) = batch.columns.split_at(read_columns);
+        for row in 0..batch.rows {
+            let Some(Value::Bytea(key)) = read.get(own).map(|keys| keys.value(row)) else {
+                return Err(Error::internal("a row that is to be changed came without its key"));
+            };
+            if may_repeat && !writer.note_key(&key)? {
+                continue;
+            }
+            let old = read_values(table, &batch, row);
+            let (mutation, shown) = match updated {
+                None => (mutator.delete(&key, &old)?, old),
+                Some(positions) => {
+                    let values = positions.iter().copied().zip(assigned.iter().map(|values| values.value(row)));
+                    mutator.update(&old, &values.collect::<Vec<_>>())?
+                }
+            };
+            writer.push(mutation, &shown, read[own..].iter().map(|column| column.value(row)))?;
+            writer.send_if_full(execution).await?;
+        }
+    }
+    execution.end_main_query(query);
+    Ok(())
+}
+
+/// A row whose first columns are the readable ones of a table, as one value per stored position.
+fn read_values(table: &Table, batch: &Batch, row: usize) -> Vec<Value> {
+    let mut values = vec![Value::Null; table.columns.len()];
+    for ((position, _), column) in table.readable_columns().zip(&batch.columns) {
+        values[position] = column.value(row);
+    }
+    values
+}
+
+/// Whether a plan can put out a row of its table twice.
+fn has_join(node: &Node) -> bool {
+    let mut pending = vec![node];
+    while let Some(node) = pending.pop() {
+        if matches!(node, Node::HashJoin { .. } | Node::LoopJoin { .. }) {
+            return true;
+        }
+        pending.extend(node.inputs());
+    }
+    false
+}
+
+/// How often a statement scans a table while it runs. A scan that starts after a write would see it.
+fn scans_of(table: &Table, input: &Node, context: &Context) -> usize {
+    let (subplans, mut count) = (context.correlated.iter().flat_map(|subplans| subplans.iter()), 0);
+    for plan in subplans.map(|subplan| &subplan.plan).chain([input]) {
+        each_scan(plan, &mut |scan| count += usize::from(scan.table.id == table.id));
+    }
+    count
+}

@@ -1,0 +1,214 @@
+//! Collects the mutations of a statement and sends them, and computes RETURNING.
+//!
+//! Nothing is sent before [`BUFFER_BYTES`] have gathered, so an error in a small statement leaves no row changed.
+
+use crate::{
+    base::{
+        batch::{Batch, value_bytes},
+        merge::Mutation,
+        sqlstate::SqlState,
+        types::DataType,
+        value::Value,
+    },
+    catalog::Table,
+    coordinator::{
+        execution::{Execution, kept::Kept, write::ROWS_BETWEEN_YIELDS},
+        state::replicas::{DeferredWrites, ReplicaAccess},
+    },
+    error::{Effect, Error, Result},
+    sql::{
+        execute::memory::Held,
+        expr::{Context, Expr},
+        plan::expressions::columns_of,
+        record::RecordReader,
+    },
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+const BUFFER_BYTES: usize = 4 << 20;
+/// What it takes to keep a mutation or a key, besides its bytes.
+const ENTRY_BYTES: usize = 96;
+
+/// The writes of one statement to one table.
+pub struct Writer {
+    pub table: Arc<Table>,
+    pub access: ReplicaAccess,
+    pub context: Arc<Context>,
+    mutations: Vec<Mutation>,
+    held: Held,
+    /// Keys that the statement has dealt with.
+    keys: BTreeSet<Vec<u8>>,
+    keys_held: Held,
+    returning: Option<Vec<Expr>>,
+    /// For RETURNING: the row of each mutation, as far as it is known before the origin answers.
+    shown: Batch,
+    returned: Kept,
+    /// The statement cannot see its own writes, so it may send some before its end.
+    may_stream: bool,
+    /// In a transaction block the writes wait for the commit.
+    is_deferred: bool,
+    has_sent: bool,
+    rows: u64,
+}
+
+impl Writer {
+    pub fn new(
+        execution: &Execution<'_>,
+        table: &Arc<Table>,
+        returning: Option<Vec<Expr>>,
+        context: &Arc<Context>,
+        may_stream: bool,
+    ) -> Writer {
+        let budget = execution.connection.core.shard.scratch().budget();
+        let is_deferred = execution.connection.transaction.as_ref().is_some_and(|open| open.explicit);
+        let shown = table.readable_columns().filter(|_| returning.is_some()).map(|(_, column)| column.data_type);
+        Writer {
+            table: table.clone(),
+            access: execution.connection.replicas(),
+            context: context.clone(),
+            mutations: Vec::new(),
+            held: budget.hold(0),
+            keys: BTreeSet::new(),
+            keys_held: budget.hold(0),
+            shown: Batch::new(shown),
+            returning,
+            returned: Kept::counted(budget),
+            may_stream: may_stream && !is_deferred,
+            is_deferred,
+            has_sent: false,
+            rows: 0,
+        }
+    }
+
+    /// RETURNING also sees columns of these types, behind those of the table.
+    pub fn return_also(&mut self, types: &[DataType]) {
+        self.shown.columns.extend(Batch::new(types.iter().copied()).columns);
+    }
+
+    /// Remembers a key; false if it was known.
+    pub fn note_key(&mut self, key: &[u8]) -> Result<bool> {
+        self.keys_held.grow(key.len() + ENTRY_BYTES)?;
+        Ok(self.keys.insert(key.to_vec()))
+    }
+
+    pub fn has_key(&self, key: &[u8]) -> bool {
+        self.keys.contains(key)
+    }
+
+    /// Forgets the keys if all their writes have been sent: the session's reads find these rows from now on.
+    pub fn forget_sent_keys(&mut self) {
+        if self.mutations.is_empty() {
+            self.keys.clear();
+            self.keys_held.change(0);
+        }
+    }
+
+    /// Adds the mutation of a row, which RETURNING sees as `values`, by stored position, and `others`.
+    pub fn push(&mut self, mutation: Mutation, values: &[Value], others: impl Iterator<Item = Value>) -> Result<()> {
+        let mut bytes = ENTRY_BYTES + mutation.key.len() + mutation.change.bytes();
+        if self.returning.is_some() {
+            let own = self.table.readable_columns().map(|(position, _)| values[position].clone());
+            self.shown.push_row(own.chain(others).inspect(|value| bytes += value_bytes(value)));
+        }
+        self.held.grow(bytes)?;
+        self.mutations.push(mutation);
+        self.rows += 1;
+        Ok(())
+    }
+
+    /// Sends what has gathered if that is much, and lets other tasks run now and then.
+    pub async fn send_if_full(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        let shard = &execution.connection.core.shard;
+        if self.rows.is_multiple_of(ROWS_BETWEEN_YIELDS as u64) {
+            shard.env().yield_if_needed().await;
+        }
+        if !self.may_stream || self.held.bytes() < BUFFER_BYTES {
+            return Ok(());
+        }
+        if !self.has_sent {
+            self.access.quorums(shard.kv(), &self.table).check_writable()?;
+        }
+        self.send(execution).await
+    }
+
+    /// Ends the statement, which has made its mutations with this outcome; gives the number of rows and those of RETURNING.
+    pub async fn finish(mut self, execution: &mut Execution<'_>, made: Result<()>) -> Result<(u64, Kept)> {
+        let sent = match made {
+            Ok(()) if !self.mutations.is_empty() => self.send(execution).await,
+            made => made,
+        };
+        sent.map_err(|error| self.after_failure(error)).map(|()| (self.rows, self.returned))
+    }
+
+    /// The error of a statement that may have written some of its rows. It is not run again, which would repeat increments.
+    pub fn after_failure(&self, error: Error) -> Error {
+        if !self.has_sent {
+            return error;
+        }
+        let error = match error.is_retryable() || error.has_lost_leader() {
+            true => Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, error.message()),
+            false => error,
+        };
+        error.with_effect(Effect::Unknown).with_hint("Rows that the statement wrote before it failed stay written.")
+    }
+
+    async fn send(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        execution.connection.cancel.check()?;
+        let core = execution.connection.core.clone();
+        let wants_records = !self.is_deferred && self.returns_merged_columns();
+        if !wants_records {
+            self.project(execution).await?;
+        }
+        let mutations = std::mem::take(&mut self.mutations);
+        let held = std::mem::replace(&mut self.held, core.shard.scratch().budget().hold(0));
+        if self.is_deferred {
+            let (table, access) = (self.table.clone(), self.access.clone());
+            execution.connection.open_transaction().deferred.push(DeferredWrites {
+                table,
+                access,
+                mutations,
+                _held: held,
+            });
+            return Ok(());
+        }
+        let keys: Vec<Vec<u8>> = mutations.iter().filter(|_| wants_records).map(|it| it.key.clone()).collect();
+        // Not raced against a cancel: the wait is short, and the token must learn of the write.
+        let receipts = self.access.quorums(core.shard.kv(), &self.table).write(mutations, wants_records).await?;
+        self.has_sent = true;
+        if !wants_records {
+            return Ok(());
+        }
+        let positions = self.table.readable_columns().map(|(position, _)| position).collect();
+        let reader = RecordReader::new(&self.table, positions, core.shard.control().topology())?;
+        let mut merged = reader.empty_columns();
+        for (row, (key, receipt)) in keys.iter().zip(receipts).enumerate() {
+            let is_read = receipt.record.map_or(Ok(false), |record| reader.push(key, &record, &mut merged))?;
+            if !is_read {
+                merged.iter_mut().zip(&self.shown.columns).for_each(|(column, known)| column.push(known.value(row)));
+            }
+        }
+        self.shown.columns.iter_mut().zip(merged).for_each(|(known, column)| *known = column);
+        self.project(execution).await
+    }
+
+    /// Whether RETURNING needs the new records: it reads a column that only the origin can compute. DELETE returns the old rows.
+    fn returns_merged_columns(&self) -> bool {
+        let Some(returning) = &self.returning else { return false };
+        let is_delete = |mutation: &Mutation| {
+            use crate::base::merge::Change as C;
+            matches!(mutation.change, C::Delete | C::DeleteVersions(_) | C::Clear)
+        };
+        let read: BTreeSet<usize> = returning.iter().flat_map(columns_of).collect();
+        let mut columns = self.table.readable_columns().enumerate().filter(|(place, _)| read.contains(place));
+        !self.mutations.first().is_some_and(is_delete)
+            && columns.any(|(_, (_, column))| column.hidden.is_some() || column.crdt.is_some())
+    }
+
+    async fn project(&mut self, execution: &Execution<'_>) -> Result<()> {
+        let Some(returning) = &self.returning else { return Ok(()) };
+        let project = || self.returned.push_projected(returning, &self.shown, &self.context);
+        execution.connection.preemptible().run(project).await?;
+        self.shown.clear();
+        Ok(())
+    }
+}

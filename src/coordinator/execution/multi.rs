@@ -1,0 +1,175 @@
+//! Reading multi-leader tables, and when a statement may use them.
+//!
+//! A row that is named by its whole primary key is merged from R replicas. Any other fragment runs on one replica per tablet,
+//! which first pulls what R−1 others have, so filters, indexes and aggregates are pushed down at every R.
+
+use super::{Execution, point::locate};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        fiber,
+        ids::{IndexId, Seat, TabletId},
+        join::try_join_all,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{Catalog, Table},
+    coordinator::state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
+    error::{Error, Result},
+    shard::Shard,
+    sql::{
+        execute::{Executor, Step},
+        expr::Context,
+        plan::{Bound, Gather, Node, Scan, Statement, Targets},
+        record::RecordReader,
+    },
+};
+use std::{cell::RefCell, collections::VecDeque, sync::Arc};
+
+/// Refuses a statement on multi-leader tables that its transaction cannot run (0A000).
+///
+/// Replicas know only committed definitions. So an implicit transaction that has changed one of the tables, and written no rows,
+/// commits here; then the result is true, and the statement must be planned again.
+pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Result<bool> {
+    let connection = &mut *execution.connection;
+    let Some(open) = &connection.transaction else { return Ok(false) };
+    let catalog = connection.catalog();
+    let tables = statement.dependencies.iter().filter_map(|(id, _)| catalog.table(*id));
+    let mut tables = tables.filter(|table| table.is_multi());
+    if open.explicit
+        && !connection.settings.consistency().mixed_transactions
+        && let Some(table) = tables.next()
+    {
+        let message = format!("multi-leader table \"{}\" cannot be used in a transaction block", table.name);
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail("Its reads have no snapshot, and its writes cannot be rolled back.")
+            .with_hint("Use autocommit, or SET distdb.mixed_transactions = on to send its writes after the commit."));
+    }
+    let Some(changed) = tables.find(|table| !is_committed(connection, table)) else { return Ok(false) };
+    if open.explicit || !open.kv.participants().is_empty() {
+        let message = format!("multi-leader table \"{}\" was changed in this transaction", changed.name);
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
+    }
+    connection.commit().await.map(|()| true)
+}
+
+fn is_committed(connection: &Connection, table: &Arc<Table>) -> bool {
+    connection.catalog_change().is_none_or(|change| change.base.table(table.id) == Some(table))
+}
+
+/// Calls `visit` for every scan of a plan.
+pub fn each_scan<'p>(node: &'p Node, visit: &mut dyn FnMut(&'p Scan)) {
+    match node {
+        Node::Scan(scan) => visit(scan),
+        _ => node.inputs().into_iter().for_each(|input| fiber::recurse(|| each_scan(input, visit))),
+    }
+}
+
+/// The columns at `positions` of the row with this user key, as R replicas have it.
+pub async fn read_row(
+    shard: &Shard,
+    access: &ReplicaAccess,
+    (table, key): (&Arc<Table>, &[u8]),
+    positions: &[usize],
+) -> Result<Option<Batch>> {
+    let records = access.quorums(shard.kv(), table).read(&[key.to_vec()]).await?;
+    let Some(Some(record)) = records.first() else { return Ok(None) };
+    let reader = RecordReader::new(table, positions.to_vec(), shard.control().topology())?;
+    let mut columns = reader.empty_columns();
+    Ok(reader.push(key, record, &mut columns)?.then_some(Batch { rows: 1, columns }))
+}
+
+/// A fragment that reads one row of a multi-leader table. It runs on the coordinator, over a quorum read.
+pub struct RowFragment {
+    plan: Arc<Node>,
+    /// `None` if no row can have the key.
+    key: Option<Vec<u8>>,
+}
+
+impl RowFragment {
+    /// `None` if the exchange is of another kind.
+    pub fn new(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<RowFragment>> {
+        let (Targets::PartitionOf(values), Some(scan)) = (&gather.targets, only_scan(&gather.input)) else {
+            return Ok(None);
+        };
+        let is_by_key = scan.index == IndexId::PRIMARY
+            && scan.bounds.len() == values.len()
+            && scan.bounds.iter().all(|bound| matches!(bound, Bound::Equal(_)));
+        if !scan.table.is_multi() || !is_by_key {
+            return Ok(None);
+        }
+        let key = locate(&scan.table, values, catalog, context)?.map(|(_, key)| key);
+        Ok(Some(RowFragment { plan: gather.input.clone(), key }))
+    }
+
+    /// All that the fragment puts out.
+    pub async fn run(&self, core: &Core, access: &ReplicaAccess, context: &Arc<Context>) -> Result<VecDeque<Batch>> {
+        let (shard, mut row) = (&core.shard, None);
+        if let (Some(scan), Some(key)) = (only_scan(&self.plan), &self.key) {
+            row = read_row(shard, access, (&scan.table, &key[..]), &scan.columns).await?;
+            if let Some(row) = row.as_mut().filter(|_| scan.with_key) {
+                let mut keys = Column::new(DataType::of(TypeKind::Bytea));
+                keys.push(Value::Bytea(key.as_slice().into()));
+                row.columns.push(keys);
+            }
+        }
+        let mut executor = Executor::within(&self.plan, context.clone(), shard.scratch().budget().clone(), None)?;
+        let (mut scratch, mut batches) = (shard.scratch().file(context.temporary_bytes_max), VecDeque::new());
+        loop {
+            match shard.env().run_preemptible(|| executor.next()).await? {
+                Step::Need(source) => executor.feed(source, row.take())?,
+                Step::Spill => scratch.carry_out(&mut executor).await?,
+                Step::Batch(batch) => batches.extend((batch.rows > 0).then_some(batch)),
+                Step::Done => return Ok(batches),
+            }
+        }
+    }
+}
+
+/// The scan of a plan that has no other source.
+fn only_scan(mut node: &Node) -> Option<&Scan> {
+    loop {
+        node = match (node, &node.inputs()[..]) {
+            (Node::Scan(scan), _) => return Some(scan),
+            (_, [only]) => *only,
+            _ => return None,
+        };
+    }
+}
+
+/// The replicas that a query has scanned.
+#[derive(Default)]
+pub struct ScannedReplicas(RefCell<Vec<(Arc<Table>, TabletId, Seat)>>);
+
+impl ScannedReplicas {
+    /// Picks the replica for a fragment, and has it catch up as far as the greatest read quorum among its tables asks.
+    pub async fn choose(&self, shard: &Shard, access: &ReplicaAccess, plan: &Node, tablet: TabletId) -> Result<Seat> {
+        let (replicas, mut tables) = (shard.router().replicas_of(tablet).len(), Vec::new());
+        each_scan(plan, &mut |scan| tables.push(&scan.table));
+        let quorums =
+            tables.into_iter().filter_map(|table| Some((table.multi.as_ref()?.read_quorum.of(replicas), table)));
+        let (_, table) =
+            quorums.max_by_key(|(quorum, _)| *quorum).ok_or_else(|| Error::internal("no table to scan"))?;
+        let seat = access.quorums(shard.kv(), table).prepare_scan(tablet).await?;
+        let mut scanned = self.0.borrow_mut();
+        if !scanned.iter().any(|(_, id, at)| (*id, *at) == (tablet, seat)) {
+            scanned.push((table.clone(), tablet, seat));
+        }
+        Ok(seat)
+    }
+
+    /// Whether there are none.
+    pub fn is_empty(&self) -> bool {
+        self.0.borrow().is_empty()
+    }
+
+    /// Notes in the session's token what they have applied, so that later reads see no older rows.
+    pub async fn note_seen(&self, shard: &Shard, access: &ReplicaAccess) -> Result<()> {
+        let scanned = self.0.borrow().clone();
+        let calls = scanned
+            .iter()
+            .map(|(table, tablet, seat)| Box::pin(access.quorums(shard.kv(), table).finish_scan(*tablet, *seat)));
+        try_join_all(calls.collect()).await.map(drop)
+    }
+}
