@@ -38,6 +38,7 @@ mod membership;
 mod memory;
 mod monitoring;
 mod multi_leader;
+mod multi_sql;
 mod operation;
 mod partitions;
 mod plans;

@@ -8,7 +8,7 @@ use crate::{
 use postgres::Client;
 
 /// What is created, and what SHOW CREATE TABLE must then say, without its line breaks.
-const TABLES: [(&str, &str); 6] = [
+const TABLES: [(&str, &str); 8] = [
     ("(a int)", "(a integer);"),
     (
         "(gone int, \"A b\" varchar(5)[] DEFAULT '{x}', \"user\" numeric(6,2) PRIMARY KEY, c bool UNIQUE DEFAULT (1 IS NULL OR true));
@@ -31,6 +31,15 @@ const TABLES: [(&str, &str); 6] = [
     (
         "(a timestamptz PRIMARY KEY) PARTITION BY RANGE (a) WITH (bounds = '{2024-01-01}')",
         "PARTITION BY RANGE (a) WITH (bounds = ARRAY['2024-01-01 00:00:00+00']);",
+    ),
+    (
+        "(a int PRIMARY KEY, n gcounter, s orset) WITH (replication = 'multi', partitions = 2, rf = 2, read_quorum = 2)",
+        "replication_factor = 2, replication = 'multi', conflict = 'crdt', write_quorum = 'quorum', read_quorum = '2', \
+         sloppy = false, topology = 'mesh');",
+    ),
+    (
+        "(a int PRIMARY KEY) WITH (replication = 'leader')",
+        "WITH (partitions = 1, replication = 'leader', sync_followers = 0, failover = 'freshest');",
     ),
 ];
 

@@ -9,6 +9,7 @@ pub mod gather;
 pub mod kept;
 
 pub mod multi;
+mod multi_views;
 pub mod plan;
 pub mod point;
 pub mod sample;

@@ -1,5 +1,6 @@
-//! The rows of `system.tables`, `system.partitions` and `system.replicas`. Their columns are in `sql/system/placement.rs`.
+//! The rows of the views of schema `system`. Their columns are in `sql/system/placement.rs`.
 
+use super::multi_views;
 use crate::{
     base::{batch::Batch, ids::DatabaseId, types::DataType, value::Value},
     catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
@@ -7,6 +8,7 @@ use crate::{
     error::{Error, Result},
     sql::{execute::memory::Held, system},
 };
+use futures_lite::future::zip;
 use std::collections::VecDeque;
 
 /// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
@@ -15,7 +17,7 @@ const LAG_MAX: u64 = 1000;
 /// About what a row of these views takes.
 const ROW_BYTES: usize = 512;
 
-type Row = Vec<Value>;
+pub type Row = Vec<Value>;
 
 /// A scan of one of the views. It asks the cluster when its first rows are needed.
 pub struct ViewScan {
@@ -73,7 +75,12 @@ async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, 
             }
             Ok(rows)
         }
-        "replicas" => Ok(replica_rows(&ClusterReport::collect(core).await)),
+        "replicas" => {
+            let (report, of_multi) = zip(ClusterReport::collect(core), multi_views::replica_rows(core)).await;
+            Ok([replica_rows(&report), of_multi].concat())
+        }
+        "links" => Ok(multi_views::link_rows(core).await),
+        "hints" => Ok(multi_views::hint_rows(core).await),
         _ => Err(Error::internal("an unknown view of schema system")),
     }
 }
@@ -120,7 +127,7 @@ fn partition_rows(report: &ClusterReport, schema: &Schema, table: &Table, keyspa
 
 fn replica_rows(report: &ClusterReport) -> Vec<Row> {
     let places = report.topology.tablets.iter().flat_map(|(id, tablet)| tablet.places().map(move |at| (*id, at.seat)));
-    let rows = places.map(|(tablet, seat)| {
+    let rows = places.filter(|(tablet, _)| !report.topology.is_multi(*tablet)).map(|(tablet, seat)| {
         let (own, leader) = (report.replicas.get(&(tablet, seat)), report.leader(tablet));
         let lag = own.zip(leader).map(|(own, (_, leader))| leader.commit_index.saturating_sub(own.last_index));
         let state = match own {
@@ -151,6 +158,6 @@ fn int4(number: usize) -> Value {
     Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
 }
 
-fn int8(number: u64) -> Value {
+pub fn int8(number: u64) -> Value {
     Value::Int8(i64::try_from(number).unwrap_or(i64::MAX))
 }

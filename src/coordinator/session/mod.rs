@@ -172,6 +172,11 @@ impl Session {
         self.connection.settings.token().borrow().to_string()
     }
 
+    /// Whether it has written to a multi-leader table, which no rollback undoes.
+    pub fn has_written_replicas(&self) -> bool {
+        self.connection.has_written_replicas
+    }
+
     /// `I` outside a transaction, `T` in one, `E` in a failed one.
     pub fn transaction_status(&self) -> u8 {
         match &self.connection.transaction {

@@ -62,6 +62,8 @@ pub struct Connection {
     pub transaction: Option<SessionTransaction>,
     /// The transaction's snapshot may lack commits that were acknowledged before it; see `catch_up.rs`.
     pub lags: bool,
+    /// It has written to a multi-leader table, which no rollback undoes.
+    pub has_written_replicas: bool,
     /// What expressions may know of the session, and the version of the settings that it was made from.
     facts: Option<(u64, Arc<SessionFacts>)>,
     pub notices: Vec<Notice>,
@@ -93,6 +95,7 @@ impl Connection {
             settings,
             transaction: None,
             lags: false,
+            has_written_replicas: false,
             facts: None,
             notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
             cancel,

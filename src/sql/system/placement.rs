@@ -63,6 +63,8 @@ pub(super) const ALL: &[Relation] = &[
             ("read_repairs", INT8),
         ],
     ),
+    view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),
+    view(13_912, "hints", &[("node", TEXT), ("hinted_for", TEXT), ("tablet", INT8), ("ops", INT8)]),
 ];
 
 const fn view(oid: u32, name: &'static str, columns: &'static [(&'static str, DataType)]) -> Relation {

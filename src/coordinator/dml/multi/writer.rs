@@ -174,7 +174,7 @@ impl Writer {
         let keys: Vec<Vec<u8>> = mutations.iter().filter(|_| wants_records).map(|it| it.key.clone()).collect();
         // Not raced against a cancel: the wait is short, and the token must learn of the write.
         let receipts = self.access.quorums(core.shard.kv(), &self.table).write(mutations, wants_records).await?;
-        self.has_sent = true;
+        (self.has_sent, execution.connection.has_written_replicas) = (true, true);
         if !wants_records {
             return Ok(());
         }

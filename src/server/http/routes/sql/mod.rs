@@ -112,7 +112,8 @@ impl Run<'_> {
             Ok(response) => return Ok(response),
             Err(error) => error,
         };
-        let error = if self.may_have_committed { error.with_effect(Effect::Unknown) } else { error };
+        let has_effect = self.may_have_committed || self.session.has_written_replicas();
+        let error = if has_effect { error.with_effect(Effect::Unknown) } else { error };
         self.session.fail(&error).await;
         // Dropping the session rolls back too, but in the background: the next request could still meet its locks.
         if self.session.transaction_status() != b'I'
