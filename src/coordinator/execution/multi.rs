@@ -145,7 +145,8 @@ pub struct ScannedReplicas(RefCell<Vec<(Arc<Table>, TabletId, Seat)>>);
 impl ScannedReplicas {
     /// Picks the replica for a fragment, and has it catch up as far as the greatest read quorum among its tables asks.
     pub async fn choose(&self, shard: &Shard, access: &ReplicaAccess, plan: &Node, tablet: TabletId) -> Result<Seat> {
-        let (replicas, mut tables) = (shard.router().replicas_of(tablet).len(), Vec::new());
+        let replicas = shard.router().replicas_of(tablet).len();
+        let mut tables: Vec<&Arc<Table>> = Vec::new();
         each_scan(plan, &mut |scan| tables.push(&scan.table));
         let quorums =
             tables.into_iter().filter_map(|table| Some((table.multi.as_ref()?.read_quorum.of(replicas), table)));
