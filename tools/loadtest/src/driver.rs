@@ -145,7 +145,7 @@ pub async fn run(
         cluster: cluster.clone(),
         options: options.clone(),
         statistics: Statistics::new(cluster.len(), begin, options.warm_up, options.outage),
-        ledger: Ledger::new(plan.workload.loaded_before(plan.rows)),
+        ledger: Ledger::new(plan.workload.loaded_before(plan.rows)).with_margin(plan.replication.ordering_margin()),
         stop: stop.clone(),
         begin,
         ticket: AtomicU64::new(0),

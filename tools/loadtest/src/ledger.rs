@@ -9,6 +9,7 @@ use crate::operation::{Effect, Transfer};
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 /// How a write ended.
@@ -46,6 +47,8 @@ pub struct Ledger {
     transfers: Mutex<Vec<(Transfer, Outcome)>>,
     /// Rows that the set-up created at version 0: `0..loaded`.
     pub loaded: u64,
+    /// A write replaces only those that ended this long before it began.
+    margin_ns: u64,
 }
 
 impl Ledger {
@@ -56,7 +59,13 @@ impl Ledger {
             loads: Mutex::default(),
             transfers: Mutex::default(),
             loaded,
+            margin_ns: 0,
         }
+    }
+
+    /// For a target that orders writes by the clocks of several nodes, which may differ by `margin`.
+    pub fn with_margin(self, margin: Duration) -> Ledger {
+        Ledger { margin_ns: margin.as_nanos() as u64, ..self }
     }
 
     pub fn note_insert(&self, id: u64, outcome: Outcome) {
@@ -82,7 +91,7 @@ impl Ledger {
         let candidates = updates.entry(id).or_insert_with(|| vec![Candidate { version: 0, end_ns: 0 }]);
         let end_ns = if outcome == Outcome::Unknown { u64::MAX } else { end_ns };
         if outcome == Outcome::Acknowledged {
-            candidates.retain(|earlier| earlier.end_ns >= start_ns);
+            candidates.retain(|earlier| earlier.end_ns.saturating_add(self.margin_ns) >= start_ns);
         }
         candidates.push(Candidate { version, end_ns });
     }

@@ -1,7 +1,7 @@
 //! The load tester: drives distdb or any PostgreSQL server, measures, and verifies what it wrote.
 //!
 //! Layers, each using those below: [`options`] → this file → [`report`] → [`driver`] and [`verify`] → [`workload`],
-//! [`cluster`], [`target`], [`ledger`], [`statistics`], [`outages`] → [`operation`], [`content`], [`keys`]. It uses tokio, which the server may not:
+//! [`cluster`], [`target`], [`ledger`], [`statistics`], [`outages`] → [`operation`], [`content`], [`keys`], [`replication`]. It uses tokio, which the server may not:
 //! a tester should not share the machinery it tests.
 //!
 //! Start at [`run_target`].
@@ -15,6 +15,7 @@ mod operation;
 mod options;
 mod outages;
 mod progress;
+mod replication;
 mod report;
 mod statistics;
 mod target;
@@ -122,6 +123,12 @@ async fn run_target(
     let rows = plan.rows;
     let whisper = |loaded: u64| progress.whisper(format!("{name}: {loaded} of {rows} rows loaded"));
     cluster.any(async |target| target.set_up(&plan, &whisper).await).await?;
+    if let Some(statement) = plan.replication.before_run(plan.written_table()) {
+        cluster.any(async |target| target.sql(&statement).await).await?;
+    }
+    if plan.replication.may_diverge() {
+        cluster.any(async |target| target::divergent::clear(target, &plan).await).await?;
+    }
     let set_up_s = begin.elapsed().as_secs_f64();
     let outcomes =
         driver::run(&plan, cluster, &driver, stop, &mut |interval, statistics| progress.show(interval, statistics))

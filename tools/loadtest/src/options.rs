@@ -4,6 +4,7 @@ use crate::{
     content::Content,
     driver,
     keys::Distribution,
+    replication::Replication,
     workload::{Plan, PlanOptions, Workload},
 };
 use clap::Parser;
@@ -18,6 +19,7 @@ Examples:
   loadtest bulk-load postgresql://postgres@127.0.0.1:5433/distdb --rows 1000000 --clients 1
   loadtest bank postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb        three nodes of a cluster
   loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
+  loadtest insert postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb --replication multi --write-quorum 1
   loadtest point-select embedded:/tmp/node
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
 
@@ -88,6 +90,8 @@ pub struct Options {
     /// Seconds without any answer from which on this counts as an outage
     #[arg(long, default_value_t = 0.25, value_parser = seconds)]
     outage: f64,
+    #[command(flatten)]
+    replication: Replication,
     /// Makes content and choices repeatable
     #[arg(long, default_value_t = 1)]
     seed: u64,
@@ -109,14 +113,18 @@ impl Options {
     /// The workload with its sizes; says what does not fit together.
     pub fn plan(&self) -> Result<Plan, String> {
         let rows = self.rows.unwrap_or(self.workload.rows_default());
+        self.replication.check()?;
         match self.workload {
+            Workload::Bank if self.replication.is_multi() => {
+                return Err("bank needs transactions, which --replication multi does not have".into());
+            }
             Workload::Bank if rows < 2 => return Err("--rows: a bank needs two accounts at least".into()),
             Workload::Insert => {}
             _ if rows == 0 => return Err("--rows: this workload needs a row at least".into()),
             _ => {}
         }
         let value_bytes = self.value_bytes.map_or(self.workload.value_bytes_default(), |bytes| bytes as usize);
-        Ok(Plan::new(
+        let plan = Plan::new(
             self.workload,
             PlanOptions {
                 rows,
@@ -125,7 +133,8 @@ impl Options {
                 content: Content { seed: self.seed, value_bytes },
                 distribution: self.distribution,
             },
-        ))
+        );
+        Ok(plan.replicated(self.replication.clone()))
     }
 
     /// Each node is somebody's home, or it would seem to be down.
@@ -182,6 +191,9 @@ mod tests {
         let several = parse("loadtest bank x y z -c 2 --compare v --compare w").expect("valid");
         assert_eq!((several.target.len(), several.compare.len()), (3, 2));
         assert!(several.check_clients(Some(2)).is_ok() && several.check_clients(Some(3)).is_err());
-        assert!(parse("loadtest bank x --rows 1").expect("parses").plan().is_err());
+        for flags in ["--rows 1", "--replication multi", "--write-quorum 1", "--replication raft --sync-followers 1"] {
+            assert!(parse(&format!("loadtest bank x {flags}")).expect("parses").plan().is_err(), "{flags}");
+        }
+        assert!(parse("loadtest insert x --replication multi --write-quorum 0").is_err());
     }
 }

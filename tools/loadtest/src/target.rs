@@ -2,6 +2,7 @@
 //!
 //! A closed set, so an enum. Nothing here counts, retries or verifies; a session does one operation and says how it ended.
 
+pub mod divergent;
 pub mod embedded;
 pub mod etcd;
 #[cfg(test)]
@@ -85,6 +86,9 @@ impl Target {
         match self {
             Target::Postgres(postgres) => postgres.set_up(plan, loaded).await,
             Target::Rest(rest) => rest.set_up(plan, loaded).await,
+            Target::Embedded(_) | Target::Etcd(_) if plan.replication.mode.is_some() => {
+                Err(Failure::new("options", "--replication does not apply to an embedded: or etcd:// target"))
+            }
             Target::Embedded(_) if plan.workload.is_key_value() => {
                 Err(Failure::new("options", "kv-get and kv-put need a postgresql:// or http:// target"))
             }
@@ -95,13 +99,24 @@ impl Target {
         }
     }
 
+    /// Runs a statement outside the measurement, and returns the text in its only column.
+    pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
+        match self {
+            Target::Postgres(postgres) => postgres.sql(statement).await,
+            Target::Rest(rest) => rest.sql(statement).await,
+            Target::Embedded(_) | Target::Etcd(_) => Err(Failure::new("options", "this target takes no SQL")),
+            #[cfg(test)]
+            Target::Fake(fake) => Ok(fake.divergent_rows()),
+        }
+    }
+
     /// Drops the tables.
     pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
         match self {
             Target::Postgres(postgres) => postgres.clean_up(plan).await,
             Target::Embedded(embedded) => embedded.clean_up().await,
             Target::Etcd(etcd) => etcd.clean_up(plan).await,
-            Target::Rest(rest) => rest.clean_up().await,
+            Target::Rest(rest) => rest.clean_up(plan).await,
             #[cfg(test)]
             Target::Fake(_) => Ok(()),
         }

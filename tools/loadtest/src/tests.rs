@@ -4,12 +4,13 @@ use crate::{
     cluster::Cluster,
     content::Content,
     driver::{self, Options, Outcomes},
+    replication::{Mode, Replication},
     report::{self, Report, TargetReport},
     target::{
         Target,
         fake::{Fake, Fault},
     },
-    verify::{Verification, verify},
+    verify::{Verification, verify, verify_once},
     workload::{Plan, PlanOptions, Workload},
 };
 use std::{
@@ -70,6 +71,27 @@ fn one_lost_write_is_reported() {
     for workload in [Workload::Insert, Workload::BulkLoad, Workload::Bank] {
         let (_, verification) = run(workload, Fault::LoseWrite(3));
         assert!(verification.lost > 0 && !verification.passed(), "{workload:?}: {verification:?}");
+    }
+}
+
+#[test]
+fn only_an_asynchronous_leader_table_may_have_a_divergent_row() {
+    let leader = |sync_followers| Replication { mode: Some(Mode::Leader), sync_followers, ..Replication::default() };
+    for (replication, fault, lost_and_diverged) in [
+        (leader(None), Fault::Diverge(3), (0, 1)),
+        (leader(None), Fault::LoseWrite(3), (1, 0)),
+        (leader(Some(1)), Fault::Diverge(3), (1, 0)),
+        (Replication::default(), Fault::Diverge(3), (1, 0)),
+    ] {
+        let plan = Arc::new(Arc::into_inner(plan(Workload::Insert)).expect("not shared").replicated(replication));
+        let (cluster, options) = (one(&plan, fault), options(Some(20_000.0), Some(Duration::from_millis(80))));
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let found = runtime.block_on(async {
+            let stop = Arc::new(AtomicBool::new(false));
+            let outcomes = driver::run(&plan, &cluster, &options, &stop, &mut |_, _| {}).await.expect("runs");
+            verify_once(&plan, &cluster, &outcomes.ledger).await.remove(0)
+        });
+        assert_eq!((found.lost, found.diverged), lost_and_diverged, "{:?}, {fault:?}", plan.replication);
     }
 }
 

@@ -3,12 +3,15 @@
 //! An acknowledged write must be there, a refused one must not, an unknown one may; nothing else may be there. Of a row
 //! that was overwritten, the version that stayed must be one that could be the last. Transfers must be there as noted, and
 //! every account must hold what its transfers leave. What one node has shown, the next one must show, too.
+//!
+//! Two modes promise less. The replicas of a multi-leader table get a minute to converge, and each is read by itself. An asynchronous
+//! leader table may lack an acknowledged write if `system.divergent_ops` has it.
 
 use crate::{
     cluster::Cluster,
-    ledger::{Ledger, Outcome},
+    ledger::{Candidate, Ledger, Outcome},
     operation::{Answer, Failure, Operation, Row, Transfer},
-    target::{Session, Target},
+    target::{Session, Target, divergent},
     workload::{BALANCE_START, Plan, Tables},
 };
 use serde::Serialize;
@@ -24,6 +27,9 @@ const PAGE_ROWS: u32 = 1000;
 const EXAMPLES_MAX: usize = 20;
 /// How long a server may take to come back before verification gives up.
 const PATIENCE: Duration = Duration::from_secs(60);
+
+/// How long replicas may take to converge, and a former leader to report its divergent rows.
+const CONVERGENCE_MAX: Duration = Duration::from_secs(60);
 
 /// What verification found.
 #[derive(Clone, Debug, Default, Serialize)]
@@ -42,6 +48,11 @@ pub struct Verification {
     pub unknown_done: u64,
     /// Outcome unknown, and not there.
     pub unknown_not_done: u64,
+    /// Acknowledged, undone by a failover, and kept in `system.divergent_ops`.
+    pub diverged: u64,
+    /// The ids and versions in that table.
+    #[serde(skip)]
+    divergent: BTreeSet<(u64, u64)>,
     pub examples: Vec<String>,
     /// Why it could not be finished.
     pub failure: Option<String>,
@@ -81,6 +92,9 @@ impl Verification {
     fn compare(&mut self, shown: &mut BTreeSet<u64>, outcome: Option<Outcome>, there: bool, what: &str, id: u64) {
         self.checked += 1;
         match (outcome, there) {
+            (Some(Outcome::Acknowledged), false) if self.divergent.range((id, 0)..(id + 1, 0)).next().is_some() => {
+                self.diverged += 1;
+            }
             (Some(Outcome::Acknowledged), false) => self.lost(format!("{what} {id}")),
             (Some(Outcome::Unknown), false) if shown.contains(&id) => {
                 self.lost += 1;
@@ -97,8 +111,31 @@ impl Verification {
     }
 }
 
-/// Reads everything back, from one node after the other.
+/// Reads everything back. In a mode that replicates in the background, it does so until all is right or the time is up.
 pub async fn verify(plan: &Arc<Plan>, cluster: &Cluster, ledger: &Ledger) -> Vec<Verification> {
+    if let Some(statement) = plan.replication.before_verification(plan.written_table())
+        && let Err(failure) = cluster.any(async |target| target.sql(&statement).await).await
+    {
+        return vec![Verification {
+            node: cluster.name(),
+            failure: Some(failure.to_string()),
+            ..Verification::default()
+        }];
+    }
+    let is_eventual = plan.replication.is_multi() || plan.replication.may_diverge();
+    let until = Instant::now() + if is_eventual { CONVERGENCE_MAX } else { Duration::ZERO };
+    loop {
+        let is_last = Instant::now() >= until;
+        let all = verify_once(plan, cluster, ledger).await;
+        if is_last || all.iter().all(Verification::passed) {
+            return all;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
+}
+
+/// Reads everything back, from one node after the other.
+pub async fn verify_once(plan: &Arc<Plan>, cluster: &Cluster, ledger: &Ledger) -> Vec<Verification> {
     let mut shown = BTreeSet::new();
     let mut all = Vec::with_capacity(cluster.len());
     for (number, node) in cluster.names().into_iter().enumerate() {
@@ -114,6 +151,10 @@ pub async fn verify(plan: &Arc<Plan>, cluster: &Cluster, ledger: &Ledger) -> Vec
 async fn verify_node(plan: &Arc<Plan>, target: &Target, ledger: &Ledger, shown: &mut BTreeSet<u64>) -> Verification {
     let begin = Instant::now();
     let mut found = Verification::default();
+    if plan.replication.may_diverge() {
+        // If the table cannot be read, nothing is excused.
+        found.divergent = divergent::read(target, plan).await.unwrap_or_default();
+    }
     let mut reader = Reader { plan, target, session: None, shown };
     let result = match plan.workload.tables() {
         Tables::Rows => verify_rows(&mut reader, ledger, &mut found).await,
@@ -200,7 +241,10 @@ fn check_content(plan: &Plan, ledger: &Ledger, row: &Row, found: &mut Verificati
         None => row.version == 0,
         Some(candidates) => candidates.iter().any(|candidate| candidate.version == row.version),
     };
-    if !allowed {
+    let is_divergent = |candidate: &Candidate| found.divergent.contains(&(row.id, candidate.version));
+    if !allowed && possible.iter().flatten().any(is_divergent) {
+        found.diverged += 1;
+    } else if !allowed {
         let possible: Vec<u64> = possible.into_iter().flatten().map(|candidate| candidate.version).collect();
         found.lost += 1;
         found.describe(format!(

@@ -6,6 +6,7 @@ use crate::{
     content::{Content, GROUPS},
     keys::{Chooser, Distribution},
     operation::{Answer, Group, Operation},
+    replication::Replication,
 };
 use rand::{Rng, rngs::SmallRng};
 use std::{
@@ -132,6 +133,7 @@ pub struct Plan {
     pub load_rows: u64,
     /// Longest scan.
     pub scan_rows: u32,
+    pub replication: Replication,
     chooser: Chooser,
     /// The next row number to insert, or transfer to note.
     next_id: AtomicU64,
@@ -158,9 +160,26 @@ impl Plan {
             rows,
             load_rows: load_rows.max(1),
             scan_rows: scan_rows.max(1),
+            replication: Replication::default(),
             chooser: Chooser::new(distribution, rows),
             next_id: AtomicU64::new(if workload == Workload::Bank { 0 } else { workload.loaded_before(rows) }),
             expected_groups: if facts { expected_groups(&content, rows) } else { Vec::new() },
+        }
+    }
+
+    /// The same plan on tables with these options.
+    pub fn replicated(self, replication: Replication) -> Plan {
+        Plan { replication, ..self }
+    }
+
+    /// The table whose rows stand for the writes of the run.
+    pub fn written_table(&self) -> &'static str {
+        match self.workload.tables() {
+            _ if self.workload.is_key_value() && self.replication.mode.is_some() => "kv.loadtest",
+            _ if self.workload.is_key_value() => "kv.records",
+            Tables::Rows => "loadtest_rows",
+            Tables::Facts => "loadtest_facts",
+            Tables::Bank => "loadtest_transfers",
         }
     }
 

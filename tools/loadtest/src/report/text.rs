@@ -132,6 +132,10 @@ fn verification(found: &Verification, several: bool) -> String {
         (0, 0) => String::new(),
         (done, not_done) => format!("; of the unknown ones {done} were done and {not_done} not"),
     };
+    let unknown = match found.diverged {
+        0 => unknown,
+        rows => format!(", but for {rows} that a failover moved to system.divergent_ops{unknown}"),
+    };
     if found.passed() && found.checked == 0 {
         return format!("\n{at}verified: every answer was compared with what it must be\n");
     }

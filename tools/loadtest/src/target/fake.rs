@@ -18,6 +18,8 @@ pub enum Fault {
     None,
     /// Acknowledges the n-th write and forgets it.
     LoseWrite(u64),
+    /// Acknowledges the n-th write, which must be an insert, and keeps it as a divergent row only.
+    Diverge(u64),
     /// Answers the n-th write with "lost" although it was done.
     LoseAnswer(u64),
     /// Says no to the n-th write and does it all the same.
@@ -35,6 +37,7 @@ struct State {
     rows: BTreeMap<u64, (u64, String)>,
     accounts: BTreeMap<u64, i64>,
     transfers: BTreeMap<u64, Transfer>,
+    divergent: Vec<String>,
     requests: u64,
     writes: u64,
 }
@@ -57,6 +60,10 @@ impl Fake {
     /// Another node with the same data.
     pub fn beside(&self, name: &'static str) -> Fake {
         Fake { name, down: Arc::default(), ..self.clone() }
+    }
+
+    pub fn divergent_rows(&self) -> Vec<String> {
+        self.state.lock().expect("no panic").divergent.clone()
     }
 
     pub fn connect(&self) -> Result<Fake, Failure> {
@@ -118,7 +125,9 @@ impl Fake {
     fn write(&self, state: &mut State, operation: &Operation) -> Result<Answer, Failure> {
         state.writes += 1;
         let number = state.writes;
-        if self.fault != Fault::LoseWrite(number) {
+        if let (true, Operation::Insert { id }) = (self.fault == Fault::Diverge(number), operation) {
+            state.divergent.push(format!(r#"{{"id": {id}, "version": 0}}"#));
+        } else if self.fault != Fault::LoseWrite(number) {
             self.apply(state, operation, number);
         }
         match self.fault {

@@ -78,7 +78,11 @@ impl Postgres {
             return Ok(());
         }
         for table in creations(plan.workload.tables()) {
-            session.client.batch_execute(table).await.map_err(|cause| failure(&cause))?;
+            session
+                .client
+                .batch_execute(&format!("{table}{}", plan.replication.with_clause()))
+                .await
+                .map_err(|cause| failure(&cause))?;
         }
         let rows = plan.workload.loaded_before(plan.rows);
         let mut from = 0;
@@ -92,10 +96,19 @@ impl Postgres {
         session.client.batch_execute(sql::analyze(plan.workload.tables())).await.map_err(|cause| failure(&cause))
     }
 
+    pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
+        let messages = self.open().await?.simple_query(statement).await.map_err(|cause| failure(&cause))?;
+        let texts = messages.iter().filter_map(|message| match message {
+            tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
+            _ => None,
+        });
+        Ok(texts.collect())
+    }
+
     pub async fn clean_up(&self, plan: &Arc<Plan>) -> Result<(), Failure> {
         let client = self.open().await?;
         if plan.workload.is_key_value() {
-            return client.batch_execute(records::CLEAN_UP).await.map_err(|cause| failure(&cause));
+            return client.batch_execute(&records::clean_up(plan)).await.map_err(|cause| failure(&cause));
         }
         for table in sql::table_names(plan.workload.tables()) {
             client.batch_execute(&format!("DROP TABLE IF EXISTS {table}")).await.map_err(|cause| failure(&cause))?;
@@ -170,7 +183,7 @@ impl Session {
                 self.written(self.client.execute(&statement, &[&key.as_bytes(), &value.as_bytes()]).await)
             }
             Operation::Scan { from, rows } => {
-                let messages = self.client.simple_query(&records::scan(from, rows)).await;
+                let messages = self.client.simple_query(&records::scan(&self.plan, from, rows)).await;
                 let rows = messages.map_err(|cause| failure(&cause))?.into_iter().filter_map(|message| match message {
                     tokio_postgres::SimpleQueryMessage::Row(row) => {
                         Some(records::scanned(row.get(0).unwrap_or_default(), row.get(1).unwrap_or_default()))
@@ -188,7 +201,8 @@ impl Session {
         if let Some((_, statement)) = self.statements.iter().find(|(known, _)| *known == text) {
             return Ok(statement.clone());
         }
-        let statement = self.client.prepare(text).await.map_err(|cause| failure(&cause))?;
+        let statement =
+            self.client.prepare(&records::in_namespace(text, &self.plan)).await.map_err(|cause| failure(&cause))?;
         self.statements.push((text, statement.clone()));
         Ok(statement)
     }

@@ -12,12 +12,31 @@ use std::ops::Range;
 pub const GET: &str = "SELECT value FROM kv.records WHERE partition_key = $1 AND clustering_key = ''";
 pub const PUT: &str = "INSERT INTO kv.records (partition_key, clustering_key, value) VALUES ($1, '', $2) \
     ON CONFLICT (partition_key, clustering_key) DO UPDATE SET value = excluded.value";
-/// Deletes the tester's records and no others.
-pub const CLEAN_UP: &str = "DELETE FROM kv.records WHERE partition_key >= 'loadtest-' AND partition_key < 'loadtest.'";
-
 const KEY_PREFIX: &str = "loadtest-";
 /// The size of one INSERT while setting up.
 const LOAD_BYTES: usize = 100 << 10;
+
+/// [`GET`] or [`PUT`] on the plan's namespace.
+pub fn in_namespace(statement: &str, plan: &Plan) -> String {
+    statement.replace("kv.records", plan.written_table())
+}
+
+/// Makes the tester's own namespace, if the plan has one.
+fn creation(plan: &Plan) -> Option<String> {
+    let columns = "partition_key bytea, clustering_key bytea, value bytea, PRIMARY KEY (partition_key, clustering_key)";
+    let (table, options) = (plan.written_table(), plan.replication.with_clause());
+    plan.replication
+        .mode
+        .map(|_| format!("CREATE TABLE {table} ({columns}) PARTITION BY HASH (partition_key){options}"))
+}
+
+/// Deletes the tester's records and no others.
+pub fn clean_up(plan: &Plan) -> String {
+    match plan.replication.mode {
+        Some(_) => format!("DROP TABLE IF EXISTS {}", plan.written_table()),
+        None => "DELETE FROM kv.records WHERE partition_key >= 'loadtest-' AND partition_key < 'loadtest.'".into(),
+    }
+}
 
 /// Keys sort as their numbers do, and need no escaping in SQL or in a URL.
 pub fn key(id: u64) -> String {
@@ -35,24 +54,27 @@ pub fn row(id: u64, value: &[u8]) -> Result<Row, Failure> {
     Ok(Row { id, version: version.parse().map_err(|_| foreign())?, payload: payload.into() })
 }
 
-/// The statements that load the plan's rows, each with the number of rows that are there after it.
+/// The statements that make the namespace and load the plan's rows, each with the number of rows that are there after it.
 pub fn loads(plan: &Plan) -> impl Iterator<Item = (String, u64)> {
     let step = (LOAD_BYTES / (plan.content.value_bytes + 100)).max(1);
-    (0..plan.rows).step_by(step).map(move |from| {
+    let inserts = (0..plan.rows).step_by(step).map(move |from| {
         let to = (from + step as u64).min(plan.rows);
-        (insert(&plan.content, from..to), to)
-    })
+        (insert(plan, from..to), to)
+    });
+    creation(plan).map(|statement| (statement, 0)).into_iter().chain(inserts)
 }
 
-fn insert(content: &Content, ids: Range<u64>) -> String {
+fn insert(plan: &Plan, ids: Range<u64>) -> String {
+    let (table, content) = (plan.written_table(), &plan.content);
     let rows: Vec<String> = ids.map(|id| format!("('{}', '', '{}')", key(id), value(content, id, 0))).collect();
-    format!("INSERT INTO kv.records (partition_key, clustering_key, value) VALUES {}", rows.join(", "))
+    format!("INSERT INTO {table} (partition_key, clustering_key, value) VALUES {}", rows.join(", "))
 }
 
 /// A query for up to `rows` records from `from` on. [`scanned`] reads its rows.
-pub fn scan(from: u64, rows: u32) -> String {
+pub fn scan(plan: &Plan, from: u64, rows: u32) -> String {
+    let table = plan.written_table();
     let range = format!("partition_key >= '{}' AND partition_key < 'loadtest.'", key(from));
-    format!("SELECT partition_key, value FROM kv.records WHERE {range} ORDER BY partition_key LIMIT {rows}")
+    format!("SELECT partition_key, value FROM {table} WHERE {range} ORDER BY partition_key LIMIT {rows}")
 }
 
 /// A row from the text of two `bytea` values.

@@ -72,7 +72,7 @@ impl Rest {
             return Err(Failure::new("options", "an http:// target takes the workloads kv-get and kv-put only"));
         }
         let mut connection = self.open().await?;
-        connection.sql(records::CLEAN_UP).await?;
+        connection.sql(&records::clean_up(plan)).await?;
         for (insert, rows) in records::loads(plan) {
             connection.sql(&insert).await?;
             loaded(rows);
@@ -80,8 +80,13 @@ impl Rest {
         Ok(())
     }
 
-    pub async fn clean_up(&self) -> Result<(), Failure> {
-        self.open().await?.sql(records::CLEAN_UP).await.map(drop)
+    pub async fn sql(&self, statement: &str) -> Result<Vec<String>, Failure> {
+        let body = self.open().await?.sql(statement).await?;
+        Ok(parse::<SqlResult<[String; 1]>>(&body)?.rows.concat())
+    }
+
+    pub async fn clean_up(&self, plan: &Plan) -> Result<(), Failure> {
+        self.open().await?.sql(&records::clean_up(plan)).await.map(drop)
     }
 
     pub async fn connect(&self, plan: &Arc<Plan>) -> Result<Session, Failure> {
@@ -104,7 +109,8 @@ impl Rest {
 
 impl Session {
     pub async fn execute(&mut self, operation: &Operation) -> Result<Answer, Failure> {
-        let path = |id: u64| format!("/data/records/{}", records::key(id));
+        let query = if self.plan.replication.mode.is_some() { "?namespace=loadtest" } else { "" };
+        let path = |id: u64| format!("/data/records/{}{query}", records::key(id));
         match *operation {
             Operation::Read { id } => match self.connection.call(Method::GET, path(id), String::new()).await {
                 Ok(body) => Ok(Answer::Row(Some(records::row(id, parse::<Record>(&body)?.value.as_bytes())?))),
@@ -116,7 +122,8 @@ impl Session {
                 self.connection.call(Method::PUT, path(id), body).await.map(|_| Answer::Written(1))
             }
             Operation::Scan { from, rows } => {
-                let result: SqlResult<[String; 2]> = parse(&self.connection.sql(&records::scan(from, rows)).await?)?;
+                let result: SqlResult<[String; 2]> =
+                    parse(&self.connection.sql(&records::scan(&self.plan, from, rows)).await?)?;
                 let rows = result.rows.iter().map(|[key, value]| records::scanned(key, value));
                 rows.collect::<Result<_, _>>().map(Answer::Rows)
             }

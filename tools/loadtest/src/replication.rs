@@ -1,0 +1,89 @@
+//! The replication options of the tester's tables, and what each mode promises about an acknowledged write.
+
+use std::time::Duration;
+
+/// A multi-leader node accepts timestamps that are this far ahead of its clock.
+const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
+
+/// A value of the table option `replication`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Mode {
+    /// Every acknowledged write stays
+    Raft,
+    /// A failover may move acknowledged writes to system.divergent_ops, unless there are synchronous followers
+    Leader,
+    /// Every acknowledged write reaches every replica in the end, and the last one wins
+    Multi,
+}
+
+/// The flags that choose how the tables are replicated. Without any, the tables have no options, as PostgreSQL needs.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Replication {
+    /// Replication mode of the tables (distdb only); kv-get and kv-put then use the namespace "loadtest"
+    #[arg(long = "replication", value_enum)]
+    pub mode: Option<Mode>,
+    /// Replicas that must sync a write, with --replication multi: one, quorum, all or a number [default: quorum]
+    #[arg(long, value_name = "W", value_parser = quorum)]
+    pub write_quorum: Option<String>,
+    /// Replicas that a read asks, likewise [default: quorum]
+    #[arg(long, value_name = "R", value_parser = quorum)]
+    pub read_quorum: Option<String>,
+    /// Followers that must sync a write, with --replication leader [default: 0]
+    #[arg(long, value_name = "N")]
+    pub sync_followers: Option<u8>,
+}
+
+impl Replication {
+    /// Fails for a flag of another mode.
+    pub fn check(&self) -> Result<(), String> {
+        if !self.is_multi() && (self.write_quorum.is_some() || self.read_quorum.is_some()) {
+            return Err("--write-quorum and --read-quorum need --replication multi".into());
+        }
+        if self.mode != Some(Mode::Leader) && self.sync_followers.is_some() {
+            return Err("--sync-followers needs --replication leader".into());
+        }
+        Ok(())
+    }
+
+    pub fn is_multi(&self) -> bool {
+        self.mode == Some(Mode::Multi)
+    }
+
+    /// Whether a failover may take acknowledged writes out of the table.
+    pub fn may_diverge(&self) -> bool {
+        self.mode == Some(Mode::Leader) && self.sync_followers.unwrap_or(0) == 0
+    }
+
+    /// How long after a write has ended the next must begin to be certain to replace it.
+    pub fn ordering_margin(&self) -> Duration {
+        if self.is_multi() { CLOCK_OFFSET_MAX } else { Duration::ZERO }
+    }
+
+    /// The end of a CREATE TABLE. A multi-leader table is loaded on all replicas, so that the first read finds every row.
+    pub fn with_clause(&self) -> String {
+        match self.mode {
+            None => String::new(),
+            Some(Mode::Raft) => " WITH (replication = 'raft')".into(),
+            Some(Mode::Leader) => {
+                format!(" WITH (replication = 'leader', sync_followers = {})", self.sync_followers.unwrap_or(0))
+            }
+            Some(Mode::Multi) => " WITH (replication = 'multi', write_quorum = 'all', sloppy = false)".into(),
+        }
+    }
+
+    /// The statement that gives a loaded table the quorums of the run.
+    pub fn before_run(&self, table: &str) -> Option<String> {
+        let [write, read] = [&self.write_quorum, &self.read_quorum].map(|it| it.as_deref().unwrap_or("quorum"));
+        self.is_multi().then(|| format!("ALTER TABLE {table} SET (write_quorum = '{write}', read_quorum = '{read}')"))
+    }
+
+    /// The statement after which each node reads its own replica, so that a quorum cannot hide one that lacks rows.
+    pub fn before_verification(&self, table: &str) -> Option<String> {
+        self.is_multi().then(|| format!("ALTER TABLE {table} SET (read_quorum = 'one')"))
+    }
+}
+
+fn quorum(text: &str) -> Result<String, String> {
+    let is_valid = matches!(text, "one" | "quorum" | "all") || matches!(text.as_bytes(), [b'1'..=b'9']);
+    is_valid.then(|| text.into()).ok_or_else(|| "give one, quorum, all, or a number from 1 to 9".into())
+}
