@@ -5,6 +5,7 @@
     tests/faults.py all --rounds 200     a random fault each time
     tests/faults.py partition,pause --rounds 20 --seed 7 --keep
     tests/faults.py power --nodes 1      a single node: nobody else has what it loses
+    tests/faults.py all --replication multi      the tables have this mode; also leader, and leader-sync for one synchronous follower
 
 The faults, one a round, each undone before the next:
     kill        kill -9 of a node; it comes back after a while
@@ -15,7 +16,8 @@ The faults, one a round, each undone before the next:
     power       power cut of a node: it comes back with its disk as that was at one moment, without what was still in memory
 
 Two load testers run meanwhile: money is moved between accounts (`loadtest bank`), and rows are inserted (`loadtest
-insert`). In the end both read back what they wrote from every node. It needs `cargo build --release --workspace`, or
+insert`). Multi-leader tables have no transactions, so `loadtest kv-put` overwrites rows instead of moving money. In the end both
+read back what they wrote from every node, and check what the mode promises. It needs `cargo build --release --workspace`, or
 --bin with the folder of another build. Partitions take iptables and a network namespace of its own (util-linux's unshare;
 root, or a kernel that gives users namespaces), disks and power cuts take root and mkfs.ext4: what cannot be had is said and
 left out.
@@ -25,6 +27,14 @@ import argparse, os, random, re, signal, socket, subprocess, sys, tempfile, time
 
 ROOT = os.path.dirname(os.path.dirname(os.path.abspath(__file__)))
 FAULTS = ['kill', 'pause', 'restart', 'partition', 'disk', 'power']
+BANK, INSERT = ['bank', '--rows', '100'], ['insert']
+# The two workloads and the load tester's flags, by mode.
+MODES = {
+    'raft': ([BANK, INSERT], []),
+    'leader': ([BANK, INSERT], ['--replication', 'leader']),
+    'leader-sync': ([BANK, INSERT], ['--replication', 'leader', '--sync-followers', '1']),
+    'multi': ([['kv-put', '--rows', '1000'], INSERT], ['--replication', 'multi']),
+}
 # These take a disk of the node's own.
 DISK_FAULTS = {'disk', 'power'}
 # How long a node or the cluster may take to serve again. Far more than it should: a slow machine is no failure.
@@ -268,7 +278,8 @@ def run(options, faults, cluster):
     chance, rounds, failures, loads = random.Random(options.seed), 0, [], []
     try:
         cluster.start()
-        loads = [Load(cluster, 'bank', ['--rows', '100', '--clients', '9']), Load(cluster, 'insert', ['--clients', '9'])]
+        workloads, flags = MODES[options.replication]
+        loads = [Load(cluster, name, sizes + ['--clients', '9'] + flags) for name, *sizes in workloads]
         wait_for_answers(loads)
         while rounds < options.rounds:
             globals()[chance.choice(faults)](cluster, chance)
@@ -295,6 +306,7 @@ def main():
     parser.add_argument('faults', help='all, or some of %s, with commas' % ', '.join(FAULTS))
     parser.add_argument('--rounds', type=int, default=50)
     parser.add_argument('--nodes', type=int, default=3)
+    parser.add_argument('--replication', choices=MODES, default='raft', help='the mode of the tables')
     parser.add_argument('--seed', type=int, default=1, help='makes the choice of faults repeatable')
     parser.add_argument('--bin', default=os.path.join(ROOT, 'target', 'release'), help='where distdb and loadtest are')
     parser.add_argument('--keep', action='store_true', help='keep data and logs; after a failure they stay in any case')

@@ -36,6 +36,7 @@ mod lost;
 mod machine;
 mod membership;
 mod memory;
+mod modes;
 mod monitoring;
 mod multi_leader;
 mod multi_sql;
