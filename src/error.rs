@@ -52,6 +52,7 @@ struct Inner {
     effect: Effect,
     stale_snapshot: bool,
     stale_catalog: bool,
+    is_final: bool,
     not_owner: Option<NotOwner>,
     cause: Option<Arc<dyn std::error::Error + Send + Sync>>,
 }
@@ -76,6 +77,7 @@ impl Error {
             effect: Effect::NotDone,
             stale_snapshot: false,
             stale_catalog: false,
+            is_final: false,
             not_owner: None,
             cause: None,
         }))
@@ -212,6 +214,17 @@ impl Error {
         self.0.stale_catalog
     }
 
+    /// Marks a refusal by a tablet's leader, so that no other replica is asked and no new leader is awaited.
+    pub(crate) fn with_final(mut self) -> Error {
+        self.0.is_final = true;
+        self
+    }
+
+    /// See [`Error::with_final`].
+    pub(crate) fn is_final(&self) -> bool {
+        self.0.is_final
+    }
+
     /// Says where to ask instead.
     pub fn with_not_owner(mut self, entry: NotOwner) -> Error {
         self.0.not_owner = Some(entry);
@@ -295,7 +308,7 @@ impl Error {
 
     /// Whether the leader of a partition was lost on the way, or none was found: with the next one the same may succeed.
     pub fn has_lost_leader(&self) -> bool {
-        [SqlState::CANNOT_CONNECT_NOW, SqlState::CONNECTION_FAILURE].contains(&self.0.state)
+        [SqlState::CANNOT_CONNECT_NOW, SqlState::CONNECTION_FAILURE].contains(&self.0.state) && !self.0.is_final
     }
 }
 

@@ -15,7 +15,11 @@ use crate::{
         value::Value,
     },
     catalog::{Catalog, Table},
-    coordinator::state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
+    coordinator::state::{
+        connection::Connection,
+        replicas::{ReplicaAccess, for_client},
+        shared::Core,
+    },
     error::{Error, Result},
     shard::Shard,
     sql::{
@@ -73,7 +77,7 @@ pub async fn read_row(
     (table, key): (&Arc<Table>, &[u8]),
     positions: &[usize],
 ) -> Result<Option<Batch>> {
-    let records = access.quorums(shard.kv(), table).read(&[key.to_vec()]).await?;
+    let records = access.quorums(shard.kv(), table).read(&[key.to_vec()]).await.map_err(for_client)?;
     let Some(Some(record)) = records.first() else { return Ok(None) };
     let reader = RecordReader::new(table, positions.to_vec(), shard.control().topology())?;
     let mut columns = reader.empty_columns();
@@ -148,11 +152,14 @@ impl ScannedReplicas {
         let replicas = shard.router().replicas_of(tablet).len();
         let mut tables: Vec<&Arc<Table>> = Vec::new();
         each_scan(plan, &mut |scan| tables.push(&scan.table));
-        let quorums =
-            tables.into_iter().filter_map(|table| Some((table.multi.as_ref()?.read_quorum.of(replicas), table)));
+        let quorums = tables.iter().filter_map(|&table| Some((table.multi.as_ref()?.read_quorum.of(replicas), table)));
         let (_, table) =
             quorums.max_by_key(|(quorum, _)| *quorum).ok_or_else(|| Error::internal("no table to scan"))?;
-        let seat = access.quorums(shard.kv(), table).prepare_scan(tablet).await?;
+        // Preparing a scan also merges the buckets of salted keys into their rows.
+        for salted in tables.iter().filter(|other| other.salting().is_some() && other.id != table.id) {
+            access.quorums(shard.kv(), salted).prepare_scan(tablet).await.map_err(for_client)?;
+        }
+        let seat = access.quorums(shard.kv(), table).prepare_scan(tablet).await.map_err(for_client)?;
         let mut scanned = self.0.borrow_mut();
         if !scanned.iter().any(|(_, id, at)| (*id, *at) == (tablet, seat)) {
             scanned.push((table.clone(), tablet, seat));

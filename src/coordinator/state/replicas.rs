@@ -28,6 +28,11 @@ impl ReplicaAccess {
     }
 }
 
+/// An error of the quorum coordinator as the client gets it. It has tried every replica, so its 57P03 is no lost leader to wait for.
+pub fn for_client(error: Error) -> Error {
+    if error.state() == SqlState::CANNOT_CONNECT_NOW { error.with_final() } else { error }
+}
+
 /// What a statement in a transaction block has written to a multi-leader table. It is sent after the commit.
 pub struct DeferredWrites {
     pub table: Arc<Table>,
@@ -39,7 +44,7 @@ pub struct DeferredWrites {
 impl DeferredWrites {
     /// Fails with 57P03 if too few replicas are live.
     pub fn check(&self, kv: &Kv) -> Result<()> {
-        self.access.quorums(kv, &self.table).check_writable()
+        self.access.quorums(kv, &self.table).check_writable().map_err(for_client)
     }
 
     /// Sends them, unless the table has been dropped or truncated since.

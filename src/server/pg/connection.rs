@@ -52,7 +52,7 @@ impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         match error.state() {
             SqlState::ADMIN_SHUTDOWN | SqlState::CRASH_SHUTDOWN => Failure::Fatal(error),
-            SqlState::CANNOT_CONNECT_NOW | SqlState::CONNECTION_FAILURE => Failure::Statement(run_again(error)),
+            _ if error.has_lost_leader() => Failure::Statement(run_again(error)),
             _ => Failure::Statement(error),
         }
     }

@@ -9,8 +9,11 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Table, duplicate_key},
-    coordinator::execution::{Execution, write::layout},
+    catalog::{Column, Table, duplicate_key},
+    coordinator::{
+        execution::{Execution, write::layout},
+        state::replicas::for_client,
+    },
     error::{Error, Result},
     sql::{
         expr::{self, Context, Expr},
@@ -85,7 +88,8 @@ impl Inserter {
             vec![None; inserts.len()]
         } else {
             let keys: Vec<Vec<u8>> = inserts.iter().map(|insert| insert.key.clone()).collect();
-            execution.connection.cancel.race(self.writer.access.quorums(core.shard.kv(), &table).read(&keys)).await?
+            let reading = self.writer.access.quorums(core.shard.kv(), &table).read(&keys);
+            execution.connection.cancel.race(reading).await.map_err(for_client)?
         };
         for (((values, line), insert), record) in proposed.into_iter().zip(inserts).zip(records) {
             let record = match record {
@@ -123,7 +127,7 @@ impl Inserter {
 fn overwrites(table: &Table, update: &ConflictUpdate) -> bool {
     let width = table.readable_columns().count();
     let mut columns = table.readable_columns().enumerate();
-    let is_overwritten = |(place, (position, column)): (usize, (usize, &crate::catalog::Column))| {
+    let is_overwritten = |(place, (position, column)): (usize, (usize, &Column))| {
         let from_excluded = |value: &Expr| matches!(value, Expr::Column { position, .. } if *position == width + place);
         column.dropped
             || table.key_positions().any(|key| key == position)

@@ -13,7 +13,7 @@ use crate::{
     catalog::Table,
     coordinator::{
         execution::{Execution, kept::Kept, write::ROWS_BETWEEN_YIELDS},
-        state::replicas::{DeferredWrites, ReplicaAccess},
+        state::replicas::{DeferredWrites, ReplicaAccess, for_client},
     },
     error::{Effect, Error, Result},
     sql::{
@@ -126,7 +126,7 @@ impl Writer {
             return Ok(());
         }
         if !self.has_sent {
-            self.access.quorums(shard.kv(), &self.table).check_writable()?;
+            self.access.quorums(shard.kv(), &self.table).check_writable().map_err(for_client)?;
         }
         self.send(execution).await
     }
@@ -145,7 +145,7 @@ impl Writer {
         if !self.has_sent {
             return error;
         }
-        let error = match error.is_retryable() || error.has_lost_leader() {
+        let error = match error.is_retryable() || error.has_lost_leader() || error.is_final() {
             true => Error::new(SqlState::STATEMENT_COMPLETION_UNKNOWN, error.message()),
             false => error,
         };
@@ -173,7 +173,8 @@ impl Writer {
         }
         let keys: Vec<Vec<u8>> = mutations.iter().filter(|_| wants_records).map(|it| it.key.clone()).collect();
         // Not raced against a cancel: the wait is short, and the token must learn of the write.
-        let receipts = self.access.quorums(core.shard.kv(), &self.table).write(mutations, wants_records).await?;
+        let writing = self.access.quorums(core.shard.kv(), &self.table).write(mutations, wants_records);
+        let receipts = writing.await.map_err(for_client)?;
         (self.has_sent, execution.connection.has_written_replicas) = (true, true);
         if !wants_records {
             return Ok(());
