@@ -86,6 +86,11 @@ impl ClusterId {
     }
 }
 
+/// The address of a follower has the top bit set, then its core, then so many bits of its tablet's id.
+const FOLLOWER_MARK: u32 = 1 << 31;
+const FOLLOWED_BITS: u32 = 21;
+const _: () = assert!(super::limits::SHARDS_MAX << FOLLOWED_BITS <= FOLLOWER_MARK as usize);
+
 impl TabletId {
     /// The first that is not some core's home tablet.
     pub const FIRST_REPLICATED: TabletId = TabletId(1 << 16);
@@ -93,6 +98,18 @@ impl TabletId {
     /// The tablet of a core that nobody else has.
     pub const fn home(shard: ShardId) -> TabletId {
         TabletId(shard.0 as u32)
+    }
+
+    /// The address of the tablet's follower on a core of this node, which serves reads. It never leaves the node.
+    pub fn follower_on(self, core: ShardId) -> Option<TabletId> {
+        (self.0 >> FOLLOWED_BITS == 0).then(|| TabletId(FOLLOWER_MARK | (u32::from(core.0) << FOLLOWED_BITS) | self.0))
+    }
+
+    /// The tablet and the core in the address of a follower; `None` for a tablet's own id.
+    #[inline]
+    pub fn as_follower(self) -> Option<(TabletId, ShardId)> {
+        let rest = self.0.checked_sub(FOLLOWER_MARK)?;
+        Some((TabletId(rest % (1 << FOLLOWED_BITS)), ShardId((rest >> FOLLOWED_BITS) as u16)))
     }
 
     /// The core whose home tablet it is.

@@ -30,8 +30,18 @@ pub struct SessionToken {
     clock: Timestamp,
     /// Multi-leader tablets: the highest sequence number by origin and incarnation.
     operations: BTreeMap<(TabletId, NodeId, u64), u64>,
-    /// Leader-follower tablets: an epoch and a log index.
-    positions: BTreeMap<TabletId, (u64, u64)>,
+    positions: BTreeMap<TabletId, LeaderPosition>,
+}
+
+/// What a session has seen of a leader-follower tablet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LeaderPosition {
+    /// The latest epoch that its nodes have known.
+    pub epoch: u64,
+    /// The latest commit that it is known to have seen.
+    pub commit: Timestamp,
+    /// It has used the leader since, and may have seen any commit that the leader has.
+    pub has_used_leader: bool,
 }
 
 impl SessionToken {
@@ -66,15 +76,32 @@ impl SessionToken {
         }
     }
 
-    /// The epoch and log index that a replica of a leader-follower tablet must have applied.
-    pub fn position(&self, tablet: TabletId) -> Option<(u64, u64)> {
-        self.positions.get(&tablet).copied()
+    /// What a follower must have before it serves the session.
+    pub fn position(&self, tablet: TabletId) -> LeaderPosition {
+        self.positions.get(&tablet).copied().unwrap_or_default()
     }
 
-    /// Records a log position that the session has written or read at.
-    pub fn note_position(&mut self, tablet: TabletId, epoch: u64, index: u64) {
+    /// Records a commit of a leader-follower tablet that the session has made or read.
+    pub fn note_commit(&mut self, tablet: TabletId, commit: Timestamp) {
         let position = self.positions.entry(tablet).or_default();
-        *position = (epoch, index).max(*position);
+        position.commit = position.commit.max(commit);
+    }
+
+    /// Records that the session reads or writes at a tablet's leader.
+    pub fn note_leader_use(&mut self, tablet: TabletId) {
+        self.positions.entry(tablet).or_default().has_used_leader = true;
+    }
+
+    /// Replaces that mark by the leader's latest commit.
+    pub fn resolve_leader_use(&mut self, tablet: TabletId, newest: Timestamp) {
+        self.note_commit(tablet, newest);
+        self.positions.entry(tablet).or_default().has_used_leader = false;
+    }
+
+    /// Records an epoch of a leader-follower tablet, so that no node that has missed it serves the session.
+    pub fn note_epoch(&mut self, tablet: TabletId, epoch: u64) {
+        let position = self.positions.entry(tablet).or_default();
+        position.epoch = position.epoch.max(epoch);
     }
 
     /// Adds the progress of another token.
@@ -83,8 +110,12 @@ impl SessionToken {
         for (&(tablet, origin, _), &sequence) in &other.operations {
             self.note_operation(tablet, origin, sequence);
         }
-        for (&tablet, &(epoch, index)) in &other.positions {
-            self.note_position(tablet, epoch, index);
+        for (&tablet, position) in &other.positions {
+            self.note_epoch(tablet, position.epoch);
+            self.note_commit(tablet, position.commit);
+            if position.has_used_leader {
+                self.note_leader_use(tablet);
+            }
         }
     }
 
@@ -103,8 +134,10 @@ impl SessionToken {
             token.note_operation(tablet, origin, incarnation << SEQUENCE_BITS | offset);
             Some(())
         })?;
-        token.positions =
-            reader.list(|reader| Some((TabletId(reader.number()?), (reader.number()?, reader.number()?))))?;
+        token.positions = reader.list(|reader| {
+            let (tablet, epoch) = (TabletId(reader.number()?), reader.number()?);
+            Some((tablet, LeaderPosition { epoch, commit: reader.stamp()?, has_used_leader: reader.byte()? != 0 }))
+        })?;
         reader.finish(token)
     }
 }
@@ -129,10 +162,11 @@ impl fmt::Display for SessionToken {
             }
         }
         put_count(self.positions.len(), &mut bytes);
-        for (tablet, &(epoch, index)) in &self.positions {
-            for number in [tablet.0.into(), epoch, index] {
-                put_number(number, &mut bytes);
-            }
+        for (tablet, position) in &self.positions {
+            put_number(tablet.0.into(), &mut bytes);
+            put_number(position.epoch, &mut bytes);
+            put_stamp(position.commit, &mut bytes);
+            bytes.push(position.has_used_leader.into());
         }
         bytes.extend(checksum(&bytes));
         f.write_str(&URL_SAFE_NO_PAD.encode(bytes))
@@ -160,14 +194,17 @@ mod tests {
         let (tablet, mut token, mut other) = (TabletId(70_000), SessionToken::default(), SessionToken::default());
         assert_eq!(token.to_string(), "s1");
         token.note_operation(tablet, NodeId(2), 7);
-        token.note_position(tablet, 1, 90);
+        token.note_commit(tablet, Timestamp(90));
         other.observe(Timestamp(5 << 40));
         other.note_operation(tablet, NodeId(2), 5);
         other.note_operation(tablet, NodeId(2), 1 << 40 | 3);
-        other.note_position(tablet, 2, 80);
+        other.note_commit(tablet, Timestamp(80));
+        other.note_leader_use(tablet);
+        other.note_epoch(tablet, 2);
         token.merge(&other);
         assert_eq!(token.operations(tablet), [(NodeId(2), 7), (NodeId(2), 1 << 40 | 3)]);
-        assert_eq!((token.position(tablet), token.clock()), (Some((2, 80)), Timestamp(5 << 40)));
+        assert_eq!(token.position(tablet), LeaderPosition { epoch: 2, commit: Timestamp(90), has_used_leader: true });
+        assert_eq!(token.clock(), Timestamp(5 << 40));
         assert_eq!(token.operations(TabletId(1)), []);
 
         let text = token.to_string();

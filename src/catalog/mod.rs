@@ -8,6 +8,7 @@
 //! used twice; every table's keyspace exists, and its schema too but for those of `salting.rs`. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
 mod descriptor;
+mod divergent;
 mod duplicate;
 pub mod key_text;
 mod keyspace;
@@ -22,6 +23,7 @@ mod statistics;
 mod stored;
 
 pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
+pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
 pub use duplicate::{duplicate_key, show_value};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions};

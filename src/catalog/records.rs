@@ -92,9 +92,9 @@ impl Catalog {
         table.id == TABLE && self.records_table().is_some_and(|found| found.id == TABLE)
     }
 
-    /// All tables but the built-in one and the companions of salted tables.
+    /// All tables but the built-in ones and the companions of salted tables.
     pub fn user_tables(&self) -> impl Iterator<Item = &Arc<Table>> {
-        self.tables().filter(|table| !self.is_built_in(table) && !table.is_companion())
+        self.tables().filter(|table| !self.is_built_in(table) && !table.is_companion() && !self.is_divergent_ops(table))
     }
 
     /// Whether a schema exists only to hold the built-in table.

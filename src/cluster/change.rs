@@ -56,6 +56,8 @@ pub enum Change {
     Unpin,
     /// A member has restarted with this many shards, of which the highest `draining` are to be emptied.
     Resize { node: NodeId, cores: u16, draining: u16 },
+    /// Changes of leader-follower tablets, each with the epoch that it was planned in. Outdated ones do nothing.
+    Leadership(Vec<(TabletId, u64, super::failover::Action)>),
 }
 
 /// Who wants to become a member.
@@ -93,6 +95,9 @@ impl Topology {
             Change::Transfer { tablet, from, to } => next.transfer(*tablet, *from, *to)?,
             Change::Unpin => next.tablets.values_mut().for_each(|tablet| tablet.is_pinned = false),
             Change::Resize { node, cores, draining } => next.resize(*node, *cores, *draining)?,
+            Change::Leadership(actions) => actions.iter().for_each(|(id, epoch, action)| {
+                next.tablets.entry(*id).and_modify(|tablet| tablet.change_leadership(*epoch, action));
+            }),
             Change::Leave { name } => next.leave(name)?,
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,

@@ -43,6 +43,7 @@ impl Topology {
             Change::ClaimPool(_) => "tablets are provided for a table".into(),
             Change::RemoveTablets { tablets, .. } => format!("{} unused tablets are removed", tablets.len()),
             Change::Transfer { tablet, to, .. } => format!("partition {tablet} moves to {}", self.name_of(*to)),
+            Change::Leadership(_) => "leaders or followers change".into(),
             Change::Unpin => "all replicas may be balanced".into(),
             Change::Resize { node, cores, .. } => format!("{} has {cores} cores", self.name_of(*node)),
             Change::Invite { .. } => "a node may join".into(),

@@ -16,6 +16,7 @@
 
 mod change;
 pub mod detector;
+pub mod failover;
 mod founding;
 mod jobs;
 mod plan;
@@ -195,6 +196,9 @@ pub struct Tablet {
     /// An operator has placed its replicas, so balancing leaves them alone until [`Change::Unpin`].
     #[serde(default)]
     pub is_pinned: bool,
+    /// Present exactly in mode [`Mode::Leader`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leadership: Option<failover::Leadership>,
 }
 
 impl Tablet {
@@ -213,6 +217,7 @@ impl Tablet {
             pool: Pool::default(),
             anchor: None,
             is_pinned: false,
+            leadership: None,
         }
     }
 

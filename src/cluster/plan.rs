@@ -197,13 +197,13 @@ fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
         let square = |led: usize| (2 * led).saturating_add_signed(step) * 1000;
         Some(square(of_core) + square(*of_node) / cores)
     };
-    let gains =
-        settled().filter(|(_, tablet)| tablet.anchor.is_none() && !tablet.is_pinned).filter_map(|(id, tablet)| {
-            let (first, others) = tablet.wanted.split_first()?;
-            let (more, node) =
-                others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
-            let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
-            Some((gain, std::cmp::Reverse(*id), node))
-        });
+    // A leader-follower tablet stays where a failover has put it.
+    let may_move = |tablet: &Tablet| tablet.anchor.is_none() && !tablet.is_pinned && tablet.leadership.is_none();
+    let gains = settled().filter(|(_, tablet)| may_move(tablet)).filter_map(|(id, tablet)| {
+        let (first, others) = tablet.wanted.split_first()?;
+        let (more, node) = others.iter().filter_map(|place| Some((cost(&place.seat, 1)?, place.seat.node))).min()?;
+        let gain = cost(&first.seat, -1)?.checked_sub(more).filter(|gain| *gain > 0)?;
+        Some((gain, std::cmp::Reverse(*id), node))
+    });
     gains.max().map(|(_, std::cmp::Reverse(tablet), node)| Change::Lead { tablet, node })
 }

@@ -9,6 +9,7 @@ use crate::{
     base::{
         ids::{NodeId, TabletId},
         limits::REPLICAS_PER_CORE_MAX,
+        modes::{Failover, is_default},
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -25,6 +26,11 @@ pub struct Pool {
     /// Never [`Mode::Local`]: the tablets of a single node are in the default pool.
     #[serde(default, skip_serializing_if = "Mode::is_raft")]
     pub mode: Mode,
+    /// The table options of these names, in mode [`Mode::Leader`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub sync_followers: u8,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub failover: Failover,
 }
 
 impl Topology {
@@ -33,7 +39,7 @@ impl Topology {
         if self.tablets.values().next().is_some_and(|tablet| tablet.mode == Mode::Local) {
             return Pool::default();
         }
-        Pool { copies: factor.filter(|factor| usize::from(*factor) != self.copies), is_ring, mode }
+        Pool { copies: factor.filter(|factor| usize::from(*factor) != self.copies), is_ring, mode, ..Pool::default() }
     }
 
     /// The pool of a tablet; the default one if this topology does not know the tablet.
@@ -127,7 +133,11 @@ impl Topology {
         let after_last = self.tablets.keys().next_back().map_or(0, |last| last.0 + 1);
         let id = TabletId(after_last.max(self.next_tablet));
         self.next_tablet = id.0 + 1;
-        self.tablets.insert(id, make(seats.iter().map(|&seat| Place { seat, incarnation: 0 }).collect()));
+        let mut tablet = make(seats.iter().map(|&seat| Place { seat, incarnation: 0 }).collect());
+        if tablet.pool.mode == Mode::Leader {
+            (tablet.mode, tablet.leadership) = (Mode::Leader, super::failover::Leadership::first(&tablet.wanted));
+        }
+        self.tablets.insert(id, tablet);
         Ok(())
     }
 

@@ -9,6 +9,7 @@
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
 //! | `placement.rs` | moves replicas to where the topology wants them |
+//! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
@@ -23,6 +24,7 @@ mod catalog_file;
 mod catalog_sync;
 mod compaction;
 mod epochs;
+mod failover;
 mod heartbeat;
 mod horizon;
 pub mod join;
@@ -54,7 +56,7 @@ use crate::{
     catalog::Catalog,
     cluster::{
         Change, Reads, Topology,
-        proto::{CompactionRequest, SnapshotReports},
+        proto::{CompactionRequest, LogReport, LogReportRequest, SnapshotReports},
     },
     env::{TaskClass, Tasks},
     error::{Error, Result},
@@ -112,6 +114,7 @@ impl Control {
         router.attach(network.clone());
         takeover.register();
         tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone()));
+        failover::start(topology, tasks);
         if router.topology().settings.reads != Reads::Lease {
             tasks.spawn(TaskClass::Background, takeover.clone().stay_informed());
         }
@@ -186,7 +189,7 @@ impl Control {
         // This comes first: it may take so long that the leadership moves away and back, and the lock is lost.
         self.0.takeover.record_table_lock(tablet.id).await?;
         let drained = tablet.transactions.drain(waiting).await;
-        tablet.read_barrier().await?;
+        tablet.durable_barrier().await?;
         drained.map_err(|failure| tablet.error(failure))
     }
 
@@ -261,6 +264,11 @@ impl Control {
         };
         futures_lite::future::or(caught_up, overdue).await;
         compaction::on_all_cores(&self.0.router, &self.0.horizon, storages).await
+    }
+
+    /// Handles [`calls::ReportLog`].
+    pub async fn report_log(&self, request: LogReportRequest) -> Result<LogReport> {
+        failover::report_log(&self.0.router, request).await
     }
 
     /// Handles [`calls::Compact`].

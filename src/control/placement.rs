@@ -15,7 +15,10 @@ use crate::{
     error::{Error, Result},
     replication::raft::{self, ReplicaId},
     rpc::{Network, Router},
-    tablet::raft::{Replica, Replicas, placed_incarnation},
+    tablet::{
+        leader::Appointee,
+        raft::{Replica, Replicas, placed_incarnation},
+    },
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
@@ -50,9 +53,10 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     while !network.has_left() {
         let topology = network.topology();
         if placed != Some(topology.version) {
+            let was_waiting = has_unsaved_rows(&replicas);
             match place(router, &replicas, &network, &topology, Seat { node: network.own(), core: router.core() }).await
             {
-                Ok(()) => placed = Some(topology.version),
+                Ok(()) => placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(&replicas)),
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }
         }
@@ -81,6 +85,15 @@ pub(super) async fn host_initial(router: &Router, network: &Network) -> Result<(
     }
 }
 
+/// Whether a diverged replica waits for its rows to be saved. It is not removed until then.
+fn has_unsaved_rows(replicas: &Replicas) -> bool {
+    Appointee::all(replicas).iter().any(is_unsaved)
+}
+
+fn is_unsaved(appointee: &Appointee) -> bool {
+    appointee.divergence().is_some_and(|divergence| !divergence.is_saved)
+}
+
 fn id_of((node, incarnation): (NodeId, u32)) -> ReplicaId {
     ReplicaId { node, incarnation }
 }
@@ -94,6 +107,8 @@ async fn place(router: &Router, replicas: &Replicas, network: &Network, topology
         // Of one that is so damaged that it has forgotten its name, any may be it.
         let is_wanted =
             here.any(|place| incarnation.is_none_or(|stored| placed_incarnation(stored) == place.incarnation));
+        let appointee = Appointee::of(replicas, tablet).inspect(|appointee| appointee.follow(topology));
+        let is_wanted = is_wanted || appointee.as_ref().is_some_and(is_unsaved);
         if topology.tablets.contains_key(&tablet) && !is_wanted || topology.is_removed(tablet) {
             tracing::info!(%tablet, "the replica has moved away and is removed");
             router.tablets().multi().remove(tablet);
@@ -106,6 +121,11 @@ async fn place(router: &Router, replicas: &Replicas, network: &Network, topology
         }
         if topology.is_multi(id) {
             replicas.host_private(id, place.incarnation).await?;
+            continue;
+        }
+        if tablet.leadership.is_some() {
+            replicas.host_appointed(id, place.incarnation).await?;
+            Appointee::of(replicas, id).iter().for_each(|appointee| appointee.follow(topology));
             continue;
         }
         if tablet.founders().any(|founder| founder == place) {
@@ -135,9 +155,10 @@ fn lacks_initial_replicas(replicas: &Replicas, topology: &Topology, seat: Seat) 
 
 /// Takes a step for each tablet that is led here; tells whether some are on their way.
 async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, handovers: &mut Handovers) -> bool {
+    let is_elected = |replica: &Replica| replica.leads().is_some() && replica.appointment.is_none();
     let mut is_busy = false;
     for replica in replicas.all() {
-        let Some(tablet) = topology.tablets.get(&replica.tablet).filter(|_| replica.leads().is_some()) else {
+        let Some(tablet) = topology.tablets.get(&replica.tablet).filter(|_| is_elected(&replica)) else {
             continue;
         };
         is_busy |= !tablet.going.is_empty();

@@ -34,7 +34,9 @@ pub use key_value::{
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
 pub use monitor::{Monitor, NodeInfo, Statistics, StorageListing};
-pub use partitions::{Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName};
+pub use partitions::{
+    Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
+};
 pub use session::{
     Session,
     prepared::Prepared,

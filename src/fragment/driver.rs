@@ -73,7 +73,7 @@ impl Driver {
                 let Modify { transaction, statement, patience, .. } = modify;
                 let writer = tablet.transactions.begin(transaction, statement, view.snapshot, patience);
                 let writer = writer.map_err(|failure| tablet.error(failure))?;
-                tablet.transactions.note_confirmed(transaction);
+                tablet.note_barrier(transaction);
                 let Some(execute::Source::Scan(scan)) = executor.sources().first() else {
                     return Err(Error::internal("a change of rows without a scan"));
                 };
@@ -117,6 +117,9 @@ impl Driver {
 
     async fn run(&mut self) -> Result<Option<Batch>> {
         if !std::mem::replace(&mut self.has_started, true) {
+            if let Some(modifier) = &self.modifier {
+                modifier.confirm_leader().await?;
+            }
             self.lock_first().await?;
         }
         loop {

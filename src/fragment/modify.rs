@@ -92,6 +92,11 @@ impl Modifier {
         })
     }
 
+    /// Makes sure that the transaction writes to the tablet's current leader.
+    pub async fn confirm_leader(&self) -> Result<()> {
+        self.tablet.read_barrier_for(self.writer.transaction).await
+    }
+
     /// Locks the only row that is going to be changed; gives the snapshot to read it at.
     pub async fn lock(&mut self, key: &[u8]) -> Result<Timestamp> {
         let transactions = &self.tablet.transactions;

@@ -29,7 +29,8 @@ impl TabletContext {
         };
         let began = watched.then(|| self.fragments.env().now());
         self.read_barrier().await?;
-        self.transactions.note_confirmed(writer.transaction);
+        self.note_barrier(writer.transaction);
+        self.read_barrier_for(writer.transaction).await?;
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
         let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
         let wanted = source::wanted(scan)?;

@@ -355,7 +355,9 @@ impl Source {
         let primary_key = if unique { value } else { primary_key_of_entry(table, index, columns)? };
         let position = self.keyspace.partitioner().position(table.partition_key(primary_key));
         let is_global = table.is_placed_by_own_columns(index);
-        let tablet = if is_global { self.keyspace.tablet_at(&position) } else { self.tablet.id };
+        // A follower is sent only scans whose rows are in its own tablet.
+        let is_elsewhere = is_global && self.tablet.id.as_follower().is_none();
+        let tablet = if is_elsewhere { self.keyspace.tablet_at(&position) } else { self.tablet.id };
         Ok((tablet, [&key::prefix(table.storage, IndexId::PRIMARY, position.bucket()), primary_key].concat()))
     }
 }

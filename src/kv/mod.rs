@@ -6,6 +6,7 @@
 //! (`deadlocks.rs`). [`quorum`] coordinates multi-leader tables, and [`records`] has the key-value calls. It does not know SQL.
 
 mod deadlocks;
+pub mod followers;
 mod in_doubt;
 mod liveness;
 mod ops;

@@ -27,8 +27,8 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing,
-            MemtableListing, NodeLinks, OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
+            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing, LogReport,
+            LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
         },
     },
     env::queue::{Receiver, Sender},
@@ -171,6 +171,10 @@ family! {
     192 GetHintCounts -> Proto<HintCounts>, idempotent;
     /// The keys that the core has used most.
     156 GetHotKeys { filter: Proto<OpsFilter> } -> Proto<HotKeys>, idempotent;
+    /// Fences a replica of a leader-follower tablet for a vacant epoch, and reports its log.
+    200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
+    /// The snapshot at which the core's follower of a tablet may be read, if it may.
+    202 PinFollower { tablet: crate::base::ids::TabletId } -> Option<Timestamp>, idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
     /// The state of the core's multi-leader replicas.

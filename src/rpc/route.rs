@@ -134,21 +134,21 @@ impl Network {
     /// The route that led straight to a tablet's leader the last time, unless it has broken since.
     pub(super) fn usual_route(&self, tablet: TabletId) -> Option<Route> {
         let last = self.leaders.get(tablet);
-        last.filter(|route| matches!(route, Route::To(seat) if self.is_near(*seat)))
+        last.filter(|route| matches!(route, Route::To(seat) if self.may_ask(tablet, *seat)))
     }
 
     /// The routes to a tablet, in the order to try them; with forwarding nodes if that is allowed, or was used last.
     pub(super) fn routes(&self, tablet: TabletId, origin: Origin, may_forward: bool) -> Vec<Route> {
         let (topology, transport) = (self.topology(), &self.transport);
         let last = self.leaders.get(tablet);
-        let seats = topology.places(tablet).map(|place| place.seat);
+        let seats = topology.places(tablet).map(|place| place.seat).filter(|seat| topology.may_lead(tablet, *seat));
         let is_lost = |seat: &Seat| seat.node != self.own() && transport.has_lost(seat.node, seat.core);
         let (lost, near): (Vec<Seat>, Vec<Seat>) = seats.partition(is_lost);
         let mut routes: Vec<Route> = near.into_iter().map(Route::To).collect();
         // It may be known from a newer map than this core's.
-        routes.extend(
-            last.filter(|route| !routes.contains(route) && matches!(route, Route::To(seat) if self.is_near(*seat))),
-        );
+        routes.extend(last.filter(|route| {
+            !routes.contains(route) && matches!(route, Route::To(seat) if self.may_ask(tablet, *seat))
+        }));
         // A replica on this node names the leader without a message.
         routes.sort_by_key(|route| (Some(*route) != last, route.core_on(self.own()).is_none()));
         if origin == Origin::OtherNode {
@@ -165,6 +165,11 @@ impl Network {
         // Who waited for one that may be dead would miss the next leader. It is a route again as soon as it has answered.
         lost.into_iter().for_each(|seat| self.dial(seat));
         routes
+    }
+
+    /// Whether a core is near, and may lead a tablet.
+    pub(super) fn may_ask(&self, tablet: TabletId, seat: Seat) -> bool {
+        self.is_near(seat) && self.topology().may_lead(tablet, seat)
     }
 
     /// Whether there is such a core, and the link to it is not known to be broken.

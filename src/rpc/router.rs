@@ -142,6 +142,9 @@ impl Router {
         if let Request::Multi(request) = request {
             return Box::pin(multi::send(self, tablet, request)).await;
         }
+        if let Some((_, core)) = tablet.as_follower() {
+            return Box::pin(self.send_to_core(core, tablet, request)).await;
+        }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && !matches!(request, Request::Control(_)) {
             self.check_floor(tablet, request.writer())?;
         }
@@ -189,7 +192,7 @@ impl Router {
         request: &FragmentRequest,
         budget: &Budget,
     ) -> Result<Location> {
-        if let Some(core) = self.local_core(tablet) {
+        if let Some(core) = self.local_core(tablet).or(tablet.as_follower().map(|(_, core)| core)) {
             return Ok(Location::Core(core));
         }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode {

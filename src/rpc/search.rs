@@ -64,7 +64,7 @@ async fn search<T, F: Future<Output = Result<T>>>(
                     network.leaders.forget(tablet, route);
                     if let Some(entry) = error.not_owner() {
                         routes.complete(|| network.routes(tablet, origin, may_forward));
-                        routes.follow(entry, |seat| network.is_near(seat));
+                        routes.follow(entry, |seat| network.may_ask(tablet, seat));
                     }
                     last = Some(error);
                 }
@@ -75,7 +75,7 @@ async fn search<T, F: Future<Output = Result<T>>>(
             }
         }
         if origin == Origin::OtherNode || env.now() >= until {
-            return Err(no_leader(tablet, last));
+            return Err(no_leader(network, tablet, last));
         }
         env.sleep(SEARCH_PAUSE).await;
     }
@@ -152,13 +152,17 @@ pub(super) fn encode(tablet: TabletId, request: &impl codec::Message, catalog: &
 }
 
 /// The end of a search (57P03). Nothing was done, or nothing that makes a difference: it may be tried again.
-fn no_leader(tablet: TabletId, last: Option<Error>) -> Error {
+fn no_leader(network: &Network, tablet: TabletId, last: Option<Error>) -> Error {
+    let hint = match network.topology().leadership(tablet) {
+        Some(_) => "Start its leader or more of its followers, or name one with POST /cluster/actions/failover.",
+        None => "A majority of its replicas must be up, and within reach. Try again then.",
+    };
     let partition = match tablet {
         CLUSTER_SYSTEM_TABLET => "the partition that holds the catalog, the nodes and the time".to_string(),
         _ => format!("partition {tablet}"),
     };
     let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("this node reaches no leader of {partition}"));
-    let error = error.with_hint("A majority of its replicas must be up, and within reach. Try again then.");
+    let error = error.with_hint(hint);
     match last {
         Some(last) => error.with_detail(last.message().to_string()).with_cause(last),
         None => error,
@@ -170,5 +174,5 @@ pub fn is_elsewhere(error: &Error, changes: bool) -> bool {
     let state = error.state();
     let refused =
         state == SqlState::CANNOT_CONNECT_NOW || state.as_str().starts_with("08") || state == SqlState::ADMIN_SHUTDOWN;
-    refused && (error.effect() == Effect::NotDone || !changes)
+    refused && !error.is_final() && (error.effect() == Effect::NotDone || !changes)
 }

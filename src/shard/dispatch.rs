@@ -196,6 +196,7 @@ impl Shard {
                 self.kv().ops().reset(call.filter.0);
                 CoreReply::ResetOps(())
             }
+            CoreRequest::PinFollower(call) => CoreReply::PinFollower(self.tablets().pin_follower(call.tablet)),
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
             CoreRequest::Ping(call) => {
@@ -244,8 +245,14 @@ impl Shard {
             }
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
             CoreRequest::SetPaused(call) => {
+                if let Some(replicas) = self.tablets().raft() {
+                    replicas.set_paused(call.is_paused).await;
+                }
                 self.tablets().multi().set_paused(call.is_paused).await;
                 Ok(CoreReply::SetPaused(()))
+            }
+            CoreRequest::ReportLog(call) => {
+                Ok(CoreReply::ReportLog(Proto(self.control().report_log(call.request.0).await?)))
             }
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;

@@ -103,7 +103,7 @@ impl RecordReader {
 }
 
 /// Booleans, finite numbers, JSON, one-dimensional arrays and NULL are native; other values are their text.
-fn to_json(value: &Value, data_type: DataType) -> Json {
+pub fn to_json(value: &Value, data_type: DataType) -> Json {
     use TypeKind as K;
     match value {
         Value::Null => Json::Null,

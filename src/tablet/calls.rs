@@ -89,6 +89,8 @@ macro_rules! tablet_calls {
         121 FindMedian { request: Proto<MedianRequest> } -> Proto<Median>, idempotent;
         /// A timestamp after everything the tablet has committed or proposed, at which all acknowledged writes of `key` are visible.
         37 LatestTimestamp { key: Option<Vec<u8>> } -> Timestamp, idempotent;
+        /// The timestamp of the latest commit of a leader-follower tablet.
+        201 GetNewestCommit -> Timestamp, repeatable;
         /// Installs a newer catalog on the core that leads the tablet.
         40 InstallLeaderCatalog { catalog: Arc<Catalog> } -> (), idempotent;
         /// Reads the first user keys from `start` up to `end`, exclusive, with their values. Long values end the reply before
@@ -152,6 +154,19 @@ impl TabletRequest {
                 | Self::Sweep(_)
                 | Self::LatestTimestamp(_)
                 | Self::ReadBarrier(_)
+        )
+    }
+
+    /// Whether other tablets act on the reply, so that a leader-follower tablet must not take it back in a failover.
+    pub(super) fn must_survive_failover(&self) -> bool {
+        matches!(
+            self,
+            Self::Prepare(_)
+                | Self::Decide(Decide { decision: Decision::Commit(_), .. })
+                | Self::GetOutcome(_)
+                | Self::GetOwnership(_)
+                | Self::ReadPage(_)
+                | Self::Fill(_)
         )
     }
 

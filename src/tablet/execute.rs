@@ -1,13 +1,13 @@
 //! Executes tablet calls in two steps: [`Tablet::start`] takes effect in the order of arrival, and [`Tablet::finish`] may wait.
 
 use super::{
-    Tablet,
+    Family, Tablet,
     calls::{self, CommitResult, Lookup, TabletReply, TabletRequest, Version},
     report::find_median,
 };
 use crate::{
     base::{pack::Pack, time::Timestamp, write::Write},
-    error::{Error, Result},
+    error::{Effect, Error, Result},
     storage::lsm::{Direction, ValueRef},
     txn::{Decision, Failure, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
 };
@@ -83,6 +83,7 @@ impl Tablet {
                 transactions.rollback(call.transaction, call.statements.clone(), call.keep_locks);
                 if self.is_replicated() { Started::Waiting(request) } else { done(TabletReply::Rollback(())) }
             }
+            TabletRequest::GetNewestCommit(_) => done(TabletReply::GetNewestCommit(transactions.lsm().newest_commit())),
             TabletRequest::Forget(call) => {
                 transactions.forget(&call.transactions);
                 done(TabletReply::Forget(()))
@@ -108,6 +109,9 @@ impl Tablet {
     pub async fn finish(&self, started: Started) -> Result<TabletReply> {
         let reply = match started {
             Started::Done(reply) => return reply,
+            Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
+                Box::pin(self.execute_in_sync(request)).await
+            }
             Started::Waiting(request) => self.execute(request).await,
             Started::Writing(writer, writes, tables) => {
                 self.read_barrier_for(writer.transaction).await?;
@@ -119,11 +123,27 @@ impl Tablet {
             }
             Started::LockingTable(waiting) => {
                 let holders = self.transactions.fence(waiting).await;
-                self.read_barrier().await?;
+                self.strict_barrier().await?;
                 holders.map(TabletReply::LockTable)
             }
         };
         reply.map_err(|failure| self.error(failure))
+    }
+
+    /// Executes a call of a leader-follower tablet, and replies once all followers in sync have its result.
+    async fn execute_in_sync(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
+        let appointee = self.appointee().ok_or_else(|| Error::internal("the tablet has changed its mode"))?;
+        let effect = if request.is_idempotent() { Effect::NotDone } else { Effect::Unknown };
+        if effect == Effect::Unknown {
+            appointee.check_not_paused()?;
+        }
+        let reply = self.execute(request).await?;
+        // Had the leadership gone and come back meanwhile, the barrier would speak for another log.
+        let replicated = appointee.replicate_all().await.map_err(Failure::from);
+        match replicated.and_then(|()| self.transactions.check_leads()) {
+            Err(failure) => Err(self.error(failure).with_effect(effect).into()),
+            Ok(()) => Ok(reply),
+        }
     }
 
     /// Rare calls with large futures are boxed, or every call would pay for their size.

@@ -4,7 +4,7 @@
 //! behind it or follows a [`Tablet::read_barrier`]. One barrier is enough for a writing transaction, because no later leader
 //! accepts it. A call that only releases something needs neither.
 
-use super::Replication;
+use super::{Replication, leader::Appointee};
 use crate::{
     base::ids::{TabletId, TransactionId},
     catalog,
@@ -46,10 +46,41 @@ impl Tablet {
     /// A read barrier, once per transaction: see [`Transactions::is_confirmed`].
     pub async fn read_barrier_for(&self, transaction: TransactionId) -> Result<()> {
         if self.is_replicated() && !self.transactions.is_confirmed(transaction) {
-            self.read_barrier().await?;
+            match self.appointee() {
+                Some(appointee) => Box::pin(appointee.admit_writer(transaction)).await?,
+                None => self.read_barrier().await?,
+            }
             self.transactions.note_confirmed(transaction);
         }
         Ok(())
+    }
+
+    /// Records that a read barrier has passed since a transaction began. In a leader-follower tablet that proves nothing.
+    pub fn note_barrier(&self, transaction: TransactionId) {
+        if self.appointee().is_none() {
+            self.transactions.note_confirmed(transaction);
+        }
+    }
+
+    /// A read barrier that holds in a leader-follower tablet too.
+    pub async fn strict_barrier(&self) -> Result<()> {
+        match self.appointee() {
+            Some(appointee) => Box::pin(appointee.confirm_leadership()).await,
+            None => self.read_barrier().await,
+        }
+    }
+
+    /// The same, after which no failover loses what was committed before.
+    pub async fn durable_barrier(&self) -> Result<()> {
+        match self.appointee() {
+            Some(appointee) => Box::pin(appointee.replicate_all()).await,
+            None => self.read_barrier().await,
+        }
+    }
+
+    /// Its replica, in a leader-follower tablet.
+    pub(super) fn appointee(&self) -> Option<Appointee> {
+        if let Replication::Raft(replicas) = &self.replication { Appointee::of(replicas, self.id) } else { None }
     }
 
     /// Follows a read, in case the barrier before it relied on a lease that has expired since.

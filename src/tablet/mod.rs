@@ -21,6 +21,7 @@ mod execute;
 mod gc;
 mod handle;
 pub mod inspect;
+pub mod leader;
 mod local;
 pub mod multi;
 pub mod raft;

@@ -27,10 +27,11 @@ impl TabletSet {
                 is_leader: replica.leads().is_some() && !replica.is_private(),
                 term: status.term.0,
                 last_index: status.last.index.0,
-                commit_index: status.commit.0,
+                // A follower that is read must not show a lag of 0 too early.
+                commit_index: if replica.appointment.is_some() { replica.applied() } else { status.commit.0 },
                 log_entries: status.last.index.0.saturating_sub(status.base.index.0),
                 tombstones: replica.lsm().map_or(0, |lsm| lsm.statistics().tombstones),
-                is_out_of_service: false,
+                is_out_of_service: replica.appointment.as_ref().is_some_and(|appointment| appointment.has_diverged()),
             }
         });
         let out = self.raft().into_iter().flat_map(|replicas| replicas.out_of_service().into_keys());

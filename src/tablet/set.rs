@@ -3,6 +3,7 @@
 use super::{
     Clock, Replication, Tablet,
     handle::client_error,
+    leader::Appointee,
     multi::{IndexKey, Multi},
     raft::{self, Replicas, Turn},
     recovery,
@@ -11,6 +12,7 @@ use crate::{
     base::{
         ids::{ShardId, TabletId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog::Catalog,
     env::Env,
@@ -117,6 +119,11 @@ impl TabletSet {
     /// The core's Raft replicas, if it can have any.
     pub fn raft(&self) -> Option<&Replicas> {
         self.0.modes.iter().find_map(|mode| if let Replication::Raft(replicas) = mode { Some(replicas) } else { None })
+    }
+
+    /// See [`Appointee::pin_snapshot`].
+    pub fn pin_follower(&self, id: TabletId) -> Option<Timestamp> {
+        Appointee::of(self.raft()?, id)?.pin_snapshot()
     }
 
     /// The transactions of a tablet that is served here, without counting that as a use of the tablet.

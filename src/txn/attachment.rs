@@ -151,12 +151,15 @@ pub struct Retained {
     pub open: RefCell<BTreeMap<Timestamp, TransactionId>>,
     /// Which partitions are here.
     pub held: CachedOwnership,
+    /// The tree's horizon does not advance beyond this.
+    pub horizon_limit: std::cell::Cell<Timestamp>,
 }
 
 impl Retained {
     /// Lets go of what nobody reads any more.
     pub fn move_horizon(&self) {
-        let horizon = self.sequencer.horizon();
+        // Compaction waits for a horizon other than `MIN`.
+        let horizon = self.sequencer.horizon().min(self.horizon_limit.get().max(Timestamp(1)));
         if horizon > self.retention.horizon.get() {
             self.retention.horizon.set(horizon);
         }

@@ -209,6 +209,7 @@ impl Transactions {
     }
 
     fn try_commit(&self, transaction: TransactionId) -> Result<Tried<Ticket>, Failure> {
+        self.0.journal.check_followers()?;
         let blind = {
             let state = self.0.state.borrow();
             let open = state.open.get(&transaction).ok_or_else(gone)?;
@@ -301,6 +302,9 @@ impl Transactions {
         } else {
             self.0.journal.durable(ticket.end).await?;
             self.apply_durable();
+            if let Some(followers) = self.0.journal.acknowledgement(ticket.end) {
+                followers.await?;
+            }
         }
         Ok(ticket.at)
     }

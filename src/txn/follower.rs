@@ -83,7 +83,8 @@ impl Follower {
         let end = attachment.needed_from(flushed);
         let open = RefCell::new(attachment.open);
         let held = CachedOwnership::load(&lsm).await?;
-        let retained = Rc::new(Retained { sequencer, retention, prepares: RefCell::default(), open, held });
+        let (prepares, horizon_limit) = (RefCell::default(), Cell::new(Timestamp::MAX));
+        let retained = Rc::new(Retained { sequencer, retention, prepares, open, held, horizon_limit });
         // Before anything is applied: that fills memtables, which may be sealed.
         let for_flush = retained.clone();
         lsm.on_flush(Rc::new(move || for_flush.attachment().encode()));
@@ -136,6 +137,22 @@ impl Follower {
     /// Housekeeping, to be called now and then: lets the tree forget what nobody reads any more.
     pub fn tick(&self) {
         self.retained.move_horizon();
+    }
+
+    /// See [`Transactions::limit_horizon`].
+    pub fn limit_horizon(&self, limit: Timestamp) {
+        self.retained.horizon_limit.set(limit);
+    }
+
+    /// Whether a prepared transaction awaits its decision.
+    pub fn has_prepared(&self) -> bool {
+        !self.prepared.is_empty()
+    }
+
+    /// Transactions that read the tree as it is applied, and refuse every write.
+    pub fn reader(&self, common: &Common) -> Transactions {
+        let inner = self.inner(common, Journal::closed(self.end), Timestamp::default());
+        Transactions(Rc::new(super::Inner { is_reader: true, ..inner }))
     }
 
     /// The tree below.
@@ -252,9 +269,10 @@ impl Follower {
         self.lead_from(common, journal, Timestamp::default())
     }
 
-    fn lead_from(self, common: &Common, journal: Journal, led_from: Timestamp) -> Transactions {
-        let inner = super::Inner {
+    fn inner(&self, common: &Common, journal: Journal, led_from: Timestamp) -> super::Inner {
+        super::Inner {
             led_from,
+            is_reader: false,
             env: common.env.clone(),
             shard: common.shard,
             options: common.options.clone(),
@@ -262,8 +280,8 @@ impl Follower {
             snapshots: common.snapshots.clone(),
             catalog: common.catalog.clone(),
             state: RefCell::new(State::new(journal.durable_end(), common.sequencer.clone())),
-            lsm: self.lsm,
-            retained: self.retained,
+            lsm: self.lsm.clone(),
+            retained: self.retained.clone(),
             journal,
             record: RefCell::new(Vec::new()),
             no_versions: Rc::new([]),
@@ -272,8 +290,11 @@ impl Follower {
             settled: Default::default(),
             edges: Default::default(),
             closed: Cell::new(false),
-        };
-        let transactions = Transactions(Rc::new(inner));
+        }
+    }
+
+    fn lead_from(self, common: &Common, journal: Journal, led_from: Timestamp) -> Transactions {
+        let transactions = Transactions(Rc::new(self.inner(common, journal, led_from)));
         transactions.take_over(self.prepared, self.decided);
         let open = transactions.0.retained.open.take();
         if transactions.0.journal.is_replicated() {

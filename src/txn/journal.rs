@@ -95,6 +95,31 @@ impl Journal {
         }
     }
 
+    /// A replicated journal that takes nothing.
+    pub(super) fn closed(end: LogPosition) -> Journal {
+        struct Closed;
+        impl Group for Closed {
+            fn propose(&self, _record: Vec<u8>) -> Result<u64> {
+                Err(leads_no_more())
+            }
+
+            fn hurry(&self) {}
+        }
+        Journal::Replicated(Replicated::new(end.0, Box::new(Closed)))
+    }
+
+    /// See [`Group::check_followers`].
+    #[inline]
+    pub fn check_followers(&self) -> Result<()> {
+        if let Journal::Replicated(replicated) = self { replicated.group.check_followers() } else { Ok(()) }
+    }
+
+    /// See [`Group::acknowledgement`].
+    #[inline]
+    pub fn acknowledgement(&self, position: LogPosition) -> Option<Acknowledgement> {
+        if let Journal::Replicated(replicated) = self { replicated.group.acknowledgement(position.0) } else { None }
+    }
+
     /// Whether replicas follow what is written here.
     pub fn is_replicated(&self) -> bool {
         matches!(self, Journal::Replicated(_))
@@ -107,7 +132,18 @@ pub trait Group {
     fn propose(&self, record: Vec<u8>) -> Result<u64>;
     /// Has everything proposed so far sent and written.
     fn hurry(&self);
+    /// Fails if it is known that too few followers would confirm a commit.
+    fn check_followers(&self) -> Result<()> {
+        Ok(())
+    }
+    /// What a commit that is already visible still has to wait for before it is acknowledged.
+    fn acknowledgement(&self, _index: u64) -> Option<Acknowledgement> {
+        None
+    }
 }
+
+/// A wait for followers.
+pub type Acknowledgement = std::pin::Pin<Box<dyn Future<Output = Result<()>>>>;
 
 /// The journal of a replica that leads.
 pub struct Replicated {

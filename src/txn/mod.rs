@@ -82,7 +82,7 @@ pub use failure::{Failure, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
 pub use guard::Writers;
-pub use journal::{Group, Journal, Replicated};
+pub use journal::{Acknowledgement, Group, Journal, Replicated};
 pub use load::LoadStep;
 pub use newest_catalog::NewestCatalog;
 #[doc(hidden)]
@@ -270,6 +270,8 @@ struct Inner {
     closed: Cell<bool>,
     /// Of a replicated tablet: transactions that began before may have written to whoever led it then.
     led_from: Timestamp,
+    /// It only reads a follower's tree, whose horizon may be far behind the node's.
+    is_reader: bool,
 }
 
 impl Transactions {
@@ -348,7 +350,8 @@ impl Transactions {
             return Ok(());
         }
         // The tree's is later if its files came from another replica; the node's is later until the next tick.
-        if snapshot < self.0.retained.retention.horizon.get().max(self.0.sequencer.horizon()) {
+        let of_node = if self.0.is_reader { Timestamp::MIN } else { self.0.sequencer.horizon() };
+        if snapshot < self.0.retained.retention.horizon.get().max(of_node) {
             let error = Error::new(SqlState::SNAPSHOT_TOO_OLD, "snapshot too old");
             let error = error.with_detail("Its node was out of reach for too long, and old row versions were removed.");
             return Err(error.with_hint("Run the transaction again.").into());
@@ -387,6 +390,16 @@ impl Transactions {
         }
     }
 
+    /// Keeps the tree's horizon from advancing beyond a time.
+    pub fn limit_horizon(&self, limit: Timestamp) {
+        self.0.retained.horizon_limit.set(limit);
+    }
+
+    /// Fails further reads of a [`Follower::reader`] whose tree is replaced.
+    pub fn close_reader(&self) {
+        self.0.closed.set(true);
+    }
+
     /// Drops provisional versions from the list when no table holds them any more.
     fn forget_provisional(&self) {
         let provisional = &self.0.retained.retention.provisional;
@@ -404,7 +417,7 @@ impl Transactions {
     }
 
     /// Fails once the replica leads no more ([`Transactions::step_down`]).
-    pub(super) fn check_leads(&self) -> Result<(), Failure> {
+    pub(crate) fn check_leads(&self) -> Result<(), Failure> {
         if self.0.closed.get() { Err(journal::leads_no_more().into()) } else { Ok(()) }
     }
 }

@@ -39,6 +39,8 @@ pub struct Sequencer {
     /// The last horizon that the nodes of a cluster have agreed on.
     cluster_horizon: Padded,
     floor: AtomicU64,
+    /// See [`Sequencer::note_deposed`].
+    deposed: AtomicU64,
     waits: Waits,
     newest_catalog: super::NewestCatalog,
 }
@@ -86,6 +88,7 @@ impl Sequencer {
             oldest,
             cluster_horizon: Padded(AtomicU64::new(0)),
             floor: AtomicU64::new(0),
+            deposed: AtomicU64::new(0),
             waits: Waits::default(),
             newest_catalog: Default::default(),
         }
@@ -124,6 +127,17 @@ impl Sequencer {
             last.counter() >= Timestamp::from_millis(1).0 as u32 - RESERVE && last.millis() >= self.lapsed(now())
         };
         self.follows && is_used_up(self.last())
+    }
+
+    /// A leader-follower tablet's leader on this node has stepped down, and has dropped the writes of this node's transactions
+    /// up to this id. Its successor may not know that they began earlier.
+    pub fn note_deposed(&self, newest: Timestamp) {
+        self.deposed.fetch_max(newest.0, Ordering::SeqCst);
+    }
+
+    /// The greatest id that was given to [`Sequencer::note_deposed`].
+    pub fn deposed(&self) -> Timestamp {
+        Timestamp(self.deposed.load(Ordering::SeqCst))
     }
 
     /// Who waits for whom, on all cores.

@@ -87,6 +87,7 @@ impl Transactions {
         transaction: TransactionId,
         participants: Vec<TabletId>,
     ) -> Result<(Timestamp, LogPosition), Failure> {
+        self.0.journal.check_followers()?;
         self.check_prepare(transaction)?;
         self.check_clock()?;
         let mut state = self.0.state.borrow_mut();

@@ -407,6 +407,7 @@ impl Transactions {
 
     /// While memtables cannot be written out (the disk is full) nothing more is taken in, so that memory stays bounded.
     pub(super) fn check_space(&self) -> Result<(), Failure> {
+        self.0.journal.check_followers()?;
         self.0.lsm.failure().map_or(Ok(()), |error| Err(error.into()))
     }
 

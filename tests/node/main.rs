@@ -27,6 +27,7 @@ mod key_value_transactions;
 mod kill;
 mod large_expressions;
 mod large_queries;
+mod leader_follower;
 mod library;
 mod loads;
 mod locks;

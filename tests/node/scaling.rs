@@ -72,7 +72,7 @@ fn wait_for_resize(data: &Path) {
 }
 
 /// Starts node `number` of a plan with its certificate, and with its logs outside its data directory.
-fn start_member(plan: &Plan, number: usize, more: &[&str]) -> Result<Node, String> {
+pub fn start_member(plan: &Plan, number: usize, more: &[&str]) -> Result<Node, String> {
     let (name, port) = (format!("node{number}"), plan.ports[number].to_string());
     let (certs, logs) = (plan.certs(), plan.folder.path().join(format!("logs{number}")));
     let (certs, logs) = (certs.to_str().unwrap(), logs.to_str().unwrap());

@@ -307,3 +307,27 @@ pub struct HintCount {
     #[prost(uint64, tag = "3")]
     pub ops: u64,
 }
+/// Asks a replica of a leader-follower tablet for its log in a vacant epoch (src/control/failover.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogReportRequest {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint32, tag = "2")]
+    pub incarnation: u32,
+    #[prost(uint64, tag = "3")]
+    pub epoch: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LogReport {
+    #[prost(uint64, tag = "1")]
+    pub last_epoch: u64,
+    #[prost(uint64, tag = "2")]
+    pub last_index: u64,
+    /// The latest commit timestamp in the log.
+    #[prost(fixed64, tag = "3")]
+    pub newest: u64,
+    #[prost(uint64, tag = "4")]
+    pub committed_epoch: u64,
+    #[prost(uint64, tag = "5")]
+    pub committed_index: u64,
+}

@@ -9,9 +9,9 @@ mod generated;
 
 pub use generated::{
     CompactionRequest, CoreMetrics, CoreReport, Hint, HintCount, HintCounts, HotKey, HotKeys, Latency, LoadReport,
-    LogEntry, LogListing, Median, MedianRequest, MemtableEntry, MemtableListing, Metric, NodeLink, NodeLinks,
-    OpsFilter, PartitionLoad, PartitionOps, ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports,
-    SstableEntry, SstableListing, StorageRowCounts,
+    LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry, MemtableListing, Metric,
+    NodeLink, NodeLinks, OpsFilter, PartitionLoad, PartitionOps, ReplicaReport, RowCounts, SampledPosition,
+    SnapshotReport, SnapshotReports, SstableEntry, SstableListing, StorageRowCounts,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

@@ -78,6 +78,12 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     table.keyspace = keyspace::for_table(execution, &table, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
     execution.connection.open_transaction().kv.note_new_table(id);
+    let database = execution.connection.database;
+    if create.placement.replication.mode == crate::catalog::ReplicationMode::Leader
+        && let Some(id) = execution.connection.catalog_mut()?.add_divergent_ops(database)
+    {
+        execution.connection.open_transaction().kv.note_new_table(id);
+    }
     Ok(())
 }
 

@@ -54,6 +54,7 @@ pub async fn current_plan(
         if execution.state.planned_with == execution.connection.committed_catalog_version()
             || execution.connection.has_same_tables(&statement)
         {
+            super::followers::admit(execution, &statement).await?;
             return Ok(statement);
         }
         // The clock must follow the new catalog, or the snapshot could miss rows that came with a new table.

@@ -5,6 +5,7 @@
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
+use super::followers::Followers;
 use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
@@ -64,6 +65,7 @@ pub struct Query {
     _snapshot: Option<Rc<Snapshot>>,
     started: bool,
     pub in_background: bool,
+    pub(super) followers: Option<Box<Followers>>,
     /// For fragments that start from now on, on the core's clock; none if later statements may read on.
     pub deadline: Option<Duration>,
     /// What fragments did, by source; empty unless the query is watched.
@@ -111,6 +113,7 @@ struct FragmentStarter<'a> {
     context: &'a Arc<Context>,
     view: ReadView,
     watched: bool,
+    followers: Option<&'a Followers>,
     in_background: bool,
     deadline: Option<Duration>,
     access: &'a ReplicaAccess,
@@ -119,10 +122,14 @@ struct FragmentStarter<'a> {
 
 impl FragmentStarter<'_> {
     async fn start(&self, plan: &Arc<Node>, target: Target) -> Result<FragmentStream> {
+        let (tablet, view) = match self.followers {
+            Some(followers) => Box::pin(followers.route(self.shard.kv(), target.tablet, self.view)).await?,
+            None => (target.tablet, self.view),
+        };
         let request = FragmentRequest {
             plan: plan.clone(),
             context: self.context.clone(),
-            view: self.view,
+            view,
             positions: target.positions,
             modify: None,
             watched: self.watched,
@@ -130,7 +137,7 @@ impl FragmentStarter<'_> {
             time_left: self.deadline.map(|deadline| deadline.saturating_sub(self.shard.env().now())),
         };
         if !is_multi(plan) {
-            return self.shard.fragments().start(target.tablet, request).await;
+            return self.shard.fragments().start(tablet, request).await;
         }
         // Boxed: every fragment would have to have room for it.
         Box::pin(async {
@@ -208,6 +215,7 @@ impl Query {
             _snapshot: snapshot,
             started: false,
             in_background: false,
+            followers: None,
             deadline: None,
             fragments,
             access,
@@ -369,6 +377,7 @@ impl Query {
             context: &self.context,
             view: self.view,
             watched: !self.fragments.is_empty(),
+            followers: self.followers.as_deref(),
             in_background: self.in_background,
             deadline: self.deadline,
             access: &self.access,

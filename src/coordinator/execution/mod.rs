@@ -5,6 +5,7 @@
 
 pub mod catch_up;
 pub mod explain;
+mod followers;
 pub mod gather;
 pub mod kept;
 
@@ -59,6 +60,8 @@ pub struct StatementState {
     pub last_in_batch: bool,
     pub ops: OpTally,
     pub multi_use: MultiUse,
+    /// It may read leader-follower tables on this node's followers.
+    pub reads_followers: bool,
 }
 
 /// Keeps a statement that is retried from counting its operations by key again.
@@ -215,6 +218,7 @@ impl Execution<'_> {
                 self.count_op(&catalog, table, &row_key);
             }
         }
+        query.followers = followers::Followers::of(self);
         (query.in_background, query.deadline) = (self.state.in_background, self.connection.cancel.deadline());
         if self.state.multi_use != MultiUse::Only {
             query.remember(self.connection.open_transaction().kv.reads_mut());

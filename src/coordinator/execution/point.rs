@@ -1,16 +1,17 @@
 //! The short path: a row by its whole primary key. No operators, no exchange: one key, one core, one row.
 
-use super::Execution;
+use super::{Execution, followers::Followers};
 use crate::{
-    base::{batch::Batch, ids::TabletId, row},
+    base::{batch::Batch, ids::TabletId, row, time::Timestamp},
     catalog::{Catalog, Table},
     error::{Error, Result},
+    rpc::calls,
     sql::{
         self,
         expr::{Context, Expr},
         plan::{Gather, Node, PointRead, Targets},
     },
-    txn::{SchemaVersion, TableUse},
+    txn::{ReadView, SchemaVersion, TableUse},
 };
 use std::sync::Arc;
 
@@ -33,7 +34,9 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
         let Some(batch) = cancel.race(reading).await? else { return Ok(read.no_rows()) };
         return projected(execution, read, batch, context).await;
     }
-    let bytes = if execution.connection.transaction.is_some() {
+    let bytes = if let Some(followers) = Followers::of(execution) {
+        cancel.race(Box::pin(read_follower(execution, &followers, &read.table, (tablet, user_key)))).await?
+    } else if execution.connection.transaction.is_some() {
         let view = execution.read_view().of_table(&read.table);
         cancel.race(execution.transaction().get_at(view, tablet, user_key)).await?
     } else {
@@ -53,6 +56,21 @@ async fn projected(execution: &Execution<'_>, read: &PointRead, batch: Batch, co
         Some(list) => {
             execution.connection.preemptible().run_for(list, || sql::expr::project_at_once(list, &batch, context)).await
         }
+    }
+}
+
+/// Reads a row on this node's follower, or at the leader if that may not serve the session.
+async fn read_follower(
+    execution: &Execution<'_>,
+    followers: &Followers,
+    table: &Table,
+    (tablet, key): (TabletId, Vec<u8>),
+) -> Result<Option<Vec<u8>>> {
+    let (kv, schema) = (execution.connection.core.shard.kv(), execution.schema_version());
+    let latest = ReadView { schema, ..ReadView::at(Timestamp::MAX) }.of_table(table);
+    match followers.route(kv, tablet, latest).await? {
+        (leader, view) if leader == tablet => kv.get_latest(leader, key, view.schema).await,
+        (follower, view) => Ok(kv.router().call(follower, calls::Get { view, key }).await?.into_value()),
     }
 }
 

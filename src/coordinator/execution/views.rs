@@ -56,7 +56,7 @@ impl ViewScan {
 /// The rows of a view for a session in `database`. `held` is charged for them first.
 async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, held: &mut Held) -> Result<Vec<Row>> {
     let tables = || {
-        catalog.tables().filter_map(move |table| {
+        catalog.tables().filter(|table| !catalog.is_divergent_ops(table)).filter_map(move |table| {
             let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
             Some((&**schema, &**table, &**catalog.keyspace(table.keyspace)?))
         })
@@ -81,6 +81,8 @@ async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, 
         }
         "links" => Ok(multi_views::link_rows(core).await),
         "hints" => Ok(multi_views::hint_rows(core).await),
+        // The table that takes its place comes with the first leader-follower table.
+        crate::catalog::DIVERGENT_OPS => Ok(Vec::new()),
         _ => Err(Error::internal("an unknown view of schema system")),
     }
 }
@@ -129,11 +131,16 @@ fn replica_rows(report: &ClusterReport) -> Vec<Row> {
     let places = report.topology.tablets.iter().flat_map(|(id, tablet)| tablet.places().map(move |at| (*id, at.seat)));
     let rows = places.filter(|(tablet, _)| !report.topology.is_multi(*tablet)).map(|(tablet, seat)| {
         let (own, leader) = (report.replicas.get(&(tablet, seat)), report.leader(tablet));
-        let lag = own.zip(leader).map(|(own, (_, leader))| leader.commit_index.saturating_sub(own.last_index));
+        let leadership = report.topology.leadership(tablet);
+        let reached = own.map(|own| if leadership.is_some() { own.commit_index } else { own.last_index });
+        let lag = reached.zip(leader).map(|(reached, (_, leader))| leader.commit_index.saturating_sub(reached));
+        let is_out_of_sync = leadership.is_some_and(|state| {
+            lag.is_some_and(|lag| lag > 0) || state.in_sync.iter().chain([&state.leader]).all(|it| it.0 != seat.node)
+        });
         let state = match own {
             None => "unreachable",
             Some(own) if own.is_out_of_service => "needs_sync",
-            Some(_) if lag.is_some_and(|lag| lag > LAG_MAX) => "behind",
+            Some(_) if is_out_of_sync || lag.is_some_and(|lag| lag > LAG_MAX) => "behind",
             Some(_) => "ok",
         };
         let number = |number: Option<u64>| number.map_or(Value::Null, int8);

@@ -6,6 +6,7 @@ pub mod analyze;
 pub mod auto_analyze;
 mod catalog_transaction;
 mod cleanup;
+mod divergent;
 pub mod hot_spots;
 pub mod load;
 mod migration;
@@ -49,6 +50,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     let env = core.shard.env();
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();

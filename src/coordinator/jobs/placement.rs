@@ -38,7 +38,12 @@ pub fn pool_for(topology: &Topology, replication: &Replication, is_ring: bool) -
         ReplicationMode::Leader => Mode::Leader,
         ReplicationMode::Multi => Mode::Multi,
     };
-    topology.pool_for(mode, replication.factor, is_ring)
+    match topology.pool_for(mode, replication.factor, is_ring) {
+        pool if pool.mode == Mode::Leader => {
+            Pool { sync_followers: replication.sync_followers, failover: replication.failover, ..pool }
+        }
+        pool => pool,
+    }
 }
 
 /// Whether the rows of a keyspace cannot move between tablets: those of multi-leader tables in a cluster. Their replicas can.

@@ -12,7 +12,7 @@ use crate::{
         write::check_key_bytes,
     },
     error::{Error, Result},
-    kv::{Kv, Scan},
+    kv::{Kv, Scan, followers::FollowerRoutes},
     sql::execute::memory::Budget,
 };
 use std::{
@@ -100,6 +100,7 @@ pub(super) struct Reader<'a> {
     pub budget: &'a Budget,
     /// The options of the request, exactly if the namespace is a multi-leader table. It is then read at R instead of at `at`.
     pub multi: Option<&'a RecordOptions>,
+    pub followers: Option<FollowerRoutes<'a>>,
 }
 
 impl Reader<'_> {
@@ -203,6 +204,7 @@ impl Reader<'_> {
             index,
             partition_key,
             limit,
+            followers: self.followers,
             quorums: self.multi.map(|options| options.quorums(self.kv, table)),
         }
     }

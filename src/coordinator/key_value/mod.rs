@@ -6,6 +6,7 @@
 //! namespaces, and `mixed.rs` has what a transaction may do with them.
 
 mod definition;
+mod followers;
 mod listing;
 mod mixed;
 mod multi;
@@ -34,7 +35,11 @@ use crate::{
     base::{sqlstate::SqlState, time::Timestamp},
     env::signal::Signal,
     error::{Error, Result},
-    kv::{Kv, records::Retry},
+    kv::{
+        Kv,
+        followers::{FollowerReads, FollowerRoutes, check_epochs, has_followers},
+        records::Retry,
+    },
 };
 use std::{cell::RefCell, mem::take, rc::Rc};
 
@@ -64,6 +69,8 @@ impl Records<'_> {
             }
             let found = if namespace.table.is_multi() {
                 Box::pin(MultiRecords { kv, namespace: &namespace, options }.get(&stored)).await
+            } else if has_followers(kv, &namespace.keyspace) {
+                Box::pin(followers::get(kv, &namespace, stored, options)).await
             } else {
                 // Keeps the version from being collected during the read.
                 let snapshot = kv.router().tablets().own().begin_snapshot();
@@ -101,6 +108,14 @@ impl Records<'_> {
                 found.count_op(kv, &stored);
             }
             let written = match change {
+                RecordChange::Write { value, .. } if has_followers(kv, &found.keyspace) => {
+                    Box::pin(check_epochs(kv, &found.keyspace, &options.session)).await?;
+                    let committing = self.commit((namespace, &found), (key, stored.clone()), value, is_first);
+                    Box::pin(committing).await.and_then(|timestamp| {
+                        followers::note_write(&found, &stored, timestamp, options)?;
+                        Ok(WriteReceipt { timestamp, multi: None })
+                    })
+                }
                 RecordChange::Write { value, .. } if !found.table.is_multi() => {
                     let committed = self.commit((namespace, &found), (key, stored), value, is_first).await;
                     committed.map(|timestamp| WriteReceipt { timestamp, multi: None })
@@ -219,7 +234,13 @@ impl<'a> Records<'a> {
             }
             let snapshot = self.0.shard().begin_snapshot();
             let (at, budget) = (snapshot.timestamp(), self.0.shard().scratch().budget());
-            match read(Reader { kv, namespace: &namespace, at, own: None, budget, multi }).await {
+            let (reads, mut followers) = (FollowerReads::default(), None);
+            if has_followers(kv, &namespace.keyspace) {
+                check_epochs(kv, &namespace.keyspace, &options.session).await?;
+                followers =
+                    options.read_from_any.then_some(FollowerRoutes { kv, reads: &reads, session: &options.session });
+            }
+            match read(Reader { kv, namespace: &namespace, at, own: None, budget, multi, followers }).await {
                 Ok(found) => return Ok(found),
                 Err(error) => retry.after(kv, error).await?,
             }

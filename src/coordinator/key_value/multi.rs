@@ -29,6 +29,8 @@ use std::cell::RefCell;
 pub struct RecordOptions {
     /// Only a multi-leader namespace takes anything but the default.
     pub consistency: Consistency,
+    /// A leader-follower namespace may be read on this node's followers.
+    pub read_from_any: bool,
     /// Each call adds what it has read or written.
     pub session: RefCell<SessionToken>,
 }

@@ -457,7 +457,7 @@ impl RecordTransaction {
 
     fn reader<'r>(&'r self, namespace: &'r Namespace, at: Timestamp) -> Reader<'r> {
         let budget = self.coordinator.shard().scratch().budget();
-        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget, multi: None }
+        Reader { kv: self.kv(), namespace, at, own: self.accesses(namespace), budget, multi: None, followers: None }
     }
 }
 

@@ -224,7 +224,7 @@ impl Partitions {
     }
 
     /// Has this node adopt a topology now: else a job that has not reached it yet would look complete.
-    async fn await_topology(&self, topology: &Topology) -> Result<()> {
+    pub(super) async fn await_topology(&self, topology: &Topology) -> Result<()> {
         let call = calls::InstallTopology { topology: topology.clone().into() };
         self.0.shard.router().call_core(Default::default(), call).await
     }

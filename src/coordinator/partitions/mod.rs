@@ -1,12 +1,14 @@
 //! What operators see of partitions, and what they can do to them.
 
 mod actions;
+mod failover;
 mod hot_spots;
 mod name;
 mod repair;
 
 pub use actions::PartitionAction;
 pub(super) use actions::member;
+pub use failover::TabletLeader;
 pub use hot_spots::{HotKey, HotSpots};
 pub use name::TableName;
 pub use repair::{Convergence, Fingerprints};

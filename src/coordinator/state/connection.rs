@@ -26,7 +26,7 @@ use crate::{
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 /// From the Unix epoch to 2000-01-01, in microseconds.
-const UNIX_TO_2000_MICROS: i64 = 946_684_800_000_000;
+pub const UNIX_TO_2000_MICROS: i64 = 946_684_800_000_000;
 
 /// What a client says when it connects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -37,6 +37,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::{Catalog, Table, system_tablet},
+    cluster::Mode,
     env::TaskClass,
     error::{Error, Result},
     rpc::calls,
@@ -132,6 +133,7 @@ impl Transaction {
     /// Commits: with one log record if one tablet holds all writes, otherwise in two phases. After an error nothing of the
     /// transaction is left, unless the error is 40003: then the outcome is unknown. The future must be run to its end.
     pub async fn commit(mut self) -> Result<()> {
+        self.check_leaders()?;
         let _registration = self.registration.take();
         match self.catalog_change.take() {
             // Boxed: every commit would have to have room for it.
@@ -146,8 +148,21 @@ impl Transaction {
         if self.catalog_change.is_some() {
             return Err(Error::internal("a change of the catalog is committed as one of rows"));
         }
+        self.check_leaders()?;
         let _registration = self.registration.take();
         commit::commit_writes(&self).await
+    }
+
+    /// Fails with 40001 if it may have left writes with a leader on this node that has stepped down since.
+    fn check_leaders(&self) -> Result<()> {
+        let router = self.kv.router();
+        if self.id.0 > router.tablets().clock().shared().deposed().0
+            || self.participants.iter().all(|tablet| router.topology().pool_of(*tablet).mode != Mode::Leader)
+        {
+            return Ok(());
+        }
+        let message = "a partition has got another leader during the transaction";
+        Err(Error::new(SqlState::SERIALIZATION_FAILURE, message).with_hint("Run the transaction again."))
     }
 
     /// Discards the writes and releases all locks.

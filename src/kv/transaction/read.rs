@@ -76,7 +76,17 @@ impl Transaction {
         let (view, catalog) = (self.view(), self.catalog());
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(scan::no_keyspace)?;
         let (router, index) = (self.kv.router(), IndexId::PRIMARY);
-        let scan = scan::Scan { router, view, keyspace, table, index, partition_key: None, limit, quorums: None };
+        let scan = scan::Scan {
+            router,
+            view,
+            keyspace,
+            table,
+            index,
+            partition_key: None,
+            limit,
+            quorums: None,
+            followers: None,
+        };
         Ok(scan.run(start, end).await?.0.into_iter().map(|(row, _)| row).collect())
     }
 

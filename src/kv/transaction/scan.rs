@@ -11,7 +11,7 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
-    kv::quorum::Quorums,
+    kv::{followers::FollowerRoutes, quorum::Quorums},
     rpc::{
         Router,
         calls::{ScanVersions, Version},
@@ -37,6 +37,8 @@ pub struct Scan<'a> {
     pub limit: usize,
     /// For a multi-leader table, which is read at R instead of at `view`. Its rows come as records.
     pub quorums: Option<Quorums<'a>>,
+    /// For a leader-follower table that may be read on followers.
+    pub followers: Option<FollowerRoutes<'a>>,
 }
 
 /// The unread part of a range of user keys on one tablet.
@@ -144,7 +146,11 @@ impl Scan<'_> {
             return Box::pin(quorums.scan_page(cursor.tablet, start..end, limit)).await;
         }
         let owned = Span { keyspace: self.keyspace.id, positions: self.keyspace.owned_by(cursor.tablet) };
-        let page = self.router.call(cursor.tablet, ScanVersions { view: self.view, start, end, limit, owned }).await?;
+        let (replica, view) = match self.followers {
+            Some(followers) => Box::pin(followers.route(cursor.tablet, self.view)).await?,
+            None => (cursor.tablet, self.view),
+        };
+        let page = self.router.call(replica, ScanVersions { view, start, end, limit, owned }).await?;
         let has_more = ScanVersions::may_have_more(&page, limit);
         Ok((page, has_more))
     }

@@ -1,5 +1,6 @@
 //! What a replica has in every role: its term and vote, its log, its members, its timer, and what waits to be given out.
 
+use super::appointed::Appointed;
 use super::duties::{Duties, Event, HardState, Snapshot, Write};
 use super::entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};
 use super::log::{Log, Mismatch};
@@ -23,6 +24,8 @@ pub(super) struct Core {
     pub leader: Option<ReplicaId>,
     pub log: Log,
     pub members: History,
+    /// `None` in a group that elects its leaders.
+    pub appointed: Option<Appointed>,
     pub writes: Writes,
     /// Up to here all replicas have the log, as far as is known: only a newcomer will ask for it.
     pub everywhere: Index,
@@ -51,6 +54,7 @@ impl Core {
             vote: None,
             leader: None,
             log,
+            appointed: Appointed::of(&base),
             members: History::new(base),
             writes: Writes::default(),
             everywhere: Index(0),
@@ -122,7 +126,7 @@ impl Core {
     }
 
     pub fn membership(&self) -> &Arc<Membership> {
-        self.members.current()
+        self.appointed.as_ref().map_or(self.members.current(), |appointed| &appointed.members)
     }
 
     /// Adds an entry of this term behind the last.

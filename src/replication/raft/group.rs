@@ -189,6 +189,7 @@ impl Group {
         match self.role {
             // There is one leader a term, and it is this one: whoever says so is wrong.
             Role::Leader(_) => return,
+            Role::Follower if self.is_appointed() && !self.is_following() => return,
             Role::Follower => {}
             Role::PreCandidate(_) | Role::Candidate(_) => self.become_follower(message.term, Some(message.from)),
         }
@@ -248,7 +249,7 @@ impl Group {
         }
     }
 
-    fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
+    pub(super) fn become_follower(&mut self, term: Term, leader: Option<ReplicaId>) {
         if let Role::Leader(mut led) = std::mem::replace(&mut self.role, Role::Follower) {
             led.fail_reads(&mut self.core);
             self.core.out.events.push(Event::SteppedDown { term: self.core.term });
@@ -310,7 +311,7 @@ impl Group {
         }
     }
 
-    fn become_leader(&mut self) {
+    pub(super) fn become_leader(&mut self) {
         self.core.set_leader(Some(self.core.id));
         let leader = Leader::new(&mut self.core);
         self.core.out.events.push(Event::BecameLeader { term: self.core.term, noop: leader.noop });

@@ -70,7 +70,7 @@ impl Leader {
     }
 
     /// Follows exactly those who are members now. Newcomers are first sent the entry at `next`.
-    fn follow_membership(&mut self, core: &Core, next: Index) {
+    pub fn follow_membership(&mut self, core: &Core, next: Index) {
         let membership = core.membership();
         self.peers.retain(|peer| membership.contains(peer.id));
         for id in membership.replicas().filter(|id| *id != core.id) {
@@ -136,6 +136,14 @@ impl Leader {
             self.peers.iter_mut().for_each(Progress::heard);
             self.heartbeat(core);
         }
+    }
+
+    /// Sends heartbeats of a new round, and returns its number.
+    pub fn begin_round(&mut self, core: &mut Core) -> u64 {
+        self.wake(core);
+        self.reads.round += 1;
+        self.heartbeat(core);
+        self.reads.round
     }
 
     fn heartbeat(&mut self, core: &mut Core) {
@@ -239,7 +247,7 @@ impl Leader {
         #[cfg(test)]
         let of_this_term = of_this_term || core.options.is_broken(Broken::CommitOfEarlierTerm);
         let news = of_this_term && core.log.commit_to(index);
-        self.announce |= news && core.options.announce_commits;
+        self.announce |= news && (core.options.announce_commits || core.appointed.is_some());
         news
     }
 

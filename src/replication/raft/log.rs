@@ -177,6 +177,11 @@ impl Log {
         self.entries.range(first..).take(RAFT_APPEND_ENTRIES_MAX).take_while(fits).cloned().collect()
     }
 
+    /// The entries in memory after an index.
+    pub fn after(&self, index: Index) -> impl Iterator<Item = &Entry> {
+        self.entries.range(self.position(index.next()).unwrap_or(self.entries.len())..)
+    }
+
     /// Tells whether this is news.
     pub fn commit_to(&mut self, index: Index) -> bool {
         let index = index.min(self.last().index);

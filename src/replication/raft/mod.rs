@@ -25,6 +25,7 @@
 //!
 //! Start at `group.rs`, then `leader.rs` and `follower.rs`.
 
+mod appointed;
 mod codec;
 mod core;
 mod duties;
@@ -49,6 +50,7 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+pub use appointed::FollowerProgress;
 pub use codec::decode;
 pub use duties::{Duties, Event, HardState, ReadReady, Snapshot, Write, WriteNumber};
 pub use entry::{Entry, EntryId, GroupId, Index, Payload, ReplicaId, Term};

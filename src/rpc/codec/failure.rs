@@ -74,6 +74,7 @@ impl Form for Error {
         self.effect().write(to);
         self.is_stale_snapshot().write(to);
         self.is_stale_catalog().write(to);
+        self.is_final().write(to);
         self.position().write(to);
         let texts = [self.detail(), self.hint(), self.context(), self.column(), self.constraint(), self.data_type()];
         texts.into_iter().for_each(|text| write_text(text, to));
@@ -93,6 +94,9 @@ impl Form for Error {
         }
         if bool::read(from)? {
             error = error.with_stale_catalog();
+        }
+        if bool::read(from)? {
+            error = error.with_final();
         }
         if let Some(position) = Form::read(from)? {
             error = error.with_position(position);

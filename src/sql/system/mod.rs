@@ -45,7 +45,8 @@ impl<'a> View<'a> {
     /// Schemas of the database, but for the system's own.
     fn schemas(&self) -> impl Iterator<Item = &'a Arc<Schema>> {
         let catalog = self.catalog;
-        catalog.schemas(self.database).filter(|schema| !catalog.is_built_in_schema(schema.id))
+        let schemas = catalog.schemas(self.database);
+        schemas.filter(|schema| !catalog.is_built_in_schema(schema.id) && !catalog.is_divergent_ops_schema(schema))
     }
 
     /// Tables of the database, with their schemas.

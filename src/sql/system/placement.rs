@@ -65,6 +65,7 @@ pub(super) const ALL: &[Relation] = &[
     ),
     view(13_911, "links", &[("tablet", INT8), ("source", TEXT), ("target", TEXT), ("ops_pushed", INT8)]),
     view(13_912, "hints", &[("node", TEXT), ("hinted_for", TEXT), ("tablet", INT8), ("ops", INT8)]),
+    view(13_921, crate::catalog::DIVERGENT_OPS, crate::catalog::DIVERGENT_OPS_COLUMNS),
 ];
 
 const fn view(oid: u32, name: &'static str, columns: &'static [(&'static str, DataType)]) -> Relation {

@@ -348,6 +348,16 @@ impl Lsm {
         state.levels.iter().flatten().filter_map(|table| table.stamp).max().unwrap_or(Timestamp::MIN)
     }
 
+    /// The latest time of a version or of a commit, and not less than the horizon.
+    pub fn newest_commit(&self) -> Timestamp {
+        let engine = self.engine();
+        let provisional = engine.options.retention.provisional.borrow();
+        let commits =
+            provisional.iter().filter_map(|(_, it)| if let Resolution::Committed(at) = it { Some(at) } else { None });
+        let versions = engine.newest_applied.get().max(engine.current().version.newest());
+        commits.fold(versions.max(engine.options.retention.horizon.get()), Timestamp::max)
+    }
+
     /// Whether anything is in memory alone: versions, or what became of them.
     pub fn holds_unflushed(&self) -> bool {
         let engine = self.engine();

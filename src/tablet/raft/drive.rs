@@ -9,6 +9,7 @@ use crate::{
     env::{Stage, TaskClass},
     replication::raft::{Duties, Event, Term, WriteNumber},
     storage::log::LogPosition,
+    tablet::leader::LeaderJournal,
 };
 use std::{rc::Rc, time::Duration};
 
@@ -44,7 +45,7 @@ impl Replicas {
     }
 
     /// Has the driver look at a replica.
-    pub(super) fn push(&self, replica: &Rc<Replica>) {
+    pub(in crate::tablet) fn push(&self, replica: &Rc<Replica>) {
         self.0.push(replica);
     }
 
@@ -131,11 +132,12 @@ impl Replicas {
                 inner.push(&replica);
             }
         };
-        replica.lead(
-            term,
-            self.0.common_of(replica.id.incarnation),
-            Box::new(Proposer { replica: weak, term, push: Box::new(push) }),
-        );
+        let proposer = Proposer { replica: weak, term, push: Box::new(push) };
+        let group: Box<dyn crate::txn::Group> = match replica.appointment {
+            Some(_) => Box::new(LeaderJournal { proposer, replicas: super::WeakReplicas(Rc::downgrade(&self.0)) }),
+            None => Box::new(proposer),
+        };
+        replica.lead(term, self.0.common_of(replica.id.incarnation), group);
         if tables == Tables::Changing
             && let Some(transactions) = replica.transactions()
         {

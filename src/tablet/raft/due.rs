@@ -61,6 +61,9 @@ impl Replicas {
 
     /// The transactions of a tablet, if it is led here, for somebody who may leave something there.
     pub fn use_transactions(&self, tablet: TabletId) -> Option<Transactions> {
+        if let Some((followed, _)) = tablet.as_follower() {
+            return self.reader(followed).filter(|_| self.is_pinned(followed));
+        }
         let (replica, transactions) = self.leading(tablet)?;
         self.0.note_use(&replica);
         Some(transactions)

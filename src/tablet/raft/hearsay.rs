@@ -6,7 +6,7 @@
 //! after a round of messages that a majority has answered; one of these is in every majority that follows the next leader.
 //!
 //! ```text
-//! node u32 · clock u64 · epoch u64 · fenced u64 · is_whole u8
+//! node u32 · clock u64 · epoch u64 · fenced u64 · flags u8 (1 is_whole, 2 is_paused)
 //! ```
 //!
 //! Nothing of it is on disk. A core that has started, or has seen the members of a group change, may lack what others have heard: it
@@ -34,6 +34,8 @@ pub(super) struct Preface {
     pub fenced: Timestamp,
     /// It has missed nothing.
     pub is_whole: bool,
+    /// Its leader-follower replicas neither send nor take entries.
+    pub is_paused: bool,
 }
 
 impl Preface {
@@ -45,7 +47,7 @@ impl Preface {
         bytes[4..12].copy_from_slice(&self.clock.0.to_le_bytes());
         bytes[12..20].copy_from_slice(&self.epoch.0.to_le_bytes());
         bytes[20..28].copy_from_slice(&self.fenced.0.to_le_bytes());
-        bytes[28] = self.is_whole.into();
+        bytes[28] = u8::from(self.is_whole) | (u8::from(self.is_paused) << 1);
         bytes
     }
 
@@ -56,8 +58,9 @@ impl Preface {
         let (epoch, rest) = rest.split_first_chunk()?;
         let (fenced, rest) = rest.split_first_chunk()?;
         let [clock, epoch, fenced] = [clock, epoch, fenced].map(|time| Timestamp(u64::from_le_bytes(*time)));
-        let is_whole = *rest.first().filter(|flag| **flag <= 1)? == 1;
-        let preface = Preface { node: NodeId(u32::from_le_bytes(*node)), clock, epoch, fenced, is_whole };
+        let flags = *rest.first().filter(|flags| **flags <= 3)?;
+        let (is_whole, is_paused) = (flags & 1 != 0, flags & 2 != 0);
+        let preface = Preface { node: NodeId(u32::from_le_bytes(*node)), clock, epoch, fenced, is_whole, is_paused };
         // A clock never goes back, and after such a time there would soon be none left.
         (epoch.max(fenced) <= clock && clock.millis() < Timestamp::MAX.millis()).then_some(preface)
     }
@@ -151,7 +154,8 @@ impl Replicas {
 
     /// Whether the replica of a tablet, which was elected, has heard all that it must know.
     pub fn is_informed(&self, tablet: TabletId) -> bool {
-        let Some(replica) = self.replica(tablet) else { return false };
+        // No majority stands behind an appointed leader.
+        let Some(replica) = self.replica(tablet).filter(|replica| replica.appointment.is_none()) else { return false };
         let (group, witnesses) = (replica.group.borrow(), replica.witnesses.borrow());
         let has_told =
             |id| id == replica.id || witnesses.term == group.status().term && witnesses.replicas.contains(&id);
@@ -163,7 +167,8 @@ impl Replicas {
         let (epoch, fenced) = (sequencer.handed(), hearsay.fenced.get());
         // Another core may be amid noting the epoch.
         let clock = sequencer.last().max(epoch);
-        Preface { node: self.0.options.node, clock, epoch, fenced, is_whole: hearsay.is_whole() }
+        let (node, is_whole) = (self.0.options.node, hearsay.is_whole());
+        Preface { node, clock, epoch, fenced, is_whole, is_paused: self.is_paused_with(node) }
     }
 
     pub(super) fn hear(&self, preface: Preface) {
@@ -183,7 +188,7 @@ mod tests {
     #[test]
     fn a_preface_comes_back_and_a_senseless_one_is_refused() {
         let [fenced, epoch, clock] = [7, 8, 9].map(Timestamp::from_millis);
-        let preface = Preface { node: NodeId(70_000), clock, epoch, fenced, is_whole: true };
+        let preface = Preface { node: NodeId(70_000), clock, epoch, fenced, is_whole: true, is_paused: true };
         let bytes = preface.encode();
         assert_eq!(Preface::decode(&bytes), Some(preface));
         assert!((0..bytes.len()).all(|end| Preface::decode(&bytes[..end]).is_none()));

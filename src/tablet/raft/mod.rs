@@ -43,6 +43,7 @@ pub use record::{MARK, Record};
 pub(crate) use recover::Recovered;
 pub use recover::read_needed;
 pub(super) use recover::write_needed;
+pub(super) use replica::Proposer;
 pub use replica::Replica;
 
 use crate::{
@@ -69,10 +70,10 @@ use recover::Kept;
 use send::Sending;
 use std::{
     cell::{Cell, RefCell},
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     path::PathBuf,
     pin::Pin,
-    rc::Rc,
+    rc::{Rc, Weak},
     sync::Arc,
     time::Duration,
 };
@@ -155,6 +156,15 @@ pub struct OutOfService {
 #[derive(Clone)]
 pub struct Replicas(Rc<Inner>);
 
+/// A reference that does not keep the replicas alive.
+pub(super) struct WeakReplicas(Weak<Inner>);
+
+impl WeakReplicas {
+    pub fn upgrade(&self) -> Option<Replicas> {
+        self.0.upgrade().map(Replicas)
+    }
+}
+
 struct Inner {
     common: Common,
     /// The same with the clock of private groups.
@@ -174,6 +184,8 @@ struct Inner {
     /// Since it was last looked which cores have replicas of the same tablets.
     members_changed: Cell<bool>,
     detector: RefCell<Detector>,
+    /// The nodes, this one included, whose leader-follower replicas neither send nor take entries.
+    paused: RefCell<BTreeSet<NodeId>>,
     /// Writes that the log has, in its order.
     writing: RefCell<VecDeque<Writing>>,
     written: Signal,
@@ -210,6 +222,7 @@ impl Replicas {
             used: RefCell::default(),
             members_changed: Cell::default(),
             detector: RefCell::new(Detector::new(watch::WATCHING)),
+            paused: RefCell::default(),
             writing: RefCell::default(),
             written: Signal::new(),
             post: RefCell::default(),
@@ -289,6 +302,11 @@ impl Replicas {
     pub async fn host_learner(&self, tablet: TabletId, incarnation: u32, voters: &[ReplicaId]) -> Result<()> {
         let own = ReplicaId { node: self.0.options.node, incarnation };
         self.begin(tablet, own, Membership::new(voters, &[own])).await
+    }
+
+    /// Begins to keep an empty replica of a leader-follower tablet.
+    pub async fn host_appointed(&self, tablet: TabletId, incarnation: u32) -> Result<()> {
+        self.begin(tablet, ReplicaId { node: self.0.options.node, incarnation }, Membership::appointed()).await
     }
 
     async fn begin(&self, tablet: TabletId, own: ReplicaId, membership: Membership) -> Result<()> {
@@ -402,6 +420,15 @@ impl Replicas {
         self.0.by_tablet.borrow().values().cloned().collect()
     }
 
+    /// The tree of a replica that follows, for reading.
+    pub fn reader(&self, tablet: TabletId) -> Option<Transactions> {
+        self.replica(tablet)?.reader(&self.0.common)
+    }
+
+    fn is_pinned(&self, tablet: TabletId) -> bool {
+        self.replica(tablet).is_some_and(|replica| replica.appointment.as_ref().is_some_and(|it| it.is_pinned()))
+    }
+
     /// The transactions of a tablet that is led here.
     pub fn transactions(&self, tablet: TabletId) -> Result<Transactions> {
         self.leading(tablet).map(|(_, transactions)| transactions).ok_or_else(|| self.led_elsewhere(tablet))
@@ -437,9 +464,16 @@ impl Replicas {
     /// Waits until it is certain that a tablet is led here, after this was asked: what its tree has then, and what is
     /// pending, is all that was acknowledged before.
     pub async fn confirm(&self, tablet: TabletId) -> Result<()> {
+        if tablet.as_follower().is_some() {
+            return Ok(());
+        }
         let Some((replica, _)) = self.leading(tablet) else { return Err(self.led_elsewhere(tablet)) };
         if replica.is_private() {
             return replica.check_readable();
+        }
+        if replica.appointment.is_some() {
+            // It is the only voter.
+            return Ok(());
         }
         let reading = replica.join_round()?;
         self.push(&replica);

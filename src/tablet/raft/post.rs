@@ -36,12 +36,20 @@ struct Parcel {
     sent_bytes: usize,
 }
 
+/// A pause stops only these, so that a paused leader can still prove that it leads.
+fn carries_data(message: &Message) -> bool {
+    matches!(message.body, Body::Append { .. } | Body::Install(_))
+}
+
 impl Replicas {
     /// Has a message of a tablet's group sent, by [`Replicas::send_parcels`] at the latest.
     pub(super) fn post(&self, tablet: TabletId, message: Message) {
         let Some(core) = self.0.link.borrow().as_ref().and_then(|link| link.core_of(message.to, tablet)) else {
             return;
         };
+        if carries_data(&message) && self.is_paused_for(tablet, message.to.node) {
+            return;
+        }
         let Post { beats, parcels } = &mut *self.0.post.borrow_mut();
         let Some(message) = beats.entry(core).or_default().keep(message) else { return };
         let (kind, size) = match &message.body {
@@ -90,6 +98,7 @@ impl Replicas {
         };
         self.hear(preface);
         if parcel.len() == Preface::BYTES {
+            self.note_paused(preface.node, preface.is_paused);
             return self.0.detector.borrow_mut().hear(preface.node, self.0.common.env.now());
         }
         match raft::decode(parcel.slice(Preface::BYTES..)) {
@@ -109,6 +118,10 @@ impl Replicas {
         };
         let replica = self.replica(tablet).filter(|replica| replica.id == message.to);
         let Some(replica) = replica.filter(counts) else { return };
+        if carries_data(&message) && self.is_paused_for(tablet, message.from.node) {
+            return;
+        }
+        replica.appointment.iter().for_each(|appointment| appointment.note_progress());
         if is_witness {
             replica.note_witness(&message);
         }

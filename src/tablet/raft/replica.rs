@@ -9,7 +9,7 @@ use super::{
     hearsay::Witnesses,
 };
 use crate::{
-    base::{ids::TabletId, limits, sqlstate::SqlState},
+    base::{ids::TabletId, limits, sqlstate::SqlState, time::Timestamp},
     env::signal::Signal,
     error::{Error, Result},
     replication::raft::{self, Entry, EntryId, Group, Index, Payload, ReplicaId, Term},
@@ -17,6 +17,7 @@ use crate::{
         log::LogPosition,
         lsm::{Backlog, Imaging, Lsm},
     },
+    tablet::leader::Appointment,
     txn::{self, Common, Follower, Journal, Replicated, Transactions},
 };
 use bytes::Bytes;
@@ -33,6 +34,10 @@ pub struct Replica {
     pub tablet: TabletId,
     pub id: ReplicaId,
     pub group: RefCell<Group>,
+    /// Present in a leader-follower tablet.
+    pub appointment: Option<Rc<Appointment>>,
+    /// Reads the tree while it follows.
+    reader: RefCell<Option<Transactions>>,
     role: RefCell<Role>,
     /// The term that it led last, with the journal of then, while somebody may wait there.
     past: RefCell<Option<(Term, Rc<Replicated>)>>,
@@ -106,10 +111,15 @@ impl Round {
 impl Replica {
     /// A replica that follows.
     pub fn new(tablet: TabletId, id: ReplicaId, group: Group, follower: Follower, slot: Slot) -> Replica {
+        if group.is_appointed() {
+            follower.limit_horizon(Timestamp::MIN);
+        }
         Replica {
             tablet,
             id,
             applied: Cell::new(group.status().applied.0),
+            appointment: group.is_appointed().then(Rc::default),
+            reader: RefCell::default(),
             group: RefCell::new(group),
             role: RefCell::new(Role::Following(Box::new(follower))),
             past: RefCell::default(),
@@ -151,9 +161,32 @@ impl Replica {
     pub fn tend(&self, now: Duration) {
         let since = self.leaderless.get().unwrap_or(now);
         self.leaderless.set((!self.has_leader()).then_some(since));
-        if let Role::Following(follower) = &*self.role.borrow() {
-            follower.tick();
+        let limit = self.appointment.as_ref();
+        let limit = limit.and_then(|it| it.horizon_limit(&self.group.borrow(), self.newest_commit(), now));
+        match &*self.role.borrow() {
+            Role::Following(follower) => {
+                limit.into_iter().for_each(|limit| follower.limit_horizon(limit));
+                follower.tick();
+            }
+            Role::Leading { transactions, .. } => limit.into_iter().for_each(|limit| transactions.limit_horizon(limit)),
+            Role::Changing => {}
         }
+    }
+
+    /// The timestamp of the latest commit that is applied.
+    pub fn newest_commit(&self) -> Timestamp {
+        self.lsm().map_or(Timestamp::MIN, |lsm| lsm.newest_commit())
+    }
+
+    /// Whether it follows, and has applied the decision of every transaction that it has seen prepare.
+    pub fn has_decided_all(&self) -> bool {
+        matches!(&*self.role.borrow(), Role::Following(follower) if !follower.has_prepared())
+    }
+
+    /// Its tree for reading, while it follows.
+    pub fn reader(&self, common: &Common) -> Option<Transactions> {
+        let Role::Following(follower) = &*self.role.borrow() else { return None };
+        Some(self.reader.borrow_mut().get_or_insert_with(|| follower.reader(common)).clone())
     }
 
     fn has_leader(&self) -> bool {
@@ -287,6 +320,10 @@ impl Replica {
         let (Some(Arrival::Ready { follower, .. }), Role::Following(state)) = (arrived, &mut *role) else {
             return Err(Error::internal("a snapshot is to be installed that is not here, or by who leads"));
         };
+        if self.appointment.is_some() {
+            follower.limit_horizon(Timestamp::MIN);
+        }
+        self.reader.take().iter().for_each(Transactions::close_reader);
         self.end_past();
         self.is_receiving.set(true);
         self.slot.set(self.slot.get().other());
@@ -359,6 +396,7 @@ impl Replica {
         let mut role = self.role.borrow_mut();
         match mem::replace(&mut *role, Role::Changing) {
             Role::Leading { transactions, journal, term } => {
+                self.appointment.iter().for_each(|appointment| appointment.step_down(&transactions));
                 *role = Role::Following(Box::new(transactions.step_down()));
                 self.end_past();
                 self.past.replace(Some((term, journal.clone())));
@@ -375,6 +413,7 @@ impl Replica {
     pub fn retire(&self) {
         self.step_down();
         self.end_past();
+        self.reader.take().iter().for_each(Transactions::close_reader);
     }
 
     /// Lets those go who wait for records of when it led.

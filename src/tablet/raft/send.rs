@@ -85,6 +85,9 @@ impl Replicas {
     pub(super) fn send_snapshot(&self, replica: &Rc<Replica>, to: ReplicaId) {
         let (replicas, replica) = (self.clone(), replica.clone());
         let sending = async move {
+            while replicas.is_paused_for(replica.tablet, to.node) && led_term(&replica).is_some() {
+                replicas.0.common.env.sleep(AGAIN).await;
+            }
             let turn = replicas.0.sending.turn().await;
             let sent = replicas.try_send(&replica, to).await;
             drop(turn);

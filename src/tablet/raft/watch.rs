@@ -6,7 +6,7 @@
 
 use super::{Kind, Link, Replica, Replicas};
 use crate::{
-    base::ids::{NodeId, ShardId},
+    base::ids::{NodeId, ShardId, TabletId},
     cluster::detector,
     env::TaskClass,
     replication::raft::ReplicaId,
@@ -55,6 +55,45 @@ impl Replicas {
                 self.wake_without(node).await;
             }
         }
+    }
+
+    /// Whether a node has stopped sending signs of life.
+    pub(in crate::tablet) fn suspects(&self, node: NodeId) -> bool {
+        self.0.detector.borrow().suspects(node)
+    }
+
+    /// Has it looked anew which cores need signs of life.
+    pub(in crate::tablet) fn note_members_changed(&self) {
+        self.0.members_changed.set(true);
+    }
+
+    /// Pauses or resumes the core's leader-follower replicas. Signs of life tell their peers, and one is sent now.
+    pub async fn set_paused(&self, is_paused: bool) {
+        self.note_paused(self.0.options.node, is_paused);
+        let Some(link) = self.0.link.borrow().clone() else { return };
+        for (node, core) in self.cores_of_others(&*link, self.all()).await {
+            link.send(node, core, Kind::Signal, Bytes::copy_from_slice(&self.preface().encode()));
+        }
+    }
+
+    pub(super) fn note_paused(&self, node: NodeId, is_paused: bool) {
+        let mut paused = self.0.paused.borrow_mut();
+        if is_paused {
+            paused.insert(node)
+        } else {
+            paused.remove(&node)
+        };
+    }
+
+    /// Whether this node or another one is paused.
+    pub(in crate::tablet) fn is_paused_with(&self, other: NodeId) -> bool {
+        let paused = self.0.paused.borrow();
+        paused.contains(&self.0.options.node) || paused.contains(&other)
+    }
+
+    /// Whether a pause keeps a tablet's data from going to a node, or coming from it.
+    pub(super) fn is_paused_for(&self, tablet: TabletId, other: NodeId) -> bool {
+        self.is_paused_with(other) && self.replica(tablet).is_some_and(|replica| replica.appointment.is_some())
     }
 
     /// A node has started again, maybe before anybody missed it: what it led has no leader.

@@ -18,6 +18,8 @@ mod deposed_tests;
 mod faults;
 #[cfg(test)]
 mod key_value_tests;
+#[cfg(test)]
+mod leader_tests;
 mod linearizable;
 mod machines;
 mod members;

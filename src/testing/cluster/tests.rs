@@ -222,7 +222,10 @@ pub(super) fn with_table_of<F: Future<Output = ()> + 'static>(plan: Plan, test: 
 }
 
 /// Runs a test on machines that are still switched off.
-fn with_machines_of<F: Future<Output = ()> + 'static>(plan: Plan, test: impl FnOnce(Scenario) -> F + 'static) {
+pub(super) fn with_machines_of<F: Future<Output = ()> + 'static>(
+    plan: Plan,
+    test: impl FnOnce(Scenario) -> F + 'static,
+) {
     let simulation = Simulation::new(plan.seed);
     let trace = Trace::new(simulation.clone());
     let machines = Rc::new(Machines::new(simulation.clone(), trace.clone(), &plan));

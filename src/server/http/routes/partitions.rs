@@ -21,6 +21,7 @@ pub(super) fn group() -> Group {
         Route::post("/cluster/actions/merge_partitions", |request| act(request, merge)),
         Route::post("/cluster/actions/transfer_partition", |request| act(request, transfer)),
         Route::post("/cluster/actions/rebalance", |request| act(request, |_| Ok(PartitionAction::Rebalance))),
+        Route::post("/cluster/actions/failover", failover),
         Route::post("/cluster/actions/compact", compact),
     ];
     Group { routes, openapi: include_str!("partitions.json") }
@@ -42,6 +43,14 @@ async fn locate(request: Request) -> Result<Response> {
 async fn jobs(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
     Response::json(&json!({ "jobs": request.coordinator()?.partitions().jobs(&table).await? }))
+}
+
+async fn failover(request: Request) -> Result<Response> {
+    let mut parameters = request.parameters()?;
+    let (table, node) = (table_name(&mut parameters)?, parameters.text("node")?);
+    parameters.finish()?;
+    let tablets = request.coordinator()?.partitions().fail_over(&table, node.as_deref()).await?;
+    Response::json(&json!({ "tablets": tablets }))
 }
 
 async fn compact(request: Request) -> Result<Response> {

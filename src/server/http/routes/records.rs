@@ -69,9 +69,13 @@ impl Target {
             }
         };
         // Any replica may answer under `any`, and so may the leader, which alone serves a Raft table.
-        if let Some(other) = parameters.text("read_from")?.filter(|place| place != "leader" && place != "any") {
-            return Err(invalid(format!("read_from cannot be \"{}\"", shorten(&other)), "Give leader or any."));
-        }
+        let read_from_any = match parameters.text("read_from")?.as_deref() {
+            None | Some("leader") => false,
+            Some("any") => true,
+            Some(other) => {
+                return Err(invalid(format!("read_from cannot be \"{}\"", shorten(other)), "Give leader or any."));
+            }
+        };
         let session = parameters.text("session")?.map(|token| token.parse()).transpose()?.unwrap_or_default();
         let id = parameters.text("tx_id")?;
         let (write, read) = (quorum(&mut parameters, "w")?, quorum(&mut parameters, "r")?);
@@ -79,7 +83,7 @@ impl Target {
         parameters.finish()?;
         let coordinator = request.coordinator()?;
         let transaction = id.map(|id| coordinator.records().transaction(&id)).transpose()?;
-        let options = RecordOptions { consistency, session: RefCell::new(session) };
+        let options = RecordOptions { consistency, read_from_any, session: RefCell::new(session) };
         Ok(Target { coordinator, namespace, transaction, encoding, options })
     }
 

@@ -178,7 +178,7 @@ impl Workload {
 }
 
 /// Runs a query again and again until it is answered: for the end, when all is well.
-async fn read(client: &mut Client, text: &str) -> Rows {
+pub(super) async fn read(client: &mut Client, text: &str) -> Rows {
     loop {
         match client.run(text).await {
             Ok((rows, _)) => return rows,
@@ -188,7 +188,7 @@ async fn read(client: &mut Client, text: &str) -> Rows {
 }
 
 /// A column of a row as a number.
-fn number(row: &[Value], column: usize) -> i64 {
+pub(super) fn number(row: &[Value], column: usize) -> i64 {
     match row.get(column) {
         Some(Value::Int2(number)) => i64::from(*number),
         Some(Value::Int4(number)) => i64::from(*number),

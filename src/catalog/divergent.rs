@@ -1,0 +1,88 @@
+//! The table `system.divergent_ops`, which keeps the rows that a failover of a leader-follower table has lost.
+//!
+//! It is an ordinary Raft table, so that DELETE works on it. A database gets it with its first leader-follower table, and has an
+//! empty view of that name until then. Listings leave it out.
+
+use super::{Catalog, Column, Engine, PrimaryKey, SQL_KEYSPACE, Schema, Table};
+use crate::base::{
+    ids::{ColumnId, DatabaseId, IndexId, SchemaId, TableId},
+    types::{DataType, TypeKind},
+};
+use std::sync::Arc;
+
+const SCHEMA_NAME: &str = "system";
+
+/// The table's name in schema `system`.
+pub const DIVERGENT_OPS: &str = "divergent_ops";
+
+/// Its columns. All but the last two are its primary key.
+pub const DIVERGENT_OPS_COLUMNS: &[(&str, DataType)] = &[
+    ("schema_name", DataType::of(TypeKind::Text)),
+    ("table_name", DataType::of(TypeKind::Text)),
+    ("node", DataType::of(TypeKind::Text)),
+    ("epoch", DataType::of(TypeKind::Int8)),
+    ("key", DataType::of(TypeKind::Text)),
+    ("data", DataType::of(TypeKind::Jsonb)),
+    ("written_at", DataType::of(TypeKind::Timestamptz)),
+];
+
+impl Catalog {
+    /// The table `system.divergent_ops` of a database.
+    pub fn divergent_ops(&self, database: DatabaseId) -> Option<&Arc<Table>> {
+        self.resolve_table(database, &[], Some(SCHEMA_NAME), DIVERGENT_OPS)
+    }
+
+    /// Whether this is that table of some database.
+    pub fn is_divergent_ops(&self, table: &Table) -> bool {
+        table.name == DIVERGENT_OPS && self.schema(table.schema).is_some_and(|schema| schema.name == SCHEMA_NAME)
+    }
+
+    /// Whether a schema holds nothing but that table.
+    pub fn is_divergent_ops_schema(&self, schema: &Schema) -> bool {
+        let table = self.divergent_ops(schema.database).filter(|table| table.schema == schema.id);
+        table.is_some_and(|table| self.tables_of(schema.id) == [table.id])
+    }
+
+    /// Creates the table, unless its name is taken. Returns the id of a new one.
+    pub fn add_divergent_ops(&mut self, database: DatabaseId) -> Option<TableId> {
+        let schema = self.resolve_schema(database, SCHEMA_NAME).map(|schema| schema.id).unwrap_or_else(|| {
+            let id = SchemaId(self.next_oid());
+            self.put_schema(Schema { id, database, name: SCHEMA_NAME.into() });
+            id
+        });
+        let key_name = format!("{DIVERGENT_OPS}_pkey");
+        if self.relation(schema, DIVERGENT_OPS).or(self.relation(schema, &key_name)).is_some() {
+            return None;
+        }
+        let key: Vec<ColumnId> = (0..).map(ColumnId).take(DIVERGENT_OPS_COLUMNS.len() - 2).collect();
+        let columns = (0..).map(ColumnId).zip(DIVERGENT_OPS_COLUMNS).map(|(id, &(name, data_type))| Column {
+            id,
+            name: name.into(),
+            data_type,
+            not_null: key.contains(&id),
+            default: None,
+            missing: None,
+            dropped: false,
+            crdt: None,
+            hidden: None,
+        });
+        let (id, columns) = (TableId(self.next_oid()), columns.collect());
+        let table = Table {
+            id,
+            schema,
+            name: DIVERGENT_OPS.into(),
+            keyspace: SQL_KEYSPACE,
+            storage: self.next_storage(),
+            version: 1,
+            columns,
+            primary_key: Some(PrimaryKey { name: key_name, oid: self.next_oid(), columns: key }),
+            indexes: Vec::new(),
+            next_index: IndexId(1),
+            partition_columns: None,
+            engine: Engine::default(),
+            multi: None,
+        };
+        self.put_table(table);
+        Some(id)
+    }
+}
