@@ -58,7 +58,7 @@ fn it_is_an_ordinary_table(node: &Node) {
     assert_eq!(rows(&mut client, "SELECT count(*) FROM system.divergent_ops"), ["0"]);
     for statement in [
         "CREATE TABLE t (k int PRIMARY KEY, v text, u int UNIQUE) WITH (replication = 'leader')",
-        "CREATE TABLE s (k int PRIMARY KEY) WITH (replication = 'leader', sync_followers = 1)",
+        "CREATE TABLE s (k int PRIMARY KEY) WITH (replication = 'leader', rf = 3, sync_followers = 1)",
         "CREATE TABLE p (k int PRIMARY KEY) WITH (replication = 'leader', partitions = 6, failover = 'sequential')",
         "INSERT INTO t VALUES (1, 'one', 1), (2, 'two', 2), (3, 'drei', 3)",
         "CREATE INDEX ON t (v)",
