@@ -164,7 +164,13 @@ fn conflict(table: &Table, on_conflict: &OnConflict) -> Vec<(&'static str, Detai
 /// A column's new value.
 fn set(table: &Table, (position, value): &(usize, Expr), names: &[String]) -> (&'static str, Detail) {
     let column = table.columns.get(*position).map_or("?", |column| &column.name);
-    ("Set", Detail::Text(format!("{column} = {}", expression(value, names))))
+    // The value for a CRDT column is what is added to it or removed from it.
+    let operator = match table.columns.get(*position).and_then(|column| column.crdt) {
+        None => "=",
+        Some(kind) if kind.is_counter() || value.data_type().array => "+=",
+        Some(_) => "-=",
+    };
+    ("Set", Detail::Text(format!("{column} {operator} {}", expression(value, names))))
 }
 
 fn point_read(read: &PointRead) -> Shown {
