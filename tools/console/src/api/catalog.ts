@@ -1,4 +1,6 @@
 // The schema, read from pg_catalog and the system views.
+import { type CrdtKind, crdtColumns } from "../lib/crdt";
+import type { Mode } from "../lib/modes";
 import { groupBy } from "../lib/numbers";
 import { type TableName, quoteTable } from "../lib/quote";
 import { DEFAULT_DATABASE, execute, select } from "./sql";
@@ -9,6 +11,8 @@ export interface TableColumn {
   type: string;
   required: boolean;
   default: string | null;
+  /** Set only by `loadMergeColumns`. */
+  crdt?: CrdtKind;
 }
 
 export interface Table extends TableName {
@@ -62,16 +66,6 @@ export async function loadTables(database: string, signal: AbortSignal): Promise
   return tables.map((table) => ({ ...table, database, columns: byTable.get(table.oid) ?? [] }));
 }
 
-/** Unlike pg_catalog, `system.tables` also lists the built-in `kv.records`. */
-export async function loadTableNames(database: string, signal: AbortSignal): Promise<TableName[]> {
-  const sql =
-    "SELECT schema_name AS schema, table_name AS name FROM system.tables ORDER BY schema_name <> 'public', 1, 2";
-  return (await select<Omit<TableName, "database">>(database, { sql }, signal)).map((table) => ({
-    ...table,
-    database,
-  }));
-}
-
 export async function loadFunctions(signal: AbortSignal): Promise<string[]> {
   const sql = "SELECT DISTINCT proname FROM pg_catalog.pg_proc";
   return (await select<{ proname: string }>(DEFAULT_DATABASE, { sql }, signal)).map((row) => row.proname);
@@ -98,4 +92,11 @@ export async function loadPlacement(table: TableName, signal: AbortSignal): Prom
 export async function loadDefinition(table: TableName, signal: AbortSignal): Promise<string> {
   const { rows } = await execute(table.database, { sql: `SHOW CREATE TABLE ${quoteTable(table)}` }, signal);
   return rows.map((row) => row.at(-1) as string).join("\n");
+}
+
+/** The columns of a table, with the CRDT type of those that have one. */
+export async function loadMergeColumns(table: Table, mode: Mode, signal: AbortSignal): Promise<TableColumn[]> {
+  if (mode.conflict !== "crdt") return table.columns;
+  const kinds = crdtColumns(await loadDefinition(table, signal));
+  return table.columns.map((column) => ({ ...column, crdt: kinds.get(column.name) }));
 }

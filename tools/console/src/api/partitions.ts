@@ -7,7 +7,7 @@ export interface Partition {
   lower: string | null;
   upper: string | null;
   tablet: number;
-  /** The leader's node. */
+  /** The leader's node; in a multi-leader table, that of the first replica. */
   owner: string | null;
   replicas: string[];
   ops: number;
@@ -19,7 +19,11 @@ export interface Replica {
   core: number;
   role: string;
   state: string;
+  epoch: number | null;
   lag: number | null;
+  op_log: number | null;
+  tombstones: number | null;
+  read_repairs: number | null;
 }
 
 export interface HotKey {
@@ -39,7 +43,9 @@ export async function loadPartitions(table: TableName, signal: AbortSignal): Pro
 }
 
 export function loadReplicas(signal: AbortSignal): Promise<Replica[]> {
-  const sql = "SELECT tablet, node, core, role, state, lag FROM system.replicas ORDER BY tablet, node";
+  const sql = `
+    SELECT tablet, node, core, role, state, epoch, lag, op_log, tombstones, read_repairs
+    FROM system.replicas ORDER BY tablet, node`;
   return select(DEFAULT_DATABASE, { sql }, signal);
 }
 

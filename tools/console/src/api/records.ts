@@ -1,10 +1,12 @@
-import type { Json } from "../lib/json";
+import type { CrdtUpdate } from "../lib/crdt";
+import { type Json, parseJson } from "../lib/json";
 import { type RecordKey, parseIndexKey, toBase64Url } from "../lib/keys";
+import type { Mode } from "../lib/modes";
 import { type Query, request } from "./http";
+import type { Version } from "./replication";
 
-export interface Namespace {
+export interface Namespace extends Mode {
   name: string;
-  replication: string;
   partitioning: string;
   value_type: string;
   index_fields: string[];
@@ -14,6 +16,9 @@ export interface Namespace {
 export interface StoredRecord extends RecordKey {
   value: Json;
   timestamp: string;
+  /** Only in a namespace that keeps siblings: all of them, newest first, and the context that has seen them. */
+  versions?: Version<string | null>[];
+  context?: string;
 }
 
 /** A namespace, and how its keys and values are written. */
@@ -32,8 +37,8 @@ export async function loadNamespaces(signal: AbortSignal): Promise<Namespace[]> 
   return (await request<{ namespaces: Namespace[] }>("GET", "/namespaces", { signal })).namespaces;
 }
 
-export function createNamespace(namespace: Partial<Namespace>): Promise<Namespace> {
-  return request("POST", "/namespaces", { body: namespace });
+export function createNamespace(name: string, options: object): Promise<Namespace> {
+  return request("POST", "/namespaces", { body: { name, ...options } });
 }
 
 export function dropNamespace(name: string): Promise<unknown> {
@@ -69,16 +74,30 @@ export async function findRecords(
   };
 }
 
-export function writeRecord(scope: Scope, key: RecordKey, value: string): Promise<unknown> {
-  const body = { partition_key: key.partition_key, clustering_key: key.clustering_key ?? undefined, value };
+/** With the context of an earlier read, a write or delete replaces exactly the siblings that the read has seen. */
+type Target = RecordKey & { context?: string };
+
+export function writeRecord(scope: Scope, target: Target, value: string): Promise<unknown> {
+  const { partition_key, clustering_key, context } = target;
+  const body = { partition_key, clustering_key: clustering_key ?? undefined, value, context };
   return request("POST", "/data/records", { query: { ...scope }, body });
 }
 
-export function deleteRecord(scope: Scope, key: RecordKey): Promise<unknown> {
-  // Always in base64: a browser resolves the path segments "." and "..", even if they are percent-encoded.
+const inBase64 = (scope: Scope, text: string) => (scope.encoding === "base64" ? text : toBase64Url(text));
+
+/** Always in base64: a browser resolves the path segments "." and "..", even if they are percent-encoded. */
+function keyPath(scope: Scope, key: RecordKey): string {
   const parts = [key.partition_key, key.clustering_key].filter((part) => part !== null);
-  const path = parts
-    .map((part) => encodeURIComponent(scope.encoding === "base64" ? part : toBase64Url(part)))
-    .join("/");
-  return request("DELETE", `/data/records/${path}`, { query: { ...scope, encoding: "base64" } });
+  return parts.map((part) => encodeURIComponent(inBase64(scope, part))).join("/");
+}
+
+export function deleteRecord(scope: Scope, target: Target): Promise<unknown> {
+  const query = { ...scope, encoding: "base64", context: target.context };
+  return request("DELETE", `/data/records/${keyPath(scope, target)}`, { query });
+}
+
+/** Updates a counter or set, and creates it if there is none. */
+export function updateCrdt(scope: Scope, key: RecordKey, { op, value }: CrdtUpdate): Promise<unknown> {
+  const body = { op, value: op === "increment" ? parseJson(value) : inBase64(scope, value) };
+  return request("POST", `/data/crdt/${keyPath(scope, key)}`, { query: { ...scope, encoding: "base64" }, body });
 }

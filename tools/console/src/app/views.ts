@@ -4,6 +4,7 @@ import { ClusterView } from "../views/cluster/ClusterView";
 import { MetricsView } from "../views/cluster/MetricsView";
 import { DataView } from "../views/data/DataView";
 import { PartitionsView } from "../views/partitions/PartitionsView";
+import { ReplicationView } from "../views/replication/ReplicationView";
 import { SchemaView } from "../views/schema/SchemaView";
 import { SqlView } from "../views/sql/SqlView";
 import { StorageView } from "../views/storage/StorageView";
@@ -22,6 +23,7 @@ export const VIEWS: View[] = [
   { id: "cluster", title: "Overview", group: "Cluster", key: "o", Component: ClusterView },
   { id: "metrics", title: "Metrics", group: "Cluster", key: "m", Component: MetricsView },
   { id: "partitions", title: "Partitions", group: "Cluster", key: "p", Component: PartitionsView },
+  { id: "replication", title: "Replication", group: "Cluster", key: "r", Component: ReplicationView },
   { id: "storage", title: "Storage", group: "Cluster", key: "t", Component: StorageView },
   { id: "sql", title: "SQL", group: "Database", key: "q", Component: SqlView },
   { id: "schema", title: "Schema", group: "Database", key: "s", Component: SchemaView },

@@ -4,8 +4,8 @@ import { preview } from "../lib/cells";
 export interface TableColumn<T> {
   title: string;
   cell: (row: T) => ComponentChildren;
-  /** `number` aligns right; `actions` also hides the title and stays in view. */
-  kind?: "number" | "code" | "actions";
+  /** `number` aligns right; `prose` wraps; `actions` also hides the title and stays in view. */
+  kind?: "number" | "code" | "prose" | "actions";
 }
 
 /** A table of up to some hundred rows. `Grid` is for more. */

@@ -101,9 +101,9 @@ export class Deployment {
     rmSync(this.folder, { recursive: true, force: true });
   }
 
-  /** Calls node 1 directly, to arrange and check what the console shows. */
-  async call<T>(method: string, path: string, body?: object): Promise<T> {
-    const response = await fetch(this.nodeUrl(1) + path, { method, body: body && JSON.stringify(body) });
+  /** Calls a node directly, to arrange and check what the console shows. */
+  async call<T>(method: string, path: string, body?: object, node = 1): Promise<T> {
+    const response = await fetch(this.nodeUrl(node) + path, { method, body: body && JSON.stringify(body) });
     if (!response.ok) throw new Error(`${method} ${path}: ${await response.text()}`);
     return (await response.json()) as T;
   }

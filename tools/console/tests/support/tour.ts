@@ -22,6 +22,16 @@ export async function tour(page: Page, url: string, nodes: number): Promise<void
   await expect(rowsOf(page, "Replicas")).toHaveCount(nodes);
   await finish();
 
+  await visit("replication", "Replication");
+  await expect(rowsOf(page, "Nodes")).toHaveText(Array<RegExp>(nodes).fill(/running/));
+  await expect(page.getByRole("main")).not.toContainText("Loading");
+  await finish();
+
+  await visit("replication?schema=kv&table=records", "Replication");
+  await expect(page.getByRole("note", { name: "Guarantee" })).toContainText("lose");
+  await expect(page.getByRole("main")).not.toContainText("Loading");
+  await finish();
+
   await visit(`storage?node=node${nodes}&tab=wal`, "Storage");
   await expect(page.getByRole("grid")).toContainText("position");
 

@@ -11,7 +11,7 @@ import { DatabaseSelect } from "../DatabaseSelect";
 import { MissingTable } from "../MissingTable";
 import { RecordBrowser } from "./RecordBrowser";
 import { RowBrowser } from "./RowBrowser";
-import { createNamespaceAction } from "./recordActions";
+import { createNamespaceAction } from "./namespaceActions";
 
 async function loadSources(database: string, signal: AbortSignal) {
   const hasNamespaces = database === DEFAULT_DATABASE;

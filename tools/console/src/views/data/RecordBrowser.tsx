@@ -1,7 +1,9 @@
 import { ApiError } from "../../api/http";
 import { type Namespace, type Scope, type StoredRecord, findRecords, listRecords } from "../../api/records";
+import { DEFAULT_DATABASE } from "../../api/sql";
 import { type Route, address, navigate, useRoute } from "../../app/router";
 import { cellText } from "../../lib/cells";
+import { crdtKind } from "../../lib/crdt";
 import { NONE } from "../../lib/format";
 import { useResource } from "../../lib/resource";
 import { Button } from "../../ui/Button";
@@ -10,10 +12,19 @@ import { PageHeader } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
 import { Table, type TableColumn, Value } from "../../ui/Table";
 import { confirm } from "../../ui/confirm";
+import { Guarantee } from "../Guarantee";
 import { FilterForm } from "./FilterForm";
 import { RowButtons } from "./RowButtons";
+import { dropNamespaceAction } from "./namespaceActions";
 import { PAGE_ROWS, Pager, usePaging } from "./paging";
-import { addRecordAction, deleteRecordAction, dropNamespaceAction, editRecordAction } from "./recordActions";
+import {
+  addRecordAction,
+  deleteRecordAction,
+  editRecordAction,
+  resolveRecordAction,
+  updateCrdtAction,
+} from "./recordActions";
+import { SiblingsBadge } from "./siblings";
 
 const KEY_FILTER = ["key", "from", "to"];
 const INDEX_FILTER = ["field", "value"];
@@ -36,7 +47,6 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
   const page = useResource([query, paging.cursor], (signal) => loadPage(scope, query, paging.cursor, signal));
   const setEncoding = (encoding: string) => navigate(address("data", { namespace: name, encoding }));
   const isBinary = page.error instanceof ApiError && page.error.body.code === "22021" && scope.encoding === "utf8";
-  const isFiltered = query.key !== undefined || query.field !== undefined;
   const actions = (
     <>
       <Select
@@ -52,7 +62,7 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
         Partition map
       </a>
       <Button onClick={() => confirm(dropNamespaceAction(name), onDropped)}>Drop namespace</Button>
-      <Button kind="primary" icon="plus" onClick={() => confirm(addRecordAction(scope), page.reload)}>
+      <Button kind="primary" icon="plus" onClick={() => confirm(addRecordAction(scope, namespace), page.reload)}>
         Add record
       </Button>
     </>
@@ -61,9 +71,10 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
     <>
       <PageHeader
         title={name}
-        note={`Values of type ${namespace.value_type}, partitioned by ${namespace.partitioning}, replicated by ${namespace.replication}.`}
+        note={`Values of type ${namespace.value_type}, partitioned by ${namespace.partitioning}.`}
         actions={actions}
       />
+      <Guarantee mode={namespace} table={{ database: DEFAULT_DATABASE, schema: "kv", name }} />
       <section class="card filling browser">
         <Filters namespace={namespace} query={query} />
         {isBinary ? (
@@ -74,17 +85,9 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
           <Loaded resource={page}>
             {({ records }) =>
               records.length > 0 ? (
-                <Table label="Records" rows={records} columns={recordColumns(scope, page.reload)} />
+                <Table label="Records" rows={records} columns={recordColumns(scope, namespace, page.reload)} />
               ) : (
-                <Empty
-                  title={
-                    isFiltered
-                      ? "No record matches the filter"
-                      : paging.cursor
-                        ? "No more records"
-                        : "This namespace is empty"
-                  }
-                />
+                <Empty title={emptyTitle(query, paging.cursor)} />
               )
             }
           </Loaded>
@@ -95,21 +98,40 @@ export function RecordBrowser({ namespace, onDropped }: { namespace: Namespace; 
   );
 }
 
-function recordColumns(scope: Scope, reload: () => void): TableColumn<StoredRecord>[] {
+function emptyTitle({ key, field }: Route["query"], cursor?: string): string {
+  if (key !== undefined || field !== undefined) return "No record matches the filter";
+  return cursor ? "No more records" : "This namespace is empty";
+}
+
+function recordColumns(scope: Scope, namespace: Namespace, reload: () => void): TableColumn<StoredRecord>[] {
+  const kind = crdtKind(namespace.value_type);
+  const siblings = (record: StoredRecord) => record.versions?.length ?? 1;
+  const edit = (record: StoredRecord) => {
+    if (kind) return updateCrdtAction(scope, kind, record);
+    return siblings(record) > 1 ? resolveRecordAction(scope, record) : editRecordAction(scope, record);
+  };
   return [
     { title: "Partition key", cell: (record) => <Value text={record.partition_key} /> },
     {
       title: "Clustering key",
       cell: ({ clustering_key: key }) => (key === null ? <span class="muted">{NONE}</span> : <Value text={key} />),
     },
-    { title: "Value", cell: ({ value }) => <Value text={cellText(value)} /> },
+    {
+      title: "Value",
+      cell: (record) => (
+        <>
+          <Value text={cellText(record.value)} /> <SiblingsBadge siblings={siblings(record)} />
+        </>
+      ),
+    },
     { title: "Timestamp", kind: "number", cell: ({ timestamp }) => <span class="muted">{timestamp}</span> },
     {
       title: "Actions",
       kind: "actions",
       cell: (record) => (
         <RowButtons
-          onEdit={() => confirm(editRecordAction(scope, record), reload)}
+          hasSiblings={siblings(record) > 1}
+          onEdit={() => confirm(edit(record), reload)}
           onDelete={() => confirm(deleteRecordAction(scope, record), reload)}
         />
       ),

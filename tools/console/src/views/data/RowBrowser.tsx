@@ -1,4 +1,5 @@
-import { type Table as CatalogTable, loadIndexes, primaryKey } from "../../api/catalog";
+import { type Table as CatalogTable, loadIndexes, loadMergeColumns, primaryKey } from "../../api/catalog";
+import { loadMode } from "../../api/replication";
 import { execute } from "../../api/sql";
 import { type Route, tableAddress, useRoute } from "../../app/router";
 import { isNumericType } from "../../lib/cells";
@@ -10,15 +11,23 @@ import { PageHeader } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
 import { Table, type TableColumn, Value } from "../../ui/Table";
 import { confirm } from "../../ui/confirm";
+import { Guarantee } from "../Guarantee";
 import { FilterForm } from "./FilterForm";
 import { RowButtons } from "./RowButtons";
 import { PAGE_ROWS, Pager, usePaging } from "./paging";
-import { type KeyedTable, addRowAction, deleteRowAction, editRowAction } from "./rowActions";
-import { type Cursor, type Filter, OPERATORS, type Row, selectPage } from "./rowSql";
+import { type KeyedTable, addRowAction, deleteRowAction, editRowAction, resolveRowAction } from "./rowActions";
+import { type Cursor, type Filter, OPERATORS, type Row, SIBLINGS_FILTER, selectPage, siblingsOf } from "./rowSql";
+import { SiblingsBadge } from "./siblings";
+
+async function describe(table: CatalogTable, signal: AbortSignal): Promise<KeyedTable> {
+  const [indexes, mode] = await Promise.all([loadIndexes(table, signal), loadMode(table, signal)]);
+  const columns = await loadMergeColumns(table, mode, signal);
+  return { ...table, columns, key: primaryKey(indexes), mode, keepsSiblings: mode.conflict === "vector" };
+}
 
 export function RowBrowser({ table }: { table: CatalogTable }) {
-  const indexes = useResource([], (signal) => loadIndexes(table, signal));
-  return <Loaded resource={indexes}>{(loaded) => <Rows table={{ ...table, key: primaryKey(loaded) }} />}</Loaded>;
+  const described = useResource([], (signal) => describe(table, signal));
+  return <Loaded resource={described}>{(loaded) => <Rows table={loaded} />}</Loaded>;
 }
 
 function readFilter({ column, op = "=", value = "" }: Route["query"]): Filter | undefined {
@@ -43,25 +52,17 @@ function Rows({ table }: { table: KeyedTable }) {
   const paging = usePaging<Cursor>(filter ?? null);
   const page = useResource([filter, paging.cursor], (signal) => loadPage(table, filter, paging.cursor, signal));
   const hasKey = table.key.length > 0;
-  const columns = table.columns.map(({ name, type }, at): TableColumn<Row> => ({
-    title: name,
-    kind: isNumericType(type) ? "number" : undefined,
-    cell: (row) => <Value text={row[at] ?? null} />,
-  }));
-  if (hasKey) {
-    columns.push({
-      title: "Actions",
-      kind: "actions",
-      cell: (row) => (
-        <RowButtons
-          onEdit={() => confirm(editRowAction(table, row), page.reload)}
-          onDelete={() => confirm(deleteRowAction(table, row), page.reload)}
-        />
-      ),
-    });
-  }
+  const filterable = [
+    ...table.columns.map(({ name }) => name),
+    ...(table.keepsSiblings ? [SIBLINGS_FILTER.column] : []),
+  ];
   const actions = (
     <>
+      {table.keepsSiblings && (
+        <a class="button" href={tableAddress("data", table, SIBLINGS_FILTER)}>
+          Rows with siblings
+        </a>
+      )}
       <a class="button" href={tableAddress("schema", table)}>
         Structure
       </a>
@@ -81,10 +82,11 @@ function Rows({ table }: { table: KeyedTable }) {
         }
         actions={actions}
       />
+      <Guarantee mode={table.mode} table={table} />
       <section class="card filling browser">
         <FilterForm names={["column", "op", "value"]}>
           <select name="column" aria-label="Column">
-            <Options choices={table.columns.map(({ name }) => name)} selected={filter?.column} />
+            <Options choices={filterable} selected={filter?.column} />
           </select>
           <select name="op" aria-label="Operator">
             <Options choices={OPERATORS} selected={filter?.operator} />
@@ -94,7 +96,7 @@ function Rows({ table }: { table: KeyedTable }) {
         <Loaded resource={page}>
           {({ rows }) =>
             rows.length > 0 ? (
-              <Table label="Rows" rows={rows} columns={columns} />
+              <Table label="Rows" rows={rows} columns={rowColumns(table, page.reload)} />
             ) : (
               <Empty
                 title={filter ? "No row matches the filter" : paging.cursor ? "No more rows" : "This table is empty"}
@@ -106,4 +108,27 @@ function Rows({ table }: { table: KeyedTable }) {
       </section>
     </>
   );
+}
+
+function rowColumns(table: KeyedTable, reload: () => void): TableColumn<Row>[] {
+  const siblings = (row: Row) => siblingsOf(table, row).length;
+  const columns = table.columns.map(({ name, type }, at): TableColumn<Row> => ({
+    title: name,
+    kind: isNumericType(type) ? "number" : undefined,
+    cell: (row) => <Value text={row[at] ?? null} />,
+  }));
+  if (table.keepsSiblings)
+    columns.push({ title: "Siblings", cell: (row) => <SiblingsBadge siblings={siblings(row)} /> });
+  if (table.key.length === 0) return columns;
+  const buttons = (row: Row) => {
+    const hasSiblings = siblings(row) > 1;
+    return (
+      <RowButtons
+        hasSiblings={hasSiblings}
+        onEdit={() => confirm(hasSiblings ? resolveRowAction(table, row) : editRowAction(table, row), reload)}
+        onDelete={() => confirm(deleteRowAction(table, row), reload)}
+      />
+    );
+  };
+  return [...columns, { title: "Actions", kind: "actions", cell: buttons }];
 }

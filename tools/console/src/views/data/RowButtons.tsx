@@ -1,9 +1,22 @@
 import { Button } from "../../ui/Button";
 
-export function RowButtons({ onEdit, onDelete }: { onEdit: () => void; onDelete: () => void }) {
+interface Props {
+  /** Editing then means resolving them. */
+  hasSiblings: boolean;
+  onEdit: () => void;
+  onDelete: () => void;
+}
+
+export function RowButtons({ hasSiblings, onEdit, onDelete }: Props) {
   return (
     <>
-      <Button kind="quiet" icon="edit" title="Edit" onClick={onEdit} />
+      {hasSiblings ? (
+        <Button kind="quiet" onClick={onEdit}>
+          Resolve
+        </Button>
+      ) : (
+        <Button kind="quiet" icon="edit" title="Edit" onClick={onEdit} />
+      )}
       <Button kind="quiet" icon="trash" title="Delete" onClick={onDelete} />
     </>
   );

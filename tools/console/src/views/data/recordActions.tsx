@@ -1,17 +1,20 @@
 import {
+  type Namespace,
   type Scope,
   type StoredRecord,
-  createNamespace,
   deleteRecord,
-  dropNamespace,
+  updateCrdt,
   writeRecord,
 } from "../../api/records";
-import { address, navigate } from "../../app/router";
 import { cellText } from "../../lib/cells";
+import { type CrdtKind, crdtKind } from "../../lib/crdt";
+import type { RecordKey } from "../../lib/keys";
 import { Facts } from "../../ui/Facts";
-import { Field, Options, formText, isEdited } from "../../ui/Fields";
+import { Field, formText, isEdited } from "../../ui/Fields";
 import { Value } from "../../ui/Table";
 import type { Action } from "../../ui/confirm";
+import { CrdtField, readUpdate } from "./crdt";
+import { RESOLVE_NOTE, SiblingChoice, chosenVersion } from "./siblings";
 
 const encodingNote = (scope: Scope) =>
   scope.encoding === "base64" ? " Write keys and values in URL-safe base64." : "";
@@ -43,10 +46,8 @@ function ValueField({ initial }: { initial?: string }) {
   );
 }
 
-export const addRecordAction = (scope: Scope): Action => ({
-  title: `Add a record to ${scope.namespace}`,
-  description: `A record with the same keys is overwritten.${encodingNote(scope)}`,
-  fields: (
+function KeyFields() {
+  return (
     <>
       <Field label="Partition key">
         <input name="partition" required />
@@ -54,14 +55,72 @@ export const addRecordAction = (scope: Scope): Action => ({
       <Field label="Clustering key" hint="Optional. It orders the records of one partition key.">
         <input name="clustering" />
       </Field>
-      <ValueField />
+    </>
+  );
+}
+
+const readKey = (form: FormData): RecordKey => ({
+  partition_key: formText(form, "partition"),
+  clustering_key: formText(form, "clustering") || null,
+});
+
+export function addRecordAction(scope: Scope, namespace: Namespace): Action {
+  const kind = crdtKind(namespace.value_type);
+  if (kind) return updateCrdtAction(scope, kind);
+  const effect = namespace.conflict === "vector" ? "gets this value as a sibling" : "is overwritten";
+  return {
+    title: `Add a record to ${scope.namespace}`,
+    description: `A record with the same keys ${effect}.${encodingNote(scope)}`,
+    fields: (
+      <>
+        <KeyFields />
+        <ValueField />
+      </>
+    ),
+    verb: "Add",
+    run: (form) => writeRecord(scope, readKey(form), formText(form, "value")).then(() => "Record added"),
+  };
+}
+
+/** Without `record`, it asks for the keys. */
+export const updateCrdtAction = (scope: Scope, kind: CrdtKind, record?: StoredRecord): Action => ({
+  title: `${record ? "Update a record of" : "Add a record to"} ${scope.namespace}`,
+  description: `${record ? "The update merges with concurrent ones." : "A record with the same keys is updated."}${encodingNote(scope)}`,
+  fields: (
+    <>
+      {record ? <Keys record={record} /> : <KeyFields />}
+      <CrdtField id="" name="value" kind={kind} current={record && cellText(record.value)} required />
     </>
   ),
-  verb: "Add",
+  verb: record ? "Update" : "Add",
   run: async (form) => {
-    const key = { partition_key: formText(form, "partition"), clustering_key: formText(form, "clustering") || null };
-    await writeRecord(scope, key, formText(form, "value"));
-    return "Record added";
+    const update = readUpdate(form, "");
+    if (!update) return "Nothing was changed";
+    await updateCrdt(scope, record ?? readKey(form), update);
+    return record ? "Record updated" : "Record added";
+  },
+});
+
+export const resolveRecordAction = (scope: Scope, { versions = [], ...record }: StoredRecord): Action => ({
+  title: `Resolve the siblings of a record of ${scope.namespace}`,
+  description: RESOLVE_NOTE + encodingNote(scope),
+  fields: (
+    <>
+      <Keys record={record} />
+      <SiblingChoice
+        versions={versions}
+        show={(value) => <pre class="code-block">{value ?? <Value text={null} />}</pre>}
+      >
+        <ValueField initial={cellText(record.value) ?? ""} />
+      </SiblingChoice>
+    </>
+  ),
+  verb: "Resolve",
+  run: async (form) => {
+    const { value } = chosenVersion(form, versions) ?? { value: formText(form, "value") };
+    if (value === null) throw new Error("Only SQL can write NULL. Keep another version, or write a merged value.");
+    await writeRecord(scope, record, value);
+    return "Siblings resolved";
   },
 });
 
@@ -90,66 +149,4 @@ export const deleteRecordAction = (scope: Scope, record: StoredRecord): Action =
   verb: "Delete",
   danger: true,
   run: () => deleteRecord(scope, record).then(() => "Record deleted"),
-});
-
-export const createNamespaceAction = (): Action => ({
-  title: "Create a namespace",
-  fields: (
-    <>
-      <Field label="Name">
-        <input name="name" required />
-      </Field>
-      <Field label="Keys and values">
-        <select name="type">
-          <Options
-            choices={[
-              ["text", "Text"],
-              ["bytea", "Bytes"],
-            ]}
-          />
-        </select>
-      </Field>
-      <Field label="Partitioning">
-        <select name="partitioning">
-          <Options choices={["hash", "range", "ring"]} />
-        </select>
-      </Field>
-      <Field label="Indexed fields" hint="Optional. Top-level fields of JSON values, separated by commas.">
-        <input name="fields" />
-      </Field>
-    </>
-  ),
-  verb: "Create",
-  run: async (form) => {
-    const fields = formText(form, "fields")
-      .split(",")
-      .map((field) => field.trim())
-      .filter(Boolean);
-    const { name } = await createNamespace({
-      name: formText(form, "name"),
-      value_type: formText(form, "type"),
-      partitioning: formText(form, "partitioning"),
-      index_fields: fields,
-    });
-    navigate(address("data", { namespace: name }));
-    return "Namespace created";
-  },
-});
-
-export const dropNamespaceAction = (name: string): Action => ({
-  title: `Drop the namespace ${name}?`,
-  description: "All of its records are deleted. This cannot be undone.",
-  fields: (
-    <Field label="Type its name to confirm">
-      <input name="name" autocomplete="off" required />
-    </Field>
-  ),
-  verb: "Drop",
-  danger: true,
-  run: async (form) => {
-    if (formText(form, "name") !== name) throw new Error(`The name is not "${name}"`);
-    await dropNamespace(name);
-    navigate(address("data"));
-    return "Namespace dropped";
-  },
 });

@@ -1,18 +1,28 @@
 // The statements of the row browser. Names are quoted and values are parameters, so neither can change the SQL.
 // Values travel as PostgreSQL's text in both directions, which loses nothing and is what the user edits.
+import type { Version } from "../../api/replication";
 import type { Statement } from "../../api/sql";
+import type { CrdtUpdate } from "../../lib/crdt";
+import { type Json, parseJson, printJson } from "../../lib/json";
 import { type TableName, quoteIdentifier, quoteTable } from "../../lib/quote";
 
 export interface Source extends TableName {
   columns: { name: string; type: string }[];
   /** The primary key's columns; none if there is no primary key. */
   key: string[];
+  /** Concurrent writes are kept as siblings. */
+  keepsSiblings?: boolean;
 }
 
-/** A value for each column of the table, in order. */
+/** A value for each column of the table, in order, and then `SIBLING_OUTPUTS` if the table keeps siblings. */
 export type Row = (string | null)[];
 /** Columns with their new values; `undefined` is the column's default. */
 export type Assignments = [column: string, value: string | null | undefined][];
+export type Changes = [column: string, change: Assignments[number][1] | CrdtUpdate][];
+
+const SIBLING_OUTPUTS = ["t._context", "CASE WHEN t._siblings > 1 THEN t._versions::text END"];
+/** The parameters of an address that show only the rows with siblings. */
+export const SIBLINGS_FILTER = { column: "_siblings", op: ">", value: "1" };
 
 export const OPERATORS = ["=", "<>", "<", "<=", ">", ">=", "contains", "is null", "is not null"] as const;
 
@@ -41,6 +51,25 @@ const qualified = (column: string) => `t.${quoteIdentifier(column)}`;
 
 export function keyOf(source: Source, row: Row): Row {
   return source.key.map((name) => row[source.columns.findIndex((column) => column.name === name)] ?? null);
+}
+
+/** A value of `_versions` as PostgreSQL's text. */
+function textOf(value: Json | undefined, type: string): string | null {
+  if (value === null || value === undefined) return null;
+  if (Array.isArray(value) && type.endsWith("[]")) {
+    const elements = value.map((element) => textOf(element, type.slice(0, -2)));
+    return `{${elements.map((text) => (text === null ? "NULL" : `"${text.replace(/["\\]/g, "\\$&")}"`)).join()}}`;
+  }
+  return typeof value === "string" && !/^jsonb?$/.test(type) ? value : printJson(value);
+}
+
+/** The siblings of a row, newest first; none unless it has several. */
+export function siblingsOf(source: Source, row: Row): Version<Row>[] {
+  const versions = parseJson(row[source.columns.length + 1] ?? "[]") as unknown as Version<Record<string, Json>>[];
+  return versions.map((version) => ({
+    ...version,
+    value: source.columns.map(({ name, type }) => textOf(version.value[name], type)),
+  }));
 }
 
 function filterCondition({ column, operator, value }: Filter, parameters: Parameters): string {
@@ -74,6 +103,7 @@ export function selectPage(
   // Without any order, the partitions could answer in another order for each page.
   const order = hasKey ? source.key.map(qualified) : outputs.map((_, at) => at + 1);
   const offset = cursor && !hasKey ? ` OFFSET ${cursor.offset}` : "";
+  if (source.keepsSiblings) outputs.push(...SIBLING_OUTPUTS);
   const sql = `SELECT ${outputs.join(", ")} FROM ${quoteTable(source)} t${where} ORDER BY ${order.join(", ")} LIMIT ${limit}${offset}`;
   return { sql, params: parameters.params };
 }
@@ -91,11 +121,23 @@ export function insertRow(source: Source, assignments: Assignments): Statement {
   return { sql: `INSERT INTO ${quoteTable(source)} (${columns}) VALUES (${values})`, params: parameters.params };
 }
 
-export function updateRow(source: Source, row: Row, assignments: Assignments): Statement {
+function newValue(column: string, change: Changes[number][1], parameters: Parameters): string {
+  if (typeof change !== "object" || change === null) return parameters.add(change);
+  const operand = parameters.add(change.value);
+  if (change.op === "increment") return `${column} + ${operand}::bigint`;
+  return `${change.op === "add" ? "array_append" : "array_remove"}(${column}, ${operand}::text)`;
+}
+
+/** In a table that keeps siblings, it replaces those that were read with `row`. */
+export function updateRow(source: Source, row: Row, changes: Changes): Statement {
   const parameters = new Parameters();
-  const changes = assignments.map(([name, value]) => `${quoteIdentifier(name)} = ${parameters.add(value)}`).join(", ");
+  const all: Changes = source.keepsSiblings ? [...changes, ["_context", row[source.columns.length] ?? null]] : changes;
+  const assignments = all.map(([name, change]) => {
+    const column = quoteIdentifier(name);
+    return `${column} = ${newValue(column, change, parameters)}`;
+  });
   return {
-    sql: `UPDATE ${quoteTable(source)} SET ${changes} WHERE ${whereKey(source, row, parameters)}`,
+    sql: `UPDATE ${quoteTable(source)} SET ${assignments.join(", ")} WHERE ${whereKey(source, row, parameters)}`,
     params: parameters.params,
   };
 }

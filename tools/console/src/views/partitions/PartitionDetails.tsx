@@ -63,7 +63,11 @@ export function PartitionDetails({ table, layout, pid, isRange, act }: Props) {
           { title: "Replica", cell: ({ node, core }) => `${node}/${core}` },
           { title: "Role", cell: ({ role }) => role },
           { title: "State", cell: ({ state }) => <StateBadge state={state} /> },
-          { title: "Log entries behind", kind: "number", cell: ({ lag }) => count(lag) },
+          {
+            title: layout.hasLeaders ? "Log entries behind" : "Operations behind",
+            kind: "number",
+            cell: ({ lag }) => count(lag),
+          },
         ]}
       />
     </Card>

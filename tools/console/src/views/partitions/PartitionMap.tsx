@@ -1,4 +1,4 @@
-import type { Partition, Replica } from "../../api/partitions";
+import type { Partition } from "../../api/partitions";
 import { count, plural } from "../../lib/format";
 import { clamp, greatest, sum } from "../../lib/numbers";
 import { toneOf } from "../../ui/Badge";
@@ -70,7 +70,7 @@ export function PartitionMap({ layout, selected, onSelect }: Props) {
         </div>
       </div>
       <div class="map-footer">
-        <Legend />
+        <Legend hasLeaders={layout.hasLeaders} />
         {partitions.length > PAGE && <Pages first={first} total={partitions.length} onSelect={moveTo} />}
       </div>
     </>
@@ -82,8 +82,8 @@ interface ColumnProps extends Props {
   scale: { mean: number; most: number; labelEvery: number };
 }
 
-function Column({ partition, scale, layout: { nodes, byTablet }, selected, onSelect }: ColumnProps) {
-  const { pid, ops, tablet, owner } = partition;
+function Column({ partition, scale, layout, selected, onSelect }: ColumnProps) {
+  const { pid, ops, owner } = partition;
   return (
     <div
       id={`partition-${pid}`}
@@ -91,14 +91,14 @@ function Column({ partition, scale, layout: { nodes, byTablet }, selected, onSel
       role="option"
       aria-selected={pid === selected}
       aria-label={`Partition ${pid}`}
-      title={`Partition ${pid}: ${plural(ops, "operation")}, led by ${owner ?? "no node"}`}
+      title={`Partition ${pid}: ${plural(ops, "operation")}${layout.hasLeaders ? `, led by ${owner ?? "no node"}` : ""}`}
       onClick={() => onSelect(pid)}
     >
       <span class="map-load">
         <i style={{ height: `${(ops / scale.most) * 100}%` }} />
       </span>
-      {nodes.map((node) => (
-        <i key={node} class={`map-cell ${cellKind(partition, node, byTablet.get(tablet))}`} />
+      {layout.nodes.map((node) => (
+        <i key={node} class={`map-cell ${cellKind(partition, node, layout)}`} />
       ))}
       <small>{pid % scale.labelEvery === 0 && pid}</small>
     </div>
@@ -122,17 +122,17 @@ function Pages({ first, total, onSelect }: { first: number; total: number; onSel
   );
 }
 
-function cellKind(partition: Partition, node: string, replicas: Replica[] = []): string {
+function cellKind(partition: Partition, node: string, { byTablet, hasLeaders }: TableLayout): string {
   if (!partition.replicas.includes(node)) return "absent";
-  const tone = toneOf(replicas.find((replica) => replica.node === node)?.state ?? "ok");
+  const tone = toneOf(byTablet.get(partition.tablet)?.find((replica) => replica.node === node)?.state ?? "ok");
   if (tone !== "good") return tone === "bad" ? "down" : "behind";
+  if (!hasLeaders) return "peer";
   return partition.owner === node ? "leader" : "follower";
 }
 
-function Legend() {
+function Legend({ hasLeaders }: { hasLeaders: boolean }) {
   const kinds = {
-    leader: "Leader",
-    follower: "Follower",
+    ...(hasLeaders ? { leader: "Leader", follower: "Follower" } : { peer: "Replica" }),
     behind: "Behind",
     down: "Unreachable or damaged",
     absent: "No replica",

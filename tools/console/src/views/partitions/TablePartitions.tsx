@@ -1,9 +1,9 @@
 import { loadPlacement } from "../../api/catalog";
 import { type Partition, loadHotKeys } from "../../api/partitions";
+import type { ReplicatedTable } from "../../api/replication";
 import { addressWith, navigate, useRoute } from "../../app/router";
 import { count, percent, plural } from "../../lib/format";
 import { clamp, greatest, sum } from "../../lib/numbers";
-import type { TableName } from "../../lib/quote";
 import { type Resource, useResource } from "../../lib/resource";
 import { Badge } from "../../ui/Badge";
 import { Button } from "../../ui/Button";
@@ -12,6 +12,7 @@ import { Meter } from "../../ui/Meter";
 import { Empty, Loaded } from "../../ui/States";
 import { Table, Value } from "../../ui/Table";
 import { type Action, confirm } from "../../ui/confirm";
+import { Guarantee } from "../Guarantee";
 import { mergeColdAction, rebalanceAction, resetMetricsAction, splitHotAction } from "../actions";
 import { Jobs } from "../cluster/Jobs";
 import { PartitionDetails } from "./PartitionDetails";
@@ -21,7 +22,7 @@ import { type TableLayout, loadLayout } from "./layout";
 const REFRESH_MS = 3000;
 const select = (pid: number) => navigate(addressWith({ pid }), { replace: true });
 
-export function TablePartitions({ table }: { table: TableName }) {
+export function TablePartitions({ table }: { table: ReplicatedTable }) {
   const { query } = useRoute();
   const layout = useResource([], (signal) => loadLayout(table, signal), REFRESH_MS);
   const hotKeys = useResource([], (signal) => loadHotKeys(table, signal), REFRESH_MS);
@@ -46,6 +47,7 @@ export function TablePartitions({ table }: { table: TableName }) {
         const note = `${plural(data.partitions.length, "partition")}${partitioning ? `, by ${partitioning}` : ""}`;
         return (
           <>
+            <Guarantee mode={table} table={table} />
             <Card title="Map" note={note} actions={actions}>
               <PartitionMap layout={data} selected={pid} onSelect={select} />
             </Card>
@@ -95,7 +97,7 @@ function HotKeys({ resource }: { resource: Resource<{ key: string; ops: number }
   );
 }
 
-function Busiest({ layout: { partitions, hot } }: { layout: TableLayout }) {
+function Busiest({ layout: { partitions, hot, hasLeaders } }: { layout: TableLayout }) {
   const total = sum(partitions, ({ ops }) => ops);
   const rows = partitions
     .filter(({ ops }) => ops > 0)
@@ -114,7 +116,7 @@ function Busiest({ layout: { partitions, hot } }: { layout: TableLayout }) {
       rows={rows}
       columns={[
         { title: "Partition", cell: name },
-        { title: "Leader", cell: ({ owner }) => owner ?? "none" },
+        { title: hasLeaders ? "Leader" : "First replica", cell: ({ owner }) => owner ?? "none" },
         { title: "Operations", kind: "number", cell: ({ ops }) => count(ops) },
         {
           title: "Share",

@@ -1,7 +1,7 @@
 import { loadNodes } from "../../api/cluster";
 import { type Partition, type Replica, loadHotPartitions, loadPartitions, loadReplicas } from "../../api/partitions";
+import type { ReplicatedTable } from "../../api/replication";
 import { groupBy } from "../../lib/numbers";
-import type { TableName } from "../../lib/quote";
 
 /** A table's partitions with the replicas that store them. */
 export interface TableLayout {
@@ -9,9 +9,11 @@ export interface TableLayout {
   nodes: string[];
   byTablet: Map<number, Replica[]>;
   hot: Set<number>;
+  /** False for a multi-leader table, whose replicas are all alike. */
+  hasLeaders: boolean;
 }
 
-export async function loadLayout(table: TableName, signal: AbortSignal): Promise<TableLayout> {
+export async function loadLayout(table: ReplicatedTable, signal: AbortSignal): Promise<TableLayout> {
   const [partitions, nodes, replicas, hot] = await Promise.all([
     loadPartitions(table, signal),
     loadNodes(signal),
@@ -23,6 +25,7 @@ export async function loadLayout(table: TableName, signal: AbortSignal): Promise
     nodes: nodes.map(({ node }) => node),
     byTablet: groupBy(replicas, ({ tablet }) => tablet),
     hot: new Set(hot),
+    hasLeaders: table.replication !== "multi",
   };
 }
 

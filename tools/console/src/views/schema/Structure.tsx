@@ -3,9 +3,11 @@ import {
   type Placement,
   type Table as CatalogTable,
   loadIndexes,
+  loadMergeColumns,
   loadPlacement,
   primaryKey,
 } from "../../api/catalog";
+import { loadMode } from "../../api/replication";
 import { NONE } from "../../lib/format";
 import { useResource } from "../../lib/resource";
 import { Badge } from "../../ui/Badge";
@@ -13,17 +15,24 @@ import { Facts } from "../../ui/Facts";
 import { Card } from "../../ui/Layout";
 import { Empty, Loaded } from "../../ui/States";
 import { Table, Value } from "../../ui/Table";
+import { Guarantee } from "../Guarantee";
+
+async function loadMerging(table: CatalogTable, signal: AbortSignal) {
+  const mode = await loadMode(table, signal);
+  return { mode, columns: await loadMergeColumns(table, mode, signal) };
+}
 
 export function Structure({ table }: { table: CatalogTable }) {
   const indexes = useResource([], (signal) => loadIndexes(table, signal));
   const placement = useResource([], (signal) => loadPlacement(table, signal));
+  const merging = useResource([], (signal) => loadMerging(table, signal)).data;
   const key = primaryKey(indexes.data ?? []);
   return (
     <>
       <Card title="Columns" flush>
         <Table
           label="Columns"
-          rows={table.columns}
+          rows={merging?.columns ?? table.columns}
           columns={[
             {
               title: "Name",
@@ -33,7 +42,7 @@ export function Structure({ table }: { table: CatalogTable }) {
                 </>
               ),
             },
-            { title: "Type", kind: "code", cell: ({ type }) => type },
+            { title: "Type", kind: "code", cell: ({ type, crdt }) => crdt ?? type },
             { title: "Nullable", cell: ({ required }) => (required ? "no" : "yes") },
             {
               title: "Default",
@@ -47,6 +56,7 @@ export function Structure({ table }: { table: CatalogTable }) {
         <Loaded resource={indexes}>{(rows) => <Indexes indexes={rows} />}</Loaded>
       </Card>
       <Card title="Replication and partitioning">
+        {merging && <Guarantee mode={merging.mode} table={table} />}
         <Loaded resource={placement}>
           {(options) => (
             <div class="fact-tiles">

@@ -1,7 +1,14 @@
-// The last file: it leaves the shared cluster without its third node.
+// The last file: it leaves the shared cluster with only its first node.
 import { Deployment } from "../support/deployment";
-import { button, expect, link, rowsOf, runSql, test, watch } from "../support/fixtures";
+import { button, confirm, expect, link, rowsOf, runSql, test, watch } from "../support/fixtures";
 import { tour } from "../support/tour";
+
+test.beforeAll(async ({ cluster }) => {
+  await cluster.sql(
+    "CREATE TABLE IF NOT EXISTS visits (id int PRIMARY KEY, total gcounter) WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')",
+  );
+  await cluster.sql("SET distdb.write_quorum = 'all'; INSERT INTO visits VALUES (1, 40) ON CONFLICT DO NOTHING");
+});
 
 test("a killed node shows on the dashboard and the map, and SQL goes on", async ({ page, cluster }) => {
   await page.goto("/");
@@ -27,6 +34,18 @@ test("a killed node shows on the dashboard and the map, and SQL goes on", async 
     await button(page, "Run").click();
     await expect(page.getByRole("gridcell")).toHaveText(["1000"], { timeout: 5000 });
   }).toPass();
+});
+
+test("on the last node of three, a multi-leader table is still shown and edited", async ({ page, cluster }) => {
+  await cluster.kill(2);
+  await page.goto("/#/data?table=visits");
+  await button(page, "Edit").click();
+  await page.getByLabel("Amount for total").fill("2");
+  await confirm(page, "Save");
+  await expect(rowsOf(page, "Rows")).toHaveText(["142"]);
+  await link(page, "Show replicas").click();
+  await expect(rowsOf(page, "Nodes")).toContainText(["node1running", "node2unreachable", "node3unreachable"]);
+  await expect(page.locator(".graph-node.bad")).toHaveCount(2);
 });
 
 test("every view works on a single node, and the console says when that node is gone", async ({ context }) => {
