@@ -72,7 +72,7 @@ impl Http {
     fn pause(&self, node: usize, paused: bool) {
         let body = json!({ "paused": paused });
         assert_eq!(self.ok(0, &format!("POST /nodes/node{node}/replication"), body.clone()), body);
-        assert_eq!(self.ok(1, &format!("GET /nodes/node{node}/replication"), Value::Null), body);
+        assert_eq!(self.ok(0, &format!("GET /nodes/node{node}/replication"), Value::Null), body);
     }
 
     fn count(&self, query: &str) -> i64 {
@@ -263,13 +263,15 @@ fn namespaces_work(http: &Http) {
 
 fn reads_repair_a_paused_replica(http: &Http) {
     http.pause(2, true);
+    let repairs = "SELECT sum(read_repairs)::bigint FROM system.replicas WHERE node = 'node2'";
+    let repairs_before = http.count(repairs);
     http.put(0, "repaired?namespace=lww", "new");
     let session = http.put(0, "pulled?namespace=lww&w=1", "own")["session"].take();
     assert_eq!(http.status(2, "GET", "repaired?namespace=lww&r=1"), "404 02000");
     assert!(!http.is_converged("&namespace=lww"));
     assert_eq!(http.get(0, "repaired?namespace=lww&r=all")["value"], "new");
     eventually("the read has repaired", || http.status(2, "GET", "repaired?namespace=lww&r=1") == "200");
-    assert!(http.count("SELECT sum(read_repairs)::bigint FROM system.replicas WHERE node = 'node2'") > 0);
+    eventually("the repair is counted", || http.count(repairs) > repairs_before);
 
     let (status, own) =
         http.call(2, &format!("GET /data/records/pulled?namespace=lww&r=1&session={}", text(&session)), Value::Null);

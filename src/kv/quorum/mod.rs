@@ -7,7 +7,7 @@
 //!
 //! Invariants:
 //! - 57P03 means that nothing was written. Once any replica may have a write, a failure has an unknown effect.
-//! - Every replica that answers a read has all operations of the session token, and its position is added to the token.
+//! - One of the replicas that answer a read has all operations of the session token, and the positions of all that answer are added to it.
 
 mod hints;
 mod read;

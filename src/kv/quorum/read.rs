@@ -29,6 +29,8 @@ const REPAIR_WAIT: Duration = Duration::from_secs(1);
 struct Answer {
     replica: Seat,
     records: Vec<Bytes>,
+    /// The replica had all operations of the session token.
+    is_fresh: bool,
 }
 
 impl Quorums<'_> {
@@ -138,7 +140,9 @@ impl Quorums<'_> {
     async fn read_tablet(self, tablet: TabletId, keys: &[Bytes]) -> Result<Vec<Bytes>> {
         let replicas = self.router().replicas_of(tablet);
         let needed = self.read_quorum(replicas.len());
-        let (answers, failure) = self.ask_replicas(tablet, &replicas, needed, keys).await?;
+        // Taken once, since each answer adds its replica's position to the token.
+        let session = self.session_freshness(tablet);
+        let (answers, failure) = self.ask_replicas(tablet, (&replicas, needed), keys, &session).await?;
         let mut merged = vec![Bytes::new(); keys.len()];
         answers.iter().try_for_each(|answer| merge_into(&mut merged, &answer.records))?;
         if answers.iter().any(|answer| answer.records != merged) {
@@ -150,8 +154,9 @@ impl Quorums<'_> {
             answered += Box::pin(self.ask_substitutes(substitutes, needed - answered, keys, &mut merged)).await?;
         }
         // Substitutes have only recent writes. So they cannot tell that a key is absent, nor that the session has seen nothing newer.
-        let needs_replica = merged.iter().any(Bytes::is_empty) || !self.session.borrow().operations(tablet).is_empty();
-        if answered >= needed && !(answers.is_empty() && needs_replica) {
+        let is_complete = !answers.is_empty() || !merged.iter().any(Bytes::is_empty);
+        let is_fresh = session.operations.is_empty() || answers.iter().any(|answer| answer.is_fresh);
+        if answered >= needed && is_complete && is_fresh {
             return Ok(merged);
         }
         Err(match failure {
@@ -165,21 +170,25 @@ impl Quorums<'_> {
     }
 
     /// Asks the nearest replicas until `needed` have answered or none is left. Also returns the last failure of one.
+    ///
+    /// One answer with the session's operations is enough. So the first replica must have them, and any that is asked in its place.
     async fn ask_replicas(
         self,
         tablet: TabletId,
-        replicas: &[Seat],
-        needed: usize,
+        (replicas, needed): (&[Seat], usize),
         keys: &[Bytes],
+        session: &Freshness,
     ) -> Result<(Vec<Answer>, Option<Error>)> {
         let router = self.router();
-        let mut spare = replicas.iter().copied().filter(|seat| router.is_reachable(*seat)).peekable();
+        let mut spare = replicas.iter().copied().filter(|seat| router.is_reachable(*seat)).enumerate().peekable();
         // At R = 1 the own replica answers, however long its disk takes.
-        let may_hedge = needed > 1 || spare.peek().is_some_and(|seat| seat.node != router.node());
+        let may_hedge = needed > 1 || spare.peek().is_some_and(|(_, seat)| seat.node != router.node());
         let (mut asking, mut answers, mut failure, mut wanted) = (Vec::new(), Vec::new(), None, needed);
         while answers.len() < needed {
             let more = spare.by_ref().take(wanted.saturating_sub(answers.len() + asking.len()));
-            asking.extend(more.map(|replica| Box::pin(self.ask_replica(tablet, replica, keys))));
+            asking.extend(more.map(|(place, replica)| {
+                Box::pin(self.ask_replica(tablet, replica, keys, (place == 0 || place >= needed).then_some(session)))
+            }));
             let outcome = match spare.peek() {
                 _ if asking.is_empty() => break,
                 Some(_) if may_hedge => router.env().timeout(HEDGE_AFTER, first_ready(&mut asking)).await,
@@ -195,11 +204,16 @@ impl Quorums<'_> {
         Ok((answers, failure))
     }
 
-    async fn ask_replica(self, tablet: TabletId, replica: Seat, keys: &[Bytes]) -> Result<Answer> {
+    async fn ask_replica(
+        self,
+        tablet: TabletId,
+        replica: Seat,
+        keys: &[Bytes],
+        session: Option<&Freshness>,
+    ) -> Result<Answer> {
         let (table, version, mut records) = (self.table.id.0, self.table.version, Vec::with_capacity(keys.len()));
         while let Some(rest @ [_, ..]) = keys.get(records.len()..) {
-            let request =
-                ReadRequest { table, version, keys: rest.to_vec(), freshness: Some(self.session_freshness(tablet)) };
+            let request = ReadRequest { table, version, keys: rest.to_vec(), freshness: session.cloned() };
             let call = calls::ReadRecords { request: Proto(request) };
             let reply = self.router().call_replica(replica, tablet, call).await?.0;
             if reply.records.is_empty() {
@@ -208,7 +222,7 @@ impl Quorums<'_> {
             self.note_position(tablet, reply.position);
             records.extend(reply.records);
         }
-        Ok(Answer { replica, records })
+        Ok(Answer { replica, records, is_fresh: session.is_some() })
     }
 
     /// Merges in what up to `wanted` substitutes keep of the keys. Returns how many have answered.
