@@ -22,7 +22,7 @@ use std::{
 
 /// What `distdb demo --help` says first.
 pub const LONG_ABOUT: &str = "\
-Start a three-node cluster on this machine, with certificates and a sample table, and run it until Ctrl-C.
+Start a three-node cluster on this machine, with certificates and sample tables, and run it until Ctrl-C.
 
 One directory holds the certificates and each node's data and log file. Running the command again resumes \
 the same cluster; delete the directory to start over.";
@@ -239,6 +239,10 @@ impl Demo {
             psql(1),
             psql(last.map_or(1, |other| other.number))
         )];
+        things.push(format!(
+            "See one table in each replication mode. The multi-leader table likes takes writes even on the last node left:\n       {0} -c \"SELECT table_name, replication FROM system.tables\"\n       {0} -c \"UPDATE likes SET total = total + 1 WHERE place = 7 RETURNING total\"\n",
+            psql(1)
+        ));
         // With fewer, those that are left are no majority.
         if let Some(Other { number, process }) = last.filter(|_| numbers.len() == usize::from(NODES)) {
             things.push(format!(
@@ -277,28 +281,46 @@ fn program() -> Result<PathBuf> {
     std::env::current_exe().map_err(|error| Error::io("cannot find the path of this program", error))
 }
 
-/// Makes the sample table. Others may just be taking over from each other; nothing here minds being done twice.
+/// Makes the sample tables. Others may just be taking over from each other; nothing here minds being done twice.
 fn fill(node: &Node) -> Result<()> {
     const TRIES: u32 = 20;
     let mut tries = 1;
     loop {
-        match make_places(&mut node.client()?) {
+        match make_tables(&mut node.client()?) {
             Err(error) if tries < TRIES && (error.is_retryable() || error.effect() == Effect::Unknown) => tries += 1,
             made => return made,
         }
     }
 }
 
-fn make_places(client: &mut Client) -> Result<()> {
+/// One table in each replication mode. `places` is filled last, and so marks a demo that has been set up.
+fn make_tables(client: &mut Client) -> Result<()> {
     client.execute(
         "CREATE TABLE IF NOT EXISTS places (id INT PRIMARY KEY, name STRING NOT NULL, visits INT NOT NULL DEFAULT 0)",
         &[],
     )?;
-    if client.query("SELECT id FROM places LIMIT 1", &[])?.is_empty() {
-        let text = "INSERT INTO places SELECT n, 'place ' || n, n % 10 FROM generate_series(1, $1) n";
-        client.execute(text, &[ROWS.into()])?;
+    if !client.query("SELECT id FROM places LIMIT 1", &[])?.is_empty() {
+        return Ok(());
     }
-    Ok(())
+    if client.query("SELECT 1 FROM kv.records LIMIT 1", &[])?.is_empty() {
+        client.execute_script(
+            "DROP TABLE kv.records; \
+             CREATE TABLE kv.records (partition_key bytea, clustering_key bytea, value bytea, \
+             PRIMARY KEY (partition_key, clustering_key)) PARTITION BY HASH (partition_key) WITH (replication = 'multi')",
+        )?;
+    }
+    for statement in [
+        "CREATE TABLE IF NOT EXISTS reviews (id INT PRIMARY KEY, place INT NOT NULL, stars INT NOT NULL) \
+         WITH (replication = 'leader')",
+        "INSERT INTO reviews SELECT n, n % 10 + 1, n % 5 + 1 FROM generate_series(1, 100) n ON CONFLICT DO NOTHING",
+        "CREATE TABLE IF NOT EXISTS likes (place INT PRIMARY KEY, total pncounter) \
+         WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one')",
+        "INSERT INTO likes SELECT n, 0 FROM generate_series(1, 10) n ON CONFLICT DO NOTHING",
+    ] {
+        client.execute(statement, &[])?;
+    }
+    let text = "INSERT INTO places SELECT n, 'place ' || n, n % 10 FROM generate_series(1, $1) n";
+    client.execute(text, &[ROWS.into()]).map(drop)
 }
 
 /// A node that is a process of its own.

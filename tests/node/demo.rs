@@ -90,6 +90,9 @@ fn the_demo_leaves_nobody_behind_and_says_who_is_missing() {
     let door = format!("host=127.0.0.1 port={} user=demo dbname=distdb", ports.0[0] + 2);
     let mut client = postgres::Client::connect(&door, postgres::NoTls).expect("a connection");
     assert_eq!(client.query_one("SELECT count(*) FROM places", &[]).unwrap().get::<_, i64>(0), 1000);
+    let modes = "SELECT string_agg(table_name || ' ' || replication, ', ' ORDER BY table_name) FROM system.tables";
+    let modes: String = client.query_one(modes, &[]).unwrap().get(0);
+    assert_eq!(modes, "likes multi, places raft, records multi, reviews leader");
     // Killed without warning.
     drop(demo);
     ports.wait_for_the_end();
