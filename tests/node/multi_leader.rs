@@ -439,5 +439,7 @@ fn library_calls_on_one_node() {
 
 #[test]
 fn library_calls_on_three_nodes() {
-    library_calls_work(&Nodes::cluster());
+    let nodes = Nodes::cluster();
+    nodes.await_leaders();
+    library_calls_work(&nodes);
 }
