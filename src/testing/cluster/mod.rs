@@ -23,6 +23,8 @@ mod leader_tests;
 mod linearizable;
 mod machines;
 mod members;
+#[cfg(test)]
+mod multi_tests;
 mod outage;
 #[cfg(test)]
 mod outage_tests;
@@ -90,6 +92,8 @@ pub struct Plan {
     pub clients: u64,
     /// Further clients, which run key-value transactions.
     pub booking_clients: u64,
+    /// Further clients, which use multi-leader tables.
+    pub multi_clients: u64,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
     /// The timers of a machine gain or lose up to so much in every second.
@@ -142,6 +146,7 @@ impl Plan {
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
+            multi_clients: 0,
             sync_latency,
             drift_micros: 10_000,
             faults,
@@ -165,7 +170,13 @@ impl Plan {
         if self.seed < 1000 || !random.one_in(4) {
             return self;
         }
-        Plan { restarts: Restart::draw(&mut random, self.cores), away: None, outage_after: None, ..self }
+        Plan {
+            restarts: Restart::draw(&mut random, self.cores),
+            away: None,
+            outage_after: None,
+            multi_clients: 0,
+            ..self
+        }
     }
 
     /// Far less work: fewer cores and tablets, and faults that follow each other before the cluster has got over them.
@@ -320,6 +331,9 @@ impl Scenario {
         }
         if served {
             self.operator(6).await_rest().await;
+            if self.plan.multi_clients > 0 {
+                workload::await_convergence(&mut self.client(201), &self.machines, &self.trace).await;
+            }
             self.trace.note("final reads");
             for machine in self.machines.all.iter().filter(|machine| machine.part.get() == Part::Member) {
                 let mut client = self.client(200);
@@ -328,6 +342,9 @@ impl Scenario {
                 if self.plan.booking_clients > 0 {
                     workload.check_bookings(&mut client).await;
                 }
+                if self.plan.multi_clients > 0 {
+                    workload.check_multi(&mut client).await;
+                }
             }
             workload.check();
         }
@@ -335,15 +352,21 @@ impl Scenario {
 
     /// Creates the tables, and then the clients that use them.
     async fn start_clients(&self, workload: &Rc<Workload>) -> Option<Vec<Task<()>>> {
-        let Plan { tables, clients, booking_clients, .. } = self.plan;
+        let Plan { tables, clients, booking_clients, multi_clients, .. } = self.plan;
         let mut setup = Workload::setup(tables);
         if booking_clients > 0 {
             setup.extend(Workload::setup_bookings(tables));
         }
+        if multi_clients > 0 {
+            setup.extend(Workload::setup_multi(tables));
+        }
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
         let book = |number| self.env.spawn(TaskClass::Query, workload.clone().book(self.client(150 + number)));
-        Some((0..clients).map(work).chain((0..booking_clients).map(book)).collect())
+        let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
+        Some(
+            (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect(),
+        )
     }
 
     /// All faults, and then their end.

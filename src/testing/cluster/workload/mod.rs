@@ -7,6 +7,7 @@
 //!   are there, and an index knows the same rows as the table.
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
+//! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
 
@@ -15,8 +16,13 @@ mod bookings;
 mod events;
 mod generations;
 mod lists;
+mod multi;
 mod registers;
 mod schema;
+
+pub use multi::await_convergence;
+#[cfg(test)]
+pub use multi::divergence;
 
 use super::{client::Client, connection::Failure, trace::Trace};
 use crate::{base::value::Value, env::Env, node::Rows};
@@ -81,6 +87,7 @@ pub struct Workload {
     bookings: bookings::Bookings,
     events: events::Events,
     generations: generations::Generations,
+    multi: multi::Multi,
 }
 
 impl Workload {
@@ -96,6 +103,7 @@ impl Workload {
             bookings: Default::default(),
             events: Default::default(),
             generations: Default::default(),
+            multi: Default::default(),
         }
     }
 
@@ -121,6 +129,27 @@ impl Workload {
     /// Compares the bookings, as one node has them, with what their clients were told.
     pub async fn check_bookings(&self, client: &mut Client) {
         self.bookings.check(client, &self.trace).await;
+    }
+
+    /// The same for the tables of [`Workload::use_multi`].
+    pub fn setup_multi(tables: Tables) -> Vec<String> {
+        multi::setup(tables)
+    }
+
+    /// The life of a client of multi-leader tables.
+    pub async fn use_multi(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(120))).await;
+            if client.random.one_in(10) {
+                client.disconnect();
+            }
+            self.multi.step(self.next(), &mut client, &self.trace).await;
+        }
+    }
+
+    /// Compares the multi-leader tables, as one node has them, with what their clients were told.
+    pub async fn check_multi(&self, client: &mut Client) {
+        self.multi.check(client, &self.trace).await;
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.

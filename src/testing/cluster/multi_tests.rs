@@ -1,0 +1,184 @@
+//! Multi-leader tables under faults, with their controls; and what replicas do after long absences.
+
+use super::{
+    statement_tests::{ask, session, shard},
+    tests::{found, plan, with_table_of},
+    workload::divergence,
+    *,
+};
+use crate::{
+    cluster::Change,
+    coordinator::Session,
+    replication::multi::{AppliedSet, proto::ReplicaStatus},
+};
+
+fn multi(seed: u64) -> Plan {
+    Plan { clients: 0, multi_clients: 5, ..plan(seed) }
+}
+
+fn assert_sound(plan: &Plan) -> Outcome {
+    let outcome = run(plan);
+    assert!(
+        outcome.violations.is_empty(),
+        "seed {}: {}\n{:#?}",
+        plan.seed,
+        outcome.trace.join("\n"),
+        outcome.violations
+    );
+    assert!(outcome.counts["multi-leader rows inserted"] > 20, "seed {}: {:#?}", plan.seed, outcome.counts);
+    outcome
+}
+
+#[test]
+fn replicas_converge_under_all_faults() {
+    assert_sound(&Plan { clients: 2, ..multi(1) });
+    assert_sound(&Plan { tables: Tables::Range, cores: 2, repartitions: true, away: Some(NodeId(2)), ..multi(2) });
+}
+
+#[test]
+fn replicas_follow_the_nodes_that_come_and_go() {
+    let errands = vec![Errand::Join, Errand::Join, Errand::Remove, Errand::Remove];
+    let kinds = &[Fault::ProcessKilled, Fault::ReplicaMoves];
+    let outcome = assert_sound(&Plan { errands, kinds, tables: Tables::Ring, ..multi(1) });
+    assert!(outcome.counts["nodes joined"] > 0 && outcome.counts["nodes removed"] > 0, "{:#?}", outcome.counts);
+}
+
+#[test]
+fn dropping_a_gap_is_caught() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.drops_gaps = true;
+    found(
+        |seed| Plan { adjust, kinds: &[Fault::ProcessKilled], faults: 3, ..multi(seed) },
+        &["fingerprints", "is lost"],
+    );
+}
+
+#[test]
+fn purging_a_tombstone_early_is_caught() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.purges_early = true;
+    found(|seed| Plan { adjust, kinds: &[Fault::CutOff], faults: 16, ..multi(seed) }, &["has come back"]);
+}
+
+#[test]
+fn applying_an_increment_twice_is_caught() {
+    let adjust: Adjust = |options| options.transactions.multi_controls.applies_twice = true;
+    found(|seed| Plan { adjust, kinds: &[Fault::DiskSlow], faults: 3, ..multi(seed) }, &["a counter is"]);
+}
+
+fn statuses(machine: &Machine) -> Vec<ReplicaStatus> {
+    shard(machine).tablets().multi().status().replicas
+}
+
+/// Waits until a condition holds, a minute at most.
+async fn until(env: &Env, what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let waiting = async {
+        while !holds().await {
+            env.sleep(Duration::from_millis(100)).await;
+        }
+    };
+    assert!(env.timeout(HEALED_MAX, waiting).await.is_some(), "{what}");
+}
+
+async fn converge(env: &Env, machines: &Machines) {
+    until(env, "all serve", async || machines.all.iter().all(|machine| machine.door(0).is_some())).await;
+    until(env, "the replicas converge", async || divergence(shard(&machines.all[0])).await.is_none()).await;
+}
+
+async fn run_all(session: &mut Session, statements: &[&str]) {
+    for statement in statements {
+        ask(session, statement).await.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
+    }
+}
+
+async fn count(session: &mut Session, from: &str) -> String {
+    ask(session, &format!("SELECT count(*) FROM {from}")).await.unwrap().replace("\nSELECT 1", "")
+}
+
+const LOOSE: &str = "CREATE TABLE t (k INT PRIMARY KEY, v TEXT) \
+                     WITH (replication = 'multi', write_quorum = 'one', read_quorum = 'one', partitions = 1)";
+
+#[test]
+fn a_lone_survivor_restarts_and_serves_and_the_others_catch_up_beyond_the_op_log() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let (survivor, lost) = (&machines.all[0], &machines.all[1..]);
+        let fill = "INSERT INTO t SELECT n, 'old' FROM generate_series(1, 300) AS n";
+        run_all(&mut session(survivor), &[LOOSE, fill, "CREATE INDEX ON t (v)"]).await;
+        let quota = Change::Set { name: "op_log_bytes".into(), value: Some(1 << 20) };
+        shard(survivor).control().change_topology(quota).await.unwrap();
+        converge(&env, &machines).await;
+        env.sleep(Duration::from_secs(1)).await;
+
+        machines.all.iter().for_each(|machine| machines.stop(machine, true));
+        machines.start(survivor).unwrap();
+        until(&env, "it serves alone", async || survivor.door(0).is_some()).await;
+        let mut own = session(survivor);
+        assert!(shard(survivor).control().is_provisional());
+        assert_eq!(
+            ask(&mut own, "INSERT INTO late VALUES (1)").await.unwrap_err().state(),
+            SqlState::CANNOT_CONNECT_NOW
+        );
+        run_all(&mut own, &["DELETE FROM t WHERE k <= 100", "UPDATE t SET v = 'new' WHERE k > 290"]).await;
+        for _ in 0..8 {
+            run_all(&mut own, &["UPDATE t SET v = repeat('x', 2000) WHERE k BETWEEN 101 AND 140"]).await;
+        }
+        env.sleep(Duration::from_secs(30)).await;
+        let sum = |part: fn(&ReplicaStatus) -> u64| statuses(survivor).iter().map(part).sum::<u64>();
+        assert_eq!(sum(|status| status.tombstones), 100, "replicas that are away hold the purge mark");
+        assert!((1..8).contains(&sum(|status| status.op_log)), "the op log keeps to its quota");
+
+        lost.iter().for_each(|machine| machines.start(machine).unwrap());
+        converge(&env, &machines).await;
+        until(&env, "tombstones and op logs go", async || sum(|status| status.tombstones + status.op_log) == 0).await;
+        for machine in &machines.all {
+            let (mut session, applied) = (session(machine), |it: &ReplicaStatus| AppliedSet::from_runs(&it.applied));
+            assert_eq!(
+                [count(&mut session, "t").await, count(&mut session, "t WHERE v = 'new'").await],
+                ["Int8(200)", "Int8(10)"]
+            );
+            assert!(statuses(machine).iter().map(applied).eq(statuses(survivor).iter().map(applied)));
+        }
+        run_all(&mut own, &["INSERT INTO late VALUES (1)"]).await;
+    });
+}
+
+#[test]
+fn operations_are_pushed_along_the_topology_and_anti_entropy_repairs_what_differs() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let (first, last) = (&machines.all[0], &machines.all[2]);
+        let mut own = session(first);
+        run_all(&mut own, &[&LOOSE.replace("partitions = 1", "partitions = 1, topology = 'ring'")]).await;
+        env.sleep(Duration::from_secs(5)).await;
+        let fill = "INSERT INTO t SELECT n, '' FROM generate_series(1, 5000) AS n";
+        run_all(&mut own, &["SET distdb.write_quorum = 'all'", fill, "RESET distdb.write_quorum"]).await;
+        assert_eq!(divergence(shard(first)).await, None, "all have acknowledged");
+        let targets =
+            |machine| Vec::from_iter(statuses(machine).iter().flat_map(|it| &it.links).map(|link| link.target));
+        run_all(&mut own, &["INSERT INTO t VALUES (0, '')"]).await;
+        env.sleep(Duration::from_secs(1)).await;
+        assert_eq!(machines.all.iter().map(targets).collect::<Vec<_>>(), [vec![2], vec![3], vec![]]);
+
+        shard(last).tablets().multi().set_paused(true).await;
+        run_all(&mut own, &["UPDATE t SET v = 'x' WHERE k % 1000 = 1", "DELETE FROM t WHERE k = 77"]).await;
+        env.sleep(Duration::from_secs(10)).await;
+        assert!(divergence(shard(first)).await.is_some(), "a paused replica takes nothing");
+        let catalog = shard(first).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
+        assert_eq!(shard(first).router().anti_entropy(tablet, &[table.storage], true).await.unwrap().repaired, 6);
+        assert_eq!(divergence(shard(first)).await, None);
+    });
+}
+
+#[test]
+fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let (fast, other) = (&machines.all[0], &machines.all[1]);
+        run_all(&mut session(fast), &[LOOSE]).await;
+        env.sleep(Duration::from_secs(5)).await;
+        fast.set_clock(WallClock { ahead_micros: 20_000_000, gains_micros: 0 });
+        run_all(&mut session(fast), &["INSERT INTO t VALUES (1, '')"]).await;
+        env.sleep(Duration::from_secs(10)).await;
+        assert_eq!(count(&mut session(other), "t").await, "Int8(0)");
+        assert!(statuses(other).iter().any(|status| status.held_back > 0));
+        converge(&env, &machines).await;
+    });
+}
