@@ -331,7 +331,8 @@ impl Topology {
         self.tablet(id)?;
         if self.is_multi(id) {
             let message = format!("partition {id} holds multi-leader tables, so it cannot be split or merged");
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Its replicas can be moved."));
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_hint("Split or merge the partitions of its tables: POST /cluster/actions/split_partition."));
         }
         if self.is_reshaped(id) {
             let message = format!("partition {id} is being split or merged already");

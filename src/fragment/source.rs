@@ -167,10 +167,8 @@ impl Source {
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
         if self.has_strays.is_none() {
-            if self.records.is_some() {
-                Box::pin(self.take_replica_snapshot()).await?;
-            }
-            self.has_strays = Some(self.check_ownership().await?);
+            let has_moved = self.records.is_some() && Box::pin(self.take_replica_snapshot()).await?;
+            self.has_strays = Some(self.check_ownership(has_moved).await?);
         }
         if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
             self.position = position;
@@ -193,20 +191,21 @@ impl Source {
         Ok((batch.rows > 0).then_some(batch))
     }
 
-    /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up.
-    async fn take_replica_snapshot(&mut self) -> Result<()> {
+    /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up. Tells whether
+    /// the replica may have rows of other tablets.
+    async fn take_replica_snapshot(&mut self) -> Result<bool> {
         let replicas = self.tablet.fragments.router().tablets().multi();
-        let snapshot =
-            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &Default::default()).await?;
+        let (snapshot, has_strays) =
+            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &self.positions).await?;
         self.view = ReadView::at(snapshot.timestamp());
         self._snapshot = Some(snapshot);
-        Ok(())
+        Ok(has_strays)
     }
 
     /// Fails unless the tablet owns the positions to read; tells whether entries must be filtered by position.
-    async fn check_ownership(&self) -> Result<bool> {
+    async fn check_ownership(&self, has_strays: bool) -> Result<bool> {
         let checked = self.tablet.transactions.check_scan(&self.view, self.keyspace.id, &self.positions).await;
-        let has_strays = checked.map_err(|failure| self.tablet.error(failure))?;
+        let has_strays = checked.map_err(|failure| self.tablet.error(failure))? || has_strays;
         Ok(has_strays && !self.keyspace.partitioner().has_exact_ranges(self.plan.index, &self.positions))
     }
 

@@ -10,18 +10,16 @@ mod divergent;
 pub mod hot_spots;
 pub mod load;
 mod migration;
+mod multi_migration;
 pub mod placement;
 mod sizes;
 mod tablet;
 
 use super::state::shared::Core;
 use crate::{
-    base::{
-        ids::{KeyspaceId, TabletId},
-        sqlstate::SqlState,
-    },
+    base::ids::{KeyspaceId, Seat, TabletId},
     catalog::{Catalog, repartition},
-    cluster::{Change, Topology},
+    cluster::Change,
     env::TaskClass,
     error::{Error, Result},
     tablet::raft::Turn,
@@ -45,6 +43,9 @@ const RETRY: Duration = Duration::from_secs(1);
 /// A long schema change must not keep a job from being tried again.
 const CATALOG_LOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
+/// Longer than a move keeps a multi-leader keyspace closed.
+const REOPEN_AFTER: Duration = Duration::from_secs(4);
+
 /// Starts the partition jobs of a core; they run until it stops.
 pub fn start_partition_jobs(core: &Rc<Core>) {
     let env = core.shard.env();
@@ -60,9 +61,12 @@ fn running(core: &Weak<Core>) -> Option<Rc<Core>> {
     core.upgrade().filter(|core| !core.stopping.get())
 }
 
-/// The transactions of a tablet that this core leads.
+/// The transactions of a tablet that this core leads. The jobs of a multi-leader tablet run on its oldest replica.
 fn led_here(core: &Core, tablet: TabletId) -> Option<Transactions> {
-    core.shard.tablets().peek(tablet)
+    let (router, transactions) = (core.shard.router(), core.shard.tablets().peek(tablet)?);
+    let (topology, own) = (router.topology(), Seat { node: router.node(), core: router.core() });
+    let is_oldest = || topology.established(tablet).first().is_some_and(|oldest| oldest.seat == own);
+    (!topology.is_multi(tablet) || is_oldest()).then_some(transactions)
 }
 
 /// A task of its own, so that a long copy does not keep the writers of another tablet waiting.
@@ -82,14 +86,20 @@ async fn clean_tablets(core: Weak<Core>) {
 }
 
 async fn move_partitions(core: Weak<Core>) {
-    let (mut moves, mut version) = (BTreeSet::new(), None);
+    let (mut moves, mut version, mut closed_since) = (BTreeSet::new(), None, None);
     while let Some(core) = running(&core) {
         let mut outcome = resize_tablets(&core).await;
         let catalog = core.shard.catalog();
         if version.replace(catalog.version()) != Some(catalog.version()) {
             moves = repartition::pending_moves(&catalog);
         }
+        outcome = outcome.and(reopen_multi(&core, &mut closed_since).await);
         for &(keyspace, source, target) in &moves {
+            // A multi-leader replica has one fence for each keyspace, so its moves take turns.
+            let is_first = || moves.iter().find(|(own, ..)| *own == keyspace) == Some(&(keyspace, source, target));
+            if core.shard.control().topology().is_multi(source) && !is_first() {
+                continue;
+            }
             outcome = outcome.and(migrate(&core, keyspace, source, target).await);
         }
         let pause = outcome.map_or_else(|error| retry_after(&core, &error), |()| POLL);
@@ -97,6 +107,20 @@ async fn move_partitions(core: Weak<Core>) {
         drop(core);
         env.sleep(pause).await;
     }
+}
+
+/// Commits a new version of the catalog for multi-leader replicas that were closed by a move whose core has died.
+async fn reopen_multi(core: &Rc<Core>, closed_since: &mut Option<Duration>) -> Result<()> {
+    let (is_closed, now) =
+        (|| core.shard.tablets().multi().is_waiting_for(&core.shard.catalog()), core.shard.env().now());
+    *closed_since = is_closed().then(|| closed_since.unwrap_or(now));
+    if closed_since.is_some_and(|since| now >= since + REOPEN_AFTER) {
+        core.shard.control().refresh_catalog().await?;
+        if is_closed() {
+            change_catalog(core, |_| Ok(())).await?;
+        }
+    }
+    Ok(())
 }
 
 /// The pause after a failure. It varies, so that two jobs that collide do not do so for ever.
@@ -113,8 +137,15 @@ async fn migrate(core: &Rc<Core>, keyspace: KeyspaceId, source: TabletId, target
     core.shard.control().refresh_catalog().await?;
     let moving = core.shard.catalog().keyspace(keyspace).map(|keyspace| keyspace.moving(source, target));
     let Some(positions) = moving.filter(|positions| !positions.is_empty()) else { return Ok(()) };
-    let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
-    Migration { core, span: Span { keyspace, positions }, source: from, target: to, transactions }.run().await?;
+    let span = Span { keyspace, positions };
+    if core.shard.control().topology().is_multi(source) {
+        // The token of an attempt must be above those of other nodes before it.
+        core.shard.control().catch_up().await?;
+        Box::pin(multi_migration::MultiMigration::new(core, span, [source, target], transactions).run()).await?;
+    } else {
+        let [from, to] = [source, target].map(|tablet| TabletClient { core, tablet });
+        Migration { core, span, source: from, target: to, transactions }.run().await?;
+    }
     tracing::info!(%keyspace, %source, %target, "partitions have moved to another tablet");
     Ok(())
 }
@@ -149,24 +180,11 @@ async fn resize_tablets(core: &Rc<Core>) -> Result<()> {
 /// Changes the catalog in a transaction of its own; an error changes nothing.
 pub async fn change_catalog<T>(core: &Rc<Core>, change: impl FnOnce(&mut Catalog) -> Result<T>) -> Result<T> {
     let mut transaction = CatalogTransaction::begin(core, CATALOG_LOCK_TIMEOUT).await?;
-    let topology = core.shard.control().topology();
-    let checked =
-        |catalog: &mut Catalog| change(catalog).and_then(|outcome| check_moves(catalog, &topology).map(|()| outcome));
-    match transaction.catalog_mut().and_then(checked) {
+    match transaction.catalog_mut().and_then(change) {
         Ok(outcome) => transaction.commit().await.map(|()| outcome),
         Err(error) => {
             transaction.rollback().await;
             Err(error)
         }
     }
-}
-
-/// Refuses to move rows between multi-leader tablets (0A000).
-fn check_moves(catalog: &Catalog, topology: &Topology) -> Result<()> {
-    if !catalog.keyspaces().any(|keyspace| placement::is_fixed(topology, keyspace) && keyspace.is_changing()) {
-        return Ok(());
-    }
-    let message = "partitions of a multi-leader table cannot be merged unless they are in the same tablet";
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
-        .with_hint("system.partitions shows their tablets. transfer_partition moves the replicas of one."))
 }

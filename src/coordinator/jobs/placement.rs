@@ -46,16 +46,8 @@ pub fn pool_for(topology: &Topology, replication: &Replication, is_ring: bool) -
     }
 }
 
-/// Whether the rows of a keyspace cannot move between tablets: those of multi-leader tables in a cluster. Their replicas can.
-pub fn is_fixed(topology: &Topology, keyspace: &Keyspace) -> bool {
-    pool_of(topology, keyspace).mode == Mode::Multi
-}
-
 /// The tablets that a part of a partition may go to. An arc of a ring stays on its node.
 pub fn pool_tablets(topology: &Topology, keyspace: &Keyspace, pid: usize) -> Vec<TabletId> {
-    if is_fixed(topology, keyspace) {
-        return vec![keyspace.partitions()[pid].tablet];
-    }
     let anchor = topology.tablets.get(&keyspace.partitions()[pid].destination()).and_then(|tablet| tablet.anchor);
     let open = topology.open_tablets(pool_of(topology, keyspace)).into_iter();
     open.filter(|(_, node)| anchor.is_none_or(|anchor| anchor == *node)).map(|(tablet, _)| tablet).collect()
@@ -84,9 +76,6 @@ pub async fn claim_pool(core: &Core, pool: Pool) -> Result<Arc<Topology>> {
 
 /// The keyspace with its partitions spread evenly over the tablets that may have them.
 pub fn balanced(topology: &Topology, keyspace: &Keyspace) -> Keyspace {
-    if is_fixed(topology, keyspace) {
-        return keyspace.clone();
-    }
     let pool = pool_of(topology, keyspace);
     if pool.is_ring {
         let nodes = ring_tablets(topology, pool).into_values();
@@ -108,7 +97,6 @@ fn corrections(catalog: &Catalog, topology: &Topology) -> Vec<Keyspace> {
         let may_keep = |tablet| topology.may_keep(tablet, pool);
         let is_placed = keyspace.partitions().iter().all(|partition| may_keep(partition.destination()));
         match keyspace.partitioner() {
-            _ if is_fixed(topology, keyspace) => None,
             Partitioner::Ring { nodes, .. } if is_placed && members.iter().eq(nodes) => None,
             Partitioner::Ring { .. } => {
                 Some(ring::adjusted(keyspace, &members, &ring_tablets(topology, pool), may_keep))

@@ -61,8 +61,8 @@ pub(super) async fn run(core: Weak<Core>) {
     while let Some(core) = running(&core) {
         let tablets = core.shard.tablets();
         estimates.retain(|tablet, _| tablets.peek(*tablet).is_some());
-        for tablet in tablets.due(&mut turn).into_iter().filter(|it| !core.shard.control().topology().is_multi(*it)) {
-            let Some(transactions) = tablets.peek(tablet) else { continue };
+        for tablet in tablets.due(&mut turn) {
+            let Some(transactions) = super::led_here(&core, tablet) else { continue };
             let estimate = estimates.entry(tablet).or_default();
             if let Err(error) = check(&core, tablet, &transactions, estimate).await {
                 tracing::debug!(%tablet, %error, "partitions are not split by size for now");

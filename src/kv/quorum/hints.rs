@@ -221,13 +221,22 @@ impl HintStore {
             self.router.call_replica(replica, tablet, call).await?;
         }
         let catalog = self.router.catalog();
-        let mut entries = Vec::from_iter(unnumbered.into_iter().flat_map(|operation| operation.entries));
-        entries.retain(|entry| key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)));
-        if !entries.is_empty() {
+        // Their partitions may have moved meanwhile.
+        let mut by_tablet = BTreeMap::<TabletId, Vec<_>>::new();
+        for entry in unnumbered.into_iter().flat_map(|operation| operation.entries) {
+            if key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)) {
+                by_tablet.entry(catalog.tablet_of_key(&entry.key).unwrap_or(tablet)).or_default().push(entry);
+            }
+        }
+        for (owner, entries) in by_tablet {
             let call = calls::MergeRecords {
-                request: Proto(MergeRequest { entries, is_operation: true, operations: Vec::new() }),
+                request: Proto(MergeRequest { entries, is_operation: true, ..MergeRequest::default() }),
             };
-            let dropped = self.router.call_replica(replica, tablet, call).await?.0.too_old;
+            let reply = match owner == tablet {
+                true => self.router.call_replica(replica, tablet, call).await,
+                false => self.router.call(owner, call).await,
+            };
+            let dropped = reply?.0.too_old;
             if dropped > 0 {
                 tracing::warn!(dropped, %tablet, "hinted writes were dropped: they could undo deletes that are purged");
             }

@@ -23,7 +23,7 @@ use crate::{
     error::{Error, Result},
     replication::multi::{
         AppliedSet,
-        proto::{Entry, MutateRequest, Operation},
+        proto::{Entry, MergeRequest, MutateRequest, Operation},
     },
     storage::lsm::View,
     txn::{Changes, UnlockedWriter},
@@ -156,6 +156,16 @@ impl<'a> Batch<'a> {
         Ok(is_purged)
     }
 
+    /// Removes a stored record that belongs to another tablet.
+    pub fn remove(&mut self, key: &[u8], record: &[u8]) {
+        self.rows.insert(Bytes::copy_from_slice(key), Row { stored: Some(Bytes::copy_from_slice(record)), new: None });
+    }
+
+    /// Whether a record that arrives is to be dropped: its table is gone, or its row has moved away.
+    fn is_obsolete(&self, storage: StorageId, key: &[u8]) -> bool {
+        self.catalog.is_gone(storage) || self.state.fences.is_stray(&self.catalog, self.replica.tablet.id, key)
+    }
+
     fn check_may_originate(&self) -> Result<()> {
         // A replica that is being added may have a predecessor on its node, whose writes it must have first.
         match self.replica.is_ready() && !self.state.is_retired && self.layout.is_established(self.replica.name) {
@@ -197,6 +207,7 @@ impl<'a> Batch<'a> {
         if !keys.clone().all(|key| storage_of(key).is_ok_and(|own| own == storage)) {
             return Err(Error::internal("an operation has keys of several tables"));
         }
+        keys.clone().try_for_each(|key| self.state.fences.check_key(&self.catalog, tablet.id, storage, key))?;
         self.writer.admit(keys).await.map_err(|failure| tablet.error(failure))?;
         let contexts = mutations.iter().filter_map(|mutation| Some(mutation.change.context()?.latest()));
         self.follow(contexts.fold(Timestamp(request.after), Timestamp::max))?;
@@ -248,7 +259,7 @@ impl<'a> Batch<'a> {
             let mut draft = Draft::new();
             for entry in &operation.entries {
                 let storage = storage_of(&entry.key)?;
-                if !self.catalog.is_gone(storage) {
+                if !self.is_obsolete(storage, &entry.key) {
                     let own = self.admit(storage)?;
                     let oldest = if is_orphan { own } else { Timestamp::MIN };
                     self.merge_entry(&mut draft, entry, own.max(Timestamp(operation.mark)), oldest).await?;
@@ -264,16 +275,21 @@ impl<'a> Batch<'a> {
     }
 
     /// Merges records that belong to no operation.
-    pub async fn merge(&mut self, entries: &[Entry], is_operation: bool) -> Result<Outcome> {
+    pub async fn merge(&mut self, request: &MergeRequest) -> Result<Outcome> {
+        let (entries, is_operation, fences) = (&request.entries, request.is_operation, &self.state.fences);
         if is_operation {
             self.check_may_originate()?;
+            entries.iter().try_for_each(|Entry { key, .. }| match request.token {
+                0 => fences.check_key(&self.catalog, self.replica.tablet.id, storage_of(key)?, key),
+                token => fences.check_token(&self.catalog, storage_of(key)?, token),
+            })?;
         }
         let keys = entries.iter().map(|entry| &*entry.key);
         self.writer.admit(keys).await.map_err(|failure| self.replica.tablet.error(failure))?;
         let (mut outcome, mut draft) = (Outcome::default(), Draft::new());
         for entry in entries.iter().filter(|entry| !entry.record.is_empty()) {
             let storage = storage_of(&entry.key)?;
-            if !self.catalog.is_gone(storage) {
+            if !self.is_obsolete(storage, &entry.key) {
                 let mark = self.admit(storage)?;
                 match self.merge_entry(&mut draft, entry, mark, mark).await? {
                     Some(has_changed) => outcome.changed += u32::from(has_changed),

@@ -3,9 +3,9 @@
 use crate::{
     cluster::proto::Proto,
     replication::multi::proto::{
-        DigestReply, DigestRequest, FetchReply, FetchRequest, Freshness, MergeReply, MergeRequest, MutateReply,
-        MutateRequest, Position, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ScanReply,
-        ScanRequest, Summary,
+        DigestReply, DigestRequest, FenceRequest, FetchReply, FetchRequest, Freshness, MergeReply, MergeRequest,
+        MutateReply, MutateRequest, Position, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest,
+        ScanReply, ScanRequest, Summary,
     },
     tablet::call::define_calls,
 };
@@ -34,6 +34,8 @@ macro_rules! multi_calls {
             177 Digest { request: Proto<DigestRequest> } -> Proto<DigestReply>, repeatable;
             /// Repairs the first part of a key range from a peer.
             178 Repair { request: Proto<RepairRequest> } -> Proto<RepairReply>, repeatable;
+            /// Takes a step in moving rows to or from the tablet. Replies whether the replica has removed its stray rows.
+            181 SetFence { request: Proto<FenceRequest> } -> bool, repeatable;
         }
     };
 }

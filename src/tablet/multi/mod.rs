@@ -14,6 +14,7 @@
 //! | `repair.rs` | Merkle anti-entropy, which also fills a new replica |
 //! | `collect.rs` | purges tombstones and truncates the op log |
 //! | `moves.rs` | when a replica move is complete |
+//! | `fence.rs` | the replica's part in moving rows to another tablet |
 //!
 //! Invariants:
 //! - An operation leaves its origin only after the sync, so no sequence number is used twice.
@@ -23,6 +24,7 @@
 mod batch;
 pub mod calls;
 mod collect;
+mod fence;
 mod index;
 mod moves;
 mod oplog;
@@ -46,18 +48,16 @@ use crate::{
     base::{
         ids::{IndexId, NodeId, Seat, TabletId},
         join::join_all,
+        position::Intervals,
         sqlstate::SqlState,
         time::Timestamp,
         value::Value,
     },
-    catalog::{Index, Keyspace, Table},
+    catalog::{Catalog, Index, Keyspace, Table},
     cluster::{Topology, proto::Proto},
     env::Env,
     error::{Error, NotOwner, Result},
-    replication::multi::{
-        Controls,
-        proto::{CoreStatus, Freshness},
-    },
+    replication::multi::{Controls, proto::CoreStatus},
     txn::{Sequencer, Snapshot},
 };
 use std::{
@@ -219,23 +219,33 @@ impl Multi {
             Request::FetchUpdates(call) => {
                 Reply::FetchUpdates(Proto(Box::pin(pull::serve(replica, call.request.0)).await?))
             }
+            Request::SetFence(call) => Reply::SetFence(Box::pin(fence::set(replica, call.request.0)).await?),
             Request::Digest(call) => Reply::Digest(Proto(Box::pin(repair::digest(replica, call.request.0)).await?)),
             Request::Repair(call) => Reply::Repair(Proto(Box::pin(repair::page(replica, call.request.0)).await?)),
         })
     }
 
-    /// The snapshot at which a fragment reads one index of a table, once the replica is fresh enough and has built that index.
+    /// The snapshot at which a fragment reads one index of a table, once the replica has built that index, and whether the
+    /// fragment must filter by its positions. Fails with 40001 if they have moved to another tablet.
     pub async fn begin_scan(
         &self,
         tablet: TabletId,
         table: &Table,
         index: IndexId,
-        freshness: &Freshness,
-    ) -> Result<Snapshot> {
+        positions: &Intervals,
+    ) -> Result<(Snapshot, bool)> {
         let replica = self.replica(tablet).await?;
-        read::prepare(&replica, Some(freshness)).await?;
+        read::prepare(&replica, None).await?;
         index::ensure_built(&replica, table.storage, index).await?;
-        Ok(replica.transactions().begin_snapshot())
+        fence::await_open(&replica, table.storage).await?;
+        let check =
+            |catalog: &Catalog| replica.state.borrow().fences.check_scan(catalog, tablet, table.storage, positions);
+        Ok((replica.transactions().begin_snapshot(), replica.transactions().with_catalog(check)?))
+    }
+
+    /// Whether some replica waits for a newer version of the catalog, which a move of rows was about to commit.
+    pub fn is_waiting_for(&self, catalog: &Catalog) -> bool {
+        self.replicas.borrow().values().any(|replica| replica.state.borrow().fences.any_closed(catalog))
     }
 
     /// Whether this node's replicas neither send nor take operations in the background.

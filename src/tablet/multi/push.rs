@@ -172,8 +172,9 @@ pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Resul
         return Err(paused());
     }
     replica.glimpsed.borrow_mut().union(&AppliedSet::up_to(&request.operations));
-    let outcome = replica.queue.submit(Work::Merge(request.entries, request.is_operation)).await?;
-    if !request.is_operation {
+    let is_repair = !request.is_operation;
+    let outcome = replica.queue.submit(Work::Merge(request)).await?;
+    if is_repair {
         replica.read_repairs.update(|count| count + u64::from(outcome.changed));
     }
     Ok(MergeReply { changed: outcome.changed, too_old: outcome.too_old })

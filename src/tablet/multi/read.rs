@@ -1,6 +1,6 @@
 //! Reads of one replica. Each sees a snapshot of the replica's own clock, taken when it is fresh enough.
 
-use super::{batch::storage_of, index, pull, replica::Replica, unavailable};
+use super::{batch::storage_of, fence, index, pull, replica::Replica, unavailable};
 use crate::{
     base::{
         ids::{IndexId, StorageId, TableId},
@@ -45,12 +45,17 @@ pub(super) async fn prepare(replica: &Rc<Replica>, freshness: Option<&Freshness>
 pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Result<ReadReply> {
     let (transactions, refused) = (replica.transactions(), |failure| replica.tablet.error(failure));
     prepare(replica, request.freshness.as_ref()).await?;
+    fence::await_open(replica, storage_of(request.keys.first().map_or(&[], |key| key))?).await?;
+    let check = |catalog: &Catalog, key: &[u8]| {
+        let storage = storage_of(key)?;
+        check_table(catalog, request.table, request.version, storage)?;
+        replica.state.borrow().fences.check_key(catalog, replica.tablet.id, storage, key)
+    };
+    transactions.with_catalog(|catalog| request.keys.iter().try_for_each(|key| check(catalog, key)))?;
     let snapshot = transactions.begin_snapshot();
     let (view, mut records, mut bytes) =
         (ReadView::at(snapshot.timestamp()), Vec::with_capacity(request.keys.len()), 0);
     for key in &request.keys {
-        let storage = storage_of(key)?;
-        transactions.with_catalog(|catalog| check_table(catalog, request.table, request.version, storage))?;
         let record = transactions.get_with(&view, key, Bytes::copy_from_slice).await.map_err(refused)?;
         if !transactions.try_check_read(&view, key).map_err(refused)? {
             transactions.check_read(&view, &[key.to_vec()]).await.map_err(refused)?;
@@ -74,12 +79,15 @@ pub(super) async fn scan(replica: &Rc<Replica>, request: ScanRequest) -> Result<
     transactions.with_catalog(|catalog| check_table(catalog, request.table, request.version, storage))?;
     prepare(replica, request.freshness.as_ref()).await?;
     index::ensure_built(replica, storage, index).await?;
+    fence::await_open(replica, storage).await?;
     let (snapshot, catalog) = (transactions.begin_snapshot(), transactions.catalog());
     let view = ReadView::at(snapshot.timestamp());
     let mut only = None;
     if let Some(keyspace) = catalog.table_of_storage(storage).and_then(|table| catalog.keyspace(table.keyspace)) {
         let owned = keyspace.owned_by(replica.tablet.id);
-        only = transactions.check_scan(&view, keyspace.id, &owned).await.map_err(refused)?.then_some(owned);
+        let has_moved = replica.state.borrow().fences.check_scan(&catalog, replica.tablet.id, storage, &owned)?;
+        only =
+            (transactions.check_scan(&view, keyspace.id, &owned).await.map_err(refused)? || has_moved).then_some(owned);
     }
     let is_owned = |key: &[u8]| {
         only.as_ref().is_none_or(|only| catalog.position_of_key(key).is_some_and(|(_, at)| only.contains(&at)))

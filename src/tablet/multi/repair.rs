@@ -3,7 +3,7 @@
 //! It is the check behind the op log, and the way to catch up where the op logs no longer reach: for a new replica, and for one
 //! that was away too long. Every call covers a bounded part of a key range and leaves no state behind.
 
-use super::{calls::Digest, peer::Peer, pull, replica::Replica, unavailable, writer::Work};
+use super::{calls::Digest, fence::Fences, peer::Peer, pull, replica::Replica, unavailable, writer::Work};
 use crate::{
     base::{
         ids::{IndexId, NodeId, PartitionId, Seat, ShardId, StorageId},
@@ -16,7 +16,7 @@ use crate::{
     replication::multi::{
         AppliedSet,
         merkle::{self, RangeHash},
-        proto::{DigestReply, DigestRequest, Entry, RepairReply, RepairRequest},
+        proto::{DigestReply, DigestRequest, Entry, MergeRequest, RepairReply, RepairRequest},
     },
     storage::lsm::Direction,
     txn::{ReadView, Scan, Snapshot},
@@ -73,7 +73,8 @@ impl<'a> Records<'a> {
         replica.transactions().scan(ReadView::at(snapshot.timestamp()), range, Direction::Forward).await
     }
 
-    /// Goes to the next record, and tells whether it counts: a tombstone that either side may have purged does not.
+    /// Goes to the next record, and tells whether it counts: a tombstone that either side may have purged does not,
+    /// nor does a row of another tablet.
     async fn next(&mut self) -> Result<Option<bool>> {
         self.replica.env().yield_if_needed().await;
         while self.scan.next().await.map_err(|failure| self.replica.tablet.error(failure))? {
@@ -90,7 +91,9 @@ impl<'a> Records<'a> {
                 _ => self.replica.purge_mark(&self.catalog, storage, self.stable),
             };
             self.storage = Some((storage, mark));
-            return Ok(Some(!merge::is_purgeable(self.scan.value(), mark)));
+            let is_stray =
+                self.replica.state.borrow().fences.is_stray(&self.catalog, self.replica.tablet.id, self.scan.key());
+            return Ok(Some(!is_stray && !merge::is_purgeable(self.scan.value(), mark)));
         }
         Ok(None)
     }
@@ -102,7 +105,8 @@ pub(super) async fn digest(replica: &Replica, request: DigestRequest) -> Result<
         return Err(unavailable("the replica has not copied the tablet yet"));
     }
     let stable = replica.state.borrow().mark.max(Timestamp(request.mark));
-    let mut reply = DigestReply { mark: stable.0, ..DigestReply::default() };
+    let mut reply =
+        DigestReply { mark: stable.0, fences: replica.state.borrow().fences.encode(), ..DigestReply::default() };
     if !request.keys.is_empty() {
         return Ok(DigestReply { entries: read_keys(replica, request.keys).await?, ..reply });
     }
@@ -153,22 +157,29 @@ struct Repair<'a> {
     peer: Seat,
     /// The higher purge mark of the two replicas.
     stable: Timestamp,
+    /// Those of the peer.
+    fences: Fences,
     repaired: u64,
 }
 
 impl Repair<'_> {
     fn new(replica: &Replica, peer: Seat) -> Repair<'_> {
-        Repair { replica, peer, stable: replica.state.borrow().mark, repaired: 0 }
+        Repair { replica, peer, stable: replica.state.borrow().mark, fences: Fences::default(), repaired: 0 }
     }
 
     /// Asks the peer, and merges the records of its reply.
     async fn ask(&mut self, request: DigestRequest) -> Result<DigestReply> {
         let request = Proto(DigestRequest { mark: self.stable.0, ..request });
         let reply = self.replica.call(self.peer, Digest { request }).await?.0;
-        self.stable = Timestamp(reply.mark);
+        (self.stable, self.fences) = (Timestamp(reply.mark), Fences::decode(&reply.fences)?);
         if !reply.entries.is_empty() {
-            self.repaired +=
-                u64::from(self.replica.queue.submit(Work::Merge(reply.entries.clone(), false)).await?.changed);
+            self.repaired += u64::from(
+                self.replica
+                    .queue
+                    .submit(Work::Merge(MergeRequest { entries: reply.entries.clone(), ..MergeRequest::default() }))
+                    .await?
+                    .changed,
+            );
             if let Some(raft) = &self.replica.host.raft {
                 raft.pace(reply.entries.iter().map(Entry::bytes).sum()).await;
             }
@@ -289,5 +300,5 @@ pub(super) async fn sync(replica: &Rc<Replica>, peer: &Peer) -> Result<()> {
     repair.all().await?;
     glimpse(replica, peer).await?;
     let promise = Timestamp(peer.summary.borrow().promise);
-    replica.queue.submit(Work::Adopt(applied, repair.stable, promise)).await.map(drop)
+    replica.queue.submit(Work::Adopt { applied, mark: repair.stable, promise, fences: repair.fences }).await.map(drop)
 }

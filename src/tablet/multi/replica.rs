@@ -3,7 +3,7 @@
 use super::{
     Host,
     calls::MultiRequest,
-    collect,
+    collect, fence,
     index::{self, Indexes},
     moves::{self, Handover},
     not_yet,
@@ -92,6 +92,8 @@ pub(super) struct Replica {
     layout: RefCell<Rc<Layout>>,
     /// A summary has arrived.
     pub heard: Signal,
+    /// Has the maintenance done now.
+    pub wake: Signal,
     /// One peer at a time is pulled from in the background, or each would send the same operations.
     pub is_pulling: Cell<bool>,
     needs_sync: Cell<bool>,
@@ -127,6 +129,7 @@ impl Replica {
             handover: RefCell::default(),
             layout: RefCell::default(),
             heard: Signal::new(),
+            wake: Signal::new(),
             is_pulling: Cell::new(false),
             needs_sync: Cell::new(false),
             read_repairs: Cell::new(0),
@@ -155,9 +158,10 @@ impl Replica {
 
     async fn maintain(self: Rc<Self>) {
         loop {
-            self.env().sleep(TICK).await;
+            self.env().timeout(TICK, self.wake.wait()).await;
             let round = async {
                 moves::retire_if_due(&self).await?;
+                fence::sweep_all(&self).await?;
                 collect::run(&self).await?;
                 index::build_all(&self).await
             };
@@ -296,6 +300,9 @@ impl Replica {
 
     /// The stamp up to which tombstones of a storage count as purged, given that of causal stability.
     pub fn purge_mark(&self, catalog: &Catalog, storage: StorageId, stable: Timestamp) -> Timestamp {
+        if self.state.borrow().fences.holds_tombstones(catalog, storage) {
+            return Timestamp::MIN;
+        }
         let options = catalog.table_of_storage(storage).and_then(|table| table.multi.as_ref());
         let delay = if options.is_some_and(|options| !options.sloppy) { PURGE_DELAY } else { SLOPPY_PURGE_DELAY };
         stable.min(Timestamp::from_millis(self.host.wall().millis().saturating_sub(delay.as_millis() as u64)))

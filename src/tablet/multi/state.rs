@@ -9,6 +9,7 @@
 //!
 //! Integers are big-endian.
 
+use super::fence::Fences;
 use crate::{
     base::{
         ids::{IndexId, PartitionId, StorageId},
@@ -75,6 +76,7 @@ pub(super) struct State {
     pub tombstones: BTreeMap<StorageId, u64>,
     pub has_copied: bool,
     pub is_retired: bool,
+    pub fences: Fences,
     /// The row's own timestamp. Stamps come from the same clock, which recovery restores, so all later ones are above it.
     pub promise: Timestamp,
 }
@@ -93,6 +95,7 @@ impl State {
             tombstones: stored.tombstones.iter().map(|it| (StorageId(it.storage), it.count)).collect(),
             has_copied: stored.has_copied,
             is_retired: stored.is_retired,
+            fences: Fences::decode(&stored.fences)?,
             promise: row.timestamp(),
         })
     }
@@ -107,6 +110,7 @@ impl State {
             tombstones: counts.collect(),
             has_copied: self.has_copied,
             is_retired: self.is_retired,
+            fences: self.fences.encode(),
         };
         (row_key(Kind::State, &[]), Some(stored.encode_to_vec()))
     }

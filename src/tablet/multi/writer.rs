@@ -3,7 +3,13 @@
 //! Every change reads before it writes, so changes of one key must not overlap. The writer takes all jobs that wait, computes them
 //! into one [`Batch`], and commits that. What arrives during the sync forms the next batch, as in the log below it.
 
-use super::{batch::Batch, collect, index, not_yet, push, replica::Replica};
+use super::{
+    batch::Batch,
+    collect,
+    fence::{self, Fences, Sweep},
+    index, not_yet, push,
+    replica::Replica,
+};
 use crate::{
     base::{
         ids::{IndexId, NodeId, StorageId},
@@ -17,7 +23,7 @@ use crate::{
     error::{Effect, Error, Result},
     replication::multi::{
         AppliedSet,
-        proto::{Entry, MutateRequest, Operation},
+        proto::{Fence, MergeRequest, MutateRequest, Operation},
     },
 };
 use bytes::Bytes;
@@ -45,10 +51,17 @@ pub(super) enum Source {
 pub(super) enum Work {
     Mutate(MutateRequest),
     Receive(Vec<Operation>, Source),
-    /// Records that belong to no operation, and whether they become one.
-    Merge(Vec<Entry>, bool),
-    /// The records include these operations now. The stamps are the purge mark and the promise of the replica that had them.
-    Adopt(AppliedSet, Timestamp, Timestamp),
+    Merge(MergeRequest),
+    /// The records include these operations now. The rest is the state of the replica that had them.
+    Adopt {
+        applied: AppliedSet,
+        mark: Timestamp,
+        promise: Timestamp,
+        fences: Fences,
+    },
+    /// A step of a move of rows, and whether it is the first.
+    Fence(Fence, bool),
+    Sweep(Sweep),
     Retire(bool),
     /// Indexes one more page of rows.
     BuildIndex(StorageId, IndexId),
@@ -59,7 +72,7 @@ pub(super) enum Work {
 impl Work {
     /// These scan the LSM tree, so they would miss what other jobs of their batch have written.
     fn runs_alone(&self) -> bool {
-        matches!(self, Work::BuildIndex(..) | Work::Collect)
+        matches!(self, Work::BuildIndex(..) | Work::Collect | Work::Sweep(_))
     }
 }
 
@@ -73,6 +86,8 @@ pub(super) struct Outcome {
     /// Records that have changed, or rows that were removed.
     pub changed: u32,
     pub too_old: u32,
+    /// Where a sweep goes on.
+    pub next: Option<Vec<u8>>,
 }
 
 struct Job {
@@ -170,14 +185,21 @@ async fn compute(batch: &mut Batch<'_>, work: &Work) -> Result<Outcome> {
     match work {
         Work::Mutate(request) => batch.mutate(request).await,
         Work::Receive(operations, source) => batch.receive(operations, *source).await,
-        Work::Merge(entries, is_operation) => batch.merge(entries, *is_operation).await,
-        Work::Adopt(applied, mark, promise) => {
+        Work::Merge(request) => batch.merge(request).await,
+        Work::Adopt { applied, mark, promise, fences } => {
             batch.replica.host.sequencer.observe(*promise);
             batch.state.applied.union(applied);
             if !batch.replica.is_ready() {
                 (batch.state.has_copied, batch.state.mark) = (true, *mark);
+                batch.state.fences.adopt(fences);
             }
             Ok(Outcome::default())
+        }
+        Work::Fence(fence, is_first) => {
+            batch.state.fences.set(&batch.catalog, fence, *is_first).map(|()| Outcome::default())
+        }
+        Work::Sweep(sweep) => {
+            Box::pin(fence::sweep_page(batch, sweep)).await.map(|next| Outcome { next, ..Outcome::default() })
         }
         Work::Retire(is_retired) => {
             batch.state.is_retired = *is_retired;

@@ -301,7 +301,13 @@ impl Scenario {
         let reshaping = self.env.spawn(TaskClass::Query, reshaping);
         let repartitioning = self.plan.repartitions.then(|| {
             let (random, has_bookings) = (Random::new(self.plan.seed, 15), self.plan.booking_clients > 0);
-            let acting = repartition::run(self.env.clone(), self.machines.clone(), random, has_bookings);
+            let acting = repartition::run(
+                self.env.clone(),
+                self.machines.clone(),
+                random,
+                has_bookings,
+                self.plan.multi_clients > 0,
+            );
             self.env.spawn(TaskClass::Query, acting)
         });
         if !restarts::run(&self.env, &self.machines, &self.plan.restarts, Random::new(self.plan.seed, 12)).await {

@@ -11,11 +11,13 @@ use std::{rc::Rc, time::Duration};
 /// Each table, with a bound of the keys that it soon has.
 const TABLES: [(&str, u64); 6] =
     [("registers", 5), ("lists", 3), ("accounts", 8), ("receipts", 500), ("events", 4000), ("generations", 3)];
+const MULTI_TABLES: [(&str, u64); 4] =
+    [("multi_rows", 800), ("multi_counts", 3), ("multi_carts", 3), ("multi_loose", 12)];
 /// Actions name partitions below this number. Those that a table does not have are refused.
 const PIDS: u64 = 3;
 
 /// Begins an action now and then, for as long as this runs.
-pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_bookings: bool) {
+pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_bookings: bool, has_multi: bool) {
     loop {
         env.sleep(Duration::from_millis(random.below(1500))).await;
         let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
@@ -27,6 +29,10 @@ pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_booki
         let ((table, keys), pid) = (TABLES[random.below(TABLES.len() as u64) as usize], random.below(PIDS) as usize);
 
         let table = if has_bookings && random.one_in(4) { "kv.bookings" } else { table };
+        let (table, keys) = match has_multi && !random.one_in(4) {
+            true => MULTI_TABLES[random.below(MULTI_TABLES.len() as u64) as usize],
+            false => (table, keys),
+        };
         let (what, action) = match random.below(8) {
             0..3 => ("partitions split", PartitionAction::Split { pid, key: None }),
             3 => ("partitions split", PartitionAction::Split { pid, key: Some(random.below(keys).to_string()) }),

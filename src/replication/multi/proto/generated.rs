@@ -165,6 +165,9 @@ pub struct MergeRequest {
     /// The positions of the replicas that a read repair has them from, so that later session tokens account for them.
     #[prost(message, repeated, tag = "3")]
     pub operations: ::prost::alloc::vec::Vec<OperationId>,
+    /// Not 0 if the records are copies from another tablet: the token of that move.
+    #[prost(uint64, tag = "4")]
+    pub token: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MergeReply {
@@ -276,6 +279,37 @@ pub struct DigestReply {
     /// The purge mark that was used.
     #[prost(uint64, tag = "4")]
     pub mark: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub fences: ::prost::alloc::vec::Vec<Fence>,
+}
+/// What a replica keeps of the last move of a keyspace's rows to or from its tablet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fence {
+    #[prost(uint32, tag = "1")]
+    pub keyspace: u32,
+    /// Names the attempt. Later ones have greater tokens.
+    #[prost(uint64, tag = "2")]
+    pub token: u64,
+    /// The least version of the catalog by which the replica may serve the keyspace.
+    #[prost(uint64, tag = "3")]
+    pub catalog: u64,
+    /// The bounds of the positions that it takes copies of.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub accepts: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// It has removed all other rows that it does not own.
+    #[prost(bool, tag = "5")]
+    pub is_swept: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FenceRequest {
+    #[prost(message, optional, tag = "1")]
+    pub fence: ::core::option::Option<Fence>,
+    /// The highest incarnation among the tablet's replicas, as the sender knows them.
+    #[prost(uint32, tag = "2")]
+    pub newest_replica: u32,
+    /// The first step of an attempt. Later ones need a fence with the same token.
+    #[prost(bool, tag = "3")]
+    pub is_first: bool,
 }
 /// Has a replica compare the first part of a range with a peer's, and merge the records that differ.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -359,6 +393,8 @@ pub struct ReplicaState {
     pub has_copied: bool,
     #[prost(bool, tag = "7")]
     pub is_retired: bool,
+    #[prost(message, repeated, tag = "8")]
+    pub fences: ::prost::alloc::vec::Vec<Fence>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoggedOperation {

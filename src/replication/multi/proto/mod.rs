@@ -5,10 +5,10 @@
 mod generated;
 
 pub use generated::{
-    CoreStatus, DigestReply, DigestRequest, Entry, FetchReply, FetchRequest, Freshness, LinkStatus, LogRow,
-    LoggedOperation, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId, Position,
-    PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus, Run, ScanReply,
-    ScanRequest, Segment, StorageCount, Summary,
+    CoreStatus, DigestReply, DigestRequest, Entry, Fence, FenceRequest, FetchReply, FetchRequest, Freshness,
+    LinkStatus, LogRow, LoggedOperation, MergeReply, MergeRequest, MutateReply, MutateRequest, Operation, OperationId,
+    Position, PushRequest, ReadReply, ReadRequest, RepairReply, RepairRequest, ReplicaState, ReplicaStatus, Run,
+    ScanReply, ScanRequest, Segment, StorageCount, Summary,
 };
 
 impl Entry {
