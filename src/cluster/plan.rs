@@ -186,7 +186,7 @@ impl Load {
 /// both, a node's divided by its cores, so there is an end to them.
 fn spread_leaders(topology: &Topology, load: &Load) -> Option<Change> {
     let mut leads = Load { cores: load.cores.keys().map(|seat| (*seat, 0)).collect() };
-    let settled = || topology.tablets.iter().filter(|(_, tablet)| !tablet.is_moving());
+    let settled = || topology.tablets.iter().filter(|(id, tablet)| !tablet.is_moving() && !topology.is_multi(**id));
     for first in settled().filter_map(|(_, tablet)| tablet.wanted.first()) {
         leads.cores.entry(first.seat).and_modify(|led| *led += 1);
     }

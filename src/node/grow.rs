@@ -1,4 +1,5 @@
-//! Converts the folder of a single node into that of a cluster of one, before the node starts. No row is copied.
+//! Converts the folder of a single node into that of a cluster of one, before the node starts. No row is copied, except
+//! those of multi-leader tables (`grow_multi.rs`).
 //!
 //! 1. The node recovers and flushes its trees. It is still a single node, and any failure leaves it one.
 //! 2. `NODE` says [`Step::Trees`]. From here on every start finishes the conversion.
@@ -13,14 +14,16 @@
 use super::{
     cluster::entry,
     folder::Identity,
+    grow_multi,
     offline::{Offline, system_rows},
 };
 use crate::{
     base::{
         ids::{ClusterId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
-    catalog::{CLUSTER_SYSTEM_TABLET, Catalog},
+    catalog::CLUSTER_SYSTEM_TABLET,
     cluster::{Member, Settings, Topology},
     config::NodeConfig,
     control::topology_file,
@@ -29,7 +32,10 @@ use crate::{
     replication::raft::ReplicaId,
     shard,
     storage::{log::LogPosition, lsm},
-    tablet::{self, raft::adopt},
+    tablet::{
+        self,
+        raft::{adopt, private_incarnation},
+    },
     txn::Follower,
 };
 use serde::{Deserialize, Serialize};
@@ -75,7 +81,7 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
     let (env, folder) = (node.env, &node.config.data_dir);
     if identity.growth.is_none() {
         tracing::info!("growing the single node into a cluster of one");
-        check_tables(&node.checkpoint(identity.shards).await?.catalog()?)?;
+        node.checkpoint(identity.shards).await?.catalog()?;
         (identity.growth, identity.is_member) = (Some(Step::Trees), true);
         identity.write(env, folder).await?;
     }
@@ -89,27 +95,17 @@ pub async fn run(node: &Offline<'_>, identity: &mut Identity, settings: Settings
     identity.write(env, folder).await
 }
 
-/// A multi-leader table shares the tablets of a single node with other tables, and these become Raft groups.
-fn check_tables(catalog: &Catalog) -> Result<()> {
-    let Some(table) = catalog.tables().find(|table| table.is_multi()) else { return Ok(()) };
-    let message = format!("a single node with the multi-leader table \"{}\" cannot grow into a cluster", table.name);
-    Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint(
-        "Start it without --join, copy the rows of its multi-leader tables to other tables, and drop them. \
-         Create them again once the node has grown.",
-    ))
-}
-
 async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settings) -> Result<()> {
     let (env, shards) = (node.env, node.shard_options(identity.shards));
     for shard in &shards {
         adopt::move_tree(env, &shard.lsm.dir, TabletId(shard.id.0.into())).await?;
     }
     let first = &shards[0];
-    let tree = open_first_tree(env, first).await?;
+    let tree = open_tree(env, first).await?;
     let clock = first.sequencer.last();
     let single = system_rows(tree.lsm(), clock).await;
     tree.lsm().close().await?;
-    let single = single?;
+    let mut single = single?;
 
     let mut topology = first_topology(node, identity);
     topology.settings = match single.topology()? {
@@ -118,6 +114,11 @@ async fn convert_trees(node: &Offline<'_>, identity: &Identity, settings: Settin
         }
         None => settings,
     };
+    let catalog = grow_multi::place(&mut single, &mut topology)?;
+    for shard in &shards {
+        let seat = Seat { node: topology.own(&identity.node_id, identity.folder)?, core: shard.id };
+        grow_multi::copy(env, shard, &catalog, &topology, seat).await?;
+    }
     let rows = single.promoted(&topology, clock)?;
     let options = tree_options(first, CLUSTER_SYSTEM_TABLET);
     lsm::clear(env, &options.dir).await?;
@@ -138,41 +139,51 @@ async fn replace_logs(node: &Offline<'_>, identity: &Identity) -> Result<()> {
     let missing = || Error::corrupt(format!("the file {} is missing", folder.join(topology_file::FILE).display()));
     let topology = topology_file::read(env, folder).await?.ok_or_else(missing)?;
     let own = topology.own(&identity.node_id, identity.folder)?;
-    for shard in node.shard_options(identity.shards) {
+    let shards = node.shard_options(identity.shards);
+    let system =
+        Follower::open(env, tree_options(&shards[0], CLUSTER_SYSTEM_TABLET), shards[0].sequencer.clone()).await?;
+    let rows = system_rows(system.lsm(), Timestamp::MAX).await;
+    system.lsm().close().await?;
+    let catalog = rows?.catalog()?;
+    for shard in shards {
+        grow_multi::delete_copied(env, &shard, &catalog).await?;
         if shard.id == ShardId(0) {
             delete_system_rows(env, &shard).await?;
         }
         let places = topology.places_at(Seat { node: own, core: shard.id });
-        let replicas =
-            places.map(|(tablet, _, place)| (tablet, ReplicaId { node: own, incarnation: place.incarnation }));
+        let replicas = places.map(|(tablet, _, place)| {
+            let incarnation =
+                if topology.is_multi(tablet) { private_incarnation(place.incarnation) } else { place.incarnation };
+            (tablet, ReplicaId { node: own, incarnation })
+        });
         adopt::replace_log(env, shard.lsm, shard.log, &replicas.collect::<Vec<_>>()).await?;
     }
     Ok(())
 }
 
 async fn delete_system_rows(env: &Env, first: &shard::Options) -> Result<()> {
-    let tree = open_first_tree(env, first).await?;
+    let tree = open_tree(env, first).await?;
     let rows = system_rows(tree.lsm(), first.sequencer.last()).await?;
     let (at, position) = (first.sequencer.draw(0), LogPosition(tree.lsm().flushed().0 + 1));
     tree.lsm().apply(rows.0.keys().map(|key| (&key[..], None)), at, position);
     flush_and_close(tree).await
 }
 
-/// Opens the tree of tablet 0 in its new place, and advances the sequencer to the node's clock.
-async fn open_first_tree(env: &Env, first: &shard::Options) -> Result<Follower> {
-    let options = tree_options(first, TabletId(0));
+/// Opens a core's former tree in its new place, and advances the sequencer to the node's clock.
+pub(super) async fn open_tree(env: &Env, shard: &shard::Options) -> Result<Follower> {
+    let options = tree_options(shard, TabletId::home(shard.id));
     if !lsm::is_tree(env, &options.dir).await? {
-        return Err(tablet::tree_missing(&options.dir, &first.log.dir));
+        return Err(tablet::tree_missing(&options.dir, &shard.log.dir));
     }
-    Follower::open(env, options, first.sequencer.clone()).await
+    Follower::open(env, options, shard.sequencer.clone()).await
 }
 
-fn tree_options(shard: &shard::Options, tablet: TabletId) -> lsm::Options {
+pub(super) fn tree_options(shard: &shard::Options, tablet: TabletId) -> lsm::Options {
     let dir = adopt::tree_dir(&shard.lsm.dir, tablet);
     lsm::Options { dir, retention: Rc::default(), log_bytes_max: u64::MAX, ..shard.lsm.clone() }
 }
 
-async fn flush_and_close(tree: Follower) -> Result<()> {
+pub(super) async fn flush_and_close(tree: Follower) -> Result<()> {
     let flushed = tree.lsm().flush_attachment().await;
     flushed.and(tree.lsm().close().await)
 }

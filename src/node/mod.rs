@@ -58,6 +58,7 @@ mod cores;
 mod door;
 pub(crate) mod folder;
 pub(crate) mod grow;
+mod grow_multi;
 pub mod inspect;
 mod key_value;
 mod label;

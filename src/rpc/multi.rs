@@ -11,7 +11,7 @@ use crate::{
         sqlstate::SqlState,
     },
     cluster::proto::Proto,
-    error::{Error, Result},
+    error::{Effect, Error, Result},
     replication::multi::proto::{DigestRequest, Freshness, RepairRequest},
     tablet::{Call, Family, multi::records_of},
     transport::Class,
@@ -70,6 +70,22 @@ impl Router {
         call: C,
     ) -> Result<C::Reply> {
         send_to(self, seat, tablet, call.into_family()).await?.into_reply::<C>()
+    }
+
+    /// Waits, for a few seconds at most, until all reachable replicas of a new tablet serve: a quorum read does not.
+    pub async fn await_replicas(&self, tablet: TabletId) {
+        let waiting = async {
+            while self.replicas_of(tablet).is_empty() {
+                self.env().sleep(START_PAUSE).await;
+            }
+            for seat in self.replicas_of(tablet) {
+                let ask = || self.call_replica(seat, tablet, calls::CatchUp { request: Proto::default() });
+                while self.is_reachable(seat) && ask().await.is_err_and(|error| error.not_owner().is_some()) {
+                    self.env().sleep(START_PAUSE).await;
+                }
+            }
+        };
+        self.env().timeout(START_WAIT_MAX, waiting).await;
     }
 
     /// Compares the records of some storages on all replicas of a tablet; with `repair`, after merging what differs.
@@ -159,6 +175,10 @@ pub(super) async fn send(router: &Router, tablet: TabletId, request: MultiReques
                 Err(error) if is_elsewhere(&error, changes) => {
                     may_pass |= error.not_owner().is_some();
                     refusal = refusal.or(Some(error).filter(|error| error.state() == SqlState::CANNOT_CONNECT_NOW));
+                }
+                // Another replica may have room.
+                Err(error) if error.state() == SqlState::DISK_FULL && error.effect() == Effect::NotDone => {
+                    refusal = refusal.or(Some(error));
                 }
                 outcome => return outcome,
             }

@@ -70,6 +70,9 @@ pub async fn claim_pool(core: &Core, pool: Pool) -> Result<Arc<Topology>> {
     let topology = core.shard.control().change_topology(Change::ClaimPool(pool)).await?;
     for (tablet, _) in topology.open_tablets(pool) {
         core.shard.router().call(tablet, calls::ReadBarrier).await?;
+        if pool.mode == Mode::Multi {
+            core.shard.router().await_replicas(tablet).await;
+        }
     }
     Ok(topology)
 }

@@ -40,7 +40,7 @@ struct Fence {
 impl Fence {
     fn decode(fence: &proto::Fence) -> Result<(KeyspaceId, Fence)> {
         let accepts = Intervals::try_from(Vec::from_iter(fence.accepts.iter().map(|bound| bound.to_vec())));
-        let (accepts, proto::Fence { token, catalog, is_swept, .. }) = (accepts.map_err(Error::corrupt)?, *fence);
+        let (accepts, &proto::Fence { token, catalog, is_swept, .. }) = (accepts.map_err(Error::corrupt)?, fence);
         Ok((KeyspaceId(fence.keyspace), Fence { token, catalog, accepts, is_swept }))
     }
 }

@@ -38,7 +38,7 @@ mod watch;
 
 pub use ailing::{Ailing, Ailment};
 pub use due::Turn;
-pub use private::placed_incarnation;
+pub use private::{placed_incarnation, private_incarnation};
 pub use record::{MARK, Record};
 pub(crate) use recover::Recovered;
 pub use recover::read_needed;
@@ -405,6 +405,7 @@ impl Replicas {
         let (options, seed) = (self.0.options.raft.clone(), self.0.common.env.random_u64());
         let group = Group::new(options, GroupId(tablet.0.into()), id, seed, stored)?;
         let replica = Rc::new(Replica::new(tablet, id, group, follower, slot));
+        replica.skip_election_timeout();
         self.0.by_tablet.borrow_mut().insert(tablet, replica.clone());
         self.push(&replica);
         Ok(replica)

@@ -10,16 +10,23 @@ use crate::{
         sqlstate::SqlState,
     },
     error::{Error, Result},
-    replication::raft::ReplicaId,
+    replication::raft::{ReplicaId, RoleName},
     txn::{Common, Sequencer},
 };
 use std::sync::Arc;
 
 const PRIVATE: u32 = 1 << 31;
+/// More than any election timeout.
+const ELECTION_TICKS_MAX: u32 = 1000;
 
 /// The incarnation that the topology has for a stored one.
 pub fn placed_incarnation(stored: u32) -> u32 {
     stored & !PRIVATE
+}
+
+/// The incarnation that a private group is stored under.
+pub fn private_incarnation(placed: u32) -> u32 {
+    placed | PRIVATE
 }
 
 impl Replica {
@@ -31,6 +38,17 @@ impl Replica {
     /// Its node and incarnation in the topology.
     pub fn name(&self) -> (NodeId, u32) {
         (self.id.node, placed_incarnation(self.id.incarnation))
+    }
+
+    /// Has a private group hold its election at once: there is no other voter to wait for.
+    pub(super) fn skip_election_timeout(&self) {
+        let mut group = self.group.borrow_mut();
+        for _ in 0..ELECTION_TICKS_MAX {
+            if !self.is_private() || group.status().role != RoleName::Follower {
+                break;
+            }
+            group.tick();
+        }
     }
 
     /// The read barrier of a private group, whose leader cannot be deposed.
@@ -48,7 +66,8 @@ impl Replica {
 impl Replicas {
     /// Begins to keep a private group, unless the tablet has a replica here.
     pub async fn host_private(&self, tablet: TabletId, incarnation: u32) -> Result<()> {
-        self.host(tablet, &[ReplicaId { node: self.0.options.node, incarnation: incarnation | PRIVATE }]).await
+        self.host(tablet, &[ReplicaId { node: self.0.options.node, incarnation: private_incarnation(incarnation) }])
+            .await
     }
 
     /// The clock of the core's private groups.

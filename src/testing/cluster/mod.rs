@@ -170,13 +170,7 @@ impl Plan {
         if self.seed < 1000 || !random.one_in(4) {
             return self;
         }
-        Plan {
-            restarts: Restart::draw(&mut random, self.cores),
-            away: None,
-            outage_after: None,
-            multi_clients: 0,
-            ..self
-        }
+        Plan { restarts: Restart::draw(&mut random, self.cores), away: None, outage_after: None, ..self }
     }
 
     /// Far less work: fewer cores and tablets, and faults that follow each other before the cluster has got over them.
@@ -285,7 +279,8 @@ struct Scenario {
 
 impl Scenario {
     async fn run(self) {
-        if !self.plan.restarts.is_empty() {
+        // Multi-leader replicas would hold back the node's writes for those ten minutes.
+        if !self.plan.restarts.is_empty() && self.plan.multi_clients == 0 {
             // Set back at the first restart: the cluster's time must go on from the timestamps, not from the wall clock.
             self.machines.all[0].set_clock(WallClock { ahead_micros: 600_000_000, gains_micros: 0 });
         }

@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     cluster::Change,
-    coordinator::Session,
+    coordinator::{PartitionAction, Session, TableName},
     replication::multi::{AppliedSet, proto::ReplicaStatus},
 };
 
@@ -55,7 +55,93 @@ fn dropping_a_gap_is_caught() {
 #[test]
 fn purging_a_tombstone_early_is_caught() {
     let adjust: Adjust = |options| options.transactions.multi_controls.purges_early = true;
-    found(|seed| Plan { adjust, kinds: &[Fault::CutOff], faults: 16, ..multi(seed) }, &["has come back"]);
+    with_table_of(Plan { adjust, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        let (mut own, away) = (session(&machines.all[0]), &machines.all[2]);
+        run_all(&mut own, &[LOOSE, "INSERT INTO t VALUES (1, '')"]).await;
+        converge(&env, &machines).await;
+        machines.stop(away, false);
+        run_all(&mut own, &["DELETE FROM t"]).await;
+        env.sleep(Duration::from_secs(10)).await;
+        machines.start(away).unwrap();
+        env.sleep(Duration::from_secs(20)).await;
+        assert!(divergence(shard(&machines.all[0])).await.is_some());
+        assert_eq!(count(&mut session(away), "t").await, "Int8(1)", "the row has come back");
+    });
+}
+
+#[test]
+fn a_single_node_takes_its_tables_into_the_cluster() {
+    let restarts = Restart::draw(&mut Random::new(1, 11), 2);
+    assert_sound(&Plan { restarts, cores: 2, repartitions: true, tables: Tables::Range, faults: 3, ..multi(1) });
+}
+
+#[test]
+fn partitions_move_between_tablets_and_back_while_they_are_written() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let (mut own, mut other) = (session(&machines.all[0]), session(&machines.all[1]));
+        let create = "CREATE TABLE t (k INT PRIMARY KEY, v INT, n pncounter) PARTITION BY RANGE (k) WITH (replication = 'multi')";
+        let fill = "INSERT INTO t (k, v) SELECT n, n % 2 FROM generate_series(1, 400) AS n";
+        run_all(&mut own, &[create, "CREATE INDEX ON t (v)", fill]).await;
+        let (door, name) = (machines.all[2].door(0).unwrap(), TableName::table("t"));
+        let tablets = || {
+            let catalog = door.coordinator.shard().catalog();
+            catalog
+                .keyspace(catalog.tables().find(|table| table.name == "t").unwrap().keyspace)
+                .unwrap()
+                .tablets()
+                .len()
+        };
+        let (split, merge) =
+            (PartitionAction::Split { pid: 0, key: Some("200".into()) }, PartitionAction::Merge { pids: [0, 1] });
+        let (mut increments, mut rows) = (0, 400);
+        for (action, spread) in [(split.clone(), 2), (merge, 1), (split, 2)] {
+            let is_done = Cell::new(false);
+            let acting = async {
+                door.coordinator.partitions().run(&name, action, true).await.unwrap();
+                is_done.set(true);
+            };
+            let writing = async {
+                while !is_done.get() {
+                    run_all(
+                        &mut other,
+                        &["UPDATE t SET n = n + 1 WHERE k = 201", &format!("DELETE FROM t WHERE k = {rows}")],
+                    )
+                    .await;
+                    (increments, rows) = (increments + 1, rows - 1);
+                    assert_eq!(count(&mut other, "t").await, format!("Int8({rows})"));
+                    env.sleep(Duration::from_millis(20)).await;
+                }
+            };
+            futures_lite::future::zip(acting, writing).await;
+            assert_eq!(tablets(), spread);
+            // Long enough for the tombstones to be purged, so that a row which was left behind would come back.
+            run_all(&mut own, &[&format!("DELETE FROM t WHERE k = {rows}")]).await;
+            rows -= 1;
+            env.sleep(Duration::from_secs(20)).await;
+        }
+        converge(&env, &machines).await;
+        assert!(increments > 3 && machines.all.iter().flat_map(statuses).all(|status| status.tombstones == 0));
+        let indexed =
+            [count(&mut own, "t WHERE v = 0").await, count(&mut own, &format!("t WHERE n = {increments}")).await];
+        assert_eq!(indexed, [format!("Int8({})", rows / 2), "Int8(1)".into()]);
+    });
+}
+
+/// Runs the seeds `DISTDB_SEEDS` (`first..end`) with multi-leader clients alone.
+#[test]
+#[ignore = "takes seconds for each seed"]
+fn many_seeds() {
+    let seeds = std::env::var("DISTDB_SEEDS").unwrap_or("1000..1020".into());
+    let (first, end) = seeds.split_once("..").expect("a range");
+    let failed = (first.parse().unwrap()..end.parse().unwrap()).filter(|seed| {
+        let outcome = run(&Plan { clients: 0, booking_clients: 0, multi_clients: 4, ..Plan::of(*seed) });
+        if !outcome.violations.is_empty() {
+            println!("{}", outcome.trace.join("\n"));
+        }
+        println!("seed {seed}: {:?} {:?}", outcome.violations, outcome.counts);
+        !outcome.violations.is_empty()
+    });
+    assert_eq!(failed.collect::<Vec<u64>>(), [0; 0]);
 }
 
 #[test]
