@@ -39,8 +39,9 @@ use std::{
 
 /// How often a replica does its maintenance.
 const TICK: Duration = Duration::from_secs(1);
-/// How far a stamp may be ahead of this node's clock. A clock never goes back, so it must not follow one that is wrong.
-const AHEAD_MAX: Duration = Duration::from_millis(500);
+/// How far a stamp may be ahead of this node's clock. A clock never goes back, so it must not follow one that is far off. Ordinary
+/// skew is followed: a write that was held back would fail its quorum, and still win over the writes made meanwhile.
+const AHEAD_MAX: Duration = Duration::from_secs(60);
 /// How long a stable tombstone stays, for read repairs that are in flight.
 const PURGE_DELAY: Duration = Duration::from_secs(5);
 /// The same in a sloppy table, for blind writes that wait on a node without a replica.

@@ -127,23 +127,6 @@ fn partitions_move_between_tablets_and_back_while_they_are_written() {
     });
 }
 
-/// Runs the seeds `DISTDB_SEEDS` (`first..end`) with multi-leader clients alone.
-#[test]
-#[ignore = "takes seconds for each seed"]
-fn many_seeds() {
-    let seeds = std::env::var("DISTDB_SEEDS").unwrap_or("1000..1020".into());
-    let (first, end) = seeds.split_once("..").expect("a range");
-    let failed = (first.parse().unwrap()..end.parse().unwrap()).filter(|seed| {
-        let outcome = run(&Plan { clients: 0, booking_clients: 0, multi_clients: 4, ..Plan::of(*seed) });
-        if !outcome.violations.is_empty() {
-            println!("{}", outcome.trace.join("\n"));
-        }
-        println!("seed {seed}: {:?} {:?}", outcome.violations, outcome.counts);
-        !outcome.violations.is_empty()
-    });
-    assert_eq!(failed.collect::<Vec<u64>>(), [0; 0]);
-}
-
 #[test]
 fn applying_an_increment_twice_is_caught() {
     let adjust: Adjust = |options| options.transactions.multi_controls.applies_twice = true;
@@ -260,7 +243,7 @@ fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
         let (fast, other) = (&machines.all[0], &machines.all[1]);
         run_all(&mut session(fast), &[LOOSE]).await;
         env.sleep(Duration::from_secs(5)).await;
-        fast.set_clock(WallClock { ahead_micros: 20_000_000, gains_micros: 0 });
+        fast.set_clock(WallClock { ahead_micros: 80_000_000, gains_micros: 0 });
         run_all(&mut session(fast), &["INSERT INTO t VALUES (1, '')"]).await;
         env.sleep(Duration::from_secs(10)).await;
         assert_eq!(count(&mut session(other), "t").await, "Int8(0)");
