@@ -37,7 +37,7 @@ export function guarantee(mode: Mode, nodes: number): string {
   const waits = `A write waits for ${plural(followers, "follower")}`;
   return mode.failover === "sequential" && followers < replicas - 1
     ? `${waits}, but a sequential failover can choose another one and lose it.`
-    : `${waits}, so a failover loses no acknowledged write.`;
+    : `${waits}, so only a forced failover can lose an acknowledged write.`;
 }
 
 function multiGuarantee(mode: Mode, replicas: number, nodes: number): string {

@@ -105,6 +105,10 @@ test("a failover lists what it has lost, until that is deleted", async ({ page, 
   await link(page, "Data").click();
   await link(page, "orders").click();
   await expect(rowsOf(page, "Rows")).toHaveText(["keptreplicated"]);
+
+  await createNamespace(page, "safe", { Replication: "leader", "Synchronous followers": "1" });
+  await confirm(page, "Create");
+  await expect(guarantee(page)).toContainText("only a forced failover");
 });
 
 test("the siblings of a record are resolved, but not one that came later", async ({ page, cluster }) => {

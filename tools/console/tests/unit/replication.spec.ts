@@ -11,9 +11,9 @@ test("a guarantee follows from the options and the size of the cluster", () => {
 
   const leader = { replication: "leader", sync_followers: 1, failover: "freshest" } as const;
   expect(of({ ...leader, sync_followers: 0 })).toContain("can lose");
-  expect(of(leader)).toContain("loses no");
+  expect(of(leader)).toContain("only a forced");
   expect(of({ ...leader, failover: "sequential" })).toContain("lose it");
-  expect(of({ ...leader, failover: "sequential", sync_followers: 2 })).toContain("loses no");
+  expect(of({ ...leader, failover: "sequential", sync_followers: 2 })).toContain("only a forced");
 
   const multi = { replication: "multi", conflict: "lww", write_quorum: "quorum", read_quorum: "2" } as const;
   expect(of(multi)).toMatch(/the 2 nodes .* spreads\.$/);
