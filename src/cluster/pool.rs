@@ -9,7 +9,7 @@ use crate::{
     base::{
         ids::{NodeId, TabletId},
         limits::REPLICAS_PER_CORE_MAX,
-        modes::{Failover, is_default},
+        modes::{Failover, Links, is_default},
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -31,6 +31,9 @@ pub struct Pool {
     pub sync_followers: u8,
     #[serde(default, skip_serializing_if = "is_default")]
     pub failover: Failover,
+    /// The table option `topology`, in mode [`Mode::Multi`]. Tablets count their pushes, so tables with other links need other tablets.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub links: Links,
 }
 
 impl Topology {

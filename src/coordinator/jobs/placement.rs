@@ -42,6 +42,7 @@ pub fn pool_for(topology: &Topology, replication: &Replication, is_ring: bool) -
         pool if pool.mode == Mode::Leader => {
             Pool { sync_followers: replication.sync_followers, failover: replication.failover, ..pool }
         }
+        pool if pool.mode == Mode::Multi => Pool { links: replication.links, ..pool },
         pool => pool,
     }
 }
