@@ -8,8 +8,9 @@ use crate::{
     base::{
         batch::Batch,
         ids::{ColumnId, IndexId, TableId},
-        key, limits,
+        key, limits, merge,
         row::{self, RowReader},
+        session::SessionToken,
         text::Style,
         time::Timestamp,
         types::{DataType, KINDS},
@@ -91,6 +92,26 @@ pub fn row(bytes: &[u8]) {
     if let (true, Ok(values)) = (as_columns, as_values) {
         batch.rows = 1;
         assert_eq!(format!("{:?}", batch.row(0)), format!("{values:?}"), "a row reads in two ways");
+    }
+}
+
+/// A length, and two records of a multi-leader table: what merging or changing them gives can be read. The bytes are also taken as
+/// mutations, as a context and as a session token.
+pub fn record(bytes: &[u8]) {
+    let Some((old, new)) = bytes.split_first().and_then(|(length, rest)| rest.split_at_checked((*length).into()))
+    else {
+        return;
+    };
+    let mutations = merge::decode_mutations(new).unwrap_or_default();
+    let changed = mutations.iter().filter_map(|mutation| mutation.change.apply(Some(old), Timestamp(1)).ok());
+    for record in changed.chain(merge::merge(old, new).ok().flatten()) {
+        merge::header(&record).expect("a record that was just made");
+        drop(merge::versions(&record));
+    }
+    let text = String::from_utf8_lossy(new);
+    drop(merge::VersionVector::from_context(&text, old));
+    if let Ok(token) = text.parse::<SessionToken>() {
+        assert_eq!(token.to_string().parse::<SessionToken>().ok(), Some(token), "a token changes with its text");
     }
 }
 
@@ -424,9 +445,10 @@ pub fn message(bytes: &[u8]) {
 }
 
 /// Every entry by its name, which is that of its fuzz target.
-pub const ENTRIES: [(&str, fn(&[u8])); 11] = [
+pub const ENTRIES: [(&str, fn(&[u8])); 12] = [
     ("key", key),
     ("row", row),
+    ("record", record),
     ("log", log),
     ("table", table),
     ("manifest", manifest),

@@ -2,6 +2,7 @@
 
 use crate::{
     api::Api,
+    backup::done,
     cluster::{NODES, PATIENCE, Plan},
     harness::{Folder, Node},
     key_value::{Nodes, state},
@@ -307,6 +308,7 @@ fn key_on(http: &Http, namespace: &str, nodes: &[&str]) -> String {
 /// Kills the last node. The hints for it outlive a crash of their substitute.
 fn substitutes_keep_hints(plan: &Plan, nodes: &mut Vec<Node>) {
     let http = Http::of(nodes);
+    done(&["setting", "set", "op-log-bytes", "1MiB", "--http-port", &http.ports[0].to_string()]);
     http.create(json!({ "name": "pairs", "rf": 2 }));
     http.create(json!({ "name": "singles", "rf": 1 }));
     let (pair, single) = (key_on(&http, "pairs", &["node0", "node2"]), key_on(&http, "singles", &["node2"]));
@@ -326,6 +328,8 @@ fn substitutes_keep_hints(plan: &Plan, nodes: &mut Vec<Node>) {
     assert_eq!(http.status(0, "GET", &single.replace('?', "/absent?")), "503 57P03");
     let hints = "SELECT sum(ops)::bigint FROM system.hints WHERE hinted_for = 'node2'";
     assert_eq!(http.count(hints), 4);
+    let too_long = json!({ "value": "x".repeat(2 << 20) });
+    assert_eq!(http.outcome(0, &format!("PUT /data/records/{single}"), too_long), "503 53400");
 
     nodes.drain(..).for_each(Node::kill);
     nodes.extend(start(plan, 0..NODES));

@@ -131,7 +131,6 @@ impl Quorums<'_> {
             receipts.extend(written);
             let Some((error, rest)) = failure else { continue };
             pending.extend(rest.into_iter().flat_map(|batch| batch.places.into_iter().zip(batch.mutations)));
-            let gravity = |error: &Error| (error.effect() == Effect::Unknown, !error.is_retryable());
             worst = worst.into_iter().chain([error]).max_by_key(gravity);
         }
         worst.map_or(Ok(()), Err)
@@ -195,14 +194,13 @@ impl Quorums<'_> {
             };
             self.router().call(tablet, calls::Mutate { request: Proto(request) }).await.map_err(interrupted)?.0
         };
-        let hinted = match &reply.operation {
+        let (hinted, refusal) = match &reply.operation {
             Some(operation) => Box::pin(self.leave_hints(tablet, operation, &reply.down, substitutes)).await,
-            None => 0,
+            None => (0, None),
         };
         let acks = reply.acks as usize + hinted;
         if acks < needed {
-            let message = format!("{acks} of the {needed} nodes of the write quorum have confirmed the write");
-            return Err(outcome_unknown(message));
+            return Err(quorum_missed(acks, needed, refusal));
         }
         if reply.stamps.len() != mutations.len() {
             return Err(Error::internal("an origin has answered for other mutations").with_effect(Effect::Unknown));
@@ -239,10 +237,17 @@ impl Quorums<'_> {
         Ok(MutateReply { operation: Some(operation), ..reply })
     }
 
-    /// Has one substitute keep the operation for each replica that is down, as far as there are any. Returns how many do.
-    async fn leave_hints(self, tablet: TabletId, operation: &Operation, down: &[u32], substitutes: Vec<Seat>) -> usize {
+    /// Has one substitute keep the operation for each replica that is down, as far as there are any. Returns how many do, and the
+    /// failure of another.
+    async fn leave_hints(
+        self,
+        tablet: TabletId,
+        operation: &Operation,
+        down: &[u32],
+        substitutes: Vec<Seat>,
+    ) -> (usize, Option<Error>) {
         let (operation, mut substitutes) = (Bytes::from(operation.encode_to_vec()), substitutes.into_iter());
-        let mut hinted = 0;
+        let (mut hinted, mut refusal) = (0, None);
         for &hinted_for in down {
             let hint = Hint { tablet: tablet.0, hinted_for, operation: operation.clone() };
             for seat in substitutes.by_ref() {
@@ -251,11 +256,26 @@ impl Quorums<'_> {
                         hinted += 1;
                         break;
                     }
-                    Err(error) => tracing::debug!(%error, node = %seat.node, "a substitute has not taken a hint"),
+                    Err(error) => refusal = refusal.into_iter().chain([error]).max_by_key(gravity),
                 }
             }
         }
-        hinted
+        (hinted, refusal)
+    }
+}
+
+/// Orders errors by how much the caller must know of them: first one whose effect is unknown, then one that is final.
+fn gravity(error: &Error) -> (bool, bool) {
+    (error.effect() == Effect::Unknown, !error.is_retryable())
+}
+
+/// The error of a sloppy write that too few nodes have. `refusal` is that of a substitute.
+fn quorum_missed(acks: usize, needed: usize, refusal: Option<Error>) -> Error {
+    let count = format!("{acks} of the {needed} nodes of the write quorum have it.");
+    match refusal {
+        Some(refusal) if acks == 0 && refusal.effect() == Effect::NotDone => refusal,
+        Some(refusal) => outcome_unknown(format!("{count} A substitute has failed: {refusal}.")),
+        None => outcome_unknown(count),
     }
 }
 
