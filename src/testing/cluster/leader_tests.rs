@@ -7,12 +7,14 @@
 
 use super::{
     machines::Door,
-    tests::{plan, with_machines_of},
+    statement_tests::{ask, session, shard},
+    tests::{plan, with_machines_of, with_table_of},
     workload::{number, read},
     *,
 };
 use crate::{
     base::value::Value,
+    cluster::Change,
     coordinator::{PartitionAction, TableName},
     tablet::leader::Appointee,
 };
@@ -200,8 +202,8 @@ impl Run {
         for table in KEYED.into_iter().chain(["pairs"]) {
             let rows = read(&mut client, &format!("SELECT id, v FROM {table}")).await;
             let rows: BTreeMap<i64, i64> = rows.iter().map(|row| (number(row, 0), number(row, 1))).collect();
-            let text = "SELECT key::bigint, (data->>'v')::bigint FROM system.divergent_ops WHERE table_name =";
-            let saved = read(&mut client, &format!("{text} '{table}'")).await;
+            let text = "SELECT key::bigint, distdb_field(data::text, 'v')::bigint FROM system.divergent_ops";
+            let saved = read(&mut client, &format!("{text} WHERE table_name = '{table}'")).await;
             let saved: BTreeSet<(i64, Option<i64>)> = saved.iter().map(|row| (number(row, 0), value(row))).collect();
             trace.count("divergent rows", saved.len() as u64);
             for ((_, id), history) in self.keys.borrow().iter().filter(|((name, _), _)| *name == table) {
@@ -256,7 +258,9 @@ impl Run {
             env.sleep(Duration::from_millis(100)).await;
             quiet_rounds = if self.is_at_rest() { quiet_rounds + 1 } else { 0 };
         }
-        self.check().await;
+        if env.timeout(HEALED_MAX, self.check()).await.is_none() {
+            return trace.violation("the tables cannot be read");
+        }
         self.scenario.operator(6).await_rest().await;
     }
 }
@@ -293,6 +297,7 @@ fn every_acknowledged_row_is_kept_or_listed() {
     for seed in first..end {
         let (trace, violations, counts) = run_seed(seed, Omit::Nothing);
         assert!(violations.is_empty(), "{}\nseed {seed}: {violations:#?}", trace.join("\n"));
+        println!("seed {seed} has passed");
         counts.into_iter().for_each(|(what, count)| *sums.entry(what).or_default() += count);
     }
     println!("{sums:#?}");
@@ -311,4 +316,107 @@ fn what_a_control_leaves_out_is_missed() {
         let found = (0..40).find(|seed| run_seed(*seed, omit).1.iter().any(|violation| violation.contains(expected)));
         println!("{expected}: seed {}", found.expect("the checker has found nothing"));
     }
+}
+
+/// The rows and the tag of statements in a new session, or their SQLSTATE.
+async fn on(machine: &Machine, text: &str) -> String {
+    let (mut session, text) = (session(machine), text.to_owned());
+    let asking = async move { ask(&mut session, &text).await.unwrap_or_else(|error| error.state().as_str().into()) };
+    machine.door(0).expect("it serves").env.spawn(TaskClass::Query, asking).await.expect("it ends")
+}
+
+/// The machines in the order of a table's replicas as `asked` knows them, which begins with the leader.
+fn replicas_of<'m>(machines: &'m Machines, asked: &Machine, table: &str) -> Vec<&'m Machine> {
+    let (catalog, topology) = (shard(asked).catalog(), shard(asked).control().topology());
+    let table = catalog.tables().find(|it| it.name == table).expect("it was created");
+    let tablet = catalog.keyspace(table.keyspace).expect("it has one").partitions()[0].tablet;
+    let state = topology.leadership(tablet).expect("it is a leader tablet");
+    assert_eq!(state.current_leader(), topology.places(tablet).next().map(|place| place.id()));
+    topology.places(tablet).map(|place| &machines.all[place.seat.node.0 as usize - 1]).collect()
+}
+
+async fn create(machines: &Machines, options: &str) {
+    let create = format!("CREATE TABLE t (k int PRIMARY KEY, v int) WITH (replication = 'leader'{options})");
+    assert_eq!(on(&machines.all[0], &create).await, "CREATE TABLE");
+    assert_eq!(on(&machines.all[0], "INSERT INTO t VALUES (1, 1)").await, "INSERT 0 1");
+}
+
+#[test]
+fn a_leader_that_is_cut_off_goes_on_until_it_hears_of_its_successor() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        create(&machines, ", failover = 'sequential'").await;
+        env.sleep(Duration::from_secs(5)).await;
+        let [old, next, third] = replicas_of(&machines, &machines.all[0], "t")[..] else { panic!("three replicas") };
+        for other in [next, third] {
+            machines.simulation.cut(old.address, other.address);
+            machines.simulation.cut(other.address, old.address);
+        }
+        env.sleep(Duration::from_secs(10)).await;
+        assert_eq!(on(old, "INSERT INTO t VALUES (2, 2)").await, "INSERT 0 1");
+        assert_eq!(on(old, "UPDATE t SET v = 7 WHERE k = 1").await, "UPDATE 1");
+        assert_eq!(replicas_of(&machines, third, "t")[0].id, next.id);
+        let token = on(third, "INSERT INTO t VALUES (3, 3); SHOW distdb.session").await;
+        let token = token.split('"').nth(1).expect("a token");
+        assert_eq!(on(old, &format!("SET distdb.session = '{token}'; SELECT v FROM t WHERE k = 3")).await, "57P03");
+
+        machines.simulation.mend_all();
+        env.sleep(Duration::from_secs(15)).await;
+        assert_eq!(on(old, "SELECT v FROM t ORDER BY k").await, "Int4(1)\nInt4(3)\nSELECT 2");
+        let saved = on(old, "SELECT distdb_field(data::text, 'v')::int FROM system.divergent_ops ORDER BY key").await;
+        assert_eq!(saved, "Int4(7)\nInt4(2)\nSELECT 2");
+    });
+}
+
+#[test]
+fn without_followers_in_sync_there_are_no_synchronous_writes_and_only_forced_failovers() {
+    with_table_of(Plan { nodes: 5, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        create(&machines, ", sync_followers = 1, rf = 2").await;
+        env.sleep(Duration::from_secs(5)).await;
+        // Else the replicas of a node that is down for two seconds are replaced.
+        let replace_after = Change::Set { name: "replace-after".into(), value: Some(3600) };
+        shard(&machines.all[0]).control().change_topology(replace_after).await.unwrap();
+        let [leader, follower] = replicas_of(&machines, &machines.all[0], "t")[..] else { panic!("two replicas") };
+        machines.stop(follower, true);
+        assert_eq!(on(leader, "INSERT INTO t VALUES (2, 2)").await, "40003");
+        assert_eq!(on(leader, "INSERT INTO t VALUES (3, 3)").await, "57P03");
+        assert_eq!(on(leader, "SELECT max(k) FROM t").await, "Int4(2)\nSELECT 1");
+
+        env.sleep(Duration::from_secs(5)).await;
+        machines.stop(leader, true);
+        machines.start(follower).unwrap();
+        env.sleep(Duration::from_secs(10)).await;
+        assert_eq!(on(follower, "SELECT max(k) FROM t").await, "57P03", "it is not in sync");
+        let partitions = follower.door(0).expect("it serves").coordinator.partitions();
+        partitions.fail_over(&TableName::table("t"), Some(&follower.name())).await.unwrap();
+        assert_eq!(on(follower, "SELECT max(k) FROM t").await, "Int4(1)\nSELECT 1");
+    });
+}
+
+#[test]
+fn a_restart_and_the_removal_of_its_node_lose_nothing_of_a_leader() {
+    with_table_of(Plan { nodes: 4, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        create(&machines, "").await;
+        env.sleep(Duration::from_secs(5)).await;
+        let [leader, other, _] = replicas_of(&machines, &machines.all[0], "t")[..] else { panic!("three replicas") };
+        set_paused(leader, true);
+        assert_eq!(on(leader, "INSERT INTO t VALUES (2, 2)").await, "INSERT 0 1");
+        machines.stop(leader, true);
+        machines.start(leader).unwrap();
+        assert_eq!(on(other, "SELECT count(*) FROM t").await, "Int8(2)\nSELECT 1");
+        assert_eq!(replicas_of(&machines, other, "t")[0].id, leader.id);
+
+        leader.part.set(Part::Leaving);
+        env.sleep(Duration::from_secs(5)).await;
+        shard(other).control().change_topology(Change::Leave { name: leader.name() }).await.unwrap();
+        let (until, mut rows) = (env.now() + HEALED_MAX, 2);
+        while shard(other).control().topology().member(&leader.name()).is_some() {
+            assert!(env.now() < until, "{:?}", shard(other).control().topology());
+            rows += 1;
+            while on(other, &format!("INSERT INTO t VALUES ({rows}, 0) ON CONFLICT DO NOTHING")).await.len() == 5 {}
+            env.sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(replicas_of(&machines, other, "t").len(), 3);
+        assert_eq!(on(other, "SELECT count(*) FROM t").await, format!("Int8({rows})\nSELECT 1"));
+        assert_eq!(on(other, "SELECT * FROM system.divergent_ops").await, "SELECT 0");
+    });
 }
