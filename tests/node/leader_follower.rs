@@ -196,11 +196,12 @@ fn a_single_node_keeps_the_table_locally_until_it_grows() {
     let others = [1, 2]
         .map(|number| start(number, &["--join", &own, "--token", &distdb(&first, &["token", "create"]).unwrap()]));
     let mut client = others[0].connect();
-    eventually("a failover", || fail_over(&first, json!({ "table": "t", "node": "node2" })).0 == 200);
+    eventually("a failover of all tables", || fail_over(&first, json!({ "node": "node2" })).0 == 200);
     assert_eq!(post(&first, "/cluster/actions/split_partition?wait=true", json!({ "table": "s", "pid": 0 })).0, 200);
-    assert_eq!(post(&first, "/cluster/actions/rebalance?wait=true", json!({})).0, 200);
+    eventually("the last copy", || rows(&mut client, "SHOW JOBS").iter().all(|job| !job.starts_with("copy")));
     await_sync(&mut client, "t", 3);
-    first.kill();
+    let [_second, third] = others;
+    third.kill();
     eventually("a read of all tables", || state(&mut client, "SELECT * FROM t, s, p") == "ok");
     let counts = "SELECT (SELECT count(*) FROM t), (SELECT count(*) FROM s), (SELECT count(*) FROM p)";
     assert_eq!(rows(&mut client, counts), ["3|1|100"]);

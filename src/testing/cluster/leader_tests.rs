@@ -373,7 +373,7 @@ fn without_followers_in_sync_there_are_no_synchronous_writes_and_only_forced_fai
         create(&machines, ", sync_followers = 1, rf = 2").await;
         env.sleep(Duration::from_secs(5)).await;
         // Else the replicas of a node that is down for two seconds are replaced.
-        let replace_after = Change::Set { name: "replace-after".into(), value: Some(3600) };
+        let replace_after = Change::Set { name: "replace_after".into(), value: Some(3600) };
         shard(&machines.all[0]).control().change_topology(replace_after).await.unwrap();
         let [leader, follower] = replicas_of(&machines, &machines.all[0], "t")[..] else { panic!("two replicas") };
         machines.stop(follower, true);
