@@ -23,7 +23,7 @@ use crate::{
     rpc::{Router, calls},
     tablet::{leader::Appointee, raft::Replicas},
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc, time::Duration};
 
 const POLL: Duration = Duration::from_millis(100);
 /// A leader whose node has sent no heartbeat for so long is replaced.
@@ -99,22 +99,27 @@ async fn request(store: Rc<TopologyStore>, replicas: Replicas) {
     }
 }
 
+/// When each vacant epoch was first seen.
+type Vacancies = BTreeMap<(TabletId, u64), Duration>;
+
 async fn supervise(store: Rc<TopologyStore>) {
+    let mut vacancies = Vacancies::new();
     loop {
-        let topology = store.router.topology();
-        if let Err(error) = fail_over(&store, &topology).await {
+        let (topology, now) = (store.router.topology(), store.router.env().now());
+        let leads = store.router.tablets().peek(CLUSTER_SYSTEM_TABLET).is_some();
+        let vacant = leader_tablets(&topology).filter(|(_, _, state)| leads && state.vacancy.is_some());
+        let vacant = vacant.map(|(id, _, state)| (id, state.epoch));
+        vacancies = vacant.map(|key| (key, vacancies.get(&key).copied().unwrap_or(now))).collect();
+        if leads && let Err(error) = fail_over(&store, &topology, &vacancies).await {
             tracing::debug!(%error, "no failover is carried out for now");
         }
         next_round(&store.router, &topology).await;
     }
 }
 
-/// If the system tablet is led here: deposes silent leaders, and appoints leaders where enough replicas answer.
-async fn fail_over(store: &TopologyStore, topology: &Topology) -> Result<()> {
+/// At the system tablet's leader: deposes silent leaders, and appoints leaders where enough replicas answer.
+async fn fail_over(store: &TopologyStore, topology: &Topology, vacancies: &Vacancies) -> Result<()> {
     let (router, now) = (&store.router, store.router.env().now());
-    if router.tablets().peek(CLUSTER_SYSTEM_TABLET).is_none() {
-        return Ok(());
-    }
     let is_silent = |node: NodeId| node != router.node() && store.heartbeats.silence_of(node, now) >= SILENCE_MAX;
     let steps = leader_tablets(topology).filter(|(_, _, state)| state.vacancy.is_some() || is_silent(state.leader.0));
     let steps = steps.map(|(id, tablet, state)| {
@@ -130,6 +135,13 @@ async fn fail_over(store: &TopologyStore, topology: &Topology) -> Result<()> {
             let answers: Vec<Candidate> = join_all(asking.collect()).await.into_iter().flatten().collect();
             // An answer counts as a heartbeat, or a leader whose heartbeats are lost would be deposed again at once.
             answers.iter().for_each(|answer| store.heartbeats.record(answer.replica.0, router.env().now()));
+            // A leader that has just restarted may not be connected yet, and passing it over would lose writes.
+            let is_awaited = answers.iter().all(|answer| answer.replica != state.leader)
+                && !is_silent(state.leader.0)
+                && vacancies.get(&(id, state.epoch)).is_some_and(|since| now < *since + SILENCE_MAX);
+            if is_awaited {
+                return None;
+            }
             Some((id, state.epoch, failover::choose(tablet, &answers, is_silent(state.leader.0))?))
         })
     });

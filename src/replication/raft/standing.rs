@@ -13,7 +13,7 @@ impl Group {
     /// The members, unless a change of them is under way.
     pub fn settled_membership(&self) -> Option<&Arc<Membership>> {
         let (members, commit) = (&self.core.members, self.core.log.commit());
-        let membership = members.current();
+        let membership = self.core.membership();
         (members.current_index() <= commit && !membership.is_joint()).then_some(membership)
     }
 
