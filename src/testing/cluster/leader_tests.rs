@@ -151,10 +151,17 @@ impl Run {
                 (["freshest", "synchronous", "pairs"][random.below(3) as usize], random.below(2) as usize);
             let (choice, node) = (random.below(8), format!("n{}", 1 + random.below(plan.nodes.into())));
             let Some(Door { env: core, coordinator }) = machine.door(0) else { continue };
-            if choice < 2 {
+            if choice < 3 {
                 trace.note(format!("n{} is paused", machine.id));
                 set_paused(machine, true);
-                env.sleep(Duration::from_millis(random.below(3000))).await;
+                env.sleep(Duration::from_millis(random.below(1500))).await;
+                if choice > 0 {
+                    // Most faults end before a failover, and would leave little to diverge.
+                    let failing =
+                        async move { coordinator.partitions().fail_over(&TableName::Unspecified, None).await };
+                    core.spawn(TaskClass::Query, failing).detach();
+                    env.sleep(Duration::from_millis(200)).await;
+                }
                 set_paused(machine, false);
                 continue;
             }
@@ -162,7 +169,7 @@ impl Run {
             let acting = async move {
                 let (partitions, name) = (coordinator.partitions(), TableName::table(table));
                 let done = match choice {
-                    2 | 3 => partitions.fail_over(&name, None).await.map(drop),
+                    3 => partitions.fail_over(&name, None).await.map(drop),
                     // A named follower may be forced on a table, which then promises nothing about transactions.
                     4 => partitions.fail_over(&TableName::table("sequential"), Some(&node)).await.map(drop),
                     5 | 6 => partitions.run(&name, PartitionAction::Split { pid, key: None }, false).await.map(drop),
