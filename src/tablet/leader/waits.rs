@@ -73,7 +73,7 @@ impl Appointee {
     fn check_sync_followers(&self) -> Result<()> {
         // A deposed leader has no followers, and refuses the write in another way.
         if self.has_sync_followers(|follower| self.is_available(follower))
-            || !self.replica.leads().is_some_and(|term| self.leads(term))
+            || self.replica.leads().is_none_or(|term| !self.leads(term))
         {
             return Ok(());
         }
