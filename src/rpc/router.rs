@@ -36,6 +36,9 @@ use std::{
 /// Fills the envelope's tablet field for a call that is addressed to a core. The receiver ignores it.
 const NO_TABLET: TabletId = TabletId(0);
 
+/// How long a call waits for the first epoch of a node that has begun to serve without one, once a majority is back.
+const EPOCH_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// Executes the calls that need more than the tablets. The part of a call that must keep its order is done before a method returns.
 pub trait Dispatcher {
     /// Starts a call on this core. `tablet` has no meaning for a core call.
@@ -146,7 +149,7 @@ impl Router {
             return Box::pin(self.send_to_core(core, tablet, request)).await;
         }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && !matches!(request, Request::Control(_)) {
-            self.check_floor(tablet, request.writer())?;
+            Box::pin(self.check_floor(tablet, request.writer())).await?;
         }
         if let Some(here) = self.0.tablets.get(tablet) {
             let copy = if here.is_replicated() { request.copy_for_retry() } else { None };
@@ -196,7 +199,7 @@ impl Router {
             return Ok(Location::Core(core));
         }
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode {
-            self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))?;
+            Box::pin(self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))).await?;
         }
         if let Some(here) = self.0.tablets.get(tablet) {
             match here.read_barrier().await {
@@ -231,12 +234,21 @@ impl Router {
     }
 
     /// Keeps a node that began to serve without an epoch from using any but multi-leader tablets with the timestamps of that time.
-    #[cold]
-    fn check_floor(&self, tablet: TabletId, writer: Option<TransactionId>) -> Result<()> {
-        let floor = self.floor();
+    async fn check_floor(&self, tablet: TabletId, writer: Option<TransactionId>) -> Result<()> {
         if self.0.topology.with(|topology| topology.is_multi(tablet)) {
-            Ok(())
-        } else if floor == Timestamp::MAX {
+            return Ok(());
+        }
+        let has_majority = || {
+            let members = &self.topology().members;
+            2 * members.keys().filter(|node| self.is_reachable(Seat { node: **node, core: ShardId(0) })).count()
+                > members.len()
+        };
+        let until = self.env().recently() + EPOCH_WAIT_MAX;
+        while self.floor() == Timestamp::MAX && has_majority() && self.env().now() < until {
+            self.env().sleep(EPOCH_WAIT_MAX / 100).await;
+        }
+        let floor = self.floor();
+        if floor == Timestamp::MAX {
             let message = "the node has not reached a majority of the cluster since it started";
             Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
                 .with_hint("Until then it serves only multi-leader tables."))

@@ -166,8 +166,8 @@ impl Multi {
         }
         let tablet = Tablet { id, transactions, replication: self.storage.clone() };
         let loaded = Box::pin(Replica::load(self.host.clone(), tablet, name)).await?;
-        if self.is_closed.get() {
-            return Err(not_yet("the node is stopping"));
+        if self.is_closed.get() || Replica::name_in(&self.host, id)? != name {
+            return Err(not_yet("the replica has stopped"));
         }
         // Another call may have opened it meanwhile.
         Ok(find().unwrap_or_else(|| {

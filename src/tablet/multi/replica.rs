@@ -219,6 +219,8 @@ impl Replica {
 
     /// Calls the tablet's replica on another core.
     pub async fn call<C: Call<Family = MultiRequest>>(&self, seat: Seat, call: C) -> Result<C::Reply> {
+        // A replica whose storage is out of service must fall silent, or a move would wait for it.
+        Replica::name_in(&self.host, self.tablet.id)?;
         let peers = self.host.peers.get().ok_or_else(|| not_yet("the node has just started"))?;
         let reply = peers.call(seat, self.tablet.id, call.into_family()).await?;
         C::reply(reply).ok_or_else(|| Error::internal("a replica has answered another call"))

@@ -146,7 +146,7 @@ impl Plan {
             repartitions: seed >= 1000 && !Random::new(seed, 14).one_in(4),
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
-            multi_clients: 0,
+            multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
             sync_latency,
             drift_micros: 10_000,
             faults,
