@@ -15,6 +15,7 @@
 
 pub mod certificates;
 mod check;
+mod driver;
 mod machine;
 mod memory;
 mod parse;

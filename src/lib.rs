@@ -2,6 +2,8 @@
 //!
 //! - [`Client::open`] starts a node in a directory, without opening any port, and runs SQL on it.
 //! - [`Node::start`] starts one from a [`Config`], for several clients and threads or as a key-value store.
+//! - [`client::Driver`] reads and writes the key-value namespaces of a cluster from another process.
+//! - [`node::NodeCluster`] runs a whole cluster in this process, for tests and experiments.
 //! - Queries return [`Row`]s of [`Value`]s. Every failure is an [`Error`] with a SQLSTATE.
 //!
 //! [`node`] has a complete example. The manual is in the repository's `docs` directory: `library.md` covers embedding, and
@@ -15,6 +17,7 @@ pub mod base;
 pub mod catalog;
 #[doc(hidden)]
 pub mod cli;
+pub mod client;
 #[doc(hidden)]
 pub mod cluster;
 pub mod config;

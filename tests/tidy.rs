@@ -74,7 +74,7 @@ pub const PURE: &[&str] = &["base", "error", "replication", "cluster", "catalog"
 pub const ONLY: &[(&str, &[&str], &str)] = &[
     (
         "server",
-        &["base", "error", "env", "observe", "coordinator"],
+        &["base", "error", "env", "observe", "transport", "coordinator"],
         "the doors reach the database through `coordinator`",
     ),
     (

@@ -275,6 +275,10 @@ pub const CHUNK_QUEUE_BYTES: usize = 256 << 10;
 pub const STREAM_WINDOW_BYTES: u32 = 4 << 20;
 /// Connections to one core that other nodes may have open; further ones are refused.
 pub const INCOMING_LINKS_MAX: usize = 4096;
+/// Those of them that may come from clients.
+pub const CLIENT_LINKS_MAX: usize = 2048;
+/// Requests of the key-value protocol that a core, a router or a driver works on at once.
+pub const CLIENT_CALLS_MAX: usize = 16_384;
 /// Refusals that a core remembers, so as not to log them again and again; further ones are not logged.
 pub const REFUSALS_MAX: usize = 256;
 /// Cores of one peer that one core connects to; it reaches the others through these.

@@ -28,6 +28,14 @@ impl Position<'_> {
         Position::Hash(bytes)
     }
 
+    /// The position of an encoded partition key in a hash keyspace with so many buckets.
+    #[inline]
+    pub fn of_hashed_key(partition_key: &[u8], buckets: u16) -> Position<'static> {
+        let hash = xxhash_rust::xxh3::xxh3_64(partition_key);
+        let bucket = if buckets <= 1 { 0 } else { (hash % u64::from(buckets)) as u16 };
+        Position::hashed(PartitionId(bucket), hash)
+    }
+
     /// The bucket that keys at this position are stored under.
     #[inline]
     pub fn bucket(&self) -> PartitionId {

@@ -57,12 +57,7 @@ impl Partitioner {
         if self.is_ordered() {
             return Position::Key(partition_key);
         }
-        let hash = xxh3_64(partition_key);
-        let bucket = match self.buckets() {
-            1 => 0,
-            buckets => (hash % u64::from(buckets)) as u16,
-        };
-        Position::hashed(PartitionId(bucket), hash)
+        Position::of_hashed_key(partition_key, self.buckets())
     }
 
     /// The position of a stored row or index entry of a table; `None` if the descriptor lacks its index.

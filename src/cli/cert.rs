@@ -1,4 +1,4 @@
-//! `distdb cert`: the certificates by which the nodes of a cluster know each other.
+//! `distdb cert`: the certificates by which the nodes of a cluster know each other and their clients.
 
 use super::show;
 use crate::{
@@ -15,7 +15,9 @@ Create and check the certificates with which the nodes of a cluster authenticate
 
 Nodes communicate over QUIC with mutual TLS, and accept only peers whose certificate was signed by their own cluster's \
 certificate authority (CA). The CA is a pair of files, created once. Anyone with its key can issue node certificates: keep \
-ca.key safe, and off the database machines.";
+ca.key safe, and off the database machines.
+
+A client certificate lets a driver or router read and write all data over QUIC. It cannot act as a node.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -23,6 +25,8 @@ Examples:
   distdb cert node --certs-dir certs --node-id node1 --host db1.example --host 10.0.0.1
   distdb cert node --certs-dir certs --node-id node2 --host 10.0.0.2
   distdb cert check --certs-dir certs --node-id node1
+  distdb cert client --certs-dir certs --name app
+  distdb cert client --certs-dir certs --name router --host 10.0.0.9
 
 Then copy ca.crt, node-ID.crt and node-ID.key, but not ca.key, to the machine of each node.
 Existing files are never overwritten. To renew a certificate, move the old files away, create new
@@ -58,6 +62,20 @@ enum Command {
         node_id: String,
         /// Host name or IP address of the node; can be repeated
         #[arg(long, value_name = "HOST", required = true)]
+        host: Vec<String>,
+        /// Validity period
+        #[arg(long, value_name = "DAYS", default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=36500))]
+        days: u32,
+    },
+    /// Create the certificate of a driver or router: client-NAME.crt and client-NAME.key
+    Client {
+        #[command(flatten)]
+        folder: Folder,
+        /// Name of the client: lower-case letters, digits, hyphens
+        #[arg(long, value_name = "NAME", default_value = "client")]
+        name: String,
+        /// For a router: a host name or IP address at which clients reach it; can be repeated
+        #[arg(long, value_name = "HOST")]
         host: Vec<String>,
         /// Validity period
         #[arg(long, value_name = "DAYS", default_value_t = 1825, value_parser = clap::value_parser!(u32).range(1..=36500))]
@@ -102,6 +120,14 @@ impl Cert {
                 let (files, cluster) = certificates::create_node(&folder.path()?, &node_id, &host, days)?;
                 show(&format!(
                     "created the certificate of node {node_id} of cluster {cluster}\n  {}\n  {}  secret: copy to this node only\n",
+                    files.certificate.display(),
+                    files.key.display()
+                ));
+            }
+            Command::Client { folder, name, host, days } => {
+                let (files, cluster) = certificates::create_client(&folder.path()?, &name, &host, days)?;
+                show(&format!(
+                    "created the certificate of client {name} of cluster {cluster}\n  {}\n  {}  secret: gives access to all data\n",
                     files.certificate.display(),
                     files.key.display()
                 ));

@@ -19,6 +19,7 @@ mod partition;
 mod pg;
 mod progress;
 mod restore;
+mod router;
 mod scrub;
 mod setting;
 mod sql;
@@ -65,6 +66,9 @@ enum Command {
     /// Start a three-node demo cluster on this machine
     #[command(long_about = demo::LONG_ABOUT)]
     Demo(demo::Demo),
+    /// Serve the key-value protocol, and pass each call to the right node
+    #[command(long_about = router::LONG_ABOUT)]
+    Router(router::Router),
     /// Run SQL, interactively or from a script
     #[command(long_about = sql::LONG_ABOUT)]
     Sql(sql::Sql),
@@ -85,7 +89,7 @@ enum Command {
     /// Show the contents of a node's files
     #[command(long_about = inspect::LONG_ABOUT)]
     Inspect(inspect::Inspect),
-    /// Create and check node certificates
+    /// Create and check node and client certificates
     #[command(long_about = cert::LONG_ABOUT)]
     Cert(cert::Cert),
     /// Create a join token for a new node
@@ -107,6 +111,7 @@ pub fn main() -> ExitCode {
         Command::Start(start) => start.run(),
         Command::Stop(stop) => stop.run(),
         Command::Demo(demo) => demo.run(),
+        Command::Router(router) => router.run(),
         Command::Sql(sql) => match sql.run() {
             Ok(status) => return status,
             Err(error) => Err(error),

@@ -5,6 +5,8 @@
 //! ca.key          its key                          only where certificates are made, best offline
 //! node-ID.crt     a node's certificate             on that node's machine
 //! node-ID.key     its key                          on that node's machine
+//! client-NAME.crt a client's certificate           where a driver or router runs
+//! client-NAME.key its key                          likewise
 //! ```
 //!
 //! Keys are for their owner alone: they are made so, and one that others may read is refused. Nothing is overwritten: a
@@ -51,6 +53,10 @@ impl Files {
         Files::named(folder, &format!("node-{node}"))
     }
 
+    fn of_client(folder: &Path, client: &str) -> Files {
+        Files::named(folder, &format!("client-{client}"))
+    }
+
     /// Writes both; neither may be there.
     fn write(&self, pair: &Pair) -> Result<()> {
         for path in [&self.key, &self.certificate] {
@@ -95,7 +101,7 @@ fn read(path: &Path) -> Result<String> {
     };
     text.map_err(|cause| {
         invalid(format!("cannot read {}: {cause}", path.display()))
-            .with_hint("`distdb cert init` creates the CA's files, `distdb cert node` those of a node.")
+            .with_hint("`distdb cert init` creates the CA's files, `distdb cert node` those of a node, `distdb cert client` those of a client.")
             .with_cause(cause)
     })
 }
@@ -135,15 +141,34 @@ pub fn create_node(folder: &Path, node: &str, hosts: &[String], days: u32) -> Re
 
 /// What a node shows and trusts, and its cluster's name; checked to hang together, and to hold now.
 pub fn load(folder: &Path, node: &str) -> Result<(Credentials, String)> {
-    let own = Files::of_node(folder, node).read()?;
-    let credentials = Credentials {
-        authority: read(&Files::named(folder, AUTHORITY).certificate)?.into_bytes(),
-        certificate: own.certificate.into_bytes(),
-        key: own.key.into_bytes(),
-    };
+    let credentials = read_credentials(folder, &Files::of_node(folder, node))?;
     let cluster = credentials.check(node)?;
     credentials.hold_until(node, crate::env::wall_seconds())?;
     Ok((credentials, cluster))
+}
+
+/// Makes the certificate of a client, or with `hosts` that of a router. Gives the cluster's name too.
+pub fn create_client(folder: &Path, client: &str, hosts: &[String], days: u32) -> Result<(Files, String)> {
+    let authority = Files::named(folder, AUTHORITY).read()?;
+    let pair = authority::issue_client(&authority, client, hosts, Validity::days(crate::env::wall_seconds(), days))?;
+    let files = Files::of_client(folder, client);
+    files.write(&pair)?;
+    Ok((files, authority::cluster_of(&authority.certificate)?))
+}
+
+/// What a client shows and trusts; checked to hang together, and to hold now.
+pub fn load_client(folder: &Path, client: &str) -> Result<Credentials> {
+    let credentials = read_credentials(folder, &Files::of_client(folder, client))?;
+    credentials.check_client(crate::env::wall_seconds()).map(|_| credentials)
+}
+
+fn read_credentials(folder: &Path, own: &Files) -> Result<Credentials> {
+    let own = own.read()?;
+    Ok(Credentials {
+        authority: read(&Files::named(folder, AUTHORITY).certificate)?.into_bytes(),
+        certificate: own.certificate.into_bytes(),
+        key: own.key.into_bytes(),
+    })
 }
 
 /// The last day of a node's certificate.

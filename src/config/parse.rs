@@ -268,7 +268,7 @@ fn entries(value: &Value) -> impl Iterator<Item = &str> {
     value.text.split(',').map(str::trim).filter(|entry| !entry.is_empty())
 }
 
-fn address(text: &str) -> Option<NodeAddress> {
+pub fn address(text: &str) -> Option<NodeAddress> {
     let (host, port) = text.rsplit_once(':')?;
     let address = NodeAddress { host: without_brackets(host).to_string(), port: port.parse().ok()? };
     (!address.host.is_empty() && !address.host.contains(['@', '/', ' ']) && address.port > 0).then_some(address)

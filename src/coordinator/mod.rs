@@ -30,7 +30,7 @@ pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
     Change, DEFAULT_NAMESPACE, Listing, LockStrategy, MergeState, MultiReceipt, NamespaceInfo, NamespaceOptions,
-    Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Sibling, TransactionHandle,
+    Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Routes, Sibling, TransactionHandle,
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
 pub use monitor::{Monitor, NodeInfo, Statistics, StorageListing};
@@ -75,6 +75,11 @@ impl Coordinator {
     /// Reads and writes the records of key-value namespaces.
     pub fn records(&self) -> Records<'_> {
         Records(self)
+    }
+
+    /// Tells drivers which nodes serve which records.
+    pub fn routes(&self) -> Routes<'_> {
+        Routes(self)
     }
 
     /// Shows and changes the key-value namespaces.

@@ -31,6 +31,7 @@ pub mod sim;
 pub(crate) mod stderr;
 mod task;
 mod tasks;
+pub mod threads;
 #[cfg(test)]
 pub(crate) mod tests;
 

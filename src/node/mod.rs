@@ -56,6 +56,7 @@ pub(crate) mod client;
 pub(crate) mod cluster;
 mod cores;
 mod door;
+mod drivers;
 pub(crate) mod folder;
 pub(crate) mod grow;
 mod grow_multi;

@@ -7,6 +7,7 @@ use super::{
     cluster::{Cluster, Identity},
     cores::Resizer,
     door::{self, Stage},
+    drivers::DriverListener,
     folder, ports,
 };
 use crate::{
@@ -153,13 +154,14 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
             return core.shard.close().await;
         }
     };
+    let drivers = DriverListener::open(&core.coordinator, &core.config, cores, &registry).await;
     stop_refusing(refusing).await;
     core.announce_serving(&commands).await;
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
     drop(reports);
     core.serve(&mut orders, answers).await;
-    core.close(pg, at_work).await
+    core.close(pg, drivers, at_work).await
 }
 
 /// What a shard is made of: its folders, and its part of the node's memory. Of that part the trees get
@@ -381,11 +383,12 @@ impl Core {
     }
 
     /// The reverse of the start.
-    async fn close(self, pg: Option<pg::Server>, at_work: AtWork) -> Result<()> {
+    async fn close(self, pg: Option<pg::Server>, drivers: DriverListener, at_work: AtWork) -> Result<()> {
         self.stage.replace(Stage::Stopping(self.shard.clone()));
         let until = self.env.now() + GRACE;
+        drivers.drain(GRACE).await;
         if let Some(http) = &self.http {
-            http.drain(GRACE).await;
+            http.drain(until.saturating_sub(self.env.now())).await;
         }
         match pg {
             Some(pg) => pg.stop(until.saturating_sub(self.env.now()), || self.coordinator.shut_down()).await,
@@ -394,6 +397,7 @@ impl Core {
         if let Some(http) = &self.http {
             http.finish().await;
         }
+        drivers.finish().await;
         // Sessions of other cores may go on reading and writing here.
         at_work.end().await;
         // Others learn that this one goes, and do not have to wait until it has been silent for long enough.

@@ -8,7 +8,7 @@ use crate::{
     replication::raft::ReplicaId,
     rpc::{Response, codec},
     tablet::raft::{Kind, Link},
-    transport::{Affiliation, Class, LinkState, LinkStatus, Peer, PeerAddress, Transport},
+    transport::{Affiliation, Class, ClientHandler, LinkState, LinkStatus, Peer, PeerAddress, Transport},
 };
 use bytes::Bytes;
 use std::{net::IpAddr, ops::Deref, path::PathBuf, pin::Pin, rc::Rc, sync::Arc, time::Duration};
@@ -59,6 +59,11 @@ impl Network {
     pub(super) fn new(transport: Transport, topology: Rc<TopologyCache>, options: NodeOptions) -> Network {
         let (leaders, lock_waits) = Default::default();
         Network(Rc::new(Connections { options, transport, leaders, lock_waits, topology }))
+    }
+
+    /// Has the core's endpoint take connections from clients, too.
+    pub fn serve_clients(&self, handler: Rc<dyn ClientHandler>) {
+        self.transport.serve_clients(handler);
     }
 
     /// This node's number.

@@ -1,4 +1,5 @@
-//! Row 10: the doors of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics.
+//! Row 10: the doors of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics,
+//! and [`kv`] serves drivers.
 //!
 //! A door turns bytes into calls of a session and results into bytes. It decides nothing about data: transactions,
 //! settings, names of statements and portals live in the coordinator. Everything that comes in is outside bytes: it is
@@ -10,4 +11,5 @@
 //! Start reading at [`pg::Server`] (connections) and then `pg/session.rs` (the life of one).
 
 pub mod http;
+pub mod kv;
 pub mod pg;

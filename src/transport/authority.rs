@@ -74,9 +74,36 @@ pub fn create(cluster: &str, validity: Validity) -> Result<Pair> {
 /// programs that check host names, may know it.
 pub fn issue(authority: &Pair, node: &str, hosts: &[String], validity: Validity) -> Result<Pair> {
     let cluster = cluster_of(&authority.certificate)?;
-    let issuer_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
-    let issuer = Issuer::new(authority_params(&cluster)?, issuer_key);
     let mut params = CertificateParams::new(vec![identity::node_name(node, &cluster)?]).map_err(failed)?;
+    params.distinguished_name.push(DnType::CommonName, format!("distdb node {node} of {cluster}"));
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
+    sign(authority, &cluster, params, hosts, validity)
+}
+
+/// A new certificate for a client. It names no node. With `hosts` a router can serve other clients with it there.
+pub fn issue_client(authority: &Pair, client: &str, hosts: &[String], validity: Validity) -> Result<Pair> {
+    if let Some(host) = hosts.iter().find(|host| identity::is_reserved(host)) {
+        let message = format!("a client's certificate cannot be for the host \"{host}\"");
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+            .with_hint("Names that end in .distdb identify nodes. Give the router's host name or address."));
+    }
+    let cluster = cluster_of(&authority.certificate)?;
+    let mut params = CertificateParams::new(vec![identity::client_name(client, &cluster)?]).map_err(failed)?;
+    params.distinguished_name.push(DnType::CommonName, format!("distdb client {client} of {cluster}"));
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    params.extended_key_usages.extend((!hosts.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth));
+    sign(authority, &cluster, params, hosts, validity)
+}
+
+fn sign(
+    authority: &Pair,
+    cluster: &str,
+    mut params: CertificateParams,
+    hosts: &[String],
+    validity: Validity,
+) -> Result<Pair> {
+    let issuer_key = KeyPair::from_pem(&authority.key).map_err(failed)?;
+    let issuer = Issuer::new(authority_params(cluster)?, issuer_key);
     // People write either for the other.
     let here = ["localhost", "127.0.0.1"];
     let mut hosts: BTreeSet<&str> = hosts.iter().map(String::as_str).collect();
@@ -94,10 +121,8 @@ pub fn issue(authority: &Pair, node: &str, hosts: &[String], validity: Validity)
             Err(_) => SanType::DnsName(host.try_into().map_err(failed)?),
         });
     }
-    params.distinguished_name.push(DnType::CommonName, format!("distdb node {node} of {cluster}"));
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
     validity.apply(&mut params);
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;

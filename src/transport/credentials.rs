@@ -22,16 +22,17 @@ use std::{sync::Arc, time::Duration};
 
 /// The protocol's name in the handshake: other programs' QUIC does not get through.
 const PROTOCOL: &[u8] = b"distdb";
-/// What errors call the two files.
+/// What errors call the files.
 const AUTHORITY: &str = "the authority's certificate";
 const OWN: &str = "the node's certificate";
+const CLIENT: &str = "the client's certificate";
 
-/// What a node shows and what it trusts, as PEM.
+/// What a node or client shows and what it trusts, as PEM.
 #[derive(Clone)]
 pub struct Credentials {
     /// The certificate of the cluster's authority.
     pub authority: Vec<u8>,
-    /// This node's certificate.
+    /// Its own certificate.
     pub certificate: Vec<u8>,
     /// Its private key.
     pub key: Vec<u8>,
@@ -51,8 +52,10 @@ pub(super) struct Tls {
 }
 
 fn refused(what: &str, why: impl std::fmt::Display) -> Error {
-    Error::new(SqlState::CONFIG_FILE_ERROR, format!("{what} cannot be used: {why}"))
-        .with_hint("`distdb cert init` and `distdb cert node` make what a node needs; `distdb cert --help` says how.")
+    Error::new(SqlState::CONFIG_FILE_ERROR, format!("{what} cannot be used: {why}")).with_hint(match what {
+        CLIENT => "`distdb cert client` makes one; `distdb cert --help` says how.",
+        _ => "`distdb cert init` and `distdb cert node` make what a node needs; `distdb cert --help` says how.",
+    })
 }
 
 fn certificates(pem: &[u8], what: &str) -> Result<Vec<CertificateDer<'static>>> {
@@ -114,14 +117,61 @@ impl Credentials {
             let why = format!("it is not for node \"{node}\" of cluster \"{cluster}\", but for {nodes:?}");
             return Err(refused(OWN, why));
         }
-        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| refused("the node's key", error))?;
+        self.configure(OWN, "the node's key", (roots, cluster), chain)
+    }
+
+    /// The names of the client and of its cluster. Fails if nodes would refuse the certificate at `now`, in seconds since the
+    /// Unix epoch.
+    pub fn check_client(&self, now: u64) -> Result<(String, String)> {
+        let (roots, cluster) = self.roots()?;
+        let chain = certificates(&self.certificate, CLIENT)?;
+        let Some((own, between)) = chain.split_first() else { return Err(refused(CLIENT, "it is empty")) };
+        let name = client_of(own, &cluster)
+            .ok_or_else(|| refused(CLIENT, format!("it is for no client of cluster \"{cluster}\"")))?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
+        let verifier = verifier.map_err(|error| refused(AUTHORITY, error))?;
+        let verified = verifier.verify_client_cert(own, between, UnixTime::since_unix_epoch(Duration::from_secs(now)));
+        verified.map_err(|error| refused(CLIENT, explain(&error)))?;
+        Ok((name, cluster))
+    }
+
+    /// Fails unless clients that connect to `host` would accept the certificate at `now`.
+    pub fn check_host(&self, host: &str, now: u64) -> Result<()> {
+        let chain = certificates(&self.certificate, CLIENT)?;
+        let Some((own, between)) = chain.split_first() else { return Err(refused(CLIENT, "it is empty")) };
+        let name = ServerName::try_from(host).map_err(|error| refused(CLIENT, error))?;
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let verifier = WebPkiServerVerifier::builder_with_provider(self.roots()?.0, provider).build();
+        let (verifier, now) = (verifier.map_err(|error| refused(AUTHORITY, error))?, Duration::from_secs(now));
+        match verifier.verify_server_cert(own, between, &name, &[], UnixTime::since_unix_epoch(now)) {
+            Ok(_) => Ok(()),
+            Err(error) => Err(refused(CLIENT, format!("it is not for a router at {host}"))
+                .with_detail(explain(&error))
+                .with_hint(format!("Create one with `distdb cert client --host {host}`."))),
+        }
+    }
+
+    pub(super) fn client_tls(&self) -> Result<Tls> {
+        self.configure(CLIENT, "the client's key", self.roots()?, certificates(&self.certificate, CLIENT)?)
+    }
+
+    /// `own` and `own_key` are what errors call the two files.
+    fn configure(
+        &self,
+        own: &str,
+        own_key: &str,
+        (roots, cluster): (Arc<RootCertStore>, String),
+        chain: Vec<CertificateDer<'static>>,
+    ) -> Result<Tls> {
+        let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| refused(own_key, error))?;
         let mut provider = rustls::crypto::ring::default_provider();
         // First the fastest, which is as strong as the keys of the certificates.
         provider.cipher_suites.sort_by_key(|suite| suite.suite() != rustls::CipherSuite::TLS13_AES_128_GCM_SHA256);
         let provider = Arc::new(provider);
         let server = server_config(&provider, &roots, chain.clone(), key.clone_key());
-        let server = server.map_err(|error| refused(OWN, error))?;
-        let client = client_config(&provider, &roots, chain, key).map_err(|error| refused(OWN, error))?;
+        let server = server.map_err(|error| refused(own, error))?;
+        let client = client_config(&provider, &roots, chain, key).map_err(|error| refused(own, error))?;
         Ok(Tls { server, client, cluster })
     }
 }
@@ -180,6 +230,16 @@ fn nodes_of(certificate: &CertificateDer<'_>, cluster: &str) -> Vec<String> {
     certificate.valid_dns_names().filter_map(|name| identity::node_of_name(name, cluster)).collect()
 }
 
+/// The client of a cluster that a certificate is for.
+fn client_of(certificate: &CertificateDer<'_>, cluster: &str) -> Option<String> {
+    let certificate = webpki::EndEntityCert::try_from(certificate).ok()?;
+    certificate.valid_dns_names().find_map(|name| identity::client_of_name(name, cluster)).map(str::to_owned)
+}
+
+fn shown_on(connection: &quinn::Connection) -> Option<CertificateDer<'static>> {
+    connection.peer_identity()?.downcast::<Vec<CertificateDer<'static>>>().ok()?.into_iter().next()
+}
+
 impl Tls {
     /// What a certificate must say to be that node's.
     pub fn server_name(&self, node: &str) -> Result<String> {
@@ -188,7 +248,12 @@ impl Tls {
 
     /// The nodes that the certificate shown on a connection is for.
     pub fn nodes_of(&self, connection: &quinn::Connection) -> Vec<String> {
-        let shown = connection.peer_identity().and_then(|any| any.downcast::<Vec<CertificateDer<'static>>>().ok());
-        shown.and_then(|chain| chain.first().map(|first| nodes_of(first, &self.cluster))).unwrap_or_default()
+        shown_on(connection).map(|shown| nodes_of(&shown, &self.cluster)).unwrap_or_default()
+    }
+
+    /// Whether the certificate shown on a connection is that of a client, and of no node.
+    pub fn is_client(&self, connection: &quinn::Connection) -> bool {
+        shown_on(connection)
+            .is_some_and(|shown| client_of(&shown, &self.cluster).is_some() && nodes_of(&shown, &self.cluster).is_empty())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A node's name may hold what a DNS label may not. In the label an underscore is an escape: `__` is one, `_a` a capital A,
 //! `_1` a dot, `_2` a hyphen at the end. The name of the authority is `CLUSTER.distdb`: a node learns its cluster's name
-//! from the certificate that it trusts.
+//! from the certificate that it trusts. A client is `client-NAME.CLUSTER.distdb`, which no node's name can equal.
 
 use crate::{
     base::sqlstate::SqlState,
@@ -11,6 +11,7 @@ use crate::{
 
 const SUFFIX: &str = ".distdb";
 const PREFIX: &str = "node-";
+const CLIENT_PREFIX: &str = "client-";
 /// What a DNS label holds.
 const LABEL_BYTES_MAX: usize = 63;
 /// A cluster's name.
@@ -67,6 +68,27 @@ fn unfit(node: &str) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("no certificate can name a node \"{node}\"")).with_hint(
         "Use 1 to 58 letters, digits, hyphens, underscores and dots; capitals, underscores and dots count twice.",
     )
+}
+
+/// What the certificate of a client says.
+pub fn client_name(client: &str, cluster: &str) -> Result<String> {
+    check_cluster(cluster)?;
+    // The same rule, which needs no escapes.
+    check_cluster(client).map_err(|error| {
+        Error::new(error.state(), format!("no certificate can name a client \"{client}\""))
+            .with_hint(error.hint().unwrap_or_default())
+    })?;
+    Ok(format!("{CLIENT_PREFIX}{client}.{cluster}{SUFFIX}"))
+}
+
+/// The client that a certificate's name means, if it means one of this cluster.
+pub fn client_of_name<'a>(name: &'a str, cluster: &str) -> Option<&'a str> {
+    name.strip_suffix(SUFFIX)?.strip_suffix(cluster)?.strip_suffix('.')?.strip_prefix(CLIENT_PREFIX)
+}
+
+/// Whether a host name could be taken for that of a node, a client or an authority.
+pub fn is_reserved(host: &str) -> bool {
+    host.to_ascii_lowercase().trim_end_matches('.').ends_with(SUFFIX)
 }
 
 /// The node that a certificate's name means, if it means one of this cluster.

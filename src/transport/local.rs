@@ -1,10 +1,11 @@
 //! What all parts of one core's transport share: who this is, who the peers are, and what is open.
 
 use super::{
-    Affiliation, Handler, LinkStatus, Options, Peer, PeerAddress,
+    Affiliation, ClientHandler, Handler, LinkStatus, Options, Peer, PeerAddress, Role,
     answerer::Answerer,
     caller::Caller,
     carrier::{Carrier, Conversation},
+    clients::Clients,
     failure,
     handshake::{self, Refusal},
     link::{Link, REMIND, Target, landing},
@@ -40,7 +41,9 @@ pub(super) struct Local {
     /// This life of this node.
     pub boot: u64,
     pub affiliation: RefCell<Affiliation>,
-    pub handler: Rc<dyn Handler>,
+    handler: RefCell<Rc<dyn Handler>>,
+    /// `None` while clients are refused.
+    pub clients: RefCell<Option<Rc<dyn ClientHandler>>>,
     pub carrier: Carrier,
     book: RefCell<BTreeMap<NodeId, Entry>>,
     /// The answering sides of open connections.
@@ -68,7 +71,8 @@ impl Local {
             affiliation: RefCell::default(),
             env,
             options,
-            handler,
+            handler: RefCell::new(handler),
+            clients: RefCell::default(),
             carrier,
             book: RefCell::default(),
             answerers: RefCell::default(),
@@ -124,7 +128,7 @@ impl Local {
         if usize::from(core.0) >= cores.len() {
             return Err(failure::not_sent(node, format!("it has no core {core}, but {}", cores.len())));
         }
-        let at = landing(self.options.core, core, u16::try_from(cores.len()).unwrap_or(u16::MAX));
+        let at = self.landing(core, cores.len());
         let link = entry.links.entry(at).or_insert_with(|| {
             let (name, address) = (entry.address.name.as_str().into(), cores[usize::from(at.0)]);
             let target = Target { node, name, core: at, address };
@@ -140,8 +144,16 @@ impl Local {
     pub fn has_lost(&self, node: NodeId, core: ShardId) -> bool {
         let book = self.book.borrow();
         let Some(entry) = book.get(&node) else { return false };
-        let at = landing(self.options.core, core, u16::try_from(entry.address.cores.len()).unwrap_or(u16::MAX));
+        let at = self.landing(core, entry.address.cores.len());
         entry.links.get(&at).is_some_and(|link| link.is_lost())
+    }
+
+    /// The core to connect to. A node serves a client on the core that the client has connected to.
+    fn landing(&self, target: ShardId, cores: usize) -> ShardId {
+        match self.options.role {
+            Role::Client => target,
+            _ => landing(self.options.core, target, u16::try_from(cores).unwrap_or(u16::MAX)),
+        }
     }
 
     pub fn peer_metrics(&self, node: NodeId) -> Option<Rc<Metrics>> {
@@ -201,6 +213,14 @@ impl Local {
         conversation
     }
 
+    /// A client has connected. The number that it claims means nothing, so the address book is left alone.
+    pub fn receive_client(&self, client: Peer) -> Conversation {
+        let caller = Rc::new(Caller::new(self.env.clone(), client.name.clone(), Rc::<Outboxes>::default()));
+        let conversation = Conversation::new(caller.clone());
+        conversation.answer_by(self.answerer_with(Rc::new(Clients(self.clients.borrow().clone())), client, &caller));
+        conversation
+    }
+
     /// A connection that a peer has made is over. If this node asked on it, its own way there will most likely be found dead
     /// soon: nobody is to wait for that.
     pub fn received_has_ended(&self, conversation: &Conversation, why: &Error) {
@@ -219,7 +239,11 @@ impl Local {
 
     /// Answers what a peer asks on a connection, which ends when the caller does.
     pub fn answerer(&self, peer: Peer, caller: &Caller) -> Rc<Answerer> {
-        let answerer = Answerer::new(self.env.clone(), peer, self.handler.clone(), caller.out.clone());
+        self.answerer_with(self.handler.borrow().clone(), peer, caller)
+    }
+
+    fn answerer_with(&self, handler: Rc<dyn Handler>, peer: Peer, caller: &Caller) -> Rc<Answerer> {
+        let answerer = Answerer::new(self.env.clone(), peer, handler, caller.out.clone());
         let answerer = Rc::new(answerer);
         self.env.spawn(TaskClass::Replication, answerer.clone().watch()).detach();
         let mut answerers = self.answerers.borrow_mut();
@@ -269,7 +293,9 @@ impl Local {
         if let Some(accepting) = accepting {
             accepting.cancel().await;
         }
-        // Links point back here: with them the port would stay taken.
+        // Links and handlers point back here: with them the port would stay taken.
+        self.handler.replace(Rc::new(Clients(None)));
+        self.clients.take();
         self.book.borrow_mut().values_mut().for_each(|entry| entry.links.clear());
     }
 }
@@ -282,7 +308,10 @@ async fn open_carrier(env: &Env, options: &Options) -> Result<Carrier> {
             PeerSocket::Quic(_) => Err(Error::internal("QUIC without certificates")),
         };
     };
-    let tls = credentials.tls(&options.name)?;
+    let tls = match options.role {
+        Role::Member | Role::SingleNode => credentials.tls(&options.name)?,
+        Role::Router | Role::Client => credentials.client_tls()?,
+    };
     if tls.cluster != options.cluster {
         let message = format!("the certificates are of cluster \"{}\", not of \"{}\"", tls.cluster, options.cluster);
         return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message));

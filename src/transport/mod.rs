@@ -21,12 +21,14 @@ pub mod authority;
 mod caller;
 mod carrier;
 mod class;
+mod clients;
 mod credentials;
 mod event;
 mod failure;
 pub mod frame;
 mod handshake;
 pub mod identity;
+pub mod kv;
 mod link;
 mod local;
 mod metrics;
@@ -40,9 +42,10 @@ mod tests;
 
 pub use answerer::{Chunks, Reply, Request};
 pub use class::Class;
+pub use clients::{Admission, Admitted, ClientHandler};
 pub use credentials::Credentials;
 pub use link::LinkState;
-pub use options::{Options, VERSIONS};
+pub use options::{Options, Role, VERSIONS};
 
 use crate::{
     base::{
@@ -132,6 +135,16 @@ impl Transport {
     /// Opens this core's port and takes in what peers send.
     pub async fn open(env: Env, options: Options, handler: Rc<dyn Handler>) -> Result<Transport> {
         Ok(Transport(Local::open(env, options, handler).await?))
+    }
+
+    /// The same for any role but [`Role::Member`]: no node can ask it anything.
+    pub async fn open_without_peers(env: Env, options: Options) -> Result<Transport> {
+        Transport::open(env, options, Rc::new(clients::Clients(None))).await
+    }
+
+    /// From now on connections with a client's certificate are taken. Their requests go to this handler and to no other.
+    pub fn serve_clients(&self, handler: Rc<dyn ClientHandler>) {
+        self.0.clients.replace(Some(handler));
     }
 
     /// Where this core listens: the port is known when 0 was asked for.

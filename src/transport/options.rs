@@ -13,9 +13,24 @@ pub const VERSIONS: RangeInclusive<u32> = 1..=2;
 /// From this version on the side that was connected to may ask as well.
 pub(super) const BOTH_ASK: u32 = 2;
 
+/// What a transport is for, which decides the certificate that it shows and the connections that it takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Role {
+    /// A node of a cluster. It takes connections from nodes and clients.
+    Member,
+    /// A node outside any cluster. It takes connections from clients only.
+    SingleNode,
+    /// The same with a client's certificate.
+    Router,
+    /// It takes no connections. The numbers in its address book are its own, and the names are those that it expects in the
+    /// certificates: a host, or [`node_name`](super::identity::node_name).
+    Client,
+}
+
 /// One core's transport.
 #[derive(Clone)]
 pub struct Options {
+    pub role: Role,
     /// This node.
     pub node: NodeId,
     /// Its name, as its certificate has it.
@@ -63,6 +78,7 @@ impl Options {
         metrics: ShardRegistry,
     ) -> Options {
         Options {
+            role: Role::Member,
             node,
             name: name.to_owned(),
             folder: 0,

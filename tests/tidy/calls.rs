@@ -71,7 +71,7 @@ const BANS: &[Ban] = &[
 /// Folders that bytes from outside reach: each way to stop a core there is counted and needs its reason.
 ///
 /// (A parser may have an `expect(token)` of its own; the one that panics takes a text.)
-const OUTSIDE: &[&str] = &["server", "transport", "coordinator", "sql", "catalog"];
+const OUTSIDE: &[&str] = &["server", "client", "transport", "coordinator", "sql", "catalog"];
 
 pub fn check(source: &Source) -> Vec<Finding> {
     let Some(area) = source.area() else { return Vec::new() };

@@ -13,6 +13,7 @@ mod multi;
 mod namespace;
 mod plain;
 mod registry;
+mod routes;
 mod transaction;
 
 pub use definition::{NamespaceInfo, NamespaceOptions, Namespaces};
@@ -21,6 +22,7 @@ pub use multi::{MergeState, MultiReceipt, RecordChange, RecordOptions, Sibling, 
 pub use namespace::{DEFAULT_NAMESPACE, Record, RecordKey};
 pub use plain::Change;
 pub use registry::{TransactionHandle, TransactionRegistry};
+pub use routes::Routes;
 pub use transaction::{LockStrategy, TransactionOptions};
 
 use self::{

@@ -10,7 +10,7 @@
 mod streams;
 
 use super::{
-    ANYBODY, Class, Local, Options, Peer,
+    ANYBODY, Class, Local, Options, Peer, Role,
     caller::Caller,
     carrier::{Carrier, Conversation},
     credentials::Tls,
@@ -53,7 +53,12 @@ pub(super) struct Quic {
     tls: Tls,
     /// Connections from others.
     incoming: Cell<usize>,
+    /// Cloned by each connection from a client, to count them.
+    clients: Rc<()>,
 }
+
+/// The label of all clients in the metrics. No node can have this name.
+const CLIENTS: &str = "(clients)";
 
 /// A peer acknowledges after so many datagrams, or after this time if it has nothing to send before: most acknowledgements
 /// travel with something else then. Who may have fewer on the way, after losses, waits that long for the next ones at most.
@@ -111,11 +116,11 @@ impl Quic {
         endpoint.max_udp_payload_size(options.mtu_max.max(1472)).map_err(|error| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the largest datagram is refused: {error}"))
         })?;
-        let quic = QuicOptions { endpoint, server: Some(server), mtu_max: options.mtu_max };
+        let quic = QuicOptions { endpoint, server: (options.role != Role::Client).then_some(server), mtu_max: options.mtu_max };
         let doing = format!("cannot listen for peers on UDP {}", options.address);
         let socket = env.bind_peers(options.address, Some(quic)).await;
         match socket.map_err(|error| Error::io(doing, error))? {
-            PeerSocket::Quic(endpoint) => Ok(Carrier::Quic(Quic { endpoint, client, tls, incoming: Cell::new(0) })),
+            PeerSocket::Quic(endpoint) => Ok(Carrier::Quic(Quic { endpoint, client, tls, incoming: Cell::new(0), clients: Rc::default() })),
             PeerSocket::Frames(_) => Err(Error::internal("a door of the simulator was asked for QUIC")),
         }
     }
@@ -134,7 +139,9 @@ impl Quic {
 
     async fn dial(&self, link: &Rc<Link>, caller: &Rc<Caller>) -> Result<quinn::Connection, Refusal> {
         let (local, target) = (&link.local, &link.target);
-        let name = match target.node {
+        let is_client = local.options.role == Role::Client;
+        let to = (if is_client { ANYBODY } else { target.node }, target.core);
+        let name = match to.0 {
             ANYBODY => target.name.to_string(),
             _ => self.tls.server_name(&target.name).map_err(|error| Refusal(error.message().to_owned()))?,
         };
@@ -144,7 +151,6 @@ impl Quic {
         let guard = Guard { connection: connection.clone(), kept: false };
         let explained = |error: ConnectionError| Refusal(explain(&error));
         let (mut send, receive) = connection.open_bi().await.map_err(explained)?;
-        let to = (target.node, target.core);
         let hello = handshake::hello(&local.options, local.boot, &local.affiliation.borrow(), to);
         // If it cannot be written, reading tells why.
         let _ = send.write_chunk(frame::encode(Body::Hello(hello))).await;
@@ -154,6 +160,10 @@ impl Quic {
         let first = first.map_err(|why| Refusal(connection.close_reason().map_or(why, |end| explain(&end))))?;
         let Some(Body::Hello(answer)) = first else { return Err(Refusal("the first frame is no Hello".into())) };
         let (peer, _version) = handshake::check_answer(&local.options, &local.affiliation.borrow(), to, &answer)?;
+        // A router's certificate is valid for its host, too.
+        if !is_client && !self.tls.nodes_of(&connection).contains(&answer.name) {
+            return Err(Refusal(format!("it says to be node \"{}\", but its certificate does not", answer.name)));
+        }
         link.meet(peer.clone())?;
         let conversation = Conversation::new(caller.clone());
         conversation.answer_by(local.answerer(peer, caller));
@@ -201,17 +211,38 @@ impl Quic {
         let first = read_frame(&mut control.receive, &mut control.decoder).await;
         let first = first.map_err(|why| Refusal(connection.close_reason().map_or(why, |end| explain(&end))))?;
         let Some(Body::Hello(hello)) = first else { return Err(Refusal("the first frame is no Hello".into())) };
-        let certified = self.tls.nodes_of(connection);
-        if !certified.contains(&hello.name) {
-            let message = format!("it says to be node \"{}\", but its certificate is for {certified:?}", hello.name);
-            return Err(Refusal(message));
-        }
+        let is_client = self.tls.is_client(connection);
+        if is_client { self.check_client(local)? } else { self.check_node(local, connection, &hello.name)? }
         let (peer, version) = handshake::check(&local.options, &local.affiliation.borrow(), &hello)?;
-        local.check_known(&peer)?;
+        if !is_client {
+            local.check_known(&peer)?;
+        }
         let answer = handshake::answer(&local.options, local.boot, &local.affiliation.borrow(), &peer, version);
         let written = control.send.write_chunk(frame::encode(Body::Hello(answer))).await;
         written.map_err(|error| Refusal(error.to_string()))?;
         Ok((peer, version, control))
+    }
+
+    fn check_node(&self, local: &Local, connection: &quinn::Connection, name: &String) -> Result<(), Refusal> {
+        let certified = self.tls.nodes_of(connection);
+        if !certified.contains(name) {
+            return Err(Refusal(format!("it says to be node \"{name}\", but its certificate is for {certified:?}")));
+        }
+        match local.options.role {
+            Role::Member => Ok(()),
+            _ => Err(Refusal(format!("\"{}\" is no node of a cluster, and serves clients only", local.options.name))),
+        }
+    }
+
+    /// Clients have a limit of their own, so that they leave room for nodes.
+    fn check_client(&self, local: &Local) -> Result<(), Refusal> {
+        if local.clients.borrow().is_none() {
+            return Err(Refusal(format!("node \"{}\" does not serve clients yet", local.options.name)));
+        }
+        if Rc::strong_count(&self.clients) > limits::CLIENT_LINKS_MAX {
+            return Err(Refusal(format!("this core has {} connections from clients", limits::CLIENT_LINKS_MAX)));
+        }
+        Ok(())
     }
 
     pub async fn close(&self, local: &Local) {
@@ -258,8 +289,11 @@ impl Serving {
                 return Err(refusal);
             }
         };
-        let metrics = local.metrics(&peer.name);
-        let streams = Streams::new(local, connection.clone(), local.receive(peer, version), metrics.clone());
+        let (metrics, conversation, _counted) = match quic.tls.is_client(&connection) {
+            true => (local.metrics(CLIENTS), local.receive_client(peer), Some(quic.clients.clone())),
+            false => (local.metrics(&peer.name), local.receive(peer, version), None),
+        };
+        let streams = Streams::new(local, connection.clone(), conversation, metrics.clone());
         streams.start(Class::Control, control);
         let accepting = local.env.spawn(TaskClass::Replication, streams.clone().accept_others());
         metrics.links.add(1);

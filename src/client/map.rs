@@ -1,0 +1,77 @@
+//! A driver's copy of the partition map of one namespace.
+
+use super::unexpected;
+use crate::{
+    base::{
+        ids::{NodeId, Seat, ShardId},
+        key,
+        position::Position,
+    },
+    error::Result,
+    transport::kv,
+};
+use std::collections::BTreeMap;
+
+/// A map that was checked to have partitions in order, each with a known tablet.
+pub(crate) struct PartitionMap {
+    /// As it came, for a router to pass on.
+    pub message: kv::PartitionMap,
+    buckets: u16,
+    replicas: BTreeMap<u32, Vec<Seat>>,
+}
+
+impl PartitionMap {
+    pub fn new(message: kv::PartitionMap) -> Result<PartitionMap> {
+        let seats = |tablet: &kv::Tablet| (tablet.id, tablet.replicas.iter().map(decode_seat).collect());
+        let (replicas, partitions) = (BTreeMap::from_iter(message.tablets.iter().map(seats)), &message.partitions);
+        let is_valid = !partitions.is_empty()
+            && partitions.is_sorted_by(|lower, upper| lower.start < upper.start)
+            && partitions.iter().all(|partition| replicas.contains_key(&partition.tablet));
+        match u16::try_from(message.buckets) {
+            Ok(buckets) if is_valid => Ok(PartitionMap { message, buckets, replicas }),
+            _ => Err(unexpected("a partition map that is not valid")),
+        }
+    }
+
+    /// Whether each tablet has one replica that takes its writes.
+    pub fn has_leaders(&self) -> bool {
+        self.message.replication != "multi"
+    }
+
+    /// Whether any replica may answer a read.
+    pub fn has_readable_replicas(&self) -> bool {
+        self.message.replication != "raft"
+    }
+
+    /// The partition that has a key.
+    pub fn partition_of(&self, key: &kv::Key) -> usize {
+        let mut encoded = vec![0; 2 * (key.partition_key.len() + key.clustering_key.len() + 3)];
+        let mut length = key::write_bytes(&key.partition_key, &mut encoded);
+        if self.message.includes_clustering_key {
+            length += key::write_bytes(&key.clustering_key, &mut encoded[length..]);
+        }
+        let position = match self.buckets {
+            0 => Position::Key(&encoded[..length]),
+            buckets => Position::of_hashed_key(&encoded[..length], buckets),
+        };
+        self.message.partitions.partition_point(|partition| partition.start[..] <= position[..]).saturating_sub(1)
+    }
+
+    /// The tablet that has a key, and its replicas.
+    pub fn tablet_of(&self, key: &kv::Key) -> (u32, &[Seat]) {
+        let tablet = self.message.partitions[self.partition_of(key)].tablet;
+        (tablet, self.replicas.get(&tablet).map_or(&[], Vec::as_slice))
+    }
+
+    /// The name of the node with each partition's first replica.
+    pub fn owners(&self) -> BTreeMap<usize, String> {
+        let members = self.message.members.iter().flat_map(|members| &members.nodes);
+        let names: BTreeMap<NodeId, &String> = members.map(|member| (NodeId(member.id), &member.name)).collect();
+        let owner = |tablet| Some(names.get(&self.replicas.get(tablet)?.first()?.node)?.to_string());
+        self.message.partitions.iter().map(|partition| owner(&partition.tablet).unwrap_or_default()).enumerate().collect()
+    }
+}
+
+pub(super) fn decode_seat(seat: &kv::Seat) -> Seat {
+    Seat { node: NodeId(seat.node), core: ShardId(u16::try_from(seat.core).unwrap_or_default()) }
+}
