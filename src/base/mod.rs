@@ -16,6 +16,7 @@ pub mod json;
 pub mod json_field;
 pub mod key;
 pub mod limits;
+pub mod locking;
 pub mod merge;
 pub mod modes;
 pub mod numeric;

@@ -57,11 +57,16 @@ pub struct AsyncKvClient {
 impl AsyncKvClient {
     /// Starts a driver, and returns its anonymous user once a contact has answered.
     pub async fn connect(options: DriverOptions) -> Result<AsyncKvClient> {
-        let request = Request { namespace: "records".into(), read_from_any: options.load_balance_reads, ..Request::default() };
+        let request =
+            Request { namespace: "records".into(), read_from_any: options.load_balance_reads, ..Request::default() };
         let delivery = Delivery { node: None, timeout: options.timeout };
         let shared = Arc::new(Shared { worker: Worker::start(options)?, users: Mutex::default() });
         shared.worker.call(ping(), delivery.clone()).await?;
-        Ok(AsyncKvClient { shared, settings: Arc::new(Settings { request, delivery, doubtful_writes: None }), user: "".into() })
+        Ok(AsyncKvClient {
+            shared,
+            settings: Arc::new(Settings { request, delivery, doubtful_writes: None }),
+            user: "".into(),
+        })
     }
 
     /// The same handle for another user. Handles of one user share that user's session token and contexts.
@@ -76,12 +81,16 @@ impl AsyncKvClient {
 
     /// The same handle with W and R of a level. Only multi-leader namespaces take them; others answer 22023.
     pub fn with_consistency(&self, level: Consistency) -> AsyncKvClient {
-        self.with(|Settings { request, .. }| (request.write_quorum, request.read_quorum) = (level.name().into(), level.name().into()))
+        self.with(|Settings { request, .. }| {
+            (request.write_quorum, request.read_quorum) = (level.name().into(), level.name().into())
+        })
     }
 
     /// The same with W and R as numbers.
     pub fn with_quorums(&self, write: u8, read: u8) -> AsyncKvClient {
-        self.with(|Settings { request, .. }| (request.write_quorum, request.read_quorum) = (write.to_string(), read.to_string()))
+        self.with(|Settings { request, .. }| {
+            (request.write_quorum, request.read_quorum) = (write.to_string(), read.to_string())
+        })
     }
 
     /// The same handle with or without substitutes for the unreachable replicas of a multi-leader namespace.
@@ -115,7 +124,12 @@ impl AsyncKvClient {
     }
 
     /// The same with the [`Record::context`] of a read by any user or driver.
-    pub async fn put_with_context(&self, key: impl Into<Key>, value: impl AsRef<[u8]>, context: &str) -> Result<Receipt> {
+    pub async fn put_with_context(
+        &self,
+        key: impl Into<Key>,
+        value: impl AsRef<[u8]>,
+        context: &str,
+    ) -> Result<Receipt> {
         self.write(key.into(), Some(Bytes::copy_from_slice(value.as_ref())), Some(context.into())).await
     }
 
@@ -139,11 +153,15 @@ impl AsyncKvClient {
         from: impl AsRef<[u8]>,
         to: impl AsRef<[u8]>,
     ) -> Result<Vec<Record>> {
-        let [partition_key, from, to] = [partition_key.as_ref(), from.as_ref(), to.as_ref()].map(Bytes::copy_from_slice);
-        let mut range = kv::RangeRequest { partition_key, from: Some(from), to: Some(to), limit: PAGE_RECORDS, after: None };
+        let [partition_key, from, to] =
+            [partition_key.as_ref(), from.as_ref(), to.as_ref()].map(Bytes::copy_from_slice);
+        let mut range =
+            kv::RangeRequest { partition_key, from: Some(from), to: Some(to), limit: PAGE_RECORDS, after: None };
         let (mut records, mut bytes) = (Vec::new(), 0);
         while bytes <= RANGE_BYTES_MAX {
-            let Outcome::Page(page) = self.call(Call::ScanRange(range.clone())).await? else { return Err(other_result()) };
+            let Outcome::Page(page) = self.call(Call::ScanRange(range.clone())).await? else {
+                return Err(other_result());
+            };
             bytes += prost::Message::encoded_len(&page) + page.records.len() * size_of::<Record>();
             records.extend(page.records.into_iter().map(Record::decode));
             range.after = page.next;
@@ -151,7 +169,8 @@ impl AsyncKvClient {
                 return Ok(records);
             }
         }
-        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the range has too many records").with_hint("Read it in parts."))
+        Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the range has too many records")
+            .with_hint("Read it in parts."))
     }
 
     /// The keys whose value is a JSON object with this text in an indexed field: ascending, and each once.
@@ -164,7 +183,8 @@ impl AsyncKvClient {
 
     /// Runs SQL as one transaction, and gives the result of its last statement. `params` are `$1`, `$2`, … as text.
     pub async fn execute(&self, sql: &str, params: &[Option<&str>]) -> Result<Rows> {
-        self.run_sql(Call::Execute(kv::SqlRequest { sql: sql.into(), params: serde_json::json!(params).to_string() })).await
+        self.run_sql(Call::Execute(kv::SqlRequest { sql: sql.into(), params: serde_json::json!(params).to_string() }))
+            .await
     }
 
     /// Runs statements that change the schema.
@@ -184,7 +204,9 @@ impl AsyncKvClient {
             lock_timeout_ms: Some(u64::try_from(options.lock_timeout.as_millis()).unwrap_or(u64::MAX)),
             mixed: options.mixed,
         };
-        let Outcome::Transaction(begun) = self.call(Call::BeginTransaction(call)).await? else { return Err(other_result()) };
+        let Outcome::Transaction(begun) = self.call(Call::BeginTransaction(call)).await? else {
+            return Err(other_result());
+        };
         let client = self.with(|settings| {
             (settings.request.tx_id, settings.doubtful_writes) = (begun.tx_id, Some(Arc::default()));
             settings.delivery.timeout = settings.delivery.timeout.saturating_add(options.lock_timeout);
@@ -211,7 +233,10 @@ impl AsyncKvClient {
 
     /// The cached map of the namespace, or with `update` the current one.
     pub(super) async fn partition_map(&self, update: bool) -> Result<PartitionMap> {
-        match self.call(if update { Call::UpdatePartitionMap(Empty {}) } else { Call::GetPartitionMap(Empty {}) }).await? {
+        match self
+            .call(if update { Call::UpdatePartitionMap(Empty {}) } else { Call::GetPartitionMap(Empty {}) })
+            .await?
+        {
             Outcome::Map(map) => PartitionMap::new(map),
             _ => Err(other_result()),
         }
@@ -279,7 +304,9 @@ impl AsyncKvClient {
     }
 
     async fn run_sql(&self, call: Call) -> Result<Rows> {
-        let Outcome::Rows(rows) = self.call(call).await? else { return Err(other_result().with_effect(Effect::Unknown)) };
+        let Outcome::Rows(rows) = self.call(call).await? else {
+            return Err(other_result().with_effect(Effect::Unknown));
+        };
         Ok(Rows::decode(rows))
     }
 
@@ -291,7 +318,10 @@ impl AsyncKvClient {
         advanced.map_err(|_| unexpected("a session token that is not valid").with_effect(Effect::Unknown))?;
         match response.result {
             Some(Outcome::NotOwner(_)) => {
-                let message = format!("NotOwner: node \"{}\" does not serve this key", delivery.node.as_deref().unwrap_or_default());
+                let message = format!(
+                    "NotOwner: node \"{}\" does not serve this key",
+                    delivery.node.as_deref().unwrap_or_default()
+                );
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("Allow forwarding, or let the driver choose the node."))
             }
@@ -321,7 +351,12 @@ impl AsyncTransaction {
 
     /// The same for a key of another namespace.
     pub async fn get_for_update_in(&self, namespace: &str, key: impl Into<Key>) -> Result<Option<Vec<u8>>> {
-        Ok(self.client.namespace(namespace).read(key.into(), Call::GetForUpdate, false).await?.map(|record| record.value))
+        Ok(self
+            .client
+            .namespace(namespace)
+            .read(key.into(), Call::GetForUpdate, false)
+            .await?
+            .map(|record| record.value))
     }
 
     /// Makes all writes durable, or none. After 40003 it is not known which.

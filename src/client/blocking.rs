@@ -81,7 +81,12 @@ impl KvClient {
     }
 
     /// See [`AsyncKvClient::get_range`].
-    pub fn get_range(&self, partition_key: impl AsRef<[u8]>, from: impl AsRef<[u8]>, to: impl AsRef<[u8]>) -> Result<Vec<Record>> {
+    pub fn get_range(
+        &self,
+        partition_key: impl AsRef<[u8]>,
+        from: impl AsRef<[u8]>,
+        to: impl AsRef<[u8]>,
+    ) -> Result<Vec<Record>> {
         block_on(self.0.get_range(partition_key, from, to))
     }
 

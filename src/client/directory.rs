@@ -81,7 +81,8 @@ impl Directory {
     /// All servers, `first` before the others and the contacts after them; but those that were lost come last.
     pub fn all(&self, first: &[Seat]) -> Vec<Seat> {
         let members = self.members.borrow();
-        let (mut others, mut contacts) = (Vec::from_iter(members.values().map(|it| self.any_core(it))), self.contacts.clone());
+        let (mut others, mut contacts) =
+            (Vec::from_iter(members.values().map(|it| self.any_core(it))), self.contacts.clone());
         for seats in [&mut others, &mut contacts] {
             let turn = self.pick(seats.len());
             seats.rotate_left(turn);

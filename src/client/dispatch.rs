@@ -199,7 +199,8 @@ impl Dispatcher {
             }
             if self.env.now() + RECONNECT_PAUSE >= last_round {
                 let error = failure.unwrap_or_else(|| Error::internal("the driver knows no server"));
-                return Err(error.with_hint("Check that it runs at this UDP port, and that both certificates are of one cluster."));
+                return Err(error
+                    .with_hint("Check that it runs at this UDP port, and that both certificates are of one cluster."));
             }
             self.env.sleep(RECONNECT_PAUSE).await;
         }
@@ -220,7 +221,9 @@ impl Dispatcher {
             }
             Err(error) => return Err(error),
         };
-        if let Some(Outcome::Members(members) | Outcome::Map(kv::PartitionMap { members: Some(members), .. })) = &response.result {
+        if let Some(Outcome::Members(members) | Outcome::Map(kv::PartitionMap { members: Some(members), .. })) =
+            &response.result
+        {
             self.directory.install(members, response.map_version)?;
         }
         Ok(response)
@@ -243,7 +246,13 @@ impl Dispatcher {
     }
 
     /// The future must be run to its end.
-    async fn fetch_map(&self, namespace: &str, is_forced: bool, first: &[Seat], deadline: Duration) -> Result<CachedMap> {
+    async fn fetch_map(
+        &self,
+        namespace: &str,
+        is_forced: bool,
+        first: &[Seat],
+        deadline: Duration,
+    ) -> Result<CachedMap> {
         let call = if is_forced { Call::UpdatePartitionMap(Empty {}) } else { Call::GetPartitionMap(Empty {}) };
         let request = Request { namespace: namespace.into(), call: Some(call), ..Request::default() };
         self.fetching.borrow_mut().insert(namespace.into());
@@ -252,7 +261,9 @@ impl Dispatcher {
         self.fetched.set();
         let mut maps = self.maps.borrow_mut();
         let cached = match fetched {
-            Ok(Response { result: Some(Outcome::Map(map)), map_version, .. }) => Rc::new((PartitionMap::new(map)?, map_version)),
+            Ok(Response { result: Some(Outcome::Map(map)), map_version, .. }) => {
+                Rc::new((PartitionMap::new(map)?, map_version))
+            }
             Ok(_) => return Err(unexpected("no partition map")),
             Err(error) => {
                 maps.retain(|name, _| name != namespace || error.state() != SqlState::UNDEFINED_TABLE);

@@ -68,7 +68,12 @@ impl PartitionMap {
         let members = self.message.members.iter().flat_map(|members| &members.nodes);
         let names: BTreeMap<NodeId, &String> = members.map(|member| (NodeId(member.id), &member.name)).collect();
         let owner = |tablet| Some(names.get(&self.replicas.get(tablet)?.first()?.node)?.to_string());
-        self.message.partitions.iter().map(|partition| owner(&partition.tablet).unwrap_or_default()).enumerate().collect()
+        self.message
+            .partitions
+            .iter()
+            .map(|partition| owner(&partition.tablet).unwrap_or_default())
+            .enumerate()
+            .collect()
     }
 }
 

@@ -133,7 +133,8 @@ impl CrdtOp {
 impl Record {
     pub(super) fn decode(record: kv::Record) -> Record {
         let (key, timestamp) = (Key::decode(record.key.unwrap_or_default()), record.timestamp);
-        let plain = Record { key, value: record.value.to_vec(), timestamp, versions: Vec::new(), context: None, crdt: None };
+        let plain =
+            Record { key, value: record.value.to_vec(), timestamp, versions: Vec::new(), context: None, crdt: None };
         let version = |kv::Version { value, timestamp, vector }| Version {
             value: value.to_vec(),
             timestamp,

@@ -43,7 +43,10 @@ impl Router {
         let thread = thread.map_err(|cause| Error::io("cannot start the router's thread", cause))?;
         match reported.recv() {
             Ok(address) => Ok(Router { address: address?, running: Some((stop, thread)) }),
-            Err(_) => Err(Error::io("cannot start the router", thread.join().err().unwrap_or(std::io::ErrorKind::Other.into()))),
+            Err(_) => Err(Error::io(
+                "cannot start the router",
+                thread.join().err().unwrap_or(std::io::ErrorKind::Other.into()),
+            )),
         }
     }
 
@@ -103,7 +106,9 @@ impl Relay {
         request.read_from_any |= self.spreads_reads;
         let delivery = Delivery { node: None, timeout: deadline.saturating_sub(self.env.recently()) };
         let mut response = self.dispatcher.send(request, &delivery).await?;
-        if let Some(Outcome::Members(members) | Outcome::Map(PartitionMap { members: Some(members), .. })) = &mut response.result {
+        if let Some(Outcome::Members(members) | Outcome::Map(PartitionMap { members: Some(members), .. })) =
+            &mut response.result
+        {
             members.is_router = true;
         }
         Ok(response.encode_to_vec().into())

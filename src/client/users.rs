@@ -33,7 +33,12 @@ impl Default for Users {
 
 impl Users {
     fn new(bytes: usize) -> Users {
-        Users { tokens: Generations::new(bytes), forgotten: Progress::default(), contexts: Generations::new(bytes), serial: 0 }
+        Users {
+            tokens: Generations::new(bytes),
+            forgotten: Progress::default(),
+            contexts: Generations::new(bytes),
+            serial: 0,
+        }
     }
 
     pub fn progress(&self, user: &str) -> Progress {

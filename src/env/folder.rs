@@ -38,6 +38,23 @@ pub fn names(folder: &Path) -> io::Result<Option<Vec<String>>> {
     Ok(Some(names))
 }
 
+/// The first MiB of a text file; `None` if it does not exist.
+pub fn read_text(file: &Path) -> io::Result<Option<String>> {
+    match fs::File::open(file) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        opened => io::read_to_string(io::Read::take(opened?, 1 << 20)).map(Some),
+    }
+}
+
+/// Gives a small file other content, durably: after a crash the old one is there, or the new one.
+pub fn replace_text(folder: &Path, name: &str, text: &str) -> io::Result<()> {
+    let new = folder.join(format!("{name}.new"));
+    fs::write(&new, text)?;
+    fs::File::open(&new)?.sync_all()?;
+    fs::rename(&new, folder.join(name))?;
+    fs::File::open(folder)?.sync_all()
+}
+
 /// Gives a file a second name. `false` if there is no such file, if the name is taken, or if the file system has no such links.
 pub fn link(file: &Path, name: &Path) -> io::Result<bool> {
     match fs::hard_link(file, name) {

@@ -31,9 +31,9 @@ pub mod sim;
 pub(crate) mod stderr;
 mod task;
 mod tasks;
-pub mod threads;
 #[cfg(test)]
 pub(crate) mod tests;
+pub mod threads;
 
 pub use self::glommio::{LocalPart, parts as local_parts, path_is_free};
 pub use file::{Buffer, BufferWriter, File, OpenOptions};

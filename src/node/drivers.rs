@@ -22,7 +22,12 @@ pub(super) struct DriverListener {
 
 impl DriverListener {
     /// Begins to serve. A single node does so only with a certificate, on its first `cores` cores, and runs on if it cannot.
-    pub async fn open(coordinator: &Coordinator, config: &NodeConfig, cores: u16, registry: &Registry) -> DriverListener {
+    pub async fn open(
+        coordinator: &Coordinator,
+        config: &NodeConfig,
+        cores: u16,
+        registry: &Registry,
+    ) -> DriverListener {
         let (shard, network) = (coordinator.shard(), coordinator.shard().router().network());
         let options = kv::Options {
             request_bytes_max: config.memory_bytes as usize / config.cores / 8,

@@ -64,6 +64,7 @@ pub mod inspect;
 mod key_value;
 mod label;
 pub(crate) mod layout;
+mod local_cluster;
 pub(crate) mod manage;
 mod metrics;
 pub(crate) mod migrate;
@@ -76,8 +77,13 @@ pub(crate) mod serve;
 mod tables;
 mod transaction;
 
+pub use crate::{
+    base::modes::{Conflict, CrdtKind},
+    catalog::ReplicationMode,
+};
 pub use client::Client;
 pub(crate) use client::Rows;
+pub use local_cluster::{ClusterMember, ClusterOptions, NodeCluster, PartitionStrategy, ReplicationManager};
 pub use progress::{Progress, Watch};
 pub use row::Row;
 pub use transaction::{LockStrategy, Transaction, TransactionOptions};
@@ -127,6 +133,11 @@ pub(crate) enum Report {
 impl Node {
     /// Starts a node; returns when it serves statements, or says why it cannot.
     pub fn start(config: NodeConfig) -> Result<Node> {
+        Node::start_observed(config, &|_| {})
+    }
+
+    /// `launched` gets the queues of the cores before they serve, through which another thread can stop the start.
+    fn start_observed(config: NodeConfig, launched: &dyn Fn(&[Sender<Command>])) -> Result<Node> {
         // All that can be told without changing anything comes first.
         config.check()?;
         let _until_it_serves = ports::claim(&config)?;
@@ -140,7 +151,7 @@ impl Node {
             if identity.is_migrating {
                 // The migration reads the trees of a single node, as format 1 has laid them out.
                 let single = NodeConfig { cores: identity.shards.into(), pg_port: 0, http_port: 0, ..config.clone() };
-                Node::launch(single, &identity, lock.clone())?.stop()?;
+                Node::launch(single, &identity, lock.clone(), &|_| {})?.stop()?;
                 identity.is_migrating = false;
             }
             let config = config.clone();
@@ -149,11 +160,16 @@ impl Node {
                 layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
             })?;
         }
-        Node::launch(config, &identity, lock)
+        Node::launch(config, &identity, lock, launched)
     }
 
     /// Starts the shards of a folder that is ready for them.
-    fn launch(wanted: NodeConfig, folder: &folder::Identity, lock: Arc<FolderLock>) -> Result<Node> {
+    fn launch(
+        wanted: NodeConfig,
+        folder: &folder::Identity,
+        lock: Arc<FolderLock>,
+        launched: &dyn Fn(&[Sender<Command>]),
+    ) -> Result<Node> {
         let (shards, cores) = (folder.shards, wanted.cores);
         let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
         let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
@@ -200,6 +216,7 @@ impl Node {
             node.spawn(cpu, is_crowded, start, mailbox)?;
         }
         drop(reports);
+        launched(&node.commands);
         node.await_serving(&reported)?;
         if folder.is_migrating {
             folder::finish_migration(&node.config.data_dir)?;

@@ -253,7 +253,8 @@ impl Tls {
 
     /// Whether the certificate shown on a connection is that of a client, and of no node.
     pub fn is_client(&self, connection: &quinn::Connection) -> bool {
-        shown_on(connection)
-            .is_some_and(|shown| client_of(&shown, &self.cluster).is_some() && nodes_of(&shown, &self.cluster).is_empty())
+        shown_on(connection).is_some_and(|shown| {
+            client_of(&shown, &self.cluster).is_some() && nodes_of(&shown, &self.cluster).is_empty()
+        })
     }
 }

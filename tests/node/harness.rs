@@ -72,16 +72,24 @@ pub fn is_free(port: u16) -> bool {
     TcpListener::bind(("127.0.0.1", port)).is_ok() && UdpSocket::bind(("127.0.0.1", port)).is_ok()
 }
 
+/// [`PORTS`], or the range that `DISTDB_TEST_PORTS=FIRST-LAST` gives.
+fn ports() -> std::ops::Range<u16> {
+    let Ok(given) = std::env::var("DISTDB_TEST_PORTS") else { return PORTS };
+    let (first, last) = given.split_once('-').expect("FIRST-LAST");
+    first.parse().expect("a port")..last.parse::<u16>().expect("a port") + 1
+}
+
 /// The first of so many ports in a row.
 pub fn free_ports(count: u16) -> u16 {
     static NEXT: Mutex<Option<u16>> = Mutex::new(None);
+    let ports = ports();
     let mut next = NEXT.lock().expect("no test panics here");
     // Test processes that run at the same time begin far apart.
     let mut first =
-        next.unwrap_or_else(|| PORTS.start + (std::process::id().wrapping_mul(7919) as u16) % PORTS.len() as u16);
+        next.unwrap_or_else(|| ports.start + (std::process::id().wrapping_mul(7919) as u16) % ports.len() as u16);
     loop {
-        if first + count > PORTS.end {
-            first = PORTS.start;
+        if first + count > ports.end {
+            first = ports.start;
         }
         let end = first + count;
         *next = Some(end);
@@ -238,7 +246,7 @@ impl Node {
     }
 }
 
-fn signal(name: &str, process: u32) {
+pub fn signal(name: &str, process: u32) {
     let status = Command::new("kill").args([name, &process.to_string()]).status().expect("kill");
     assert!(status.success(), "kill {name} {process}");
 }

@@ -16,6 +16,7 @@ mod registry;
 mod routes;
 mod transaction;
 
+pub use crate::base::locking::{LockStrategy, TransactionOptions};
 pub use definition::{NamespaceInfo, NamespaceOptions, Namespaces};
 pub use listing::{Listing, Page};
 pub use multi::{MergeState, MultiReceipt, RecordChange, RecordOptions, Sibling, WriteReceipt};
@@ -23,7 +24,6 @@ pub use namespace::{DEFAULT_NAMESPACE, Record, RecordKey};
 pub use plain::Change;
 pub use registry::{TransactionHandle, TransactionRegistry};
 pub use routes::Routes;
-pub use transaction::{LockStrategy, TransactionOptions};
 
 use self::{
     listing::Reader,

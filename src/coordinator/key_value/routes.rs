@@ -56,13 +56,23 @@ impl Routes<'_> {
             replication: keyspace.replication.mode.name().into(),
             buckets: if partitioner.is_ordered() { 0 } else { partitioner.buckets().into() },
             includes_clustering_key: namespace.table.partition_columns != Some(1),
-            partitions: partitions.map(|it| kv::Partition { start: it.start.clone().into(), tablet: it.tablet.0 }).collect(),
-            tablets: keyspace.tablets().map(|(id, _)| kv::Tablet { id: id.0, replicas: replicas(&topology, id) }).collect(),
+            partitions: partitions
+                .map(|it| kv::Partition { start: it.start.clone().into(), tablet: it.tablet.0 })
+                .collect(),
+            tablets: keyspace
+                .tablets()
+                .map(|(id, _)| kv::Tablet { id: id.0, replicas: replicas(&topology, id) })
+                .collect(),
         })
     }
 
     /// `None` if this node serves a key without forwarding. With `from_follower`, a follower of a leader-follower tablet does.
-    pub async fn redirect(self, namespace: &str, key: RecordKey<'_>, from_follower: bool) -> Result<Option<kv::NotOwner>> {
+    pub async fn redirect(
+        self,
+        namespace: &str,
+        key: RecordKey<'_>,
+        from_follower: bool,
+    ) -> Result<Option<kv::NotOwner>> {
         let router = self.0.shard().router();
         if !router.has_other_nodes() {
             return Ok(None);

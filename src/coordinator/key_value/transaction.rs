@@ -20,6 +20,7 @@ use crate::{
         ids::TableId,
         key::PREFIX_BYTES,
         limits::{RECORD_TRANSACTION_BYTES_MAX, RECORD_TRANSACTION_KEYS_MAX},
+        locking::{LockStrategy, TransactionOptions},
         sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
@@ -36,58 +37,13 @@ use crate::{
 };
 use std::{collections::BTreeMap, rc::Rc, time::Duration};
 
-const LOCK_TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(600);
 /// How often one call moves the snapshot. Each time it has gained at least one lock, or a newer catalog.
 const SNAPSHOT_MOVES_MAX: usize = 64;
 /// Bytes that a key takes besides its own.
 const ACCESS_BYTES: usize = 192;
 
-/// When a transaction locks the keys that it reads and writes.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LockStrategy {
-    /// At the commit, which fails with 40001 if one of them has changed.
-    #[default]
-    Optimistic,
-    /// At once (two-phase locking). Others wait, and the commit does not conflict.
-    TwoPhase,
-}
-
-/// How a key-value transaction locks.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct TransactionOptions {
-    /// Optimistic by default.
-    pub lock_strategy: LockStrategy,
-    /// The longest wait for one lock, after which the call fails with 55P03. Five seconds by default, ten minutes at most.
-    pub lock_timeout: Duration,
-    /// Permits multi-leader tables, which are otherwise refused with 0A000. They are read outside of the snapshot. Writes to them
-    /// are invisible to the transaction, and are sent after the rest has committed.
-    pub mixed: bool,
-}
-
-impl Default for TransactionOptions {
-    fn default() -> TransactionOptions {
-        TransactionOptions { lock_strategy: LockStrategy::default(), lock_timeout: LOCK_TIMEOUT_DEFAULT, mixed: false }
-    }
-}
-
 impl TransactionOptions {
-    /// The same options with another strategy.
-    pub fn with_lock_strategy(self, lock_strategy: LockStrategy) -> TransactionOptions {
-        TransactionOptions { lock_strategy, ..self }
-    }
-
-    /// The same options with another lock timeout.
-    pub fn with_lock_timeout(self, lock_timeout: Duration) -> TransactionOptions {
-        TransactionOptions { lock_timeout, ..self }
-    }
-
-    /// The same options, with or without multi-leader tables.
-    pub fn with_mixed(self, mixed: bool) -> TransactionOptions {
-        TransactionOptions { mixed, ..self }
-    }
-
     pub(super) fn check(&self) -> Result<()> {
         if self.lock_timeout <= LOCK_TIMEOUT_MAX {
             return Ok(());

@@ -57,8 +57,11 @@ impl Server {
         let mut map_version = routes.version();
         let (outcome, session) = match &request.call {
             None => {
-                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "the request has no call that this node knows")
-                    .with_hint("proto/kv.proto of the node's version lists the calls."));
+                return Err(Error::new(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    "the request has no call that this node knows",
+                )
+                .with_hint("proto/kv.proto of the node's version lists the calls."));
             }
             Some(Call::Ping(_)) => (Outcome::Members(self.complete(routes.members())), String::new()),
             Some(call @ (Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_))) => {

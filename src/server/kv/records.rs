@@ -22,10 +22,13 @@ pub(super) struct Target<'a> {
 
 impl<'a> Target<'a> {
     pub fn of(coordinator: &'a Coordinator, namespace: &'a str, request: &kv::Request) -> Result<Target<'a>> {
-        let (write, read) = (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
+        let (write, read) =
+            (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
         let session = if request.session.is_empty() { Default::default() } else { request.session.parse()? };
-        let options =
-            RecordOptions { consistency: Consistency { write, read, sloppy: request.sloppy }, session: RefCell::new(session) };
+        let options = RecordOptions {
+            consistency: Consistency { write, read, sloppy: request.sloppy },
+            session: RefCell::new(session),
+        };
         let transaction = match request.tx_id.as_str() {
             "" => None,
             id => Some(coordinator.records().transaction(kv::split_transaction_id(id)?.1)?),
@@ -143,8 +146,9 @@ pub(super) fn invalid(message: impl Into<String>, hint: &str) -> Error {
 }
 
 fn quorum(name: &str, text: &str) -> Result<Option<Quorum>> {
-    let refuse =
-        || invalid(format!("{name} cannot be \"{}\"", shorten(text)), "Give one, quorum, all, or a number of replicas.");
+    let refuse = || {
+        invalid(format!("{name} cannot be \"{}\"", shorten(text)), "Give one, quorum, all, or a number of replicas.")
+    };
     if text.is_empty() { Ok(None) } else { Quorum::parse(text).map(Some).ok_or_else(refuse) }
 }
 
@@ -169,8 +173,10 @@ fn decode_change(call: &Call) -> Result<(RecordKey<'_>, RecordChange<'_>)> {
 
 fn encode_record(record: &Record) -> kv::Record {
     let RecordKey { partition, clustering } = record.key();
-    let key =
-        kv::Key { partition_key: Bytes::copy_from_slice(partition), clustering_key: Bytes::copy_from_slice(clustering) };
+    let key = kv::Key {
+        partition_key: Bytes::copy_from_slice(partition),
+        clustering_key: Bytes::copy_from_slice(clustering),
+    };
     kv::Record {
         key: Some(key),
         value: Bytes::copy_from_slice(record.value()),

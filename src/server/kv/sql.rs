@@ -30,8 +30,11 @@ pub(super) async fn execute(
     }
     let params = decode_params(&call.params)?;
     if params.iter().flatten().chain([&call.sql]).any(|text| text.contains('\0')) {
-        return Err(Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, "the SQL or a parameter contains a NUL character")
-            .with_hint("Text cannot hold it; use bytea."));
+        return Err(Error::new(
+            SqlState::CHARACTER_NOT_IN_REPERTOIRE,
+            "the SQL or a parameter contains a NUL character",
+        )
+        .with_hint("Text cannot hold it; use bytea."));
     }
     let mut session = coordinator.open_session(startup(request))?;
     // A PostgreSQL client only gets a warning for some bad settings.
@@ -122,7 +125,8 @@ impl Run {
         let (prepared, style) = (self.session.statement("").await?, self.session.style());
         let types = prepared.parameters();
         if types.len() != params.len() {
-            let message = format!("the statement has {} parameters, and {} values are given", types.len(), params.len());
+            let message =
+                format!("the statement has {} parameters, and {} values are given", types.len(), params.len());
             return Err(invalid(message, "Give one value for each of $1, $2, …"));
         }
         let parse = |(param, data_type): (&Option<String>, &DataType)| {

@@ -116,11 +116,17 @@ impl Quic {
         endpoint.max_udp_payload_size(options.mtu_max.max(1472)).map_err(|error| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the largest datagram is refused: {error}"))
         })?;
-        let quic = QuicOptions { endpoint, server: (options.role != Role::Client).then_some(server), mtu_max: options.mtu_max };
+        let quic = QuicOptions {
+            endpoint,
+            server: (options.role != Role::Client).then_some(server),
+            mtu_max: options.mtu_max,
+        };
         let doing = format!("cannot listen for peers on UDP {}", options.address);
         let socket = env.bind_peers(options.address, Some(quic)).await;
         match socket.map_err(|error| Error::io(doing, error))? {
-            PeerSocket::Quic(endpoint) => Ok(Carrier::Quic(Quic { endpoint, client, tls, incoming: Cell::new(0), clients: Rc::default() })),
+            PeerSocket::Quic(endpoint) => {
+                Ok(Carrier::Quic(Quic { endpoint, client, tls, incoming: Cell::new(0), clients: Rc::default() }))
+            }
             PeerSocket::Frames(_) => Err(Error::internal("a door of the simulator was asked for QUIC")),
         }
     }
@@ -212,7 +218,11 @@ impl Quic {
         let first = first.map_err(|why| Refusal(connection.close_reason().map_or(why, |end| explain(&end))))?;
         let Some(Body::Hello(hello)) = first else { return Err(Refusal("the first frame is no Hello".into())) };
         let is_client = self.tls.is_client(connection);
-        if is_client { self.check_client(local)? } else { self.check_node(local, connection, &hello.name)? }
+        if is_client {
+            self.check_client(local)?
+        } else {
+            self.check_node(local, connection, &hello.name)?
+        }
         let (peer, version) = handshake::check(&local.options, &local.affiliation.borrow(), &hello)?;
         if !is_client {
             local.check_known(&peer)?;
