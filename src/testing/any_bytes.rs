@@ -444,8 +444,25 @@ pub fn message(bytes: &[u8]) {
     });
 }
 
+/// A message of the key-value protocol: a request is the same when a router has passed it on, and a partition map that a driver
+/// accepts has a tablet for every key.
+pub fn kv(bytes: &[u8]) {
+    use crate::transport::kv::{Key, Outcome, Request, Response};
+    use prost::Message as _;
+    if let Ok(request) = Request::parse(bytes.to_vec().into()) {
+        assert_eq!(Request::parse(request.encode_to_vec().into()).ok(), Some(request));
+    }
+    if let Ok(Response { result: Some(Outcome::Map(map)), .. }) = Response::decode(bytes)
+        && let Ok(map) = crate::client::PartitionMap::new(map)
+    {
+        let key = Key { partition_key: bytes.to_vec().into(), clustering_key: vec![0; 3].into() };
+        assert!(map.owners().contains_key(&map.partition_of(&key)));
+        assert!(map.message.tablets.iter().any(|tablet| tablet.id == map.tablet_of(&key).0));
+    }
+}
+
 /// Every entry by its name, which is that of its fuzz target.
-pub const ENTRIES: [(&str, fn(&[u8])); 12] = [
+pub const ENTRIES: [(&str, fn(&[u8])); 13] = [
     ("key", key),
     ("row", row),
     ("record", record),
@@ -457,5 +474,6 @@ pub const ENTRIES: [(&str, fn(&[u8])); 12] = [
     ("copy", copy),
     ("raft", raft),
     ("frames", frames),
+    ("kv", kv),
     ("message", message),
 ];

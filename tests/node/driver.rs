@@ -265,6 +265,22 @@ fn check_that_a_client_is_no_node(port: u16, certs: &Path) {
     assert_eq!(Vec::from_iter(answers.into_iter().map(state)), ["ok", "0A000", "22023", "22023", "42704", "22023"]);
 }
 
+/// Valid requests with each byte changed in turn get an answer, and never an internal error.
+fn check_damaged_requests(port: u16, certs: &Path) {
+    let mut bodies = Vec::new();
+    for file in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tools/fuzz/seeds/kv")).unwrap() {
+        let seed = std::fs::read(file.unwrap().path()).unwrap();
+        for (at, bit) in (0..seed.len()).flat_map(|at| [1, 8, 128].map(|bit| (at, bit))) {
+            bodies.push((Class::Operations, [&seed[..at], &[seed[at] ^ bit], &seed[at + 1..]].concat()));
+        }
+    }
+    let states = std::collections::BTreeSet::from_iter(send_raw(port, certs, bodies).into_iter().map(state));
+    assert!(
+        states.contains("ok") && states.contains("08P01") && !states.iter().any(|it| it.starts_with("XX")),
+        "{states:?}"
+    );
+}
+
 /// A router's certificate is good for its host, but names no node: not as a node's own files, and not to a node that dials it.
 fn check_that_a_router_is_no_node(router_port: u16, certs: &Path) {
     for ending in ["crt", "key"] {
@@ -304,6 +320,7 @@ fn a_driver_and_a_router_serve_a_single_node() {
     check_calls(&connect(router.1, &certs), "routed");
     check_that_a_client_is_no_node(port, &certs);
     check_that_a_router_is_no_node(router.1, &certs);
+    check_damaged_requests(router.1, &certs);
 
     let without_host = Router::command(port, &certs).args(["--name", "app"]).output().unwrap();
     assert!(String::from_utf8_lossy(&without_host.stderr).contains("distdb cert client --host 127.0.0.1"));

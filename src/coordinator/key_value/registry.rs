@@ -8,6 +8,7 @@
 use super::{
     listing::{Listing, Page},
     mixed::DeferredWrite,
+    multi::RecordOptions,
     namespace::{Record, RecordKey},
     transaction::RecordTransaction,
 };
@@ -199,6 +200,14 @@ impl TransactionHandle {
     /// Fails with 0A000 unless the transaction may read or write multi-leader namespaces, or with `for_update` lock their records.
     pub async fn check_mixed(&self, for_update: bool) -> Result<()> {
         self.call(async move |transaction| transaction.check_mixed(for_update)).await
+    }
+
+    /// Records in a session that the transaction has used the leaders of leader-follower namespaces, so that no follower that
+    /// lacks what it has read or will commit serves the session. Call it after a read, and just before the commit.
+    pub async fn note_leader_use(&self, options: &RecordOptions) {
+        // A transaction that has ended or failed commits nothing.
+        let tablets = self.call(async |transaction| Ok(transaction.tablets_with_followers())).await.unwrap_or_default();
+        tablets.into_iter().for_each(|tablet| options.session.borrow_mut().note_leader_use(tablet));
     }
 
     pub(super) async fn defer(&self, write: DeferredWrite) -> Result<()> {

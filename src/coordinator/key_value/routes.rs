@@ -92,7 +92,9 @@ impl Routes<'_> {
 }
 
 fn replicas(topology: &Topology, tablet: TabletId) -> Vec<kv::Seat> {
-    topology.places(tablet).map(|place| encode_seat(place.seat)).collect()
+    let mut seats: Vec<Seat> = topology.places(tablet).map(|place| place.seat).collect();
+    seats.sort_by_key(|seat| !topology.may_lead(tablet, *seat));
+    seats.into_iter().map(encode_seat).collect()
 }
 
 fn encode_seat(seat: Seat) -> kv::Seat {

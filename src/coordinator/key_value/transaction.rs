@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::TableId,
+        ids::{TableId, TabletId},
         key::PREFIX_BYTES,
         limits::{RECORD_TRANSACTION_BYTES_MAX, RECORD_TRANSACTION_KEYS_MAX},
         locking::{LockStrategy, TransactionOptions},
@@ -154,6 +154,13 @@ impl RecordTransaction {
         let (namespace, stored) = self.buffer(name, key, value).await?;
         namespace.count_op(self.kv(), &stored);
         Ok(())
+    }
+
+    /// Those of the leader-follower namespaces that it has touched.
+    pub fn tablets_with_followers(&self) -> Vec<TabletId> {
+        let keyspaces = self.tables.values().map(|table| &table.namespace.keyspace);
+        let replicated = keyspaces.filter(|keyspace| kv::followers::has_followers(self.kv(), keyspace));
+        replicated.flat_map(|keyspace| keyspace.tablets().map(|(tablet, _)| tablet)).collect()
     }
 
     pub fn check_mixed(&self, for_update: bool) -> Result<()> {

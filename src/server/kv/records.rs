@@ -27,6 +27,7 @@ impl<'a> Target<'a> {
         let session = if request.session.is_empty() { Default::default() } else { request.session.parse()? };
         let options = RecordOptions {
             consistency: Consistency { write, read, sloppy: request.sloppy },
+            read_from_any: request.read_from_any,
             session: RefCell::new(session),
         };
         let transaction = match request.tx_id.as_str() {
@@ -49,8 +50,18 @@ impl<'a> Target<'a> {
         self.coordinator.routes().redirect(self.namespace, record_key(Some(&key))?, from_follower).await
     }
 
-    /// What is rare is boxed, or every call would have to have room for it.
     pub async fn run(&self, call: &Call) -> Result<Outcome> {
+        let outcome = self.carry_out(call).await?;
+        if let (Some(transaction), Outcome::Lookup(_) | Outcome::Page(_) | Outcome::Keys(_)) =
+            (&self.transaction, &outcome)
+        {
+            Box::pin(transaction.note_leader_use(&self.options)).await;
+        }
+        Ok(outcome)
+    }
+
+    /// What is rare is boxed, or every call would have to have room for it.
+    async fn carry_out(&self, call: &Call) -> Result<Outcome> {
         match call {
             Call::Get(get) | Call::GetForUpdate(get) => self.get(get, matches!(call, Call::GetForUpdate(_))).await,
             Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => self.change(call).await,
@@ -58,7 +69,9 @@ impl<'a> Target<'a> {
             Call::ListByIndex(lookup) => Box::pin(self.list_by_index(lookup)).await,
             Call::BeginTransaction(begin) => Box::pin(self.begin(begin)).await,
             Call::CommitTransaction(_) => {
-                let timestamp = Box::pin(self.require_transaction()?.commit()).await?.0;
+                let transaction = self.require_transaction()?;
+                Box::pin(transaction.note_leader_use(&self.options)).await;
+                let timestamp = Box::pin(transaction.commit()).await?.0;
                 Ok(Outcome::Receipt(kv::Receipt { timestamp, ..kv::Receipt::default() }))
             }
             Call::AbortTransaction(_) => {

@@ -20,6 +20,7 @@ Examples:
   loadtest bank postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb        three nodes of a cluster
   loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
   loadtest insert postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb --replication multi --write-quorum 1
+  loadtest kv-put 'distdb://127.0.0.1:5000?certs=demo/certs' --replication multi --write-quorum one
   loadtest point-select embedded:/tmp/node
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
 
@@ -45,7 +46,7 @@ pub struct Options {
     #[arg(value_enum)]
     pub workload: Workload,
     /// postgresql://user@host:port/database, once for each node of a cluster; embedded:FOLDER; etcd://host:port (insert only);
-    /// http://host:port (kv-get and kv-put only)
+    /// http://host:port or, for the driver, distdb://host:port?certs=DIR&name=CLIENT (both kv-get and kv-put only)
     #[arg(required = true, value_name = "URL")]
     pub target: Vec<String>,
     /// Run the same on this target afterwards and print the ratios; once for each node

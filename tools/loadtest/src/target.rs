@@ -1,8 +1,9 @@
-//! What is measured: a PostgreSQL server of any make, distdb's HTTP API, the engine linked in, or etcd.
+//! What is measured: a PostgreSQL server of any make, distdb's HTTP API or driver, the engine linked in, or etcd.
 //!
 //! A closed set, so an enum. Nothing here counts, retries or verifies; a session does one operation and says how it ended.
 
 pub mod divergent;
+pub mod driver;
 pub mod embedded;
 pub mod etcd;
 #[cfg(test)]
@@ -23,6 +24,7 @@ pub enum Target {
     Embedded(embedded::Embedded),
     Etcd(etcd::Etcd),
     Rest(rest::Rest),
+    Driver(driver::Driver),
     #[cfg(test)]
     Fake(fake::Fake),
 }
@@ -33,12 +35,13 @@ pub enum Session {
     Embedded(embedded::Session),
     Etcd(etcd::Session),
     Rest(rest::Session),
+    Driver(driver::Session),
     #[cfg(test)]
     Fake(fake::Fake),
 }
 
 impl Target {
-    /// Understands `postgresql://…`, `http://…`, `etcd://…` and `embedded:FOLDER`.
+    /// Understands `postgresql://…`, `http://…`, `distdb://…`, `etcd://…` and `embedded:FOLDER`.
     pub fn parse(url: &str) -> Result<Target, String> {
         if let Some(folder) = url.strip_prefix("embedded:") {
             return embedded::Embedded::new(folder).map(Target::Embedded);
@@ -49,11 +52,14 @@ impl Target {
         if let Some(address) = url.strip_prefix("http://") {
             return rest::Rest::new(address).map(Target::Rest);
         }
+        if let Some(rest) = url.strip_prefix("distdb://") {
+            return driver::Driver::new(rest).map(Target::Driver);
+        }
         if url.starts_with("postgresql://") || url.starts_with("postgres://") {
             return postgres::Postgres::new(url).map(Target::Postgres);
         }
         Err(format!(
-            "\"{url}\" is no target: give postgresql://user@host:port/database, http://host:port or embedded:FOLDER"
+            "\"{url}\" is no target: give postgresql://user@host:port/database, http://host:port, distdb://host:port?certs=DIR or embedded:FOLDER"
         ))
     }
 
@@ -64,6 +70,7 @@ impl Target {
             Target::Embedded(embedded) => embedded.name(),
             Target::Etcd(etcd) => etcd.name(),
             Target::Rest(rest) => rest.name(),
+            Target::Driver(driver) => driver.name(),
             #[cfg(test)]
             Target::Fake(fake) => fake.name.into(),
         }
@@ -76,6 +83,7 @@ impl Target {
             Target::Embedded(embedded) => Ok(embedded.version()),
             Target::Etcd(_) => Ok("etcd".into()),
             Target::Rest(rest) => rest.version().await,
+            Target::Driver(driver) => driver.version().await,
             #[cfg(test)]
             Target::Fake(_) => Ok("fake".into()),
         }
@@ -86,11 +94,12 @@ impl Target {
         match self {
             Target::Postgres(postgres) => postgres.set_up(plan, loaded).await,
             Target::Rest(rest) => rest.set_up(plan, loaded).await,
+            Target::Driver(driver) => driver.set_up(plan, loaded).await,
             Target::Embedded(_) | Target::Etcd(_) if plan.replication.mode.is_some() => {
                 Err(Failure::new("options", "--replication does not apply to an embedded: or etcd:// target"))
             }
             Target::Embedded(_) if plan.workload.is_key_value() => {
-                Err(Failure::new("options", "kv-get and kv-put need a postgresql:// or http:// target"))
+                Err(Failure::new("options", "kv-get and kv-put need a postgresql://, http:// or distdb:// target"))
             }
             Target::Embedded(embedded) => embedded.set_up(plan, loaded).await,
             Target::Etcd(etcd) => etcd.set_up(plan).await,
@@ -104,6 +113,7 @@ impl Target {
         match self {
             Target::Postgres(postgres) => postgres.sql(statement).await,
             Target::Rest(rest) => rest.sql(statement).await,
+            Target::Driver(driver) => driver.sql(statement).await,
             Target::Embedded(_) | Target::Etcd(_) => Err(Failure::new("options", "this target takes no SQL")),
             #[cfg(test)]
             Target::Fake(fake) => Ok(fake.divergent_rows()),
@@ -117,6 +127,7 @@ impl Target {
             Target::Embedded(embedded) => embedded.clean_up().await,
             Target::Etcd(etcd) => etcd.clean_up(plan).await,
             Target::Rest(rest) => rest.clean_up(plan).await,
+            Target::Driver(driver) => driver.clean_up(plan).await,
             #[cfg(test)]
             Target::Fake(_) => Ok(()),
         }
@@ -129,6 +140,7 @@ impl Target {
             Target::Embedded(embedded) => Ok(Session::Embedded(embedded.connect(plan)?)),
             Target::Etcd(etcd) => Ok(Session::Etcd(etcd.connect(plan).await?)),
             Target::Rest(rest) => Ok(Session::Rest(rest.connect(plan).await?)),
+            Target::Driver(driver) => Ok(Session::Driver(driver.connect(plan).await?)),
             #[cfg(test)]
             Target::Fake(fake) => Ok(Session::Fake(fake.connect()?)),
         }
@@ -143,6 +155,7 @@ impl Session {
             Session::Embedded(session) => session.execute(operation).await,
             Session::Etcd(session) => session.execute(operation).await,
             Session::Rest(session) => session.execute(operation).await,
+            Session::Driver(session) => session.execute(operation).await,
             #[cfg(test)]
             Session::Fake(fake) => fake.execute(operation),
         }

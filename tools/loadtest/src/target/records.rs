@@ -1,6 +1,6 @@
 //! How the key-value workloads keep their rows in `kv.records`, and the SQL around the measured operations.
 //!
-//! The PostgreSQL and HTTP targets share it, so that they measure the same reads and writes of the same records.
+//! The PostgreSQL, HTTP and driver targets share it, so that they measure the same reads and writes of the same records.
 
 use crate::{
     content::Content,
