@@ -28,7 +28,9 @@ fn people(rows: Vec<Row>) -> Vec<String> {
 #[test]
 fn the_manual_shows_what_is_tested() {
     let read = |path: &str| std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap();
-    let (manual, module) = (read("docs/library.md"), read("src/node/mod.rs") + &read("src/node/transaction.rs"));
+    let manual = read("docs/library.md") + &read("docs/driver.md");
+    let modules = ["node/mod", "node/transaction", "node/local_cluster/mod", "node/local_cluster/manager", "client/mod"];
+    let module = modules.map(|name| read(&format!("src/{name}.rs"))).concat();
     let comments = module.lines().filter_map(|line| line.strip_prefix("//!").or(line.strip_prefix("///")));
     let tested: Vec<&str> = comments.map(str::trim).collect();
     let examples: Vec<&str> = manual.split("```rust\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();

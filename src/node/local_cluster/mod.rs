@@ -45,7 +45,7 @@ const LEAVE_POLL: Duration = Duration::from_millis(25);
 /// ```no_run
 /// use distdb::node::{ClusterOptions, NodeCluster};
 ///
-/// let options = ClusterOptions { num_nodes: 3, write_quorum: Some(2), read_quorum: Some(2), ..ClusterOptions::default() };
+/// let options = ClusterOptions { write_quorum: Some(2), read_quorum: Some(2), ..ClusterOptions::default() };
 /// let mut cluster = NodeCluster::start("/tmp/demo", options)?;
 /// cluster.put(0, ("user1", "001"), "Alice")?;
 /// assert_eq!(cluster.get(1, ("user1", "001"))?, Some(b"Alice".to_vec()));
