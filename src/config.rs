@@ -65,14 +65,14 @@ pub const SETTINGS: &[Setting] = &[
         key: "host",
         flag: "host",
         value: "ADDRESS",
-        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes only; clients use 127.0.0.1",
+        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes and drivers only; other clients use 127.0.0.1",
         default: "127.0.0.1",
     },
     Setting {
         key: "port",
         flag: "port",
         value: "PORT",
-        help: "First UDP port for traffic between nodes; core n uses PORT + n",
+        help: "First UDP port for other nodes and drivers; core n uses PORT + n",
         default: "5000",
     },
     Setting {

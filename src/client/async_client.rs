@@ -228,7 +228,7 @@ impl AsyncKvClient {
 
     /// Has the user see at least what the session of such a token has.
     pub fn resume_session(&self, token: &str) -> Result<()> {
-        self.users().resume(&self.user, &token.to_owned())
+        self.users().resume(&self.user, token)
     }
 
     /// The cached map of the namespace, or with `update` the current one.

@@ -58,7 +58,9 @@ impl Router {
 
 impl Drop for Router {
     fn drop(&mut self) {
-        if let Some(Err(error)) = self.running.take().map(|(stop, thread)| (drop(stop), thread.join()).1) {
+        let Some((stop, thread)) = self.running.take() else { return };
+        drop(stop);
+        if let Err(error) = thread.join() {
             tracing::error!(%error, "the router did not shut down cleanly");
         }
     }

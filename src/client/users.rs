@@ -58,8 +58,8 @@ impl Users {
     }
 
     /// Adds a token from elsewhere.
-    pub fn resume(&mut self, user: &str, token: &String) -> Result<()> {
-        self.store(user, merged([&self.progress(user).token, token])?)
+    pub fn resume(&mut self, user: &str, token: &str) -> Result<()> {
+        self.store(user, merged([&self.progress(user).token, &token.to_owned()])?)
     }
 
     fn store(&mut self, user: &str, token: String) -> Result<()> {

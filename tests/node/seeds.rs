@@ -107,17 +107,16 @@ fn check_hot_spots(cluster: &NodeCluster, api: &mut Api) {
 }
 
 #[test]
-fn a_cluster_with_version_vectors_virtual_nodes_and_a_star_topology() {
+fn a_cluster_with_version_vectors_and_a_star_topology() {
     let options = ClusterOptions {
         consistency_mode: Some(Conflict::Vector),
-        partitions_per_node: Some(64),
+        num_partitions: Some(6),
         replication_factor: Some(2),
         topology: [(0, vec![1, 2]), (1, vec![0]), (2, vec![0])].into(),
         ..nodes(3)
     };
     let mut cluster = NodeCluster::temporary(options).unwrap();
-    // The arc before the first token is a partition of its own.
-    assert_eq!(cluster.get_partition_map().unwrap().len(), 3 * 64 + 1);
+    assert_eq!(cluster.get_partition_map().unwrap().len(), 6);
 
     cluster.nodes()[0].client().put("cart", "milk").unwrap();
     cluster.nodes()[1].client().put("cart", "eggs").unwrap();
@@ -127,10 +126,23 @@ fn a_cluster_with_version_vectors_virtual_nodes_and_a_star_topology() {
     cluster.put(2, "cart", "milk, eggs").unwrap();
     assert_eq!(cluster.get_record(0, "cart").unwrap().unwrap().versions.len(), 1);
 
-    cluster.add_node().unwrap();
-    let taken = cluster.get_partition_map().unwrap().into_values().filter(|owner| owner == "node_3").count();
-    assert!((64..=65).contains(&taken), "{taken}");
+    let node_id = cluster.add_node().unwrap().node_id().to_owned();
     assert_eq!(text(cluster.get(3, "cart")), "milk, eggs");
+    cluster.remove_node(&node_id).unwrap();
+    assert_eq!(text(cluster.get(1, "cart")), "milk, eggs");
+}
+
+#[test]
+fn a_new_node_takes_its_share_of_a_ring() {
+    let options = ClusterOptions { replication_factor: Some(1), partitions_per_node: Some(64), ..nodes(2) };
+    let mut cluster = NodeCluster::temporary(options).unwrap();
+    assert_eq!(cluster.get_partition_map().unwrap().len(), 2 * 64);
+    let keys = Vec::from_iter((0..20).map(|number| format!("key{number}")));
+    keys.iter().for_each(|key| drop(cluster.put(0, key, key).unwrap()));
+    cluster.add_node().unwrap();
+    let taken = cluster.get_partition_map().unwrap().into_values().filter(|owner| owner == "node_2").count();
+    assert!((64..=65).contains(&taken), "{taken}");
+    assert!(keys.iter().all(|key| text(cluster.driver().get("", key)) == *key));
 }
 
 #[test]

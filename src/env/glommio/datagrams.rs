@@ -26,7 +26,8 @@ const LONG_BYTES: usize = 12 << 10;
 /// A UDP socket, and what it is to send.
 pub(super) struct Port {
     pub(super) state: UdpSocketState,
-    pub(super) socket: UdpSocket,
+    /// `None` once the core has ended.
+    socket: RefCell<Option<UdpSocket>>,
     /// Where to, and so on; with the number of bytes instead of the bytes.
     sends: RefCell<VecDeque<(Transmit<'static>, usize)>>,
     /// Those of all `sends`, behind what is `sent`.
@@ -49,7 +50,18 @@ impl Port {
     ) -> io::Result<Port> {
         registry.register(&mut SourceFd(&socket.as_raw_fd()), token, Interest::READABLE)?;
         let (sends, bytes, sent, waits) = (RefCell::default(), RefCell::default(), Cell::new(0), Cell::new(false));
-        Ok(Port { state, socket, sends, bytes, sent, token, registry, waits })
+        Ok(Port { state, socket: RefCell::new(Some(socket)), sends, bytes, sent, token, registry, waits })
+    }
+
+    /// Makes a system call on the socket, unless it is closed.
+    pub(super) fn with_socket<T>(&self, call: impl FnOnce(&UdpSocket) -> io::Result<T>) -> io::Result<T> {
+        self.socket.borrow().as_ref().map_or_else(|| Err(io::ErrorKind::NotConnected.into()), call)
+    }
+
+    /// Frees the port, whatever still refers to it: another node of this process may want it.
+    pub(super) fn close(&self) {
+        self.send();
+        self.socket.take();
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -59,7 +71,7 @@ impl Port {
     /// Keeps what one send is to transmit, unless it is long and can leave at once; false if there is no room for it.
     pub(super) fn keep(&self, transmit: &Transmit<'_>) -> bool {
         let is_long = transmit.contents.len() >= LONG_BYTES;
-        if is_long && self.is_empty() && self.state.send((&self.socket).into(), transmit).is_ok() {
+        if is_long && self.is_empty() && self.with_socket(|socket| self.state.send(socket.into(), transmit)).is_ok() {
             return true;
         }
         let mut bytes = self.bytes.borrow_mut();
@@ -80,7 +92,7 @@ impl Port {
             let transmit = with_contents(head, &bytes[self.sent.get()..end]);
             // Anything but a full buffer is logged and taken as a lost datagram: an error would end the connection. So is a full
             // one of which nobody would tell when it no longer is.
-            let result = self.state.send((&self.socket).into(), &transmit);
+            let result = self.with_socket(|socket| self.state.send(socket.into(), &transmit));
             if matches!(result, Err(error) if error.kind() == io::ErrorKind::WouldBlock) && self.wait(true) {
                 return;
             }
@@ -98,7 +110,9 @@ impl Port {
             return true;
         }
         let interest = if waits { Interest::READABLE | Interest::WRITABLE } else { Interest::READABLE };
-        let changed = self.registry.reregister(&mut SourceFd(&self.socket.as_raw_fd()), self.token, interest).is_ok();
+        let changed = self
+            .with_socket(|socket| self.registry.reregister(&mut SourceFd(&socket.as_raw_fd()), self.token, interest))
+            .is_ok();
         if changed {
             self.waits.set(waits);
         }

@@ -187,6 +187,17 @@ impl Network {
         Ok((registration, port))
     }
 
+    /// Closes the UDP sockets. Tasks that wait for each other when the core ends are never dropped, and would keep them.
+    pub(super) fn close_ports(&self) {
+        let entries = self.entries.borrow();
+        entries
+            .slots
+            .iter()
+            .flatten()
+            .filter_map(|readiness| readiness.port.get()?.upgrade())
+            .for_each(|port| port.close());
+    }
+
     fn place(self: &Rc<Network>) -> Registration {
         let slot = {
             let mut entries = self.entries.borrow_mut();

@@ -123,6 +123,7 @@ impl Network {
         self.timers.end();
         self.doorbell.end();
         self.outbox.send();
+        self.close_ports();
         self.late.iter().flat_map(|late| late.take()).for_each(Waker::wake);
     }
 }

@@ -198,7 +198,7 @@ impl AsyncUdpSocket for Socket {
         let Inner { registration, port } = &*self.inner;
         let readiness = &registration.readiness;
         while readiness.readable.get() {
-            match port.state.recv((&port.socket).into(), buffers, meta) {
+            match port.with_socket(|socket| port.state.recv(socket.into(), buffers, meta)) {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.readable.set(false),
                 Err(error) if is_about_others(error.kind()) => {}
                 result => {
@@ -213,7 +213,7 @@ impl AsyncUdpSocket for Socket {
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.port.socket.local_addr()
+        self.inner.port.with_socket(UdpSocket::local_addr)
     }
 
     fn max_transmit_segments(&self) -> usize {

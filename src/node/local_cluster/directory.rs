@@ -125,6 +125,8 @@ impl Directory {
             cores: options.cores,
             cores_are_explicit: true,
             memory_bytes: options.memory_bytes,
+            // A node can leave only while this many stay.
+            replication_factor: options.replication_factor.map_or(3, u16::from).min(options.num_nodes as u16),
             cache_bytes: options.cache_size,
             max_transfer_rate: options.max_transfer_rate.unwrap_or(defaults.max_transfer_rate),
             certs_dir: Some(self.certs()),

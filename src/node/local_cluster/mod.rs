@@ -35,7 +35,7 @@ use tempfile::TempDir;
 
 /// The user of [`NodeCluster::put`] and [`NodeCluster::get`].
 const USER: &str = "cluster";
-const SETUP_ATTEMPTS_MAX: usize = 10;
+const ATTEMPTS_MAX: usize = 10;
 const TOKEN_SECONDS: u64 = 3600;
 const LEAVE_MAX: Duration = Duration::from_secs(600);
 const LEAVE_POLL: Duration = Duration::from_millis(25);
@@ -63,7 +63,7 @@ pub struct NodeCluster {
     driver: Driver,
     members: Vec<ClusterMember>,
     directory: Directory,
-    temporary: Option<TempDir>,
+    _temporary: Option<TempDir>,
 }
 
 impl NodeCluster {
@@ -242,7 +242,7 @@ impl NodeCluster {
     /// Limits the bytes per second at which a node sends replicas to others: 1 MiB at least. `None` goes back to the options.
     pub fn set_max_transfer_rate(&self, bytes_per_second: Option<u64>) -> Result<()> {
         let change = Change::Set { name: "max_transfer_rate".into(), value: bytes_per_second };
-        self.run(async |it| it.shard().control().change_topology(change).await.map(drop))
+        self.run(async move |it| it.shard().control().change_topology(change).await.map(drop))
     }
 
     /// Adds a node, and returns when it has its share of the replicas.
@@ -268,7 +268,7 @@ impl NodeCluster {
         let (index, name) = (self.index_of(node_id)?, node_id.to_owned());
         let mut others = self.members.iter().filter(|member| member.node_id() != node_id);
         let other = others.find_map(|member| member.node.as_ref()).ok_or_else(no_node_runs)?;
-        other.run_on(ShardId(0), |coordinator| leave(coordinator, name))??;
+        run_on(other, async move |coordinator| leave(coordinator, name).await)?;
         self.members.remove(index).node.map_or(Ok(()), Node::stop)?;
         self.update_partition_map().map(drop)
     }
@@ -303,7 +303,7 @@ impl NodeCluster {
     fn temporary_with(options: ClusterOptions, table_options: &[(&str, &str)]) -> Result<NodeCluster> {
         let folder = TempDir::new().map_err(|cause| Error::io("cannot create a temporary directory", cause))?;
         let cluster = NodeCluster::start_with(folder.path(), options, table_options)?;
-        Ok(NodeCluster { temporary: Some(folder), ..cluster })
+        Ok(NodeCluster { _temporary: Some(folder), ..cluster })
     }
 
     fn start_with(path: &Path, options: ClusterOptions, table_options: &[(&str, &str)]) -> Result<NodeCluster> {
@@ -336,7 +336,7 @@ impl NodeCluster {
             router = Some((started, driver));
         }
         let members = configs.into_iter().zip(nodes).map(|(config, node)| new_member(&driver, options, config, node));
-        Ok(NodeCluster { members: members.collect(), router, driver, directory, temporary: None })
+        Ok(NodeCluster { members: members.collect(), router, driver, directory, _temporary: None })
     }
 
     fn member(&self, node: usize) -> Result<&ClusterMember> {
@@ -365,19 +365,37 @@ impl NodeCluster {
     }
 
     fn act(&self, action: PartitionAction) -> Result<()> {
-        self.repartition(async |it| it.partitions().run(&records(), action, true).await.map(drop))
+        self.repartition(async move |it| it.partitions().run(&records(), action, true).await.map(drop))
     }
 
     fn repartition<T: Send + 'static>(
         &self,
-        work: impl AsyncFnOnce(Coordinator) -> Result<T> + Send + 'static,
+        work: impl AsyncFnOnce(Coordinator) -> Result<T> + Clone + Send + 'static,
     ) -> Result<T> {
         let outcome = self.run(work)?;
         self.update_partition_map().map(|_| outcome)
     }
 
-    fn run<T: Send + 'static>(&self, work: impl AsyncFnOnce(Coordinator) -> Result<T> + Send + 'static) -> Result<T> {
-        self.running()?.node()?.run_on(ShardId(0), |coordinator| async move { work(coordinator).await })?
+    fn run<T: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(Coordinator) -> Result<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        run_on(self.running()?.node()?, work)
+    }
+}
+
+/// A change of the catalog or the topology may lose against one that the cluster makes by itself, and is then repeated.
+fn run_on<T: Send + 'static>(
+    node: &Node,
+    work: impl AsyncFnOnce(Coordinator) -> Result<T> + Clone + Send + 'static,
+) -> Result<T> {
+    let mut attempts = 1;
+    loop {
+        let work = work.clone();
+        match node.run_on(ShardId(0), |coordinator| async move { work(coordinator).await })? {
+            Err(error) if error.is_retryable() && attempts < ATTEMPTS_MAX => attempts += 1,
+            outcome => return outcome,
+        }
     }
 }
 
@@ -405,7 +423,7 @@ async fn define(coordinator: Coordinator, namespaces: Vec<(&'static str, Namespa
     for (name, options) in &namespaces {
         while let Err(error) = replace(name, options).await {
             let is_passing = error.is_retryable() || error.has_lost_leader() || error.effect() == Effect::Unknown;
-            if !is_passing || attempts == SETUP_ATTEMPTS_MAX {
+            if !is_passing || attempts == ATTEMPTS_MAX {
                 return Err(error);
             }
             attempts += 1;

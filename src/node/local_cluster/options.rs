@@ -33,7 +33,7 @@ pub struct ClusterOptions {
     pub num_nodes: usize,
     /// By default multi-leader. One node without options of that mode has Raft, and so transactions.
     pub replication: Option<ReplicationMode>,
-    /// N: 3 by default, and at most the number of nodes.
+    /// N: by default 3 or `num_nodes`, whichever is less.
     pub replication_factor: Option<u8>,
     /// W: more than half of N by default.
     pub write_quorum: Option<u8>,
