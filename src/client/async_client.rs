@@ -119,6 +119,7 @@ impl AsyncKvClient {
     }
 
     /// Writes a value. In a vector namespace it replaces the versions that the user has seen, and is a sibling of the others.
+    /// Once it has a sibling, every further write adds one until [`AsyncKvClient::get_record`] has shown them.
     pub async fn put(&self, key: impl Into<Key>, value: impl AsRef<[u8]>) -> Result<Receipt> {
         self.write(key.into(), Some(Bytes::copy_from_slice(value.as_ref())), None).await
     }
@@ -134,7 +135,7 @@ impl AsyncKvClient {
     }
 
     /// Removes a key; it is no error if there is none. In a vector namespace it removes the versions that the user has seen, or
-    /// all if they have seen none.
+    /// all if the user has seen none or has since written a sibling.
     pub async fn delete(&self, key: impl Into<Key>) -> Result<Receipt> {
         self.write(key.into(), None, None).await
     }
@@ -271,7 +272,7 @@ impl AsyncKvClient {
 
     /// Writes a value, or removes the key (`None`).
     async fn write(&self, key: Key, value: Option<Bytes>, context: Option<String>) -> Result<Receipt> {
-        let (key, own_versions) = (key.encode(), usize::from(value.is_some()));
+        let (key, is_put) = (key.encode(), value.is_some());
         let context = context.or_else(|| self.users().context(self.owner(), &key));
         let call = match value {
             Some(value) => Call::Put(kv::PutRequest { key: Some(key.clone()), value, context }),
@@ -283,11 +284,11 @@ impl AsyncKvClient {
                 self.users().set_context(self.owner(), &key, None);
             }
         })?;
-        // The receipt's context covers all siblings, also those of other writers, which this user has not seen.
-        if let Some(kv::MergeState { kind: Some(MergeKind::Siblings(siblings)) }) = &receipt.state
-            && siblings.versions.len() == own_versions
-        {
-            self.users().set_context(self.owner(), &key, Some(&siblings.context).filter(|_| own_versions > 0));
+        // The receipt's context covers all siblings, also those of other writers, which this user has not seen. No context covers
+        // the user's own version alone: a vector includes the earlier siblings that were written through the same node.
+        if let Some(kv::MergeState { kind: Some(MergeKind::Siblings(siblings)) }) = &receipt.state {
+            let is_only_version = is_put && siblings.versions.len() == 1;
+            self.users().set_context(self.owner(), &key, Some(&siblings.context).filter(|_| is_only_version));
         }
         Ok(Receipt::decode(receipt))
     }

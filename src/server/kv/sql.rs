@@ -86,7 +86,10 @@ impl Run {
     async fn execute(mut self, sql: &str, params: &[Option<String>]) -> Result<(Rows, String)> {
         let error = match self.run_to_end(sql, params).await {
             Ok(rows) => return Ok((rows, self.session.token())),
-            Err(error) if self.may_have_committed => error.with_effect(Effect::Unknown),
+            // Writes to multi-leader tables are not rolled back, so a driver must not send the call again.
+            Err(error) if self.may_have_committed || self.session.has_written_replicas() => {
+                error.with_effect(Effect::Unknown)
+            }
             Err(error) => error,
         };
         self.session.fail(&error).await;
