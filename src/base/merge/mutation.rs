@@ -82,6 +82,12 @@ impl Change {
         matches!(self, Change::Put(_) | Change::Delete)
     }
 
+    /// Whether it removes whatever its origin has seen of a row or of some elements.
+    pub fn removes_what_origin_has(&self) -> bool {
+        let removes = |cell: &Cell| matches!(cell, Cell::Elements { remove, .. } if !remove.is_empty());
+        matches!(self, Change::Clear) || matches!(self, Change::Update { cells, .. } if cells.iter().any(removes))
+    }
+
     /// The writes that it replaces, if it names them.
     pub fn context(&self) -> Option<&VersionVector> {
         match self {

@@ -194,7 +194,7 @@ impl HintStore {
     }
 
     async fn deliver(&self, (node, tablet): Target) -> Result<()> {
-        // If the replica has moved, any other takes the hints. If the tablet is gone, so are its rows.
+        // If the replica has moved, any other takes the hints.
         let replicas = self.router.replicas_of(tablet);
         let replica = replicas.iter().find(|seat| seat.node == node).or(replicas.first()).copied();
         let mut pages = Pages::of(prefix_of((node, tablet)));
@@ -205,38 +205,30 @@ impl HintStore {
             let operations = rows.iter().map(|(_, operation)| decode(operation)).collect::<Result<Vec<_>>>()?;
             let mut keys = Vec::from_iter(rows.iter().map(|(row_key, _)| row_key.clone()));
             keys.extend(rows.iter().zip(&operations).flat_map(|((row_key, _), it)| pointers_to(row_key, it)));
-            if let Some(replica) = replica {
-                self.hand_over(replica, tablet, operations).await?;
-            }
+            self.hand_over(replica, tablet, operations).await?;
             self.commit(keys.into_iter().map(|key| Write { key, kind: WriteKind::Delete }).collect()).await?;
             rows.iter().for_each(|(_, operation)| self.subtract((node, tablet), operation.len()));
         }
         Ok(())
     }
 
-    async fn hand_over(&self, replica: Seat, tablet: TabletId, operations: Vec<Operation>) -> Result<()> {
+    async fn hand_over(&self, replica: Option<Seat>, tablet: TabletId, operations: Vec<Operation>) -> Result<()> {
         let (operations, unnumbered): (Vec<_>, Vec<_>) = operations.into_iter().partition(|it| it.id.is_some());
-        if !operations.is_empty() {
+        // If the tablet is gone, the origins of numbered operations have handed their rows on.
+        if let Some(replica) = replica.filter(|_| !operations.is_empty()) {
             let call = calls::PushOperations { request: Proto(PushRequest { operations, ..PushRequest::default() }) };
             self.router.call_replica(replica, tablet, call).await?;
         }
-        let catalog = self.router.catalog();
-        // Their partitions may have moved meanwhile.
-        let mut by_tablet = BTreeMap::<TabletId, Vec<_>>::new();
+        // No replica has the others, so each goes to the tablet that has its key now.
+        let (catalog, mut by_tablet) = (self.router.catalog(), BTreeMap::<TabletId, Vec<_>>::new());
         for entry in unnumbered.into_iter().flat_map(|operation| operation.entries) {
             if key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)) {
                 by_tablet.entry(catalog.tablet_of_key(&entry.key).unwrap_or(tablet)).or_default().push(entry);
             }
         }
-        for (owner, entries) in by_tablet {
-            let call = calls::MergeRecords {
-                request: Proto(MergeRequest { entries, is_operation: true, ..MergeRequest::default() }),
-            };
-            let reply = match owner == tablet {
-                true => self.router.call_replica(replica, tablet, call).await,
-                false => self.router.call(owner, call).await,
-            };
-            let dropped = reply?.0.too_old;
+        for (tablet, entries) in by_tablet {
+            let request = Proto(MergeRequest { entries, is_operation: true, ..MergeRequest::default() });
+            let dropped = self.router.call(tablet, calls::MergeRecords { request }).await?.0.too_old;
             if dropped > 0 {
                 tracing::warn!(dropped, %tablet, "hinted writes were dropped: they could undo deletes that are purged");
             }

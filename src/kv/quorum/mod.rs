@@ -68,6 +68,21 @@ impl<'a> Quorums<'a> {
         self.consistency.read.or(of_table).unwrap_or_default().of(replicas)
     }
 
+    /// The replicas of a tablet, nearest first. The catalog may name a new tablet before the topology does, and quorums must not be
+    /// taken of an empty list.
+    async fn known_replicas(self, tablet: TabletId) -> Result<Vec<Seat>> {
+        let mut replicas = self.router().replicas_of(tablet);
+        if replicas.is_empty() {
+            Box::pin(self.router().await_replicas(tablet)).await;
+            replicas = self.router().replicas_of(tablet);
+        }
+        if replicas.is_empty() {
+            let message = format!("this node does not know the replicas of tablet {tablet} yet");
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("Try again."));
+        }
+        Ok(replicas)
+    }
+
     fn keyspace(self) -> Result<Arc<Keyspace>> {
         let keyspace = self.router().catalog().keyspace(self.table.keyspace).cloned();
         keyspace.ok_or_else(|| stale_snapshot().with_stale_catalog())

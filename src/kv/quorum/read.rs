@@ -75,7 +75,8 @@ impl Quorums<'_> {
     /// The replica of a tablet to scan. It has all that the session has seen, and all that R - 1 others had applied.
     pub async fn prepare_scan(self, tablet: TabletId) -> Result<Seat> {
         let (nearest, freshness) = self.scan_freshness(tablet).await?;
-        if freshness == Freshness::default() {
+        // In a cluster the call also passes by a replica that is being synchronised.
+        if freshness == Freshness::default() && !self.router().has_other_nodes() {
             return Ok(nearest);
         }
         let position = self.router().call(tablet, calls::CatchUp { request: Proto(freshness) }).await;
@@ -113,7 +114,7 @@ impl Quorums<'_> {
         if let Some(salted) = self.salted_keys() {
             Box::pin(self.merge_back(&salted, tablet)).await.map_err(not_done)?;
         }
-        let replicas = self.router().replicas_of(tablet);
+        let replicas = self.known_replicas(tablet).await?;
         let needed = self.read_quorum(replicas.len());
         let live = replicas.iter().filter(|seat| self.router().is_reachable(**seat)).count();
         let has_quorum = live >= needed || live > 0 && live + self.substitutes(tablet, &replicas).len() >= needed;
@@ -122,7 +123,7 @@ impl Quorums<'_> {
         Ok((*nearest, Freshness { others: needed.min(live) as u32 - 1, ..self.session_freshness(tablet) }))
     }
 
-    fn session_freshness(self, tablet: TabletId) -> Freshness {
+    pub(super) fn session_freshness(self, tablet: TabletId) -> Freshness {
         let operations = self.session.borrow().operations(tablet).into_iter();
         Freshness {
             others: 0,
@@ -138,7 +139,7 @@ impl Quorums<'_> {
     }
 
     async fn read_tablet(self, tablet: TabletId, keys: &[Bytes]) -> Result<Vec<Bytes>> {
-        let replicas = self.router().replicas_of(tablet);
+        let replicas = self.known_replicas(tablet).await?;
         let needed = self.read_quorum(replicas.len());
         // Taken once, since each answer adds its replica's position to the token.
         let session = self.session_freshness(tablet);

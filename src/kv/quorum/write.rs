@@ -122,8 +122,9 @@ impl Quorums<'_> {
     ) -> Result<()> {
         let by_tablet = self.batches(std::mem::take(pending))?;
         // A single origin refuses by itself, and knows better.
-        if by_tablet.len() > 1 {
-            by_tablet.keys().try_for_each(|tablet| self.check_tablet(*tablet))?;
+        for &tablet in by_tablet.keys().filter(|_| by_tablet.len() > 1) {
+            self.known_replicas(tablet).await?;
+            self.check_tablet(tablet)?;
         }
         let writes = by_tablet.into_iter().map(|(tablet, all)| Box::pin(self.write_tablet(tablet, all, wants_records)));
         let mut worst: Option<Error> = None;
@@ -171,14 +172,20 @@ impl Quorums<'_> {
         mutations: &[Mutation],
         wants_records: bool,
     ) -> Result<Vec<Receipt>> {
-        let replicas = self.router().replicas_of(tablet);
+        let replicas = self.known_replicas(tablet).await?;
         let (needed, substitutes) = (self.write_quorum(replicas.len()), self.write_substitutes(tablet, &replicas));
         let contexts = mutations.iter().filter_map(|mutation| mutation.change.context());
         let after = contexts.map(VersionVector::latest).fold(self.session.borrow().clock(), Timestamp::max);
         if !substitutes.is_empty() {
             self.check_tablet(tablet)?;
         }
-        let reply = if !substitutes.is_empty() && self.live_replicas(tablet, &replicas) == 0 {
+        if replicas.len() > 1 && mutations.iter().any(|mutation| mutation.change.removes_what_origin_has()) {
+            Box::pin(self.catch_up_origin(tablet, &replicas)).await?;
+        }
+        // Only a table that is sloppy itself keeps its tombstones long enough for a write that no replica knows of.
+        let may_lack_origin =
+            !substitutes.is_empty() && self.table.multi.as_ref().is_some_and(|options| options.sloppy);
+        let reply = if may_lack_origin && self.live_replicas(tablet, &replicas) == 0 {
             self.without_origin(&replicas, mutations, after)?
         } else {
             let request = MutateRequest {
@@ -213,6 +220,15 @@ impl Quorums<'_> {
         let mut records = reply.records.into_iter().filter(|_| wants_records).map(Vec::from);
         let stamps = reply.stamps.into_iter().map(Timestamp).inspect(|stamp| session.observe(*stamp));
         Ok(stamps.map(|stamp| Receipt { stamp, tablet, operation, acks, hinted, record: records.next() }).collect())
+    }
+
+    /// Gives the replica that will be the origin all that the session has read, since it may not have answered those reads.
+    async fn catch_up_origin(self, tablet: TabletId, replicas: &[Seat]) -> Result<()> {
+        let freshness = self.session_freshness(tablet);
+        let origin = replicas.iter().find(|seat| self.router().takes_writes(tablet, **seat));
+        let Some(origin) = origin.filter(|_| !freshness.operations.is_empty()) else { return Ok(()) };
+        let caught_up = self.router().call_replica(*origin, tablet, calls::CatchUp { request: Proto(freshness) }).await;
+        caught_up.map(drop).map_err(|error| error.with_effect(Effect::NotDone))
     }
 
     /// Makes the records here, for substitutes alone to keep. That needs mutations that do not depend on the old record.
