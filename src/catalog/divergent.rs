@@ -34,7 +34,9 @@ impl Catalog {
 
     /// Whether this is that table of some database.
     pub fn is_divergent_ops(&self, table: &Table) -> bool {
-        table.name == DIVERGENT_OPS && self.schema(table.schema).is_some_and(|schema| schema.name == SCHEMA_NAME)
+        table.name == DIVERGENT_OPS
+            && table.columns.iter().map(|column| column.name.as_str()).eq(DIVERGENT_OPS_COLUMNS.iter().map(|it| it.0))
+            && self.schema(table.schema).is_some_and(|schema| schema.name == SCHEMA_NAME)
     }
 
     /// Whether a schema holds nothing but that table.

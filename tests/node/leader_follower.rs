@@ -69,6 +69,7 @@ fn it_is_an_ordinary_table(node: &Node) {
         assert_eq!(state(&mut client, statement), "ok", "{statement}");
     }
     assert_eq!(state(&mut client, "INSERT INTO t VALUES (4, 'again', 1)"), "23505");
+    assert_eq!(state(&mut client, "DROP TABLE system.divergent_ops"), "42501");
     let listed =
         "SELECT table_name, partitions, sync_followers, failover FROM system.tables WHERE replication = 'leader'";
     assert_eq!(
@@ -171,8 +172,7 @@ fn a_killed_leader_lists_what_it_had_not_replicated() {
 
     let returned = plan.start(old).join().unwrap();
     await_sync(&mut client, "t", 3);
-    let lost =
-        "SELECT schema_name, table_name, node, key, data, written_at < now() + '1 hour' FROM system.divergent_ops";
+    let lost = "SELECT schema_name, table_name, node, key, data, written_at <= now() FROM system.divergent_ops";
     let row = |key: i32, data: &str| format!("public|t|{name}|{key}|{data}|t");
     let expected = [row(2, r#"{"k": 2, "u": 2, "v": "zwei"}"#), row(3, ""), row(4, r#"{"k": 4, "u": 4, "v": "four"}"#)];
     assert_eq!(rows(&mut client, &format!("{lost} ORDER BY key")), expected);
@@ -180,6 +180,15 @@ fn a_killed_leader_lists_what_it_had_not_replicated() {
     assert_ne!(leader(&returned, "t"), old);
     assert_eq!(client.execute("DELETE FROM system.divergent_ops WHERE data IS NOT NULL", &[]).unwrap(), 2);
     assert_eq!(rows(&mut client, "SELECT key FROM system.divergent_ops"), ["3"]);
+
+    let last = leader(&returned, "t");
+    nodes.insert(old, returned);
+    let last = nodes.remove(last);
+    nodes.into_iter().for_each(Node::kill);
+    let mut alone = last.connect();
+    assert_eq!(state(&mut alone, "INSERT INTO t VALUES (7, 'seven', 7)"), "ok");
+    assert_eq!(state(&mut alone, "UPDATE t SET v = 'many' WHERE k > 2"), "ok");
+    assert_eq!(rows(&mut alone, "SELECT count(*) FROM t WHERE v = 'many'"), ["3"]);
 }
 
 #[test]

@@ -17,6 +17,7 @@ mod table;
 
 use crate::{
     base::sqlstate::SqlState,
+    catalog::Catalog,
     coordinator::execution::{Execution, plan::CachedPlan},
     error::{Error, Result},
     sql::{
@@ -36,6 +37,7 @@ use table::{create_table, drop_tables, truncate};
 pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
     let statement = lock_for(execution, plan).await?;
     let define = as_define(&statement)?;
+    check_not_built_in(define, &execution.connection.catalog())?;
     match define {
         Define::CreateDatabase { name } => create_database(execution, name)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
@@ -83,6 +85,20 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
             execution.connection.open_transaction().kv.invalidate_table_locks(&tables);
         }
     }
+}
+
+/// Fails with 42501 for a statement that would drop or alter `system.divergent_ops`, whose rows only DELETE and TRUNCATE remove.
+fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
+    let tables = match define {
+        Define::DropTable { tables, .. } => &tables[..],
+        Define::AlterTable { table, .. } => std::slice::from_ref(table),
+        _ => &[],
+    };
+    if !tables.iter().filter_map(|id| catalog.table(*id)).any(|table| catalog.is_divergent_ops(table)) {
+        return Ok(());
+    }
+    let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "system.divergent_ops cannot be dropped or altered");
+    Err(error.with_hint("Remove its rows with DELETE."))
 }
 
 fn as_define(statement: &Statement) -> Result<&Define> {

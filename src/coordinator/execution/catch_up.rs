@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     base::{fiber, ids::TabletId, sqlstate::SqlState, value::Value},
-    catalog::Table,
+    catalog::{Catalog, ReplicationMode, Table},
     control::OVERDUE,
     coordinator::state::{connection::Connection, visibility::Newer},
     error::{Error, Result},
@@ -24,7 +24,7 @@ use crate::{
     txn::stale_snapshot,
 };
 use futures_lite::future;
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 /// After so long without an epoch transactions do without one, too. An election is over sooner, and waiting makes none fail.
 const LONG_OVERDUE: Duration = Duration::from_secs(3);
@@ -33,6 +33,8 @@ const LONG_OVERDUE: Duration = Duration::from_secs(3);
 enum Reach {
     Nothing,
     Row(TabletId, Vec<u8>),
+    /// Those of leader-follower tables, for a statement that is a transaction of its own.
+    Tablets(BTreeSet<TabletId>),
     Anything,
 }
 
@@ -118,6 +120,7 @@ async fn catch_up_again(execution: &mut Execution<'_>, statement: &Statement, va
             }
             true
         }
+        Reach::Tablets(_) => true,
         Reach::Anything => false,
     };
     if !execution.transaction().move_snapshot_to_now().await? {
@@ -133,11 +136,37 @@ async fn ask_tablets(connection: &Connection, reach: &Reach) -> Result<()> {
     match reach {
         Reach::Nothing => Ok(()),
         Reach::Row(tablet, key) => connection.core.shard.kv().catch_up_with([(*tablet, Some(key.clone()))]).await,
+        Reach::Tablets(tablets) => {
+            connection.core.shard.kv().catch_up_with(tablets.iter().map(|tablet| (*tablet, None))).await
+        }
         Reach::Anything => connection.core.shard.kv().catch_up_with_all().await,
     }
 }
 
 fn reach_of(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Reach {
+    match reach_by_key(execution, statement, values) {
+        Reach::Anything if execution.is_autocommit() => {
+            leader_tablets(&execution.connection.catalog(), statement).map_or(Reach::Anything, Reach::Tablets)
+        }
+        reach => reach,
+    }
+}
+
+/// The tablets of a statement on leader-follower tables alone, which may have leaders when no other tablet has one.
+fn leader_tablets(catalog: &Catalog, statement: &Statement) -> Option<BTreeSet<TabletId>> {
+    let mut tablets = BTreeSet::new();
+    for (table, _) in &statement.dependencies {
+        let keyspace = catalog.keyspace(catalog.table(*table)?.keyspace)?;
+        if keyspace.replication.mode != ReplicationMode::Leader {
+            return None;
+        }
+        tablets.extend(keyspace.tablets().map(|(tablet, _)| tablet));
+    }
+    let uses_rows = !matches!(statement.body, Body::Define(_) | Body::Utility(_));
+    (uses_rows && !tablets.is_empty()).then_some(tablets)
+}
+
+fn reach_by_key(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Reach {
     let catalog = execution.connection.catalog();
     let row = match &statement.body {
         _ if !statement.subplans.is_empty() => return Reach::Anything,

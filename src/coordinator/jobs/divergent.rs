@@ -101,7 +101,7 @@ async fn save(core: &Rc<Core>, tree: &Transactions, divergence: Divergence) -> R
             let Some(schema) = catalog.schema(version.table.schema) else { continue };
             let epoch = Value::Int8(i64::try_from(divergence.epoch).unwrap_or(i64::MAX));
             let names = [&schema.name, &version.table.name, &node].map(Value::text);
-            let values = names.into_iter().chain([epoch]).chain(version.values()?);
+            let values = names.into_iter().chain([epoch]).chain(version.values(core.shard.env().wall_micros())?);
             by_database.entry(schema.database).or_default().push(values.collect());
         }
         for (database, rows) in by_database {
@@ -141,14 +141,16 @@ async fn next_page(
 }
 
 impl RowVersion {
-    /// The columns `key`, `data` and `written_at`.
-    fn values(&self) -> Result<[Value; 3]> {
+    /// The columns `key`, `data` and `written_at`. Timestamps run ahead of the wall clock after the system tablet has changed
+    /// its leader, so the time is capped.
+    fn values(&self, now_micros: i64) -> Result<[Value; 3]> {
         let mut key = key_text::primary_key(&self.table, self.key.get(key::PREFIX_BYTES..).unwrap_or_default());
         if key.len() > KEY_TEXT_BYTES_MAX {
             key = format!("{}{:016x}", shortened(&key, KEY_TEXT_BYTES_MAX), hash::bytes(&self.key));
         }
         let data = self.row.as_deref().map(|row| row_json(&self.table, row)).transpose()?;
-        let micros = i64::try_from(self.at.millis()).unwrap_or(0).saturating_mul(1000) - UNIX_TO_2000_MICROS;
+        let micros =
+            i64::try_from(self.at.millis()).unwrap_or(0).saturating_mul(1000).min(now_micros) - UNIX_TO_2000_MICROS;
         Ok([Value::text(key), data.map_or(Value::Null, Value::text), Value::Timestamptz(micros)])
     }
 }
