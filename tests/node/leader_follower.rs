@@ -206,7 +206,12 @@ fn a_single_node_keeps_the_table_locally_until_it_grows() {
         .map(|number| start(number, &["--join", &own, "--token", &distdb(&first, &["token", "create"]).unwrap()]));
     let mut client = others[0].connect();
     eventually("a failover of all tables", || fail_over(&first, json!({ "node": "node2" })).0 == 200);
-    assert_eq!(post(&first, "/cluster/actions/split_partition?wait=true", json!({ "table": "s", "pid": 0 })).0, 200);
+    eventually("a split", || {
+        let partition = json!({ "table": "s", "pid": 0 });
+        let (status, body) = post(&first, "/cluster/actions/split_partition?wait=true", partition);
+        assert!(status == 200 || body["error"]["code"] == "40001", "{body}");
+        status == 200
+    });
     eventually("the last copy", || rows(&mut client, "SHOW JOBS").iter().all(|job| !job.starts_with("copy")));
     await_sync(&mut client, "t", 3);
     let [_second, third] = others;
