@@ -108,7 +108,8 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {
         let works =
             |place: &&Place| !shard.control().misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
-        tablet.wanted.iter().filter(works).count() * 2 > tablet.wanted.len()
+        let needed = if topology.is_multi(**id) { 1 } else { tablet.wanted.len() / 2 + 1 };
+        tablet.wanted.iter().filter(works).count() >= needed
     };
     let all = topology.tablets.len();
     let lost = topology.tablets.iter().filter(|tablet| !has_majority(tablet)).count();

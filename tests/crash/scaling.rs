@@ -21,6 +21,7 @@ fn plan(cores: u16, restarts: Vec<Restart>) -> Plan {
         cores,
         restarts,
         faults: 0,
+        multi_clients: 0,
         errands,
         away: None,
         outage_after: None,

@@ -16,7 +16,8 @@ use crate::{
     base::{
         ids::{IndexId, StorageId},
         key,
-        merge::{self, Mutation},
+        merge::{self, Cell, Change, Mutation},
+        sqlstate::SqlState,
         time::Timestamp,
     },
     catalog::{Catalog, RECORDS_STORAGE},
@@ -30,6 +31,9 @@ use crate::{
 };
 use bytes::Bytes;
 use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// The most bytes of new records in an operation on several rows. A small change can rewrite a large record.
+const OPERATION_BYTES_MAX: usize = 16 << 20;
 
 /// A key's record before the batch and after it.
 struct Row {
@@ -69,6 +73,15 @@ pub(super) fn storage_of(key: &[u8]) -> Result<StorageId> {
     match key::split(key) {
         Some((storage, IndexId::PRIMARY, ..)) if storage >= RECORDS_STORAGE => Ok(storage),
         _ => Err(Error::internal("a record's key is not that of a row")),
+    }
+}
+
+/// Whether a change removes only what its origin has seen.
+fn removes_seen(change: &Change) -> bool {
+    let removes = |cell: &Cell| matches!(cell, Cell::Elements { remove, .. } if !remove.is_empty());
+    match change {
+        Change::Update { cells, .. } => cells.iter().any(removes),
+        change => matches!(change, Change::Clear),
     }
 }
 
@@ -200,6 +213,10 @@ impl<'a> Batch<'a> {
     pub async fn mutate(&mut self, request: &MutateRequest) -> Result<Outcome> {
         self.check_may_originate()?;
         let (tablet, mutations) = (&self.replica.tablet, merge::decode_mutations(&request.mutations)?);
+        // The caller has read the rows from another replica, and this one may lack them.
+        if !self.replica.is_readable() && mutations.iter().any(|mutation| removes_seen(&mutation.change)) {
+            return Err(unavailable("the replica is catching up with the others"));
+        }
         let storage = storage_of(mutations.first().map_or(&[], |first| first.key.as_slice()))?;
         check_table(&self.catalog, request.table, request.version, storage)?;
         let keys = mutations.iter().map(|mutation| mutation.key.as_slice());
@@ -216,6 +233,7 @@ impl<'a> Batch<'a> {
         for entry in request.seen.iter().filter(|entry| !entry.record.is_empty() && !self.layout.peers.is_empty()) {
             self.merge_entry(&mut draft, entry, mark, mark).await?;
         }
+        let (has_several, mut bytes) = (mutations.len() > 1, 0);
         for Mutation { key, change } in mutations {
             let key = Bytes::from(key);
             let row = self.row(&mut draft, &key, mark).await?;
@@ -224,6 +242,12 @@ impl<'a> Batch<'a> {
                 record = change.apply(Some(&record), self.replica.transactions().draw())?;
             }
             self.replica.host.sequencer.observe(merge::latest_stamp(&record)?);
+            bytes += record.len();
+            if has_several && bytes > OPERATION_BYTES_MAX {
+                let message = format!("one write would change more than {} MiB of rows", OPERATION_BYTES_MAX >> 20);
+                let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message);
+                return Err(error.with_hint("Change fewer rows in each statement."));
+            }
             let visible = merge::header(&record)?.row;
             self.writer.check_row(&key, visible).map_err(|failure| tablet.error(failure))?;
             index::check_row(self, storage, &key, visible)?;
@@ -290,6 +314,10 @@ impl<'a> Batch<'a> {
         for entry in entries.iter().filter(|entry| !entry.record.is_empty()) {
             let storage = storage_of(&entry.key)?;
             if !self.is_obsolete(storage, &entry.key) {
+                // Skipping it would not do: after a repair, the replica counts the peer's operations as applied.
+                if self.replica.is_ahead(merge::latest_stamp(&entry.record)?) {
+                    return Err(unavailable("a record is more than a minute ahead of this replica's clock"));
+                }
                 let mark = self.admit(storage)?;
                 match self.merge_entry(&mut draft, entry, mark, mark).await? {
                     Some(has_changed) => outcome.changed += u32::from(has_changed),

@@ -119,8 +119,8 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
     let pulling = async {
         for peer in peers {
             let counts = lacking > 0 && layout.is_established(peer.place.id());
-            if (counts || !has_session(&session)) && pull_all(replica, peer).await.is_ok() && counts && peer.is_ready()
-            {
+            let has_pulled = (counts || !has_session(&session)) && pull_all(replica, peer).await.is_ok();
+            if has_pulled && counts && peer.is_ready() {
                 lacking -= 1;
             }
         }
@@ -136,8 +136,9 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
         session.retain_origins(|origin| layout.peer(origin).is_some() || origin.1 > layout.newest);
     }
     if !has_session(&session) {
-        return Err(unavailable("no replica within reach has all that this session has seen")
-            .with_hint("Try again when the other nodes are back, or begin a new session."));
+        return Err(unavailable("no replica within reach has all that this session has seen").with_hint(
+            "Try again when the other nodes are back, or forget what the session has seen: RESET distdb.session.",
+        ));
     }
     Ok(())
 }

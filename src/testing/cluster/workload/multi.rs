@@ -144,7 +144,7 @@ impl Multi {
     async fn add_to_cart(&self, item: i64, key: u64, client: &mut Client) {
         let query = format!("SELECT _context, _versions::text FROM multi_carts WHERE k = {key}");
         let Ok((rows, _)) = client.run(&query).await else { return };
-        let Some(row) = rows.iter().next() else { return };
+        let Some(row) = rows.first() else { return };
         let all: String = items(text(row, 1)).into_iter().chain([item]).map(|item| format!("<{item}>")).collect();
         let update = format!("UPDATE multi_carts SET items = '{all}', _context = '{}' WHERE k = {key}", text(row, 0));
         let told = Told::of(&client.run(&update).await);
@@ -193,7 +193,7 @@ async fn read_in_another_session(item: i64, client: &mut Client, trace: &Trace) 
     let Ok(_) = client.run(&format!("INSERT INTO multi_sessions VALUES ({item}, 1)")).await else { return };
     let Ok((token, _)) = client.run("SHOW distdb.session").await else { return };
     client.disconnect();
-    let Some(row) = token.iter().next() else { return };
+    let Some(row) = token.first() else { return };
     let Ok(_) = client.run(&format!("SET distdb.session = '{}'", text(row, 0))).await else { return };
     if client
         .run(&format!("SELECT k FROM multi_sessions WHERE k = {item}"))
