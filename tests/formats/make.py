@@ -28,6 +28,9 @@ TABLES_OF_FORMAT = {
         "ring": "WITH (partitioning = 'ring', partitions_per_node = 4)",
         "resident": "WITH (engine = 'memory', partitions = 3)",
         "prefixed": "PARTITION BY HASH (part) WITH (partitions = 5)",
+        "followed": "WITH (replication = 'leader', rf = 3, sync_followers = 1)",
+        "latest": "PARTITION BY RANGE (part) WITH (replication = 'multi', bounds = '{20}')",
+        "siblings": "WITH (replication = 'multi', conflict = 'vector', partitions = 2)",
     },
 }
 RECORDS = {b"": b"empty key", b"\0": b"", b"\0\xff": b"\0", bytes(16376): b"longest key"}
@@ -83,6 +86,10 @@ def fill(node, format):
         node.sql("CREATE TABLE docs (id int PRIMARY KEY, value text); CREATE INDEX ON docs (distdb_field(value, 'n'));")
         node.sql("INSERT INTO docs SELECT g, '{\"n\": ' || g % 5 || '}' FROM generate_series(1, 50) g;")
         queries += ["SELECT id FROM docs WHERE distdb_field(value, 'n') = '3' ORDER BY id"]
+        node.sql("CREATE TABLE merged (id int PRIMARY KEY, n pncounter, s orset, t text) WITH (replication = 'multi');")
+        node.sql("INSERT INTO merged SELECT g, g, '{a,b}', 'text' FROM generate_series(1, 50) g;")
+        node.sql("UPDATE merged SET n = n - 7, s = array_remove(s, 'a') WHERE id < 9; DELETE FROM merged WHERE id = 3;")
+        queries += ["SELECT * FROM merged ORDER BY id"]
         values = ", ".join(f"('\\x{key.hex()}', '', '\\x{value.hex()}')" for key, value in RECORDS.items())
         node.sql(f"INSERT INTO kv.records VALUES {values}, ('a', 'clustered', 'not a record');")
         for table in ["ranged", "ring", "resident", "prefixed", "kv.records"]:
