@@ -20,9 +20,10 @@ use crate::{
         proto::{CompactionRequest, Proto, RowCounts, SnapshotReport, SnapshotReports, StorageRowCounts},
     },
     error::Error,
+    replication::multi::proto as multi,
     rpc::{
         Heartbeat, Modify, ModifyKind, Reread, Status, Stop,
-        calls::{self, CommitResult, ControlReply, CoreReply, Epoch, FragmentReply, Lookup, TabletReply},
+        calls::{self, CommitResult, ControlReply, CoreReply, Epoch, FragmentReply, Lookup, MultiReply, TabletReply},
     },
     sql::{
         execute::{Measured, Measurements, Sent, spill::Usage},
@@ -314,7 +315,35 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
         Request::of(calls::Compact {
             request: Proto(CompactionRequest { id: 9, horizon: 8, all: false, storages: vec![100, 101] }),
         }),
+        Request::of(calls::Mutate {
+            request: Proto(multi::MutateRequest { acks: 2, seen: operation().entries, ..Default::default() }),
+        }),
+        Request::of(calls::PushOperations {
+            request: Proto(multi::PushRequest {
+                sender: Some(applied()),
+                operations: vec![operation()],
+                wants_pull: true,
+            }),
+        }),
+        Request::of(calls::FetchUpdates {
+            request: Proto(multi::FetchRequest {
+                sender: Some(applied()),
+                wanted: applied().applied,
+                wants_all: false,
+            }),
+        }),
     ]
+}
+
+fn operation() -> multi::Operation {
+    let entry = multi::Entry { key: vec![1; 20].into(), record: vec![2; 30].into() };
+    let id = Some(multi::OperationId { node: 1, sequence: 1 << 40 });
+    multi::Operation { id, stamp: 9, mark: 8, entries: vec![entry] }
+}
+
+fn applied() -> multi::Summary {
+    let applied = vec![multi::Run { node: 1, first: 1, last: 3 }, multi::Run { node: 1, first: 5, last: u64::MAX }];
+    multi::Summary { node: 2, applied, promise: 7, ..Default::default() }
 }
 
 fn topology() -> Arc<Topology> {
@@ -377,6 +406,11 @@ pub(super) fn responses(random: &mut Generator) -> Vec<Result<Response>> {
         }])),
         core(CoreReply::GetStatus(Box::new(status))),
         Err(error()),
+        Ok(Response::Multi(MultiReply::FetchUpdates(Proto(multi::FetchReply {
+            summary: Some(applied()),
+            operations: vec![operation()],
+            ..Default::default()
+        })))),
     ]
 }
 

@@ -7,10 +7,19 @@ use super::{
     *,
 };
 use crate::{
+    base::{
+        ids::{IndexId, PartitionId},
+        key,
+        write::{Write, WriteKind},
+    },
+    catalog::SYSTEM_STORAGE,
     cluster::Change,
     coordinator::{PartitionAction, Session, TableName},
     replication::multi::{AppliedSet, proto::ReplicaStatus},
+    storage::lsm::Direction,
+    txn::ReadView,
 };
+use std::ops::Bound;
 
 fn multi(seed: u64) -> Plan {
     Plan { clients: 0, multi_clients: 5, ..plan(seed) }
@@ -250,4 +259,56 @@ fn a_write_from_a_clock_that_is_far_ahead_is_held_back() {
         assert!(statuses(other).iter().any(|status| status.held_back > 0));
         converge(&env, &machines).await;
     });
+}
+
+/// Writes 20 rows while their only replica is down, cuts the power of the nodes that keep the hints, and counts the rows when all
+/// nodes are back.
+fn hand_off(skips_a_hint: bool, expected: &'static str) {
+    with_table_of(plan(1), move |Scenario { env, machines, .. }| async move {
+        let create = LOOSE.replace("partitions = 1", "partitions = 1, rf = 1, sloppy = true");
+        run_all(&mut session(&machines.all[0]), &[&create]).await;
+        env.sleep(Duration::from_secs(5)).await;
+        let catalog = shard(&machines.all[0]).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
+        let owner = shard(&machines.all[0]).router().replicas_of(tablet)[0].node.0 as usize - 1;
+        let holders = [1, 2].map(|step| &machines.all[(owner + step) % 3]);
+        machines.stop(&machines.all[owner], true);
+        env.sleep(Duration::from_secs(10)).await;
+        for key in 0..20 {
+            let upsert = format!("INSERT INTO t VALUES ({key}, '') ON CONFLICT (k) DO UPDATE SET v = excluded.v");
+            run_all(&mut session(holders[key % 2]), &[&upsert]).await;
+        }
+        if skips_a_hint {
+            assert!(drop_a_hint(holders[0]).await || drop_a_hint(holders[1]).await);
+        }
+        holders.iter().for_each(|machine| machines.stop(machine, true));
+        machines.all.iter().for_each(|machine| machines.start(machine).unwrap());
+        converge(&env, &machines).await;
+        env.sleep(Duration::from_secs(20)).await;
+        let mut own = session(holders[0]);
+        assert_eq!([count(&mut own, "system.hints").await, count(&mut own, "t").await], ["Int8(0)", expected]);
+    });
+}
+
+/// Deletes the first row of a node's hint store (`kv/quorum/hints.rs`), if it has one.
+async fn drop_a_hint(machine: &Machine) -> bool {
+    let shard = shard(machine);
+    let own = shard.tablets().own();
+    let [from, to] = [8, 9].map(|index| key::prefix(SYSTEM_STORAGE, IndexId(index), PartitionId(0)).to_vec());
+    let snapshot = own.begin_snapshot();
+    let range = (Bound::Included(from), Bound::Excluded(to));
+    let mut scan = own.scan(ReadView::at(snapshot.timestamp()), range, Direction::Forward).await;
+    matches!(scan.next().await, Ok(true))
+        && own.commit_blind(vec![Write { key: scan.key().to_vec(), kind: WriteKind::Delete }]).await.is_ok()
+}
+
+#[test]
+fn hinted_writes_survive_a_power_cut_and_reach_their_replica() {
+    hand_off(false, "Int8(20)");
+}
+
+#[test]
+fn skipping_a_hint_is_caught() {
+    hand_off(true, "Int8(19)");
 }
