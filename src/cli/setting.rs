@@ -140,7 +140,9 @@ impl Setting {
         })?;
         let mut lines: Vec<_> = Name::value_variants().iter().map(|name| name.line(settings)).collect();
         lines.push(vec!["reads".into(), format!("{reads}, fixed at bootstrap")]);
-        show(&table::render(&lines, false));
+        // A fixed width, so that a new setting does not shift the lines that scripts match.
+        let padded = |line: &Vec<String>| vec![format!("{:<17}  {}", line[0], line[1..].join("  "))];
+        show(&table::render(&lines.iter().map(padded).collect::<Vec<_>>(), false));
         Ok(())
     }
 }
