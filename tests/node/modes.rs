@@ -2,7 +2,7 @@
 //! and after all nodes were killed.
 
 use crate::{
-    cluster::{Plan, start_all},
+    cluster::{NODES, Plan},
     harness::{Folder, Node},
     partitions::rows,
 };
@@ -108,5 +108,8 @@ fn on_one_node() {
 #[test]
 fn on_three_nodes() {
     let plan = Plan::new();
-    exercise(|| start_all(&plan));
+    exercise(|| {
+        let starting: Vec<_> = (0..NODES).map(|number| plan.start(number)).collect();
+        starting.into_iter().map(|node| node.join().unwrap()).collect()
+    });
 }

@@ -65,7 +65,8 @@ fn without_a_cache_only_memory_tables_are_read_without_the_disk() {
         let reads = |table| format!("SELECT max(v) FROM {table}; SELECT * FROM {table} WHERE k = 7 OR v = md5('9')");
         for _ in 0..2 {
             assert!(cost(node, client, "table_read_bytes_total", &reads("slow")) > 50_000);
-            assert_eq!(cost(node, client, "table_read_bytes_total", &reads("fast")), 0);
+            // The metric also counts background reads, such as those of an automatic ANALYZE.
+            assert!((0..5).any(|_| cost(node, client, "table_read_bytes_total", &reads("fast")) == 0));
         }
         assert_eq!((figure(node, "block_cache_limit_bytes"), figure(node, "block_cache_bytes")), (0, 0));
         assert!((200_000..1_000_000).contains(&figure(node, "resident_bytes")), "{}", figure(node, "resident_bytes"));
