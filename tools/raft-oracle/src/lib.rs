@@ -5,8 +5,12 @@
 
 #[path = "../../../src/error.rs"]
 pub mod error;
-#[path = "../../../src/replication/mod.rs"]
-pub mod replication;
+#[path = "../../../src/replication"]
+pub mod replication {
+    //! Only Raft: the other modes need more of distdb.
+
+    pub mod raft;
+}
 
 pub mod base;
 
