@@ -19,7 +19,7 @@ const PREFIX: &str = "s1";
 const TEXT_BYTES_MAX: usize = 1 << 20;
 
 /// The bits of a sequence number below its origin's incarnation.
-const SEQUENCE_BITS: u32 = 40;
+pub(crate) const SEQUENCE_BITS: u32 = 40;
 
 /// Incarnations of one origin that a token keeps for a tablet. It forgets the operations of older ones.
 const INCARNATIONS_MAX: usize = 8;

@@ -159,6 +159,21 @@ pub struct Column {
 }
 
 impl Column {
+    /// An ordinary nullable column without a default.
+    pub fn new(id: ColumnId, name: &str, data_type: DataType) -> Column {
+        Column {
+            id,
+            name: name.into(),
+            data_type,
+            not_null: false,
+            default: None,
+            missing: None,
+            dropped: false,
+            crdt: None,
+            hidden: None,
+        }
+    }
+
     /// What rows that are older than the column have in it.
     pub fn missing_value(&self) -> Result<Value> {
         match &self.missing {

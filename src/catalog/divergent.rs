@@ -57,17 +57,10 @@ impl Catalog {
             return None;
         }
         let key: Vec<ColumnId> = (0..).map(ColumnId).take(DIVERGENT_OPS_COLUMNS.len() - 2).collect();
-        let columns = (0..).map(ColumnId).zip(DIVERGENT_OPS_COLUMNS).map(|(id, &(name, data_type))| Column {
-            id,
-            name: name.into(),
-            data_type,
-            not_null: key.contains(&id),
-            default: None,
-            missing: None,
-            dropped: false,
-            crdt: None,
-            hidden: None,
-        });
+        let columns = (0..)
+            .map(ColumnId)
+            .zip(DIVERGENT_OPS_COLUMNS)
+            .map(|(id, &(name, data_type))| Column { not_null: key.contains(&id), ..Column::new(id, name, data_type) });
         let (id, columns) = (TableId(self.next_oid()), columns.collect());
         let table = Table {
             id,

@@ -1,6 +1,6 @@
 //! What the descriptor of a multi-leader table has beyond that of other tables: its options and its hidden columns.
 
-use super::{Catalog, Column, Table};
+use super::{Column, Table};
 use crate::base::{
     ids::ColumnId,
     modes::{Conflict, Graph, Quorum},
@@ -79,15 +79,9 @@ impl Table {
     pub fn set_multi(&mut self, options: MultiOptions) {
         for &hidden in HiddenColumn::of(options.conflict) {
             self.columns.push(Column {
-                id: ColumnId(self.columns.len() as u16),
-                name: hidden.name().into(),
-                data_type: hidden.data_type(),
-                not_null: false,
-                default: None,
-                missing: None,
                 dropped: true,
-                crdt: None,
                 hidden: Some(hidden),
+                ..Column::new(ColumnId(self.columns.len() as u16), hidden.name(), hidden.data_type())
             });
         }
         self.multi = Some(options);
@@ -106,13 +100,5 @@ impl Table {
     /// The hidden columns with their positions in `columns`.
     pub fn hidden_columns(&self) -> impl Iterator<Item = (usize, HiddenColumn)> + '_ {
         self.columns.iter().enumerate().filter_map(|(position, column)| Some((position, column.hidden?)))
-    }
-}
-
-impl Catalog {
-    /// The declared topology with this fingerprint, as long as a table has it.
-    pub fn graph(&self, fingerprint: u64) -> Option<&Graph> {
-        let mut graphs = self.tables().filter_map(|table| table.multi.as_ref()?.graph.as_ref());
-        graphs.find(|graph| graph.fingerprint() == fingerprint)
     }
 }

@@ -224,15 +224,8 @@ fn free_name(wanted: &str, is_free: impl Fn(&str) -> bool) -> String {
 fn built_in_table(schema: SchemaId, name: &str) -> Table {
     let key = vec![ColumnId(0), ColumnId(1)];
     let column = |(id, name): (ColumnId, &str)| Column {
-        id,
-        name: name.into(),
-        data_type: DataType::of(TypeKind::Bytea),
         not_null: key.contains(&id),
-        default: None,
-        missing: None,
-        dropped: false,
-        crdt: None,
-        hidden: None,
+        ..Column::new(id, name, DataType::of(TypeKind::Bytea))
     };
     Table {
         id: TABLE,

@@ -111,15 +111,8 @@ impl Catalog {
     fn new_companion(&mut self, keyspace: KeyspaceId, options: &MultiOptions) -> Table {
         let id = TableId(self.next_oid());
         let column = |number: u16, name: &str| Column {
-            id: ColumnId(number),
-            name: name.into(),
-            data_type: DataType::of(TypeKind::Bytea),
             not_null: number == 0,
-            default: None,
-            missing: None,
-            dropped: false,
-            crdt: None,
-            hidden: None,
+            ..Column::new(ColumnId(number), name, DataType::of(TypeKind::Bytea))
         };
         let name = format!("salted_{id}");
         Table {

@@ -105,7 +105,7 @@ impl Name {
     }
 
     /// Its line among all settings.
-    fn line(self, settings: &Value) -> Vec<String> {
+    fn line(self, settings: &Value) -> String {
         let value = match (self, settings[self.key()].as_u64()) {
             (Name::SplitBytes, bytes) => HumanBytes(bytes.unwrap_or(SPLIT_BYTES)).to_string(),
             (Name::OpLogBytes, bytes) => HumanBytes(bytes.unwrap_or(OP_LOG_BYTES)).to_string(),
@@ -117,8 +117,13 @@ impl Name {
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
             (Name::ReplaceAfter | Name::HotSpotInterval, Some(seconds)) => format!("{seconds} s"),
         };
-        vec![self.key().replace('_', "-"), value]
+        line(&self.key().replace('_', "-"), &value)
     }
+}
+
+/// Names have a fixed width, so that a new setting does not shift the lines that scripts match.
+fn line(name: &str, value: &str) -> String {
+    format!("{name:<17}  {}\n", table::printable(value))
 }
 
 impl Setting {
@@ -138,11 +143,8 @@ impl Setting {
             Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this node is not serving yet")
                 .with_hint("`distdb status` says what it is waiting for.")
         })?;
-        let mut lines: Vec<_> = Name::value_variants().iter().map(|name| name.line(settings)).collect();
-        lines.push(vec!["reads".into(), format!("{reads}, fixed at bootstrap")]);
-        // A fixed width, so that a new setting does not shift the lines that scripts match.
-        let padded = |line: &Vec<String>| vec![format!("{:<17}  {}", line[0], line[1..].join("  "))];
-        show(&table::render(&lines.iter().map(padded).collect::<Vec<_>>(), false));
+        let lines: String = Name::value_variants().iter().map(|name| name.line(settings)).collect();
+        show(&(lines + &line("reads", &format!("{reads}, fixed at bootstrap"))));
         Ok(())
     }
 }

@@ -344,7 +344,7 @@ impl Topology {
         self.tablets.get(&tablet).is_some_and(|tablet| tablet.mode == Mode::Multi)
     }
 
-    /// The replicas that a tablet had before the moves that are under way, oldest first.
+    /// The replicas that a tablet had before its moves in flight, oldest first.
     pub fn established(&self, tablet: TabletId) -> Vec<Place> {
         let mut places: Vec<Place> = self.places(tablet).copied().collect();
         places.sort_by_key(|place| place.incarnation);

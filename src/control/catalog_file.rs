@@ -5,7 +5,7 @@
 
 use crate::{
     catalog::{self, Catalog},
-    env::{Env, File, OpenOptions},
+    env::Env,
     error::{Error, Result},
     rpc::{Network, Router},
 };
@@ -26,10 +26,7 @@ fn has_multi_tables(catalog: &Catalog) -> bool {
 /// The stored catalog, if it is whole and has a multi-leader table.
 pub(super) async fn read(env: &Env, folder: &Path) -> Option<Catalog> {
     let path = folder.join(FILE);
-    let length = env.file_len(&path).await.ok()??;
-    let file = env.open(&path, OpenOptions::reading()).await.ok()?;
-    let bytes = file.read_at(0, (length as usize).next_multiple_of(File::ALIGNMENT)).await.ok()?;
-    file.close().await.ok()?;
+    let bytes = env.read_file(&path).await.ok()??;
     let catalog = decode(&bytes);
     if catalog.is_none() {
         tracing::warn!("{} is damaged, so the node waits for the system partition", path.display());

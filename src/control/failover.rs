@@ -111,7 +111,7 @@ async fn supervise(store: Rc<TopologyStore>) {
         let vacant = vacant.map(|(id, _, state)| (id, state.epoch));
         vacancies = vacant.map(|key| (key, vacancies.get(&key).copied().unwrap_or(now))).collect();
         if leads && let Err(error) = fail_over(&store, &topology, &vacancies).await {
-            tracing::debug!(%error, "no failover is carried out for now");
+            tracing::debug!(%error, "the failover step failed, and is tried again");
         }
         next_round(&store.router, &topology).await;
     }

@@ -5,7 +5,7 @@
 
 use crate::{
     cluster::Topology,
-    env::{Env, File, OpenOptions},
+    env::Env,
     error::{Error, Result},
 };
 use std::path::Path;
@@ -18,10 +18,7 @@ pub const FILE: &str = "CLUSTER";
 pub async fn read(env: &Env, folder: &Path) -> Result<Option<Topology>> {
     let path = folder.join(FILE);
     let doing = |error| Error::io(format!("cannot read {}", path.display()), error);
-    let Some(length) = env.file_len(&path).await.map_err(doing)? else { return Ok(None) };
-    let file = env.open(&path, OpenOptions::reading()).await.map_err(doing)?;
-    let bytes = file.read_at(0, (length as usize).next_multiple_of(File::ALIGNMENT)).await.map_err(doing)?;
-    file.close().await.map_err(doing)?;
+    let Some(bytes) = env.read_file(&path).await.map_err(doing)? else { return Ok(None) };
     decode(&bytes).map(Some).ok_or_else(|| {
         Error::corrupt(format!("{} is damaged", path.display()))
             .with_hint("Copy the file of the same name from the data directory of another node of the cluster.")

@@ -343,6 +343,14 @@ impl Env {
         Ok(self.file_len(path).await?.is_some())
     }
 
+    /// The whole of a small file; `None` if it does not exist.
+    pub async fn read_file(&self, path: &Path) -> io::Result<Option<Buffer>> {
+        let Some(length) = self.file_len(path).await? else { return Ok(None) };
+        let file = self.open(path, OpenOptions::reading()).await?;
+        let bytes = file.read_at(0, (length as usize).next_multiple_of(File::ALIGNMENT)).await?;
+        file.close().await.map(|()| Some(bytes))
+    }
+
     /// Gives a small file other content, durably: after a crash the old one is there, or the new one. Zeros follow it up
     /// to a multiple of [`File::ALIGNMENT`].
     pub async fn replace_file(&self, folder: &Path, name: &str, content: &[u8]) -> io::Result<()> {

@@ -38,24 +38,20 @@ pub struct Identity {
     #[serde(default)]
     pub folder: u64,
     /// A single node of format 1 whose key-value data may not be in `kv.records` yet. [`finish_migration`] is due once it serves.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_migrating: bool,
     /// What is left of the conversion into a member of a cluster.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub growth: Option<grow::Step>,
     /// The number of cores that a change in progress leads to.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub target_cores: Option<u16>,
     /// The shards from `target_cores` on are empty.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub is_drained: bool,
     /// So many directories of shards beyond `shards` are to be removed.
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
     pub obsolete_shards: u16,
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 impl Identity {

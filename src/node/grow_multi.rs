@@ -105,7 +105,7 @@ pub(super) async fn copy(
         for table in catalog.tables().filter(|table| is_here(table.keyspace)) {
             let mut rows = keys_of(old.lsm(), table, true);
             while rows.next().await? {
-                // The tree may have rows of a move that was under way.
+                // The LSM tree may have rows of an unfinished move.
                 if catalog.tablet_of_key(rows.key()) == Some(tablet) {
                     filler.write(rows.key(), Some(rows.value())).await?;
                 }

@@ -57,7 +57,7 @@ impl Router {
     }
 
     /// Whether this node's writes may go to a replica: it is reachable, and neither node is known to be paused.
-    pub fn takes_writes(&self, _tablet: TabletId, seat: Seat) -> bool {
+    pub fn takes_writes(&self, seat: Seat) -> bool {
         let multi = self.tablets().multi();
         seat.node == self.node() || self.is_reachable(seat) && !multi.is_paused() && !multi.is_node_paused(seat.node)
     }
@@ -167,7 +167,7 @@ pub(super) async fn send(router: &Router, tablet: TabletId, request: MultiReques
         // The catalog may name a new tablet before the topology does.
         let mut may_pass = seats.is_empty();
         for seat in seats {
-            if !(if is_write { router.takes_writes(tablet, seat) } else { router.is_reachable(seat) }) {
+            if !(if is_write { router.takes_writes(seat) } else { router.is_reachable(seat) }) {
                 continue;
             }
             let copy = request.copy_for_retry().ok_or_else(|| Error::internal("a replica's call cannot be copied"))?;

@@ -1,4 +1,4 @@
-//! Row 10: the doors of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics,
+//! Row 10: the listeners of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics,
 //! and [`kv`] serves drivers.
 //!
 //! A door turns bytes into calls of a session and results into bytes. It decides nothing about data: transactions,

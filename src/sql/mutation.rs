@@ -6,9 +6,11 @@
 use super::modify::Layout;
 use crate::{
     base::{
+        convert::out_of_range,
         merge::{Cell, Change, Mutation, VersionVector},
         modes::{Conflict, CrdtKind},
         sqlstate::SqlState,
+        types::TypeKind,
         value::Value,
         write::{Write, WriteKind},
     },
@@ -151,8 +153,7 @@ fn untouched(column: &Column, value: &Value) -> Cell {
 fn applied(cell: &Cell, old: &Value) -> Result<Option<Value>> {
     Ok(match (cell, old) {
         (Cell::Count(amount), Value::Int8(count)) => {
-            let overflow = || Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "bigint out of range");
-            Some(Value::Int8(count.checked_add(*amount).ok_or_else(overflow)?))
+            Some(Value::Int8(count.checked_add(*amount).ok_or_else(|| out_of_range(TypeKind::Int8))?))
         }
         (Cell::Elements { remove, add }, Value::Array(array)) => {
             let kept = array.values.iter().filter_map(element).filter(|element| !remove.contains(element));

@@ -17,6 +17,16 @@ use crate::{
 };
 use std::sync::Arc;
 
+/// The columns of a stored row, as the members of a JSON object.
+pub fn json_members(table: &Table, row: &[u8]) -> Result<Vec<(String, Json)>> {
+    let (row, mut members) = (RowReader::new(row)?, Vec::new());
+    for (position, column) in table.live_columns() {
+        let value = row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
+        members.push((column.name.clone(), to_json(&value, column.data_type)));
+    }
+    Ok(members)
+}
+
 /// Decodes some columns of a table's records.
 pub struct RecordReader {
     table: Arc<Table>,
@@ -86,11 +96,7 @@ impl RecordReader {
     }
 
     fn version(&self, version: &Version<'_>) -> Result<Json> {
-        let (row, mut columns) = (RowReader::new(version.row)?, Vec::new());
-        for (position, column) in self.table.live_columns() {
-            let value = row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
-            columns.push((column.name.clone(), to_json(&value, column.data_type)));
-        }
+        let columns = json_members(&self.table, version.row)?;
         let stamps = version.vector.stamps().iter();
         let vector =
             stamps.map(|stamp| (self.topology.name_of(NodeId(stamp.node())), Json::String(stamp.0.to_string())));
@@ -103,7 +109,7 @@ impl RecordReader {
 }
 
 /// Booleans, finite numbers, JSON, one-dimensional arrays and NULL are native; other values are their text.
-pub fn to_json(value: &Value, data_type: DataType) -> Json {
+fn to_json(value: &Value, data_type: DataType) -> Json {
     use TypeKind as K;
     match value {
         Value::Null => Json::Null,

@@ -4,6 +4,8 @@ use crate::{
     api::Api,
     cluster::{NODES, PATIENCE, Plan, cert},
     harness::{Folder, Node, free_port, free_ports, signal},
+    key_value::state,
+    partitions::eventually,
 };
 use bytes::Bytes;
 use distdb::{
@@ -27,15 +29,11 @@ use std::{
     path::Path,
     process::{Child, Command, Stdio},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 pub fn text(value: Result<Option<Vec<u8>>>) -> String {
     value.unwrap().map_or("none".into(), |value| String::from_utf8(value).unwrap())
-}
-
-pub fn state<T>(outcome: Result<T>) -> String {
-    outcome.map_or_else(|error| error.state().to_string(), |_| "ok".into())
 }
 
 pub fn names(keys: Result<Vec<Key>>) -> Vec<String> {
@@ -43,14 +41,6 @@ pub fn names(keys: Result<Vec<Key>>) -> Vec<String> {
 }
 
 #[track_caller]
-pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "never: {what}");
-        thread::sleep(Duration::from_millis(20));
-    }
-}
-
 fn connect(port: u16, certs: &Path) -> Driver {
     Driver::connect(DriverOptions::load(&format!("localhost:{port}"), certs, "app").unwrap()).unwrap()
 }

@@ -3,18 +3,15 @@
 use crate::{
     api::Api,
     backup::done,
-    cluster::{NODES, PATIENCE, Plan},
+    cluster::{NODES, Plan},
     harness::{Folder, Node},
     key_value::{Nodes, state},
+    partitions::eventually,
     records_api::{keys, outcome},
 };
 use distdb::node::TransactionOptions;
 use serde_json::{Value, json};
-use std::{
-    collections::BTreeSet,
-    thread,
-    time::{Duration, Instant},
-};
+use std::collections::BTreeSet;
 
 /// Requests to the running nodes, which are named by number.
 struct Http {
@@ -87,14 +84,6 @@ impl Http {
 }
 
 #[track_caller]
-fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
-    let began = Instant::now();
-    while !holds() {
-        assert!(began.elapsed() < PATIENCE, "still not true: {what}");
-        thread::sleep(Duration::from_millis(100));
-    }
-}
-
 fn siblings(record: &Value) -> Vec<&str> {
     record["versions"].as_array().unwrap().iter().map(|version| version["value"].as_str().unwrap()).collect()
 }

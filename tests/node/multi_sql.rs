@@ -4,6 +4,7 @@ use crate::{
     cluster::{NODES, PATIENCE, Plan, ask},
     harness::{Folder, Node},
     plans::rows,
+    sql::state,
 };
 use postgres::Client;
 use std::{
@@ -19,10 +20,6 @@ const SCHEMA: &str = "
     CREATE TABLE pages (id int PRIMARY KEY, views gcounter, tags orset) WITH (replication = 'multi');
     INSERT INTO carts VALUES (1, 'first');
     INSERT INTO pages VALUES (1, 1, '{old}')";
-
-fn state(client: &mut Client, sql: &str) -> String {
-    client.batch_execute(sql).expect_err(sql).code().expect("a SQLSTATE").code().to_owned()
-}
 
 fn copy(client: &mut Client, sql: &str, data: &str) -> Result<u64, postgres::Error> {
     let mut writer = client.copy_in(sql)?;

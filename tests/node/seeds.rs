@@ -4,8 +4,10 @@
 
 use crate::{
     api::Api,
-    driver::{eventually, names, state, text},
+    driver::{names, text},
     harness::{Folder, free_port, free_ports},
+    key_value::state,
+    partitions::eventually,
 };
 use distdb::{
     Client, Config, LockStrategy, Node, TransactionOptions,

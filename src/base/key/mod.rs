@@ -59,6 +59,11 @@ pub fn partition_of(partition_columns: &[u8], partitions: u16) -> PartitionId {
     PartitionId((xxhash_rust::xxh3::xxh3_64(partition_columns) % u64::from(partitions)) as u16)
 }
 
+/// The smallest key after `key`.
+pub fn successor(key: &[u8]) -> Vec<u8> {
+    [key, &[0]].concat()
+}
+
 /// The smallest key after every key that starts with `prefix`; `None` if there is none (all bytes 0xFF).
 pub fn prefix_end(prefix: &[u8]) -> Option<Vec<u8>> {
     let keep = prefix.iter().rposition(|&byte| byte != 0xFF)? + 1;

@@ -90,15 +90,10 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
 /// A column as it is kept, at its place among the stored ones.
 pub fn stored_column(execution: &mut Execution<'_>, position: usize, column: &ColumnDefinition) -> Result<Column> {
     let mut stored = Column {
-        id: ColumnId(position as u16),
-        name: column.name.clone(),
-        data_type: column.data_type,
         not_null: column.not_null,
         default: default_to_keep(execution, column.default.as_deref(), column.data_type)?,
-        missing: None,
-        dropped: false,
         crdt: column.crdt,
-        hidden: None,
+        ..Column::new(ColumnId(position as u16), &column.name, column.data_type)
     };
     if let Some(kind) = column.crdt {
         stored.set_missing_value(&if kind.is_counter() { Value::Int8(0) } else { Value::array(Vec::new()) });

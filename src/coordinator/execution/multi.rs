@@ -94,9 +94,8 @@ pub struct RowFragment {
 impl RowFragment {
     /// `None` if the exchange is of another kind.
     pub fn new(gather: &Gather, catalog: &Catalog, context: &Context) -> Result<Option<RowFragment>> {
-        let (Targets::PartitionOf(values), Some(scan)) = (&gather.targets, only_scan(&gather.input)) else {
-            return Ok(None);
-        };
+        let Targets::PartitionOf(values) = &gather.targets else { return Ok(None) };
+        let Some(scan) = only_scan(&gather.input) else { return Ok(None) };
         let is_by_key = scan.index == IndexId::PRIMARY
             && scan.bounds.len() == values.len()
             && scan.bounds.iter().all(|bound| matches!(bound, Bound::Equal(_)));

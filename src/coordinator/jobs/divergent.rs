@@ -11,7 +11,6 @@ use crate::{
         json::Json,
         key,
         limits::{KEY_BYTES_MAX, PARTITION_PAGE_BYTES, ROW_BYTES_MAX},
-        row::RowReader,
         time::Timestamp,
         value::Value,
     },
@@ -24,7 +23,7 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::record::to_json,
+    sql::record::json_members,
     storage::lsm::Latest,
     tablet::leader::{Appointee, Divergence},
     txn::{ReadView, Transactions},
@@ -166,11 +165,7 @@ fn row_json(table: &Table, row: &[u8]) -> Result<String> {
         json.write(&mut text);
         text
     };
-    let (row, mut members) = (RowReader::new(row)?, Vec::new());
-    for (position, column) in table.live_columns() {
-        let value = row.get(position, column.data_type)?.map_or_else(|| column.missing_value(), Ok)?;
-        members.push((column.name.clone(), to_json(&value, column.data_type)));
-    }
+    let mut members = json_members(table, row)?;
     if members.iter().map(|(_, value)| text_of(value).len()).sum::<usize>() > DATA_BYTES_MAX {
         // Escaping may double a text.
         let share = DATA_BYTES_MAX / 2 / members.len();

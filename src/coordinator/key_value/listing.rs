@@ -8,7 +8,12 @@ use super::{
 };
 use crate::{
     base::{
-        ids::IndexId, json_field, key::PREFIX_BYTES, limits::KEY_BYTES_MAX, sqlstate::SqlState, time::Timestamp,
+        ids::IndexId,
+        json_field,
+        key::{PREFIX_BYTES, successor},
+        limits::KEY_BYTES_MAX,
+        sqlstate::SqlState,
+        time::Timestamp,
         write::check_key_bytes,
     },
     error::{Error, Result},
@@ -220,9 +225,4 @@ fn encoded(columns: &[&[u8]]) -> Result<Vec<u8>> {
     let mut bytes = Vec::new();
     columns.iter().for_each(|column| encode_column(column, &mut bytes));
     Ok(bytes)
-}
-
-/// The least key after `key`.
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
 }

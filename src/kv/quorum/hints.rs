@@ -280,7 +280,7 @@ impl Pages {
             rows.push((scan.key().to_vec(), scan.value().to_vec()));
         }
         let Some((last, _)) = rows.last() else { return Ok(None) };
-        self.from = Bound::Included([last.as_slice(), &[0]].concat());
+        self.from = Bound::Included(key::successor(last));
         Ok(Some(rows))
     }
 }

@@ -96,20 +96,20 @@ impl Quorums<'_> {
 
     fn check_tablet(self, tablet: TabletId) -> Result<()> {
         let replicas = self.router().replicas_of(tablet);
-        let live = self.live_replicas(tablet, &replicas) + self.write_substitutes(tablet, &replicas).len();
+        let live = self.live_replicas(&replicas) + self.write_substitutes(tablet, &replicas).len();
         match self.write_quorum(replicas.len()) {
             needed if live < needed => Err(self.too_few("write", tablet, needed, live)),
             _ => Ok(()),
         }
     }
 
-    fn live_replicas(self, tablet: TabletId, replicas: &[Seat]) -> usize {
-        replicas.iter().filter(|seat| self.router().takes_writes(tablet, **seat)).count()
+    fn live_replicas(self, replicas: &[Seat]) -> usize {
+        replicas.iter().filter(|seat| self.router().takes_writes(**seat)).count()
     }
 
     fn write_substitutes(self, tablet: TabletId, replicas: &[Seat]) -> Vec<Seat> {
         let mut substitutes = self.substitutes(tablet, replicas);
-        substitutes.retain(|seat| self.router().takes_writes(tablet, *seat));
+        substitutes.retain(|seat| self.router().takes_writes(*seat));
         substitutes
     }
 
@@ -185,7 +185,7 @@ impl Quorums<'_> {
         // Only a table that is sloppy itself keeps its tombstones long enough for a write that no replica knows of.
         let may_lack_origin =
             !substitutes.is_empty() && self.table.multi.as_ref().is_some_and(|options| options.sloppy);
-        let reply = if may_lack_origin && self.live_replicas(tablet, &replicas) == 0 {
+        let reply = if may_lack_origin && self.live_replicas(&replicas) == 0 {
             self.without_origin(&replicas, mutations, after)?
         } else {
             let request = MutateRequest {
@@ -225,7 +225,7 @@ impl Quorums<'_> {
     /// Gives the replica that will be the origin all that the session has read, since it may not have answered those reads.
     async fn catch_up_origin(self, tablet: TabletId, replicas: &[Seat]) -> Result<()> {
         let freshness = self.session_freshness(tablet);
-        let origin = replicas.iter().find(|seat| self.router().takes_writes(tablet, **seat));
+        let origin = replicas.iter().find(|seat| self.router().takes_writes(**seat));
         let Some(origin) = origin.filter(|_| !freshness.operations.is_empty()) else { return Ok(()) };
         let caught_up = self.router().call_replica(*origin, tablet, calls::CatchUp { request: Proto(freshness) }).await;
         caught_up.map(drop).map_err(|error| error.with_effect(Effect::NotDone))

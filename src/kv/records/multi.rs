@@ -4,6 +4,7 @@ use super::RecordLayout;
 use crate::{
     base::{
         ids::TabletId,
+        key::successor,
         merge::{self, Change, Mutation},
         modes::Quorum,
         session::SessionToken,
@@ -55,7 +56,7 @@ pub(super) async fn scan(
 ) -> Result<(Vec<KeyValue>, Option<Range<Vec<u8>>>)> {
     let (page, has_more) =
         quorums(kv, layout, &RefCell::default(), true).scan_page(tablet, keys.clone(), limit).await?;
-    let rest = page.last().filter(|_| has_more).map(|((last, _), _)| [last.as_slice(), &[0]].concat()..keys.end);
+    let rest = page.last().filter(|_| has_more).map(|((last, _), _)| successor(last)..keys.end);
     let mut rows = Vec::with_capacity(page.len());
     for ((key, record), _) in page {
         rows.extend(merge::header(&record)?.row.map(|row| (key, row.to_vec())));

@@ -6,6 +6,7 @@ use super::{RecordLayout, Retry, layout, layout::decode_record, led_elsewhere, l
 use crate::{
     base::{
         ids::{PartitionId, TabletId},
+        key::successor,
         position::Intervals,
         time::Timestamp,
     },
@@ -203,7 +204,7 @@ impl PageCursor<'_> {
             let owned = Some(Span { keyspace: self.layout.keyspace().id, positions: self.positions.clone() });
             let call = calls::ScanRange { view, start, end: Some(end.clone()), limit: PAGE_ROWS, owned };
             let page = self.kv.router().call(self.tablet, call).await?;
-            self.rest = page.last().map(|(last, _)| [last.as_slice(), &[0]].concat()..end);
+            self.rest = page.last().map(|(last, _)| successor(last)..end);
             self.rows.extend(page.into_iter().filter(|(key, _)| self.layout.is_at(key, &self.positions)));
             self.kv.router().env().yield_if_needed().await;
         }

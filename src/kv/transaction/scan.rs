@@ -7,7 +7,7 @@ use super::all;
 use crate::{
     base::{
         ids::{IndexId, TabletId},
-        key::{self, PREFIX_BYTES},
+        key::{self, PREFIX_BYTES, successor},
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
@@ -154,11 +154,6 @@ impl Scan<'_> {
         let has_more = ScanVersions::may_have_more(&page, limit);
         Ok((page, has_more))
     }
-}
-
-/// The least key after `key`.
-fn successor(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
 }
 
 pub(super) fn no_keyspace() -> Error {

@@ -4,11 +4,8 @@
 //! counter per origin would make operation 5 hide a late operation 4 for good, so the gaps are kept.
 
 use super::proto::{OperationId, Run};
-use crate::base::ids::NodeId;
+use crate::base::{ids::NodeId, session::SEQUENCE_BITS};
 use std::collections::BTreeMap;
-
-/// The bits of a sequence number below the incarnation.
-const NUMBER_BITS: u32 = 40;
 
 /// A replica of a tablet: its node and its incarnation.
 pub type ReplicaName = (NodeId, u32);
@@ -16,13 +13,13 @@ pub type ReplicaName = (NodeId, u32);
 impl OperationId {
     /// The replica that has originated it.
     pub fn origin(self) -> ReplicaName {
-        (NodeId(self.node), (self.sequence >> NUMBER_BITS) as u32)
+        (NodeId(self.node), (self.sequence >> SEQUENCE_BITS) as u32)
     }
 }
 
 /// The first sequence number of the incarnation that `sequence` belongs to.
 fn first_of(sequence: u64) -> u64 {
-    (sequence >> NUMBER_BITS << NUMBER_BITS) + 1
+    (sequence >> SEQUENCE_BITS << SEQUENCE_BITS) + 1
 }
 
 /// Disjoint, non-adjacent runs: from the origin's node and the first sequence number to the last.
@@ -133,8 +130,8 @@ impl AppliedSet {
 
     /// The id of an origin's next operation.
     pub fn next_of(&self, (NodeId(node), incarnation): ReplicaName) -> OperationId {
-        let base = u64::from(incarnation) << NUMBER_BITS;
-        let last = self.run_before(node, base | ((1 << NUMBER_BITS) - 1)).map_or(base, |run| run.last.max(base));
+        let base = u64::from(incarnation) << SEQUENCE_BITS;
+        let last = self.run_before(node, base | ((1 << SEQUENCE_BITS) - 1)).map_or(base, |run| run.last.max(base));
         OperationId { node, sequence: last + 1 }
     }
 

@@ -49,8 +49,3 @@ impl Segment {
 pub fn next_span(span: u32, theirs: RangeHash, own: RangeHash) -> Option<u32> {
     (theirs != own).then_some(if own.count < theirs.count / 2 { 0 } else { span / FANOUT })
 }
-
-/// The least key after a key.
-pub fn after(key: &[u8]) -> Vec<u8> {
-    [key, &[0]].concat()
-}

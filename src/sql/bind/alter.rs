@@ -306,15 +306,9 @@ fn add_column(altered: &mut Altered, column: ColumnDefinition, keys: Vec<Key>, m
         return Err(Error::new(SqlState::TOO_MANY_COLUMNS, message));
     }
     table.columns.push(Column {
-        id: ColumnId(table.columns.len() as u16),
-        name: column.name.clone(),
-        data_type: column.data_type,
         not_null: column.not_null,
-        default: None,
-        missing: None,
-        dropped: false,
         crdt: column.crdt,
-        hidden: None,
+        ..Column::new(ColumnId(table.columns.len() as u16), &column.name, column.data_type)
     });
     altered.keys.extend(keys);
     Ok(AlterTable::AddColumn { column })

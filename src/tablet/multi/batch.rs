@@ -51,7 +51,7 @@ pub(super) struct Staged {
     pub indexes: Indexes,
 }
 
-/// See the module.
+/// The records, index entries and replica state that one commit will write.
 pub(super) struct Batch<'a> {
     pub replica: &'a Rc<Replica>,
     pub writer: &'a UnlockedWriter<'a>,

@@ -153,7 +153,7 @@ pub(super) fn lacks(replica: &Replica, freshness: &Freshness) -> Option<AppliedS
 struct Puller {
     replica: Rc<Replica>,
     peer: Rc<Peer>,
-    /// What the peer had a round ago. `None` while no push can have been under way.
+    /// What the peer had a round ago. `None` while no push can have been in flight.
     overdue: Option<AppliedSet>,
     /// The op log of the peer has lacked operations in the round before, too. Another peer's may have had them.
     was_truncated: bool,

@@ -209,7 +209,7 @@ impl Repair<'_> {
             self.ask(DigestRequest { start: keys.start, end: keys.end, span, ..DigestRequest::default() }).await?;
         let mut differing = Vec::new();
         for segment in &reply.segments {
-            let end = Bytes::from(merkle::after(&segment.last));
+            let end = Bytes::from(key::successor(&segment.last));
             // Keys that only this replica has are for the peer to fetch.
             let keys = if span == 1 { segment.last.clone() } else { start }..end.clone();
             match merkle::next_span(span, segment.range_hash(), self.own_hash(&keys).await?) {

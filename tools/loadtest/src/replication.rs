@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// A multi-leader node accepts timestamps that are this far ahead of its clock.
+/// The most by which the tester assumes the clocks of the nodes to differ.
 const CLOCK_OFFSET_MAX: Duration = Duration::from_millis(500);
 
 /// A value of the table option `replication`.
