@@ -4,6 +4,7 @@ pub mod batch;
 pub mod binary;
 pub mod convert;
 pub mod datetime;
+pub mod features;
 pub(crate) mod fiber;
 #[cfg(test)]
 pub(crate) mod generate;

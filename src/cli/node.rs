@@ -66,14 +66,16 @@ fn list(door: Door) -> Result<Vec<Value>> {
     let health: Value = serde_json::from_str(&http::get(address, "/health")?.body).unwrap_or_default();
     match (health["nodes"].as_array(), health["node_id"].as_str()) {
         (Some(nodes), _) if !nodes.is_empty() => Ok(nodes.clone()),
-        (_, Some(name)) if is_ready => Ok(vec![json!({"node": name, "state": "up", "cores": health["shards"]})]),
+        (_, Some(name)) if is_ready => {
+            Ok(vec![json!({"node": name, "state": "up", "cores": health["shards"], "version": health["version"]})])
+        }
         _ => Err(Error::new(SqlState::CANNOT_CONNECT_NOW, format!("the node at {address} has no list of nodes yet"))
             .with_hint("`distdb status` shows what it waits for.")),
     }
 }
 
 fn render(nodes: &[Value]) -> String {
-    let keys = ["node", "state", "address", "cores", "replicas", "ping_ms"];
+    let keys = ["node", "state", "address", "cores", "replicas", "ping_ms", "version", "features"];
     let mut rows = vec![keys.map(|key| key.replace('_', " ")).to_vec()];
     let cell = |value: &Value| if value.is_null() { String::new() } else { plain(value) };
     rows.extend(nodes.iter().map(|node| keys.map(|key| cell(&node[key])).to_vec()));

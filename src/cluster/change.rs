@@ -4,6 +4,7 @@
 use super::{Member, Pool, Seat, Tablet, Token, Topology, copies_of};
 use crate::{
     base::{
+        features::{Build, Features},
         ids::{ClusterId, NodeId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -23,11 +24,15 @@ pub enum Change {
     /// A newcomer may show this token until then, in seconds since the Unix epoch.
     Invite { token: String, until: u64 },
     /// A node becomes a member. Asked again by the same folder, nothing changes.
-    Join(Newcomer),
+    Join(Box<Newcomer>),
     /// The cluster gets its number: it began before clusters had one.
     Name(ClusterId),
     /// A member listens elsewhere, or is heard of for the first time.
     Relocate { node: NodeId, host: IpAddr, port: u16, folder: u64 },
+    /// A member runs another program, or advertises another name. Only the leader's own node asks for it.
+    Describe { node: NodeId, build: Build, hostname: Option<String> },
+    /// These features are enabled, as far as all members have them. Only the leader's own node asks for it.
+    Enable(Features),
     /// A member gives its replicas to others, and then is none any more.
     Leave { name: String },
     /// A replica goes to another core, of the same node or of another.
@@ -89,6 +94,11 @@ impl Topology {
                 let member = member.ok_or_else(|| no_member(&format!("number {node}")))?;
                 (member.host, member.port, member.folder) = (*host, *port, *folder);
             }
+            Change::Describe { node, build, hostname } => {
+                let member = next.members.get_mut(node).ok_or_else(|| no_member(&format!("number {node}")))?;
+                (member.build, member.hostname) = (build.clone(), hostname.clone());
+            }
+            Change::Enable(features) => next.enable(*features),
             Change::Set { name, value } => next.settings.set(name, *value)?,
             Change::ClaimPool(pool) => next.claim_pool(*pool)?,
             Change::RemoveTablets { tablets, claims } => next.remove_tablets(tablets, *claims)?,
@@ -184,6 +194,7 @@ impl Topology {
 
     fn join(&mut self, newcomer: &Newcomer, now: u64) -> Result<()> {
         let Newcomer { token, member } = newcomer;
+        self.check_build(&member.name, &member.build)?;
         if let Some((_, known)) = self.member(&member.name) {
             if known.folder == member.folder && known.cores == member.cores {
                 return Ok(());

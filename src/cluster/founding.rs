@@ -8,6 +8,7 @@
 use super::{Member, Reads, Topology, change::digest};
 use crate::{
     base::{
+        features::Build,
         ids::{ClusterId, NodeId},
         sqlstate::SqlState,
     },
@@ -16,7 +17,7 @@ use crate::{
 use std::collections::BTreeMap;
 
 /// What another node said of itself.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Met {
     /// Names its data folder.
     pub folder: u64,
@@ -24,6 +25,7 @@ pub struct Met {
     pub cluster: ClusterId,
     /// It waits for the same cluster to begin.
     pub is_waiting: bool,
+    pub build: Build,
 }
 
 impl Topology {
@@ -61,8 +63,12 @@ impl Topology {
         }
         let mut begun = Topology { version: 1, ..self.clone() };
         for (node, met) in met {
-            begun.members.entry(*node).and_modify(|member| member.folder = met.folder);
+            begun
+                .members
+                .entry(*node)
+                .and_modify(|member| (member.folder, member.build) = (met.folder, met.build.clone()));
         }
+        begun.features = begun.common_features();
         let folders: String = begun.members.values().map(|member| format!(" {:x}", member.folder)).collect();
         let digest = digest(&(self.terms() + &folders));
         begun.id = ClusterId(digest.first_chunk().map_or(0, |first| u64::from_be_bytes(*first)));
@@ -132,23 +138,18 @@ mod tests {
     /// What a node with this folder knows before it has met others.
     fn alone(number: usize, folder: u64) -> Topology {
         let member = |(other, name): (usize, &&str)| Member {
-            name: name.to_string(),
-            host: [10, 0, 0, 1].into(),
-            port: 5000 + other as u16,
-            cores: 2,
-            draining: 0,
-            is_leaving: false,
             folder: if other == number { folder } else { 0 },
+            ..Member::new(name, ([10, 0, 0, 1], 5000 + other as u16).into(), 2)
         };
         Topology::first(["a", "b", "c"].iter().enumerate().map(member).collect(), [TabletId(1)], 3)
     }
 
     fn waiting(folder: u64) -> Met {
-        Met { folder, cluster: ClusterId(0), is_waiting: true }
+        Met { folder, cluster: ClusterId(0), is_waiting: true, build: Build::current() }
     }
 
     fn member_of(cluster: ClusterId, folder: u64) -> Met {
-        Met { folder, cluster, is_waiting: false }
+        Met { folder, cluster, is_waiting: false, build: Build::current() }
     }
 
     fn met<const N: usize>(others: [(u32, Met); N]) -> BTreeMap<NodeId, Met> {
@@ -174,6 +175,8 @@ mod tests {
         assert_eq!(late.unwrap().as_ref(), Some(&begun));
         let other = first.begin(&met([(2, waiting(200)), (3, waiting(301))])).unwrap().unwrap();
         assert_ne!(other.id, begun.id);
+        let mixed = first.begin(&met([(2, waiting(200)), (3, Met { build: Build::default(), ..waiting(300) })]));
+        assert!(mixed.unwrap().unwrap().features.is_empty() && !begun.features.is_empty());
     }
 
     #[test]

@@ -36,6 +36,8 @@ impl Topology {
             Change::Reshaped { tablet, other } => format!("partitions {tablet} and {other} have their rows"),
             Change::Settle { tablet, .. } => format!("partition {tablet} has its replicas"),
             Change::Relocate { node, .. } => format!("{} listens elsewhere", self.name_of(*node)),
+            Change::Describe { node, .. } => format!("{} announces its version", self.name_of(*node)),
+            Change::Enable(features) => format!("the cluster enables {features}"),
             Change::Join(newcomer) => format!("{} joins", newcomer.member.name),
             Change::Leave { name } => format!("{name} leaves"),
             Change::Name(id) => format!("the cluster gets the number {id}"),

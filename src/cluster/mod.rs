@@ -28,8 +28,9 @@ mod single;
 mod step;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
-pub use crate::base::ids::Seat;
+pub use crate::base::{features::Feature, ids::Seat};
 pub use change::{Change, Newcomer};
 pub use founding::Met;
 pub use jobs::{Job, jobs};
@@ -40,8 +41,10 @@ pub use step::{Standing, Step, next_step};
 
 use crate::{
     base::{
+        features::{Build, Features},
         ids::{ClusterId, NodeId, ShardId, TabletId},
         limits::PARTITIONS_PER_TABLET,
+        modes::is_default,
         sqlstate::SqlState,
     },
     error::{Error, Result},
@@ -79,6 +82,9 @@ pub struct Topology {
     /// Counts [`Change::ClaimPool`].
     #[serde(default)]
     claims: u64,
+    /// The enabled features; see `upgrade.rs`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub features: Features,
 }
 
 /// Replicas that a tablet shall have in a cluster of so many nodes. Without a majority of the system tablet no table can be
@@ -108,9 +114,30 @@ pub struct Member {
     /// Names its data folder. 0 if that is not known: until the nodes have met, and, in clusters that began before they did
     /// so, until the node was heard of.
     pub folder: u64,
+    /// The program that it last announced.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub build: Build,
+    /// The name that it advertises, which is resolved again when it does not answer at `host`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub hostname: Option<String>,
 }
 
 impl Member {
+    /// One that runs this program, and whose data folder is not known.
+    pub fn new(name: &str, address: SocketAddr, cores: u16) -> Member {
+        Member {
+            name: name.to_owned(),
+            host: address.ip(),
+            port: address.port(),
+            cores,
+            draining: 0,
+            is_leaving: false,
+            folder: 0,
+            build: Build::current(),
+            hostname: None,
+        }
+    }
+
     /// Whether who has this data folder is this node, with all that it has promised.
     pub fn has(&self, folder: u64) -> bool {
         self.folder == 0 || self.folder == folder
@@ -279,7 +306,7 @@ impl Topology {
             (tablet, Tablet::new(places.collect(), partitions))
         });
         let tablets: BTreeMap<TabletId, Tablet> = tablets.collect();
-        Topology {
+        let first = Topology {
             id: ClusterId::default(),
             version: 0,
             founded: tablets.len() as u32,
@@ -291,7 +318,9 @@ impl Topology {
             copies,
             settings: Settings::default(),
             claims: 0,
-        }
+            features: Features::default(),
+        };
+        Topology { features: first.common_features(), ..first }
     }
 
     /// The tablets that the cluster began with.

@@ -1,14 +1,16 @@
 //! The topology of a single node: one member, and one unreplicated tablet per core.
 
 use super::{Member, Mode, Place, Tablet, Topology};
-use crate::base::ids::{NodeId, Seat, ShardId, TabletId};
+use crate::base::{
+    features::Features,
+    ids::{NodeId, Seat, ShardId, TabletId},
+};
 use std::net::Ipv4Addr;
 
 impl Topology {
     /// A node outside any cluster. Its number is 0, and tablet `n` is the own tree of core `n`.
     pub fn single(name: &str, cores: u16) -> Topology {
-        let (node, host) = (NodeId::default(), Ipv4Addr::LOCALHOST.into());
-        let member = Member { name: name.to_owned(), host, port: 0, cores, draining: 0, is_leaving: false, folder: 0 };
+        let (node, member) = (NodeId::default(), Member::new(name, (Ipv4Addr::LOCALHOST, 0).into(), cores));
         let tablets = (0..cores).map(|core| {
             let place = Place { seat: Seat { node, core: ShardId(core) }, incarnation: 0 };
             (TabletId(core.into()), Tablet { mode: Mode::Local, ..Tablet::new(vec![place], 0) })
@@ -21,6 +23,7 @@ impl Topology {
             founded: cores.into(),
             next_tablet: cores.into(),
             copies: 1,
+            features: Features::supported(),
             ..Topology::default()
         }
     }

@@ -9,15 +9,7 @@ const NOW: u64 = 1_000_000;
 const CHANGES_MAX: usize = 500;
 
 fn member(name: &str, cores: u16, folder: u64) -> Member {
-    Member {
-        name: name.into(),
-        host: IpAddr::from([10, 0, 0, 1]),
-        port: 5000,
-        cores,
-        draining: 0,
-        is_leaving: false,
-        folder,
-    }
+    Member { folder, ..Member::new(name, ([10, 0, 0, 1], 5000).into(), cores) }
 }
 
 #[derive(Default)]
@@ -144,7 +136,7 @@ impl Script {
             }
             ["join", name, cores, token, folder] => {
                 let member = member(name, number(cores) as u16, number(folder).into());
-                self.change(&Change::Join(Newcomer { token: token.into(), member }))
+                self.change(&Change::Join(Box::new(Newcomer { token: token.into(), member })))
             }
             ["leave", name] => self.change(&Change::Leave { name: name.into() }),
             ["gone", name] => {

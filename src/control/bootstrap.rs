@@ -5,6 +5,7 @@
 use super::{catalog_file, catalog_sync::CatalogSync, epochs::Epochs, topology_file};
 use crate::{
     base::{
+        features::Build,
         ids::{NodeId, Seat, ShardId},
         sqlstate::SqlState,
         time::Timestamp,
@@ -79,7 +80,15 @@ fn greetings(network: &Network, counts: impl Fn(&LinkStatus) -> bool) -> BTreeMa
     let met = topology.members.keys().filter_map(|node| {
         let peer = network.links(*node).into_iter().filter(&counts).find_map(|link| link.peer)?;
         let is_waiting = !peer.affiliation.terms.is_empty();
-        Some((*node, Met { folder: peer.folder, cluster: peer.affiliation.cluster, is_waiting }))
+        Some((
+            *node,
+            Met {
+                folder: peer.folder,
+                cluster: peer.affiliation.cluster,
+                is_waiting,
+                build: Build::clone(&peer.build),
+            },
+        ))
     });
     met.collect()
 }

@@ -134,7 +134,7 @@ async fn fail_over(store: &TopologyStore, topology: &Topology, vacancies: &Vacan
                 tablet.places().map(|place| Box::pin(ask(router, id, state, place, is_silent(place.seat.node))));
             let answers: Vec<Candidate> = join_all(asking.collect()).await.into_iter().flatten().collect();
             // An answer counts as a heartbeat, or a leader whose heartbeats are lost would be deposed again at once.
-            answers.iter().for_each(|answer| store.heartbeats.record(answer.replica.0, router.env().now()));
+            answers.iter().for_each(|answer| store.heartbeats.record_answer(answer.replica.0, router.env().now()));
             // A leader that has just restarted may not be connected yet, and passing it over would lose writes.
             let is_awaited = answers.iter().all(|answer| answer.replica != state.leader)
                 && !is_silent(state.leader.0)

@@ -3,6 +3,7 @@
 use super::topology::TopologyStore;
 use crate::{
     base::{
+        features::Features,
         hash::HashMap,
         ids::{NodeId, Seat, ShardId},
     },
@@ -18,25 +19,48 @@ pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has been silent for so long gets no replicas.
 const SILENT: Duration = Duration::from_secs(4);
 
-/// For each node, when its last heartbeat arrived (true) or when it was first missed (false).
+/// What the system tablet's leader has heard of each node.
 #[derive(Default)]
-pub(super) struct Heartbeats(RefCell<HashMap<NodeId, (Duration, bool)>>);
+pub(super) struct Heartbeats(RefCell<HashMap<NodeId, LastHeartbeat>>);
+
+#[derive(Clone, Copy)]
+struct LastHeartbeat {
+    /// When it arrived, or when the node was first missed.
+    at: Duration,
+    /// Those that the node supports; `None` if no heartbeat has arrived.
+    features: Option<Features>,
+}
 
 impl Heartbeats {
-    pub fn record(&self, node: NodeId, now: Duration) {
-        self.0.borrow_mut().insert(node, (now, true));
+    pub fn record(&self, node: NodeId, now: Duration, features: Features) {
+        self.0.borrow_mut().insert(node, LastHeartbeat { at: now, features: Some(features) });
+    }
+
+    /// Records another sign of life, which says nothing of the node's features.
+    pub fn record_answer(&self, node: NodeId, now: Duration) {
+        self.record(node, now, self.features_of(node, now).unwrap_or_default());
     }
 
     /// How long a node has been silent, counted from the start of this leadership at the earliest.
     pub fn silence_of(&self, node: NodeId, now: Duration) -> Duration {
-        now.saturating_sub(self.0.borrow_mut().entry(node).or_insert((now, false)).0)
+        now.saturating_sub(self.0.borrow_mut().entry(node).or_insert(LastHeartbeat { at: now, features: None }).at)
+    }
+
+    /// The features of a node that is known to be alive.
+    fn features_of(&self, node: NodeId, now: Duration) -> Option<Features> {
+        let is_recent = self.silence_of(node, now) < SILENT;
+        self.0.borrow().get(&node)?.features.filter(|_| is_recent)
     }
 
     /// The other nodes that are not known to be alive. The previous leader may have known one to be dead.
     pub fn silent(&self, topology: &Topology, own: NodeId, now: Duration) -> BTreeSet<NodeId> {
-        let has_reported = |node: &NodeId| self.0.borrow().get(node).is_some_and(|(_, arrived)| *arrived);
-        let is_silent = |node: &NodeId| self.silence_of(*node, now) >= SILENT || !has_reported(node);
-        topology.members.keys().copied().filter(|node| *node != own && is_silent(node)).collect()
+        topology.members.keys().copied().filter(|node| *node != own && self.features_of(*node, now).is_none()).collect()
+    }
+
+    /// The features that every member runs with right now. A node that is down may come back with an older program.
+    pub fn common_features(&self, topology: &Topology, now: Duration) -> Features {
+        let each = topology.members.keys().map(|node| self.features_of(*node, now).unwrap_or_default());
+        each.fold(topology.common_features(), Features::intersection)
     }
 
     /// Whether some silent nodes have merely not had time to report.
@@ -55,7 +79,8 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     while !network.has_left() {
         let NodeOptions { own, host, port, identity, .. } = network.options;
         let (catalog, topology) = (router.catalog().version(), router.topology().version);
-        let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology };
+        let (build, hostname) = (Box::new(network.options.build.clone()), None);
+        let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
         if let Err(error) = async { store.install(send(router, heartbeat).await?).await }.await {
             tracing::debug!(%error, "the cluster does not say which nodes there are");
         }

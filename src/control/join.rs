@@ -47,7 +47,11 @@ impl Contact {
     /// Asks to be taken in. Asked twice by the same folder, it is carried out once.
     async fn ask(&self, newcomer: &Newcomer) -> Result<Topology> {
         let mut body = CLUSTER_SYSTEM_TABLET.0.to_le_bytes().to_vec();
-        codec::encode(&Request::of(calls::ChangeTopology { change: Change::Join(newcomer.clone()) }), None, &mut body)?;
+        codec::encode(
+            &Request::of(calls::ChangeTopology { change: Change::Join(Box::new(newcomer.clone())) }),
+            None,
+            &mut body,
+        )?;
         let answer = self.transport.call(ANYBODY, ShardId(0), Class::Operations, body.into(), ANSWER_MAX).await?;
         let topology = codec::decode::<Result<Response>>(&answer, None)??.into_reply::<calls::ChangeTopology>()?;
         Ok(Arc::unwrap_or_clone(topology))
@@ -98,8 +102,7 @@ pub async fn discover(env: &Env, contacts: &[Contact], own: &Member) -> Result<V
             {
                 return Err(refusal.with_detail(format!("The cluster of the node at {address} has begun.")));
             }
-            let (name, host, port) = (peer.name.to_string(), address.ip(), address.port());
-            members.push(Member { name, host, port, cores: peer.cores, draining: 0, is_leaving: false, folder: 0 });
+            members.push(Member::new(&peer.name, address, peer.cores));
         }
         let awaited = awaited.join(", ");
         if awaited.is_empty() {

@@ -281,6 +281,11 @@ async fn plan(store: &TopologyStore, network: &Network) -> Result<()> {
     if topology.id == ClusterId::default() {
         return store.apply(&system, &Change::Name(ClusterId(store.router.env().random_u64()))).await.map(drop);
     }
+    let new_features = store.heartbeats.common_features(&topology, now).without(topology.features);
+    if !new_features.is_empty() {
+        tracing::info!("all nodes are upgraded: the cluster enables {new_features}");
+        return store.apply(&system, &Change::Enable(new_features)).await.map(drop);
+    }
     let silent = store.heartbeats.silent(&topology, network.own(), now);
     let replace_after = replace_after(network);
     let others = topology.members.keys().copied().filter(|node| *node != network.own());

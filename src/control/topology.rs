@@ -138,20 +138,24 @@ impl TopologyStore {
     /// Records that a node is alive, and sends it what it has missed.
     pub async fn take_heartbeat(&self, system: &Tablet, heartbeat: Heartbeat) -> Result<Arc<Topology>> {
         system.read_barrier().await?;
-        let Heartbeat { node, host, port, folder, catalog, .. } = heartbeat;
+        let Heartbeat { node, host, port, folder, catalog, build, hostname, .. } = heartbeat;
         let topology = self.stored(system, system.transactions.sequencer().last()).await?;
         let known = topology.members.get(&node).filter(|member| member.has(folder));
         let Some(member) = known else { return Ok(topology) };
-        self.heartbeats.record(node, self.router.env().now());
+        topology.check_build(&member.name, &build)?;
+        self.heartbeats.record(node, self.router.env().now(), build.features);
         let current = self.router.catalog();
         if catalog < current.version() && node != self.router.node() {
             let catalogs = self.catalogs.clone();
             self.router.env().spawn(TaskClass::Background, async move { catalogs.push(node, &current).await }).detach();
         }
-        if (member.host, member.port, member.folder) == (host, port, folder) {
-            return Ok(topology);
+        if (member.host, member.port, member.folder) != (host, port, folder) {
+            return self.apply(system, &Change::Relocate { node, host, port, folder }).await;
         }
-        self.apply(system, &Change::Relocate { node, host, port, folder }).await
+        if (&member.build, &member.hostname) != (&*build, &hostname) {
+            return self.apply(system, &Change::Describe { node, build: *build, hostname }).await;
+        }
+        Ok(topology)
     }
 
     /// Sends a new topology to its members and to those that have just left, without waiting for them.
@@ -176,7 +180,7 @@ impl TopologyStore {
     }
 
     /// Adopts a topology if it is newer than this core's. The first core does so for the whole node.
-    pub async fn install(&self, topology: Arc<Topology>) -> Result<()> {
+    pub async fn install(&self, mut topology: Arc<Topology>) -> Result<()> {
         let router = &self.router;
         while self.is_installing.replace(true) {
             self.installed.wait().await;
@@ -184,6 +188,13 @@ impl TopologyStore {
         let _guard = InstallGuard(self);
         if topology.version <= router.topology().version {
             return Ok(());
+        }
+        if let Some(enabled) = router.network().map(|network| network.topology().features)
+            && !enabled.without(topology.features).is_empty()
+        {
+            // It has passed through a format-2 node, which drops the features.
+            let features = topology.features.union(enabled);
+            Arc::make_mut(&mut topology).features = features;
         }
         if router.core() == ShardId(0) {
             if let Some(network) = router.network() {

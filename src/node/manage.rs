@@ -40,6 +40,7 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
         "nodes": NodeInfo::all(shard),
         "ailing_replicas": ailing(&topology, statuses),
         "jobs": cluster::jobs(&topology),
+        "features": topology.features.names(),
         "tolerated_node_failures": tolerated_failures(&topology, statuses, |node| !shard.control().misses(node)).unwrap_or(0),
     })
 }
@@ -152,7 +153,10 @@ fn missing<'a>(shard: &Shard, topology: &'a Topology) -> Vec<&'a str> {
 
 /// Where every replica is, for `/cluster`.
 pub fn places(shard: &Shard) -> Value {
-    let Some(topology) = replicated(shard) else { return json!({ "settings": shard.control().topology().settings }) };
+    let Some(topology) = replicated(shard) else {
+        let topology = shard.control().topology();
+        return json!({ "settings": topology.settings, "features": topology.features.names() });
+    };
     let there = |place: &Place| {
         let name = topology.members.get(&place.seat.node).map_or("", |member| &member.name);
         format!("{name}/{}", place.seat.core)
@@ -162,7 +166,14 @@ pub fn places(shard: &Shard) -> Value {
             (tablet.wanted.iter().map(there).collect(), tablet.going.iter().map(there).collect());
         json!({ "partition": id, "parts": tablet.partitions, "replicas": wanted, "going": going })
     });
+    let nodes = topology.members.iter().map(|(node, member)| {
+        let build = shard.router().build_of(*node, member);
+        let version = Some(build.version).filter(|version| !version.is_empty());
+        json!({ "node": member.name, "version": version, "features": build.features.names() })
+    });
     json!({
+        "features": topology.features.names(),
+        "nodes": nodes.collect::<Vec<_>>(),
         "cluster": topology.id.to_string(),
         "version": topology.version,
         "settings": topology.settings,
@@ -236,10 +247,7 @@ mod tests {
 
     #[test]
     fn replicas_that_fail_are_told_by_node() {
-        let member = |name: &str| {
-            let host = [10, 0, 0, 1].into();
-            Member { name: name.into(), host, port: 5000, cores: 2, draining: 0, is_leaving: false, folder: 0 }
-        };
+        let member = |name: &str| Member::new(name, ([10, 0, 0, 1], 5000).into(), 2);
         let topology = Topology::first(["a", "b"].map(member).into(), [TabletId(70_000), TabletId(70_001)], 2);
         let ailing = |node, tablet, ailment| Ailing { node: NodeId(node), tablet: TabletId(tablet), ailment };
         let status = |ailing: &[Ailing]| Status { ailing: ailing.into(), ..Status::default() };

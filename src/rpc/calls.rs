@@ -20,6 +20,7 @@ use super::codec::calls::encode_calls;
 use crate::{
     base::{
         batch::Batch,
+        features::Build,
         ids::{NodeId, TableId, TransactionId},
         time::Timestamp,
     },
@@ -113,6 +114,11 @@ pub struct Heartbeat {
     /// The versions of the catalog and of the topology that it knows.
     pub catalog: u64,
     pub topology: u64,
+    #[serde(default)]
+    pub build: Box<Build>,
+    /// The name that it advertises.
+    #[serde(default)]
+    pub hostname: Option<String>,
 }
 
 // The calls that are addressed to a core, whichever tablets it serves.

@@ -2,7 +2,10 @@
 
 use super::{lock_wait::LockWaitBudget, route::LeaderCache, topology::TopologyCache};
 use crate::{
-    base::ids::{NodeId, Seat, ShardId, TabletId},
+    base::{
+        features::Build,
+        ids::{NodeId, Seat, ShardId, TabletId},
+    },
     cluster::{Member, Topology},
     error::Result,
     replication::raft::ReplicaId,
@@ -32,6 +35,7 @@ pub struct NodeOptions {
     pub folder: PathBuf,
     /// After so much silence the replicas of a node are made anew on others.
     pub replace_after: Duration,
+    pub build: Build,
 }
 
 /// The transport, kept in step with the topology. Cheap to clone.
@@ -80,8 +84,10 @@ impl Network {
     pub fn install(&self, topology: Arc<Topology>) {
         let before = self.topology.replace(topology.clone());
         let transport = &self.transport;
-        let terms = if topology.has_begun() { String::new() } else { topology.terms() };
-        transport.set_affiliation(Affiliation { cluster: topology.id, terms: terms.into() });
+        transport.set_affiliation(match topology.has_begun() {
+            true => Affiliation { cluster: topology.id, terms: "".into(), features: topology.features },
+            false => Affiliation { cluster: topology.id, terms: topology.terms().into(), ..Affiliation::default() },
+        });
         for node in before.members.keys().filter(|node| !topology.members.contains_key(node)) {
             transport.remove_peer(*node);
         }
@@ -112,8 +118,21 @@ impl Network {
     pub fn is_member(&self, peer: &Peer) -> bool {
         let matches = |member: &Member| member.name == *peer.name && member.has(peer.folder);
         self.topology.with(|topology| {
-            !peer.affiliation.cluster.differs(topology.id) && topology.members.get(&peer.node).is_some_and(matches)
+            !peer.affiliation.cluster.differs(topology.id)
+                && topology.members.get(&peer.node).is_some_and(matches)
+                // Its connection may be older than the features.
+                && topology.features.without(peer.build.features).is_empty()
         })
+    }
+
+    /// The program that a member runs. What it said when this core last connected is fresher than the topology.
+    pub fn build_of(&self, node: NodeId, member: &Member) -> Build {
+        if node == self.own() {
+            return self.options.build.clone();
+        }
+        let mut connected = self.links(node).into_iter().filter(|link| link.state == LinkState::Connected);
+        let peer = connected.find_map(|link| link.peer);
+        peer.map_or_else(|| member.build.clone(), |peer| Build::clone(&peer.build))
     }
 
     /// The state of this core's connections to a node.

@@ -11,12 +11,13 @@ use super::{
 };
 use crate::{
     base::{
+        features::{Build, Feature},
         ids::{NodeId, Seat, ShardId, TabletId, TransactionId},
         sqlstate::SqlState,
         time::Timestamp,
     },
     catalog::Catalog,
-    cluster::Topology,
+    cluster::{Member, Topology},
     env::{Env, queue::Sender},
     error::{Error, Result},
     rpc::{FragmentRequest, Network, Origin, Request, Response},
@@ -298,6 +299,24 @@ impl Router {
     /// The newest topology that this core has seen.
     pub fn topology(&self) -> Arc<Topology> {
         self.0.topology.get()
+    }
+
+    /// Whether all nodes support a feature. A single node has them all.
+    #[inline]
+    pub fn is_enabled(&self, feature: Feature) -> bool {
+        self.0.topology.with(|topology| topology.is_enabled(feature))
+    }
+
+    /// Fails with 0A000 unless a feature is enabled. The hint names the nodes to upgrade.
+    pub fn require_feature(&self, feature: Feature) -> Result<()> {
+        self.0
+            .topology
+            .with(|topology| topology.require_with(feature, |node, member| self.build_of(node, member).features))
+    }
+
+    /// The program that a member runs, as far as this core knows.
+    pub fn build_of(&self, node: NodeId, member: &Member) -> Build {
+        self.network().map_or_else(|| member.build.clone(), |network| network.build_of(node, member))
     }
 
     /// Resolves when the topology changes.

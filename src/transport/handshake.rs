@@ -1,10 +1,14 @@
 //! The first frames of a connection: who is who, and which version of the protocol is spoken.
 //!
 //! The side that connects says what it is, whom it means, and the versions it knows; the other answers with the highest
-//! version that both know. Either refuses what does not fit, in words that the log of the other side shows.
+//! version that both know. Either refuses what does not fit, in words that the log of the other side shows. Nodes also compare
+//! their builds ([`check_build`]); clients need not.
 
 use super::{ANYBODY, Affiliation, Options, Peer, frame::Hello};
-use crate::base::ids::{ClusterId, NodeId, ShardId};
+use crate::base::{
+    features::{Build, Features},
+    ids::{ClusterId, NodeId, ShardId},
+};
 
 /// Why a connection is not wanted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,6 +30,11 @@ pub(super) fn hello(options: &Options, boot: u64, own: &Affiliation, to: (NodeId
         cluster_id: own.cluster.0,
         terms: own.terms.to_string(),
         cores: u32::from(options.cores),
+        release: options.build.version.clone(),
+        features: options.build.features.0,
+        enabled_features: own.features.0,
+        encoding_min: u32::from(*options.build.encodings.start()),
+        encoding_max: u32::from(*options.build.encodings.end()),
     }
 }
 
@@ -84,6 +93,37 @@ pub(super) fn check_cluster(own: &Affiliation, peer: &Peer) -> Result<(), Refusa
     Ok(())
 }
 
+/// Whether two nodes share an encoding, and each supports the features that the other knows to be enabled.
+pub(super) fn check_build(options: &Options, own: &Affiliation, peer: &Peer) -> Result<(), Refusal> {
+    let sides =
+        [(&*peer.name, &*peer.build, own.features), (&*options.name, &options.build, peer.affiliation.features)];
+    for (name, build, enabled) in sides {
+        let missing = enabled.without(build.features);
+        if !missing.is_empty() {
+            return Err(Refusal(format!(
+                "the distdb of node \"{name}\" is too old: it lacks {missing}, which the cluster uses; upgrade that node"
+            )));
+        }
+    }
+    let (theirs, ours) = (&peer.build.encodings, &options.build.encodings);
+    if theirs.end() < ours.start() || ours.end() < theirs.start() {
+        return Err(Refusal(format!(
+            "node \"{}\" reads the encodings {theirs:?} and node \"{}\" {ours:?}; upgrade one release at a time",
+            peer.name, options.name
+        )));
+    }
+    Ok(())
+}
+
+fn build_of(hello: &Hello) -> Build {
+    let version = |number: u32| u8::try_from(number).unwrap_or(u8::MAX);
+    let encodings = match hello.encoding_max {
+        0 => Build::default().encodings,
+        max => version(hello.encoding_min)..=version(max),
+    };
+    Build { version: hello.release.clone(), features: Features(hello.features), encodings }
+}
+
 fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<Peer, Refusal> {
     if hello.cluster != options.cluster {
         let (theirs, ours) = (&hello.cluster, &options.cluster);
@@ -116,7 +156,12 @@ fn check_speaker(options: &Options, own: &Affiliation, hello: &Hello) -> Result<
         boot: hello.boot,
         folder: hello.folder,
         cores,
-        affiliation: Affiliation { cluster: ClusterId(hello.cluster_id), terms: theirs.into() },
+        affiliation: Affiliation {
+            cluster: ClusterId(hello.cluster_id),
+            terms: theirs.into(),
+            features: Features(hello.enabled_features),
+        },
+        build: build_of(hello).into(),
     })
 }
 
@@ -151,6 +196,27 @@ mod tests {
     }
 
     #[test]
+    fn a_node_is_refused_if_it_lacks_an_enabled_feature_or_a_common_encoding() {
+        let of = |node, features, encodings| Options {
+            build: Build { version: String::new(), features: Features(features), encodings },
+            ..options(node, 1..=1)
+        };
+        let enabled = |features| Affiliation { features: Features(features), ..Affiliation::default() };
+        let meet = |one: &Options, known_to_one, other: &Options, known_to_other| {
+            let (asked, own) =
+                (hello(one, 7, &enabled(known_to_one), (other.node, ShardId(0))), enabled(known_to_other));
+            check_build(other, &own, &check(other, &own, &asked)?.0)
+        };
+        // Format 2 leaves all these fields out.
+        let (old, new) = (of(1, 0, 0..=0), of(2, 1, 4..=5));
+        assert_eq!((meet(&old, 0, &new, 0), meet(&new, 1, &of(3, 3, 5..=6), 0)), (Ok(()), Ok(())));
+        for refused in [meet(&old, 0, &new, 1), meet(&new, 1, &of(1, 0, 4..=4), 0)] {
+            assert!(refused.unwrap_err().0.contains("node \"node1\" is too old: it lacks node_replacement"));
+        }
+        assert!(meet(&old, 0, &of(3, 1, 5..=6), 0).unwrap_err().0.contains("reads the encodings 4..=4"));
+    }
+
+    #[test]
     fn strangers_and_wrong_doors_are_refused() {
         let (one, other, none) = (options(1, 1..=1), options(2, 1..=1), Affiliation::default());
         let asked = hello(&one, 7, &none, (NodeId(2), ShardId(0)));
@@ -164,7 +230,11 @@ mod tests {
     #[test]
     fn nodes_of_two_clusters_or_with_two_plans_for_one_do_not_talk() {
         let (one, other) = (options(1, 1..=1), options(2, 1..=1));
-        let of = |cluster: u64, terms: &str| Affiliation { cluster: ClusterId(cluster), terms: terms.into() };
+        let of = |cluster: u64, terms: &str| Affiliation {
+            cluster: ClusterId(cluster),
+            terms: terms.into(),
+            ..Affiliation::default()
+        };
         // What node 1 learns when it connects to node 2.
         let meet = |ours: &Affiliation, theirs: &Affiliation| {
             let (peer, version) = check(&other, theirs, &hello(&one, 7, ours, (NodeId(2), ShardId(0))))?;

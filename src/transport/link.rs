@@ -7,7 +7,7 @@
 //! Which core to connect to: [`landing`].
 
 use super::{
-    Local, Peer,
+    Local, Peer, Role,
     caller::Caller,
     failure,
     handshake::{self, Refusal},
@@ -166,7 +166,11 @@ impl Link {
 
     /// The peer has said who it is. One of another cluster is refused, but remembered: it may be why this node is alone.
     pub fn meet(&self, peer: Peer) -> Result<(), Refusal> {
-        let checked = handshake::check_cluster(&self.local.affiliation.borrow(), &peer);
+        let (options, own) = (&self.local.options, self.local.affiliation.borrow());
+        let mut checked = handshake::check_cluster(&own, &peer);
+        if options.role == Role::Member {
+            checked = checked.and_then(|()| handshake::check_build(options, &own, &peer));
+        }
         let boot = peer.boot;
         if self.peer.replace(Some(peer)).is_some_and(|before| before.boot != boot) {
             self.metrics.restarts.increment();

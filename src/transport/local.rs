@@ -165,8 +165,9 @@ impl Local {
         Metrics::new(&self.options.metrics, name)
     }
 
-    /// Whether a peer is the one that the address book has under its number, if it has one.
+    /// Whether a peer is the one that the address book has under its number, if it has one, and runs a program that fits.
     pub fn check_known(&self, peer: &Peer) -> Result<(), Refusal> {
+        handshake::check_build(&self.options, &self.affiliation.borrow(), peer)?;
         match self.book.borrow().get(&peer.node) {
             Some(entry) if entry.address.name != *peer.name => {
                 let message = format!("node {} is \"{}\", not \"{}\"", peer.node, entry.address.name, peer.name);

@@ -49,6 +49,7 @@ pub use options::{Options, Role, VERSIONS};
 
 use crate::{
     base::{
+        features::{Build, Features},
         ids::{ClusterId, NodeId, ShardId},
         limits,
     },
@@ -77,6 +78,7 @@ pub struct Peer {
     /// How many cores it has; 0: it did not say.
     pub cores: u16,
     pub affiliation: Affiliation,
+    pub build: Rc<Build>,
 }
 
 /// Which cluster a node is of.
@@ -86,6 +88,8 @@ pub struct Affiliation {
     pub cluster: ClusterId,
     /// What a new cluster begins with, as long as it has not: those who mean different things do not talk to each other.
     pub terms: Rc<str>,
+    /// Those that the cluster has enabled.
+    pub features: Features,
 }
 
 /// The number of a node that has none yet, and of whoever listens at an address whose node is not known.

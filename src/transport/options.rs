@@ -2,7 +2,10 @@
 
 use super::Credentials;
 use crate::{
-    base::ids::{NodeId, ShardId},
+    base::{
+        features::Build,
+        ids::{NodeId, ShardId},
+    },
     observe::metrics::ShardRegistry,
 };
 use std::{net::SocketAddr, ops::RangeInclusive, time::Duration};
@@ -64,6 +67,8 @@ pub struct Options {
     pub mtu_max: u16,
     /// Versions of the protocol to offer.
     pub versions: RangeInclusive<u32>,
+    /// What this node announces about its program.
+    pub build: Build,
     /// Where to count.
     pub metrics: ShardRegistry,
 }
@@ -95,6 +100,7 @@ impl Options {
             close_grace: Duration::from_secs(5),
             mtu_max: 8952,
             versions: VERSIONS,
+            build: Build::current(),
             metrics,
         }
     }

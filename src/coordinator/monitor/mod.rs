@@ -10,10 +10,7 @@ pub use storage::StorageListing;
 use super::state::{report::ask_all_cores, shared::Core};
 use crate::{
     base::ids::{NodeId, ShardId},
-    cluster::{
-        Topology,
-        proto::{CoreMetrics, NodeLink, NodeLinks},
-    },
+    cluster::proto::{CoreMetrics, NodeLink, NodeLinks},
     error::Result,
     observe::metrics::DURATION_BUCKETS,
     rpc::calls,
@@ -39,19 +36,25 @@ pub struct NodeInfo {
     pub ping_ms: Option<f64>,
     /// The failure detector's suspicion level.
     pub phi: Option<f64>,
+    /// Its release; `None` if it announces none, like the first build of format 2.
+    pub version: Option<String>,
+    /// How many features it supports. `/cluster` names them.
+    pub features: usize,
 }
 
 impl NodeInfo {
     /// All members. Only the first core knows their state.
     pub fn all(first_core: &Shard) -> Vec<NodeInfo> {
-        NodeInfo::of_links(&first_core.control().topology(), &shard::node_links(first_core))
+        NodeInfo::of_links(first_core, &shard::node_links(first_core))
     }
 
-    fn of_links(topology: &Topology, links: &NodeLinks) -> Vec<NodeInfo> {
+    fn of_links(shard: &Shard, links: &NodeLinks) -> Vec<NodeInfo> {
+        let topology = shard.control().topology();
         let rounded = |figure: f64| (figure * 10.0).round() / 10.0;
         let describe = |link: &NodeLink| {
             let member = topology.members.get(&NodeId(link.node))?;
             let places = topology.tablets.values().flat_map(|tablet| tablet.places());
+            let build = shard.router().build_of(NodeId(link.node), member);
             Some(NodeInfo {
                 node: member.name.clone(),
                 state: match (member.is_leaving, link.is_reached) {
@@ -65,6 +68,8 @@ impl NodeInfo {
                 replicas: places.filter(|place| place.seat.node == NodeId(link.node)).count(),
                 ping_ms: link.ping_ms.map(rounded),
                 phi: link.phi.map(rounded),
+                features: build.features.names().len(),
+                version: Some(build.version).filter(|version| !version.is_empty()),
             })
         };
         links.nodes.iter().filter_map(describe).collect()
@@ -78,7 +83,7 @@ impl Monitor {
     /// All members.
     pub async fn nodes(&self) -> Result<Vec<NodeInfo>> {
         let links = self.0.shard.router().call_core(ShardId(0), calls::GetNodeLinks).await?;
-        Ok(NodeInfo::of_links(&self.0.shard.control().topology(), &links.0))
+        Ok(NodeInfo::of_links(&self.0.shard, &links.0))
     }
 
     /// The counters and gauges of every core of every node. A core that does not answer soon is listed as unreachable.

@@ -117,8 +117,7 @@ async fn open(env: &Env, config: &NodeConfig, identity: &Identity, port: u16) ->
 
 /// This node as a member.
 pub fn own(config: &NodeConfig, folder: u64) -> Member {
-    let (name, cores) = (config.node_id.clone(), config.cores as u16);
-    Member { name, host: config.host, port: config.port, cores, draining: 0, is_leaving: false, folder }
+    Member { folder, ..Member::new(&config.node_id, SocketAddr::new(config.host, config.port), config.cores as u16) }
 }
 
 /// The address of a node, if it and this one can reach each other at all.

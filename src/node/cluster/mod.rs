@@ -8,6 +8,7 @@ pub mod entry;
 use super::folder::{self, of_shard};
 use crate::{
     base::{
+        features::{Build, Features},
         ids::{NodeId, ShardId},
         sqlstate::SqlState,
     },
@@ -57,6 +58,8 @@ pub struct Identity {
     pub folder: u64,
     /// Only simulated ones do without.
     pub credentials: Option<Credentials>,
+    /// That of this program, except in simulated upgrades.
+    pub build: Build,
 }
 
 impl Identity {
@@ -77,6 +80,7 @@ impl Identity {
         transport::Options {
             credentials: self.credentials.clone(),
             folder: self.folder,
+            build: self.build.clone(),
             cores: config.cores as u16,
             // A dead node must not hold statements up for longer than its groups take to elect others.
             keep_alive: KEEP_ALIVE,
@@ -125,7 +129,7 @@ impl Cluster {
         };
         let certs_dir = config.certs_dir.as_ref().ok_or_else(missing)?;
         let (credentials, cluster) = certificates::load(certs_dir, &config.node_id)?;
-        Ok(Identity { cluster, folder, credentials: Some(credentials) })
+        Ok(Identity { cluster, folder, credentials: Some(credentials), build: Build::current() })
     }
 
     /// The port by which the others know a node, if its cluster has begun. For commands, which run on no core.
@@ -134,8 +138,15 @@ impl Cluster {
     }
 
     /// A cluster, as a member of it.
-    pub fn new(config: &NodeConfig, identity: Identity, topology: Topology) -> Result<Cluster> {
+    pub fn new(config: &NodeConfig, identity: Identity, mut topology: Topology) -> Result<Cluster> {
         let own = topology.own(&config.node_id, identity.folder)?;
+        if topology.has_begun() {
+            topology.check_build(&config.node_id, &identity.build)?;
+        } else {
+            // The features of a new cluster follow from the builds of all its nodes.
+            topology.members.entry(own).and_modify(|member| member.build = identity.build.clone());
+            topology.features = Features::default();
+        }
         if config.reads == Reads::Lease && topology.settings.reads != Reads::Lease {
             tracing::warn!("--reads has no effect: the cluster was bootstrapped without leases");
         }
@@ -212,6 +223,7 @@ impl Cluster {
             port: config.port,
             folder: config.data_dir.clone(),
             replace_after: config.replace_after,
+            build: self.identity.build.clone(),
         };
         shard.join(transport, self.topology.clone(), options, &self.begun).await?;
         // The clock is the node's: what one core hears of, all know.

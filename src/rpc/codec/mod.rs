@@ -15,9 +15,9 @@
 //! needs the receiver's catalog to be read; and the number of each variant stands where it can be seen. serde serves for
 //! what is rare and long (tables) and for names (functions).
 //!
-//! How nodes of different versions talk: the number in front is raised when a field is added anywhere, and from then on the
-//! writer can still write the one before, for as long as nodes of that version may be about (both ends tell theirs when
-//! they connect, and the lower one counts). A new variant needs no new version: who does not know it refuses the message.
+//! How nodes of different versions talk: each reads a range of versions ([`ENCODINGS`]), and nodes whose ranges do not overlap
+//! refuse to connect. A new field raises the end of the range, and the new version is written only once the cluster has enabled a
+//! feature for it. A new variant needs no new version, but a feature too: a node that does not know it refuses the message.
 //! What is refused was not done: the sender is told 0A000, or 08P01 if the bytes make no sense, with effect `NotDone`. An
 //! answer that cannot be read leaves it unknown.
 //!
@@ -55,14 +55,14 @@ pub(super) use writer::Writer;
 
 use super::{FragmentRequest, Request, Response, Summary};
 use crate::{
-    base::batch::Batch,
+    base::{batch::Batch, features::ENCODINGS},
     catalog::Catalog,
     error::{Effect, Result},
 };
 use std::sync::Arc;
 
-/// The version this code writes, and the only one it reads.
-pub const VERSION: u8 = 4;
+/// The version this code writes.
+pub const VERSION: u8 = *ENCODINGS.start();
 
 /// What travels by itself.
 pub trait Message: Form {
@@ -102,7 +102,7 @@ pub fn decode<T: Message>(bytes: &[u8], catalog: Option<&Arc<Catalog>>) -> Resul
     let read = || {
         let mut reader = Reader::new(bytes, catalog);
         match reader.byte()? {
-            VERSION => {}
+            version if ENCODINGS.contains(&version) => {}
             version => return Err(unknown_tag("version of a message", version)),
         }
         match reader.byte()? {

@@ -261,6 +261,8 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
                 folder: 4,
                 catalog: 2,
                 topology: 3,
+                build: Box::new(crate::base::features::Build::current()),
+                hostname: Some("a".into()),
             },
         }),
         Request::of(calls::ChangeTopology { change: Change::Leave { name: "node1".into() } }),
@@ -347,15 +349,7 @@ fn applied() -> multi::Summary {
 }
 
 fn topology() -> Arc<Topology> {
-    let member = Member {
-        name: "a".into(),
-        host: [10, 0, 0, 1].into(),
-        port: 5000,
-        cores: 2,
-        draining: 0,
-        is_leaving: false,
-        folder: 7,
-    };
+    let member = Member { folder: 7, ..Member::new("a", ([10, 0, 0, 1], 5000).into(), 2) };
     Arc::new(Topology::first(vec![member], [TabletId(70_000)], 3))
 }
 

@@ -5,7 +5,10 @@ use super::{
     trace::Trace,
 };
 use crate::{
-    base::ids::{NodeId, ShardId},
+    base::{
+        features::Build,
+        ids::{NodeId, ShardId},
+    },
     cluster::Settings,
     config::NodeConfig,
     control::topology_file,
@@ -50,6 +53,7 @@ pub struct Boot {
     pub node: Node,
     pub id: NodeId,
     pub config: NodeConfig,
+    pub build: Build,
     /// Those of a cluster that it begins.
     pub settings: Settings,
     /// See [`Plan::grows_without_flush`](super::Plan::grows_without_flush).
@@ -92,7 +96,7 @@ impl Boot {
 
     /// The cluster that the node is a member of; it joins or begins one if need be.
     async fn find_cluster(&self, env: &Env, config: &NodeConfig, folder: u64) -> Result<Cluster> {
-        let identity = Identity { cluster: CLUSTER.into(), folder, credentials: None };
+        let identity = Identity { cluster: CLUSTER.into(), folder, credentials: None, build: self.build.clone() };
         let topology = match topology_file::read(env, &config.data_dir).await? {
             Some(topology) => topology,
             None if config.join.is_empty() => entry::listed(config, folder, self.settings)?,

@@ -9,7 +9,7 @@ use super::{
     trace::Trace,
 };
 use crate::{
-    base::ids::NodeId,
+    base::{features::Build, ids::NodeId},
     cluster::Settings,
     config::{ClusterNode, NodeConfig},
     control::topology_file,
@@ -80,6 +80,8 @@ pub struct Machine {
     pub address: IpAddr,
     /// The `--cores` of its next start.
     pub cores: Cell<u16>,
+    /// What its next start announces.
+    pub build: RefCell<Build>,
     /// It is started without `--join`, as a node outside any cluster.
     pub is_single: Cell<bool>,
     state: RefCell<State>,
@@ -125,6 +127,7 @@ impl Machines {
             id: NodeId(number),
             address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, number as u8)),
             cores: Cell::new(plan.cores),
+            build: RefCell::new(Build::current()),
             is_single: Cell::new(grows && number == 1),
             state: RefCell::new(State::Off(Disk::new())),
             clock: Cell::default(),
@@ -203,6 +206,7 @@ impl Machines {
             node: node.clone(),
             id: machine.id,
             config: self.config(machine),
+            build: machine.build.borrow().clone(),
             settings: self.settings,
             grows_without_flush: self.grows_without_flush,
             sleep_ticks: self.sleep_ticks,

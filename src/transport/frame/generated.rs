@@ -66,6 +66,19 @@ pub struct Hello {
     /// How many cores the speaker's node has. 0: not told.
     #[prost(uint32, tag = "13")]
     pub cores: u32,
+    /// The speaker's release number, and the features that it supports (src/base/features.rs).
+    #[prost(string, tag = "14")]
+    pub release: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "15")]
+    pub features: u64,
+    /// The features that the speaker's cluster has enabled. A node that lacks one is refused.
+    #[prost(uint64, tag = "16")]
+    pub enabled_features: u64,
+    /// The versions of the call encoding that the speaker reads. 0: only version 4.
+    #[prost(uint32, tag = "17")]
+    pub encoding_min: u32,
+    #[prost(uint32, tag = "18")]
+    pub encoding_max: u32,
 }
 /// The class of a stream.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -46,7 +46,16 @@ fn frames_of_any_kind_in_any_order_break_nothing() {
             let metrics = Metrics::new(&Registry::new().shard(0), "peer");
             let handler = Obedient { env: RefCell::new(Some(inner.clone())), ..Obedient::default() };
             let (name, affiliation) = ("peer".into(), Affiliation::default());
-            let from = Peer { node: NodeId(9), name, core: ShardId(0), boot: 1, folder: 0, cores: 1, affiliation };
+            let from = Peer {
+                node: NodeId(9),
+                name,
+                core: ShardId(0),
+                boot: 1,
+                folder: 0,
+                cores: 1,
+                affiliation,
+                build: Default::default(),
+            };
             let out = Rc::<Outboxes>::default();
             let caller = Rc::new(Caller::new(inner.clone(), "peer".into(), out.clone()));
             let answerer = Answerer::new(inner.clone(), from, Rc::new(Shared(Rc::new(handler))), out);

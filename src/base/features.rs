@@ -1,0 +1,140 @@
+//! Feature negotiation for rolling upgrades.
+//!
+//! A [`Feature`] stands for stored data or messages that an older build cannot handle. Every node announces its [`Build`]; the
+//! cluster enables a feature once all members support it, and from then on refuses nodes that do not (`cluster/upgrade.rs`).
+//!
+//! Only the writer or sender checks whether a feature is enabled. The receiver may learn of it later, but its build supports it.
+
+use serde::{Deserialize, Serialize};
+use std::{fmt, ops::RangeInclusive};
+
+/// The versions of the call encoding (`rpc/codec`) that this build reads. It writes the lowest until a feature allows a higher one.
+pub const ENCODINGS: RangeInclusive<u8> = 4..=4;
+
+/// Declares the features, each with its bit and its name.
+macro_rules! features {
+    ($($(#[$doc:meta])* $variant:ident = $bit:literal, $name:literal;)*) => {
+        /// See the module. The discriminant is a bit in stored and transmitted sets, and is never reused.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Feature {
+            $($(#[$doc])* $variant = $bit,)*
+        }
+
+        impl Feature {
+            /// All that this build supports.
+            pub const ALL: &[Feature] = &[$(Feature::$variant),*];
+
+            /// Its name in messages and in the HTTP API.
+            pub fn name(self) -> &'static str {
+                match self {
+                    $(Feature::$variant => $name,)*
+                }
+            }
+        }
+    };
+}
+
+features! {
+    /// A node that has lost its data directory is replaced under its name.
+    NodeReplacement = 0, "node_replacement";
+    /// Roles, ownership and privileges.
+    Roles = 1, "roles";
+    /// Damaged replicas are rebuilt.
+    ReplicaRepair = 2, "replica_repair";
+    /// Open transactions survive a planned change of leader.
+    TransactionHandover = 3, "transaction_handover";
+    /// Backups of a whole cluster.
+    ClusterBackup = 4, "cluster_backup";
+}
+
+/// A set of features. It keeps the bits of features that only a newer build knows.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Features(pub u64);
+
+impl Features {
+    /// All that this build supports.
+    pub fn supported() -> Features {
+        Features(Feature::ALL.iter().fold(0, |bits, feature| bits | (1 << *feature as u32)))
+    }
+
+    /// Whether it has a feature.
+    #[inline]
+    pub fn contains(self, feature: Feature) -> bool {
+        self.0 & (1 << feature as u32) != 0
+    }
+
+    /// Whether it has no feature.
+    #[inline]
+    pub fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// The features that `other` lacks.
+    #[inline]
+    pub fn without(self, other: Features) -> Features {
+        Features(self.0 & !other.0)
+    }
+
+    /// The features that both have.
+    pub fn intersection(self, other: Features) -> Features {
+        Features(self.0 & other.0)
+    }
+
+    /// The features that either has.
+    pub fn union(self, other: Features) -> Features {
+        Features(self.0 | other.0)
+    }
+
+    /// The name of each. One that this build does not know is `feature_N`.
+    pub fn names(self) -> Vec<String> {
+        let name = |bit: u32| match Feature::ALL.iter().find(|feature| **feature as u32 == bit) {
+            Some(feature) => feature.name().to_owned(),
+            None => format!("feature_{bit}"),
+        };
+        (0..u64::BITS).filter(|bit| self.0 & (1 << bit) != 0).map(name).collect()
+    }
+}
+
+impl fmt::Display for Features {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.names().join(", "))
+    }
+}
+
+/// What a node's program announces about itself. The default stands for the first build of format 2, which announces nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Build {
+    /// The release number; empty if it is not known.
+    pub version: String,
+    pub features: Features,
+    /// See [`ENCODINGS`].
+    pub encodings: RangeInclusive<u8>,
+}
+
+impl Default for Build {
+    fn default() -> Build {
+        Build { version: String::new(), features: Features::default(), encodings: 4..=4 }
+    }
+}
+
+impl Build {
+    /// That of this program.
+    pub fn current() -> Build {
+        Build { version: env!("CARGO_PKG_VERSION").into(), features: Features::supported(), encodings: ENCODINGS }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn features_of_a_newer_build_are_kept_and_named() {
+        let newer = Features(1 | (1 << 63));
+        assert!(newer.contains(Feature::NodeReplacement) && !newer.contains(Feature::Roles));
+        assert_eq!(newer.to_string(), "node_replacement, feature_63");
+        assert_eq!(newer.without(Features::supported()), Features(1 << 63));
+    }
+}
