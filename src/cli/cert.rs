@@ -29,8 +29,8 @@ Examples:
   distdb cert client --certs-dir certs --name router --host 10.0.0.9
 
 Then copy ca.crt, node-ID.crt and node-ID.key, but not ca.key, to the machine of each node.
-Existing files are never overwritten. To renew a certificate, move the old files away, create new
-ones and restart the node. The node logs a daily warning from 30 days before its certificate expires.";
+Existing files are never overwritten. To renew a certificate, move the old files away and create new
+ones. A running node loads them within seconds, and warns from 30 days before a certificate expires.";
 
 /// The arguments of `cert`.
 #[derive(Args)]

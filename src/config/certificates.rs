@@ -31,7 +31,7 @@ use std::{
 
 const AUTHORITY: &str = "ca";
 /// So long before its end a node's certificate is to be renewed.
-const RENEW_BEFORE_SECONDS: u64 = 30 * 86_400;
+pub(crate) const RENEW_BEFORE_SECONDS: u64 = 30 * 86_400;
 /// Keys and certificates are much smaller.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
@@ -134,9 +134,16 @@ pub fn create_node(folder: &Path, node: &str, hosts: &[String], days: u32) -> Re
     let authority = Files::named(folder, AUTHORITY).read()?;
     let cluster = authority::cluster_of(&authority.certificate)?;
     let pair = authority::issue(&authority, node, hosts, Validity::days(crate::env::wall_seconds(), days))?;
+    issued(&authority, &pair).hold_until(node, crate::env::wall_seconds())?;
     let files = Files::of_node(folder, node);
     files.write(&pair)?;
     Ok((files, cluster))
+}
+
+/// A new certificate as its owner would load it, to find an authority that has expired or does not match its key.
+fn issued(authority: &Pair, own: &Pair) -> Credentials {
+    let bytes = |text: &str| text.as_bytes().to_vec();
+    Credentials { authority: bytes(&authority.certificate), certificate: bytes(&own.certificate), key: bytes(&own.key) }
 }
 
 /// What a node shows and trusts, and its cluster's name; checked to hang together, and to hold now.
@@ -147,10 +154,32 @@ pub fn load(folder: &Path, node: &str) -> Result<(Credentials, String)> {
     Ok((credentials, cluster))
 }
 
+/// As [`load`], for a running node of `cluster`.
+pub(crate) fn reload(folder: &Path, node: &str, cluster: &str) -> Result<Credentials> {
+    match load(folder, node)? {
+        (credentials, found) if found == cluster => Ok(credentials),
+        (_, found) => Err(invalid(format!("the certificates are of cluster \"{found}\", not of \"{cluster}\""))),
+    }
+}
+
+/// The files that [`load`] reads.
+pub(crate) fn node_files(folder: &Path, node: &str) -> Vec<PathBuf> {
+    let Files { certificate, key } = Files::of_node(folder, node);
+    vec![Files::named(folder, AUTHORITY).certificate, certificate, key]
+}
+
+/// Changes with the contents of the files, and when one becomes unreadable.
+pub(crate) fn fingerprint(files: &[PathBuf]) -> u64 {
+    files
+        .iter()
+        .fold(0, |seed, path| xxhash_rust::xxh3::xxh3_64_with_seed(read(path).unwrap_or_default().as_bytes(), seed))
+}
+
 /// Makes the certificate of a client, or with `hosts` that of a router. Gives the cluster's name too.
 pub fn create_client(folder: &Path, client: &str, hosts: &[String], days: u32) -> Result<(Files, String)> {
     let authority = Files::named(folder, AUTHORITY).read()?;
     let pair = authority::issue_client(&authority, client, hosts, Validity::days(crate::env::wall_seconds(), days))?;
+    issued(&authority, &pair).check_client(crate::env::wall_seconds())?;
     let files = Files::of_client(folder, client);
     files.write(&pair)?;
     Ok((files, authority::cluster_of(&authority.certificate)?))
@@ -171,25 +200,42 @@ fn read_credentials(folder: &Path, own: &Files) -> Result<Credentials> {
     })
 }
 
-/// The last day of a node's certificate.
+/// The last day of a node's certificate, or of its authority if that ends first.
 pub fn last_day(credentials: &Credentials, node: &str, now: u64) -> Result<String> {
-    let until = i64::try_from(credentials.hold_until(node, now)?).ok();
-    let until = until.and_then(|seconds| DateTime::from_timestamp(seconds, 0));
-    Ok(until.map_or_else(|| "the end of time".into(), |until| until.format("%Y-%m-%d").to_string()))
+    credentials.hold_until(node, now).map(day)
 }
 
-/// What is to be done about a node's certificate, once it is time.
+/// The UTC date of a time in seconds since the Unix epoch.
+pub(crate) fn day(seconds: u64) -> String {
+    formatted(seconds, "%Y-%m-%d")
+}
+
+/// The same with the time of day, as RFC 3339.
+pub(crate) fn time(seconds: u64) -> String {
+    formatted(seconds, "%Y-%m-%dT%H:%M:%SZ")
+}
+
+fn formatted(seconds: u64, format: &str) -> String {
+    let time = i64::try_from(seconds).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
+    time.map_or_else(|| "the end of time".into(), |time| time.format(format).to_string())
+}
+
+/// What is to be done about a node's certificate or its authority, once it is time.
 pub fn reminder(credentials: &Credentials, node: &str, now: u64) -> Option<String> {
-    if credentials.hold_until(node, now + RENEW_BEFORE_SECONDS).is_ok() {
-        return None;
+    match credentials.validities(node, now) {
+        Ok((own, authority)) if own.until.min(authority.until) >= now + RENEW_BEFORE_SECONDS => None,
+        Ok((own, authority)) if authority.until < own.until => Some(format!(
+            "the authority's certificate is valid until {}, then nodes refuse each other: create a new authority with \
+             `distdb cert init`, add it to ca.crt on every node, and issue new certificates with it",
+            day(authority.until)
+        )),
+        Ok((own, _)) => Some(format!(
+            "the certificate of node {node} is valid until {}, then other nodes refuse it: create a new one with \
+             `distdb cert node`",
+            day(own.until)
+        )),
+        Err(error) => Some(error.message().to_owned()),
     }
-    Some(match last_day(credentials, node, now) {
-        Ok(day) => format!(
-            "the certificate of node {node} is valid until {day}, then other nodes refuse it: create a new one with \
-             `distdb cert node`, and restart the node with it"
-        ),
-        Err(error) => error.message().to_owned(),
-    })
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! Where one core takes drivers and routers: at its UDP port, which in a cluster it shares with the other nodes.
 
+use super::certificate_watch::CertificateWatch;
 use crate::{
-    config::{NodeConfig, certificates},
+    config::NodeConfig,
     coordinator::Coordinator,
     error::Result,
     observe::metrics::Registry,
@@ -27,6 +28,7 @@ impl DriverListener {
         config: &NodeConfig,
         cores: u16,
         registry: &Registry,
+        watch: &CertificateWatch,
     ) -> DriverListener {
         let (shard, network) = (coordinator.shard(), coordinator.shard().router().network());
         let options = kv::Options {
@@ -37,7 +39,7 @@ impl DriverListener {
         if let Some(network) = network {
             network.serve_clients(listener.server.clone());
         } else if let Some(certs_dir) = config.certs_dir.as_ref().filter(|_| shard.id().0 < cores) {
-            match Box::pin(open_endpoint(coordinator, config, certs_dir, registry)).await {
+            match Box::pin(open_endpoint(coordinator, config, certs_dir, registry, watch)).await {
                 Ok(endpoint) => listener.own_endpoint.insert(endpoint).serve_clients(listener.server.clone()),
                 Err(error) => tracing::warn!(core = %shard.id(), "drivers are not served: {error}"),
             }
@@ -64,13 +66,15 @@ async fn open_endpoint(
     config: &NodeConfig,
     certs_dir: &Path,
     registry: &Registry,
+    watch: &CertificateWatch,
 ) -> Result<Transport> {
-    let (shard, (credentials, cluster)) = (coordinator.shard(), certificates::load(certs_dir, &config.node_id)?);
+    let (shard, (credentials, cluster)) = (coordinator.shard(), watch.node_credentials(certs_dir, &config.node_id)?);
     let (own, core) = ((transport::ANYBODY, config.node_id.as_str()), shard.id());
     let address = SocketAddr::new(config.host, config.port + core.0);
     let options = transport::Options {
         role: Role::SingleNode,
-        credentials: Some(credentials),
+        credentials: Some(transport::Credentials::clone(&credentials.current())),
+        renewed: Some(credentials),
         ..transport::Options::new(own, core, &cluster, address, registry.shard(core.0))
     };
     Transport::open_without_peers(shard.env().clone(), options).await

@@ -52,6 +52,7 @@
 pub(crate) mod at_work;
 pub mod backup;
 pub(crate) mod call;
+pub(crate) mod certificate_watch;
 pub(crate) mod client;
 pub(crate) mod cluster;
 mod cores;
@@ -173,7 +174,7 @@ impl Node {
         let (shards, cores) = (folder.shards, wanted.cores);
         let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
         let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
-        let registry = Registry::new();
+        let (registry, certificates) = (Registry::new(), certificate_watch::CertificateWatch::default());
         let cluster = cluster::Cluster::of(&config, folder)?.map(Arc::new);
         let sequencer = Arc::new(match &cluster {
             None => Sequencer::new(shards),
@@ -205,6 +206,7 @@ impl Node {
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
                 registry: registry.clone(),
+                certificates: certificates.clone(),
                 commands: node.commands.clone(),
                 receiver,
                 reports: reports.clone(),

@@ -4,6 +4,7 @@ use super::{
     Report,
     at_work::AtWork,
     call::Command,
+    certificate_watch::CertificateWatch,
     cluster::{Cluster, Identity},
     cores::Resizer,
     door::{self, Stage},
@@ -52,6 +53,7 @@ pub struct Start {
     pub sequencer: Arc<Sequencer>,
     pub cluster: Option<Arc<Cluster>>,
     pub registry: Registry,
+    pub certificates: CertificateWatch,
     /// Of all cores, by number.
     pub commands: Vec<Sender<Command>>,
     pub receiver: Receiver<Command>,
@@ -101,6 +103,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     let stage = Rc::new(RefCell::new(Stage::default()));
     let identity = cluster.as_ref().map(|cluster| &cluster.identity);
     let answers = http_answers(&env, &config, identity, &registry, &stage, &commands);
+    let answers = start.certificates.attach(&env, id, &registry, answers);
     let (http, answers) = match id {
         ShardId(0) => (listen_http(&env, &config, answers).await, None),
         _ => (Ok(None), (id.0 < cores).then(|| door::forward_commands(answers, commands[0].clone()))),
@@ -121,7 +124,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     };
     if let Some(cluster) = &cluster {
         stage.replace(Stage::Meeting(cluster.nodes()));
-        let connecting = unless_shut_down(&env, cluster.connect(&env, &shard, &config, &registry));
+        let connecting = unless_shut_down(&env, cluster.connect(&env, &shard, &config, &registry, &start.certificates));
         match orders.unless_stopped(connecting).await {
             Some(Ok(())) => {}
             Some(Err(error)) => return report_failure(&reports, error),
@@ -154,7 +157,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
             return core.shard.close().await;
         }
     };
-    let drivers = DriverListener::open(&core.coordinator, &core.config, cores, &registry).await;
+    let drivers = DriverListener::open(&core.coordinator, &core.config, cores, &registry, &start.certificates).await;
     stop_refusing(refusing).await;
     core.announce_serving(&commands).await;
     // The starter may have given up meanwhile; then a stop command follows.

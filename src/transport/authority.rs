@@ -12,7 +12,7 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType,
 };
-use rustls::pki_types::{CertificateDer, DnsName, pem::PemObject};
+use rustls::pki_types::{CertificateDer, DnsName, UnixTime, pem::PemObject};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 /// Clocks of machines differ: a certificate holds from this much before it was made.
@@ -39,6 +39,30 @@ impl Validity {
     /// So many days from now, and from a little before.
     pub fn days(now: u64, days: u32) -> Validity {
         Validity { from: now.saturating_sub(EARLIER.as_secs()), until: now + u64::from(days) * 86_400 }
+    }
+
+    /// When all certificates of a chain (PEM) are valid; `None` if there is none, or one is malformed.
+    pub fn of_chain(pem: &[u8]) -> Option<Validity> {
+        let each = CertificateDer::pem_slice_iter(pem).map(|der| Validity::of_der(&der.ok()?));
+        let overlap = |a: Validity, b: Validity| Validity { from: a.from.max(b.from), until: a.until.min(b.until) };
+        each.collect::<Option<Vec<_>>>()?.into_iter().reduce(overlap)
+    }
+
+    /// webpki has no accessor for the dates, but it checks them first and names them in its errors.
+    pub(super) fn of_der(der: &CertificateDer<'_>) -> Option<Validity> {
+        let certificate = webpki::EndEntityCert::try_from(der).ok()?;
+        let error_at = |seconds: u64| {
+            let time = UnixTime::since_unix_epoch(Duration::from_secs(seconds));
+            certificate.verify_for_usage(&[], &[], &[], time, webpki::KeyUsage::server_auth(), None, None).err()
+        };
+        let from = match error_at(0) {
+            Some(webpki::Error::CertNotValidYet { not_before, .. }) => not_before.as_secs(),
+            _ => 0,
+        };
+        match error_at(u64::MAX) {
+            Some(webpki::Error::CertExpired { not_after, .. }) => Some(Validity { from, until: not_after.as_secs() }),
+            _ => None,
+        }
     }
 
     fn apply(self, params: &mut CertificateParams) {

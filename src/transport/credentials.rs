@@ -4,8 +4,13 @@
 //! means to reach ([`Tls::server_name`]), so a certificate of another node is refused in the handshake. The side that is
 //! connected to learns the names of the certificate ([`Tls::nodes_of`]) and compares them with what the peer's first
 //! frame says. TLS 1.3 only; nothing is resumed, so that a certificate that has expired is noticed at the next connection.
+//! webpki ignores the dates of an authority, so expired ones are left out of the trusted roots here.
 
-use super::{authority, identity};
+use super::{
+    Role,
+    authority::{self, Validity},
+    identity,
+};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -49,6 +54,31 @@ pub(super) struct Tls {
     pub server: Arc<QuicServerConfig>,
     pub client: Arc<QuicClientConfig>,
     pub cluster: String,
+    /// The last second at which all the authorities that it trusts are valid.
+    pub trusted_until: u64,
+}
+
+/// The authorities that are trusted at some time.
+struct Roots {
+    store: Arc<RootCertStore>,
+    cluster: String,
+    /// When the first of them expires.
+    until: u64,
+}
+
+/// An authority without readable dates (X.509 version 1) never expires.
+fn authority_validity(certificate: &CertificateDer<'_>) -> Validity {
+    Validity::of_der(certificate).unwrap_or(Validity { from: 0, until: i64::MAX as u64 })
+}
+
+fn authority_expired(until: u64, now: u64) -> Error {
+    refused(AUTHORITY, expired(until, now)).with_hint(
+        "Create a new authority with `distdb cert init` in another directory, and issue new certificates with it.",
+    )
+}
+
+fn expired(until: u64, now: u64) -> String {
+    format!("it has expired, {} days ago", now.saturating_sub(until) / 86_400)
 }
 
 fn refused(what: &str, why: impl std::fmt::Display) -> Error {
@@ -71,68 +101,100 @@ impl Credentials {
     /// Reads them and checks that they are the ones of `node`; the cluster's name is in the authority's certificate.
     /// Whether they hold now is told by [`Credentials::hold_until`].
     pub fn check(&self, node: &str) -> Result<String> {
-        self.tls(node).map(|tls| tls.cluster)
+        self.tls_for(Role::Member, node, 0).map(|tls| tls.cluster)
     }
 
-    /// The last second of the node's certificate. Fails if peers would refuse it at `now`. Both are since the Unix epoch.
+    /// The last second at which peers accept the node's certificate: its own end, or that of its authority. Fails if they would
+    /// refuse it at `now`. Both are since the Unix epoch.
     pub fn hold_until(&self, node: &str, now: u64) -> Result<u64> {
-        let (roots, cluster) = self.roots()?;
+        self.validities(node, now).map(|(own, authority)| own.until.min(authority.until))
+    }
+
+    /// The validity of the node's certificate, and of the authority that signed it. Fails if peers would refuse it at `now`.
+    pub fn validities(&self, node: &str, now: u64) -> Result<(Validity, Validity)> {
         let chain = certificates(&self.certificate, OWN)?;
         let Some((own, between)) = chain.split_first() else { return Err(refused(OWN, "it is empty")) };
-        let name = ServerName::try_from(identity::node_name(node, &cluster)?).map_err(|error| refused(OWN, error))?;
+        let name = identity::node_name(node, &self.roots(0)?.cluster)?;
+        let name = ServerName::try_from(name).map_err(|error| refused(OWN, error))?;
+        let authority = self.signer(OWN, now, |roots, provider, at| {
+            let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
+            let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;
+            verifier.verify_server_cert(own, between, &name, &[], at).map(drop)
+        })?;
+        let own = Validity::of_chain(&self.certificate);
+        Ok((own.ok_or_else(|| refused(OWN, "it does not say how long it holds"))?, authority))
+    }
+
+    /// The validity of the longest-lived authority with which `verify` succeeds. The file holds several while one replaces another.
+    fn signer(
+        &self,
+        own: &str,
+        now: u64,
+        verify: impl Fn(Arc<RootCertStore>, Arc<CryptoProvider>, UnixTime) -> Result<(), rustls::Error>,
+    ) -> Result<Validity> {
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider).build();
-        let verifier = verifier.map_err(|error| refused(AUTHORITY, error))?;
-        let verify = |at: u64| {
-            let at = UnixTime::since_unix_epoch(Duration::from_secs(at));
-            verifier.verify_server_cert(own, between, &name, &[], at)
-        };
-        verify(now).map_err(|error| refused(OWN, explain(&error)))?;
-        // Only of one that has expired is it told when that was.
-        match verify(u64::MAX) {
-            Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-                Ok(not_after.as_secs())
-            }
-            _ => Err(refused(OWN, "it does not say how long it holds")),
+        let verify = |roots| verify(roots, provider.clone(), UnixTime::since_unix_epoch(Duration::from_secs(now)));
+        verify(self.roots(0)?.store).map_err(|error| refused(own, explain(&error)))?;
+        let signers = certificates(&self.authority, AUTHORITY)?.into_iter().filter(|authority| {
+            let mut alone = RootCertStore::empty();
+            alone.add(authority.clone()).is_ok() && verify(Arc::new(alone)).is_ok()
+        });
+        match signers.map(|signer| authority_validity(&signer)).max_by_key(|validity| validity.until) {
+            Some(validity) if validity.until >= now => Ok(validity),
+            Some(validity) => Err(authority_expired(validity.until, now)),
+            None => Err(refused(own, "it is not signed by this authority")),
         }
     }
 
-    /// Who is trusted, and the name of the cluster.
-    fn roots(&self) -> Result<(Arc<RootCertStore>, String)> {
-        let authority = certificates(&self.authority, AUTHORITY)?;
-        let cluster = authority.first().and_then(authority::cluster_of_der);
+    /// The authorities that have not expired at `now`; all of them at 0.
+    fn roots(&self, now: u64) -> Result<Roots> {
+        let authorities = certificates(&self.authority, AUTHORITY)?;
+        let cluster = authorities.first().and_then(authority::cluster_of_der);
         let cluster = cluster.ok_or_else(|| refused(AUTHORITY, "it names no cluster"))?;
-        let mut roots = RootCertStore::empty();
-        for certificate in authority {
-            roots.add(certificate).map_err(|error| refused(AUTHORITY, error))?;
+        let (mut store, mut until, mut last_expired) = (RootCertStore::empty(), u64::MAX, 0);
+        for certificate in authorities {
+            let end = authority_validity(&certificate).until;
+            if end < now {
+                last_expired = last_expired.max(end);
+                continue;
+            }
+            store.add(certificate).map_err(|error| refused(AUTHORITY, error))?;
+            until = until.min(end);
         }
-        Ok((Arc::new(roots), cluster))
+        if store.is_empty() {
+            return Err(authority_expired(last_expired, now));
+        }
+        Ok(Roots { store: Arc::new(store), cluster, until })
     }
 
-    pub(super) fn tls(&self, node: &str) -> Result<Tls> {
-        let (roots, cluster) = self.roots()?;
-        let chain = certificates(&self.certificate, OWN)?;
-        let nodes = chain.first().map(|first| nodes_of(first, &cluster)).unwrap_or_default();
-        if !nodes.iter().any(|there| there == node) {
-            let why = format!("it is not for node \"{node}\" of cluster \"{cluster}\", but for {nodes:?}");
+    /// The configuration of a transport with this role and name. It trusts the authorities that are valid at `now`.
+    pub(super) fn tls_for(&self, role: Role, name: &str, now: u64) -> Result<Tls> {
+        let roots = self.roots(now)?;
+        if matches!(role, Role::Router | Role::Client) {
+            return self.configure(CLIENT, "the client's key", roots, certificates(&self.certificate, CLIENT)?);
+        }
+        let (chain, cluster) = (certificates(&self.certificate, OWN)?, &roots.cluster);
+        let nodes = chain.first().map(|first| nodes_of(first, cluster)).unwrap_or_default();
+        if !nodes.iter().any(|there| there == name) {
+            let why = format!("it is not for node \"{name}\" of cluster \"{cluster}\", but for {nodes:?}");
             return Err(refused(OWN, why));
         }
-        self.configure(OWN, "the node's key", (roots, cluster), chain)
+        self.configure(OWN, "the node's key", roots, chain)
     }
 
     /// The names of the client and of its cluster. Fails if nodes would refuse the certificate at `now`, in seconds since the
     /// Unix epoch.
     pub fn check_client(&self, now: u64) -> Result<(String, String)> {
-        let (roots, cluster) = self.roots()?;
+        let cluster = self.roots(0)?.cluster;
         let chain = certificates(&self.certificate, CLIENT)?;
         let Some((own, between)) = chain.split_first() else { return Err(refused(CLIENT, "it is empty")) };
         let name = client_of(own, &cluster)
             .ok_or_else(|| refused(CLIENT, format!("it is for no client of cluster \"{cluster}\"")))?;
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
-        let verifier = verifier.map_err(|error| refused(AUTHORITY, error))?;
-        let verified = verifier.verify_client_cert(own, between, UnixTime::since_unix_epoch(Duration::from_secs(now)));
-        verified.map_err(|error| refused(CLIENT, explain(&error)))?;
+        self.signer(CLIENT, now, |roots, provider, at| {
+            let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider).build();
+            let verifier = verifier.map_err(|error| rustls::Error::General(error.to_string()))?;
+            verifier.verify_client_cert(own, between, at).map(drop)
+        })?;
         Ok((name, cluster))
     }
 
@@ -142,7 +204,7 @@ impl Credentials {
         let Some((own, between)) = chain.split_first() else { return Err(refused(CLIENT, "it is empty")) };
         let name = ServerName::try_from(host).map_err(|error| refused(CLIENT, error))?;
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let verifier = WebPkiServerVerifier::builder_with_provider(self.roots()?.0, provider).build();
+        let verifier = WebPkiServerVerifier::builder_with_provider(self.roots(now)?.store, provider).build();
         let (verifier, now) = (verifier.map_err(|error| refused(AUTHORITY, error))?, Duration::from_secs(now));
         match verifier.verify_server_cert(own, between, &name, &[], UnixTime::since_unix_epoch(now)) {
             Ok(_) => Ok(()),
@@ -152,16 +214,12 @@ impl Credentials {
         }
     }
 
-    pub(super) fn client_tls(&self) -> Result<Tls> {
-        self.configure(CLIENT, "the client's key", self.roots()?, certificates(&self.certificate, CLIENT)?)
-    }
-
     /// `own` and `own_key` are what errors call the two files.
     fn configure(
         &self,
         own: &str,
         own_key: &str,
-        (roots, cluster): (Arc<RootCertStore>, String),
+        Roots { store: roots, cluster, until }: Roots,
         chain: Vec<CertificateDer<'static>>,
     ) -> Result<Tls> {
         let key = PrivateKeyDer::from_pem_slice(&self.key).map_err(|error| refused(own_key, error))?;
@@ -172,7 +230,7 @@ impl Credentials {
         let server = server_config(&provider, &roots, chain.clone(), key.clone_key());
         let server = server.map_err(|error| refused(own, error))?;
         let client = client_config(&provider, &roots, chain, key).map_err(|error| refused(own, error))?;
-        Ok(Tls { server, client, cluster })
+        Ok(Tls { server, client, cluster, trusted_until: until })
     }
 }
 
@@ -180,8 +238,7 @@ impl Credentials {
 fn explain(error: &rustls::Error) -> String {
     match error {
         rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
-            let days = time.as_secs().saturating_sub(not_after.as_secs()) / 86_400;
-            format!("it has expired, {days} days ago")
+            expired(not_after.as_secs(), time.as_secs())
         }
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer | CertificateError::BadSignature) => {
             "it is not signed by this authority".into()

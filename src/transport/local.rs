@@ -309,10 +309,7 @@ async fn open_carrier(env: &Env, options: &Options) -> Result<Carrier> {
             PeerSocket::Quic(_) => Err(Error::internal("QUIC without certificates")),
         };
     };
-    let tls = match options.role {
-        Role::Member | Role::SingleNode => credentials.tls(&options.name)?,
-        Role::Router | Role::Client => credentials.client_tls()?,
-    };
+    let tls = credentials.tls_for(options.role, &options.name, 0)?;
     if tls.cluster != options.cluster {
         let message = format!("the certificates are of cluster \"{}\", not of \"{}\"", tls.cluster, options.cluster);
         return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message));

@@ -35,6 +35,7 @@ mod metrics;
 mod options;
 mod outbox;
 mod quic;
+mod reloadable;
 mod simulated;
 mod sweep;
 #[cfg(test)]
@@ -46,6 +47,7 @@ pub use clients::{Admission, Admitted, ClientHandler};
 pub use credentials::Credentials;
 pub use link::LinkState;
 pub use options::{Options, Role, VERSIONS};
+pub use reloadable::Reloadable;
 
 use crate::{
     base::{

@@ -1,6 +1,6 @@
 //! What a transport is told when it is opened.
 
-use super::Credentials;
+use super::{Credentials, Reloadable};
 use crate::{
     base::{
         features::Build,
@@ -50,6 +50,8 @@ pub struct Options {
     pub address: SocketAddr,
     /// Certificates. The simulator needs none.
     pub credentials: Option<Credentials>,
+    /// If set, new connections use its current value instead of `credentials`. It must be of the same cluster.
+    pub renewed: Option<Reloadable<Credentials>>,
     /// After so much silence a connection is tried, so that ways through firewalls stay open and its end is noticed.
     pub keep_alive: Duration,
     /// After so much silence a connection counts as lost.
@@ -92,6 +94,7 @@ impl Options {
             cluster: cluster.to_owned(),
             address,
             credentials: None,
+            renewed: None,
             keep_alive: Duration::from_secs(2),
             idle_timeout: Duration::from_secs(8),
             connect_timeout: Duration::from_secs(3),

@@ -5,7 +5,10 @@
 
 pub mod entry;
 
-use super::folder::{self, of_shard};
+use super::{
+    certificate_watch::{CertificateWatch, seconds},
+    folder::{self, of_shard},
+};
 use crate::{
     base::{
         features::{Build, Features},
@@ -37,8 +40,6 @@ use std::{
 const TICK: Duration = Duration::from_millis(50);
 /// How often a node that draws timestamps hears of a new time.
 const FOLLOW: Duration = Duration::from_millis(20);
-/// How often the log says that a certificate ends soon.
-const REMIND_EVERY: Duration = Duration::from_secs(86_400);
 /// After so much silence a node asks whether another still lives, and takes it for dead.
 const KEEP_ALIVE: Duration = Duration::from_millis(400);
 const IDLE_MAX: Duration = Duration::from_millis(1500);
@@ -211,9 +212,19 @@ impl Cluster {
     }
 
     /// Opens a core's way to the others and begins to keep its replicas.
-    pub async fn connect(&self, env: &Env, shard: &Shard, config: &NodeConfig, registry: &Registry) -> Result<()> {
+    pub async fn connect(
+        &self,
+        env: &Env,
+        shard: &Shard,
+        config: &NodeConfig,
+        registry: &Registry,
+        watch: &CertificateWatch,
+    ) -> Result<()> {
         let seat = Seat { node: self.own, core: shard.id() };
-        let options = self.identity.transport_options(config, seat, config.port + shard.id().0, registry);
+        let mut options = self.identity.transport_options(config, seat, config.port + shard.id().0, registry);
+        if let Some(certs_dir) = config.certs_dir.as_ref().filter(|_| options.credentials.is_some()) {
+            options.renewed = Some(watch.node_credentials(certs_dir, &config.node_id)?.0);
+        }
         let transport = Transport::open(env.clone(), options, Rc::new(Server(shard.clone()))).await?;
         let options = NodeOptions {
             own: self.own,
@@ -230,10 +241,6 @@ impl Cluster {
         if shard.id() == ShardId(0) {
             let follower = shard.clone();
             env.spawn(TaskClass::Background, async move { follow(follower).await }).detach();
-            if let Some(credentials) = self.identity.credentials.clone() {
-                let reminding = remind(env.clone(), credentials, config.node_id.clone());
-                env.spawn(TaskClass::Background, reminding).detach();
-            }
         }
         Ok(())
     }
@@ -271,20 +278,5 @@ async fn follow(shard: Shard) {
             tracing::debug!(%error, "the system partition does not say what time it is");
         }
         last = shard.sequencer().now();
-    }
-}
-
-/// Since the Unix epoch.
-fn seconds(env: &Env) -> u64 {
-    u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0)
-}
-
-/// Says every day what is to be done about the node's certificate.
-async fn remind(env: Env, credentials: Credentials, node: String) {
-    loop {
-        if let Some(reminder) = certificates::reminder(&credentials, &node, seconds(&env)) {
-            tracing::warn!("{reminder}");
-        }
-        env.sleep(REMIND_EVERY).await;
     }
 }

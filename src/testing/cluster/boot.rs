@@ -127,6 +127,7 @@ impl Boot {
         let each = receivers.into_iter().zip(AtWork::of_cores(cores));
         for ((id, mailbox), (receiver, at_work)) in shard::connect(cores).into_iter().enumerate().zip(each) {
             let start = Start {
+                certificates: Default::default(),
                 transactions: transactions.clone(),
                 id: ShardId(id as u16),
                 config: config.clone(),

@@ -7,6 +7,7 @@
 //! Invariant: connections and streams stay on this core. A peer that breaks the protocol is closed with a code
 //! ([`Code`]), and so is one that is not who it should be.
 
+mod configs;
 mod streams;
 
 use super::{
@@ -24,6 +25,7 @@ use crate::{
     env::{Env, PeerSocket, QuicOptions, TaskClass},
     error::{Error, Result},
 };
+use configs::{ConfigCache, Configs};
 use quinn::{ConnectionError, VarInt};
 use std::{cell::Cell, net::SocketAddr, rc::Rc, sync::Arc, time::Duration};
 use streams::{FirstStream, Streams, read_frame};
@@ -49,7 +51,8 @@ fn code(code: Code) -> VarInt {
 /// The endpoint of one core.
 pub(super) struct Quic {
     endpoint: quinn::Endpoint,
-    client: quinn::ClientConfig,
+    configs: ConfigCache,
+    /// Of the start; it only tells who a peer is, which a renewal does not change.
     tls: Tls,
     /// Connections from others.
     incoming: Cell<usize>,
@@ -104,14 +107,15 @@ fn transport_config(options: &Options) -> Result<quinn::TransportConfig> {
     Ok(config)
 }
 
+/// Since the Unix epoch.
+fn seconds(env: &Env) -> u64 {
+    u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0)
+}
+
 impl Quic {
     pub async fn open(env: &Env, options: &Options, tls: Tls) -> Result<Carrier> {
-        let transport = Arc::new(transport_config(options)?);
-        let mut server = quinn::ServerConfig::with_crypto(tls.server.clone());
-        server.transport_config(transport.clone());
-        server.max_incoming(limits::INCOMING_LINKS_MAX);
-        let mut client = quinn::ClientConfig::new(tls.client.clone());
-        client.transport_config(transport);
+        let configs = ConfigCache::new(&tls, transport_config(options)?);
+        let server = quinn::ServerConfig::clone(&configs.current(options, seconds(env))?.server);
         let mut endpoint = quinn::EndpointConfig::default();
         endpoint.max_udp_payload_size(options.mtu_max.max(1472)).map_err(|error| {
             Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("the largest datagram is refused: {error}"))
@@ -125,7 +129,7 @@ impl Quic {
         let socket = env.bind_peers(options.address, Some(quic)).await;
         match socket.map_err(|error| Error::io(doing, error))? {
             PeerSocket::Quic(endpoint) => {
-                Ok(Carrier::Quic(Quic { endpoint, client, tls, incoming: Cell::new(0), clients: Rc::default() }))
+                Ok(Carrier::Quic(Quic { endpoint, configs, tls, incoming: Cell::new(0), clients: Rc::default() }))
             }
             PeerSocket::Frames(_) => Err(Error::internal("a door of the simulator was asked for QUIC")),
         }
@@ -133,6 +137,10 @@ impl Quic {
 
     pub fn local_addr(&self) -> Option<SocketAddr> {
         self.endpoint.local_addr().ok()
+    }
+
+    fn configs(&self, local: &Local) -> Result<Rc<Configs>, Refusal> {
+        self.configs.current(&local.options, seconds(&local.env)).map_err(|error| Refusal(error.message().to_owned()))
     }
 
     pub async fn connect(&self, link: &Rc<Link>, caller: &Rc<Caller>) -> Result<quinn::Connection, Refusal> {
@@ -151,7 +159,7 @@ impl Quic {
             ANYBODY => target.name.to_string(),
             _ => self.tls.server_name(&target.name).map_err(|error| Refusal(error.message().to_owned()))?,
         };
-        let connecting = self.endpoint.connect_with(self.client.clone(), target.address, &name);
+        let connecting = self.endpoint.connect_with(self.configs(local)?.client.clone(), target.address, &name);
         let connection = connecting.map_err(|error| Refusal(error.to_string()))?.await;
         let connection = connection.map_err(|error| Refusal(explain(&error)))?;
         let guard = Guard { connection: connection.clone(), kept: false };
@@ -285,7 +293,8 @@ impl Serving {
         // Nobody waits for this side.
         let time = local.options.connect_timeout * PATIENCE;
         let slow = || Refusal(format!("it did not introduce itself within {time:?}"));
-        let connecting = incoming.accept().map_err(|error| Refusal(explain(&error)))?;
+        let server = quic.configs(local)?.server.clone();
+        let connecting = incoming.accept_with(server).map_err(|error| Refusal(explain(&error)))?;
         let connection = match local.env.timeout(time, connecting).await.ok_or_else(slow)? {
             Err(end) if has_given_up(&end) => return Ok(()),
             connection => connection.map_err(|error| Refusal(explain(&error)))?,

@@ -324,7 +324,7 @@ fn who_breaks_the_protocol_loses_the_connection() {
 }
 
 async fn raw_connection(env: &Env, credentials: &Credentials, to: SocketAddr) -> quinn::Connection {
-    let tls = credentials.tls("node3").unwrap();
+    let tls = credentials.tls_for(crate::transport::Role::Member, "node3", 0).unwrap();
     let quic = QuicOptions { endpoint: quinn::EndpointConfig::default(), server: None, mtu_max: 1452 };
     let PeerSocket::Quic(endpoint) = env.bind_peers("127.0.0.1:0".parse().unwrap(), Some(quic)).await.unwrap() else {
         panic!("not QUIC");
