@@ -15,6 +15,7 @@
 
 pub mod certificates;
 mod check;
+pub mod client_tls;
 mod driver;
 mod machine;
 mod memory;

@@ -2,7 +2,7 @@
 //!
 //! The first node runs in this process; the others are processes of their own, so that they can be killed.
 
-use super::{http, show};
+use super::{endpoint::Endpoint, http, show};
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
@@ -208,7 +208,8 @@ impl Demo {
             }
             let answer = |other: &Other| {
                 let address = SocketAddr::from(([127, 0, 0, 1], self.http_port + other.number - 1));
-                http::get(address, path).map_or_else(|error| error.message().to_string(), |answer| answer.body)
+                http::get(&Endpoint::local(address), path)
+                    .map_or_else(|error| error.message().to_string(), |answer| answer.body)
             };
             let is_missing = |(other, answer): &(&Other, String)| {
                 !is_wanted(other, &serde_json::from_str(answer).unwrap_or_default())

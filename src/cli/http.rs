@@ -3,6 +3,10 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "times a request of a command"))]
 
+use super::{
+    endpoint::Endpoint,
+    stream::{self, Stream},
+};
 use crate::{Error, Result, base::sqlstate::SqlState};
 use bytes::Bytes;
 use futures_lite::future::or;
@@ -10,14 +14,14 @@ use http_body_util::{BodyExt, Empty, Limited};
 use hyper::{
     Method, Request,
     client::conn::http1,
-    header::{ACCEPT, CONNECTION, HOST},
+    header::{ACCEPT, AUTHORIZATION, CONNECTION, HOST, HeaderValue},
     rt::ReadBufCursor,
 };
 use serde_json::Value;
 use std::{
     future::pending,
     io::{self, ErrorKind, Read, Write},
-    net::{Shutdown, SocketAddr, TcpStream},
+    net::{Shutdown, TcpStream},
     pin::{Pin, pin},
     sync::{
         Arc,
@@ -41,51 +45,104 @@ pub struct Answer {
     pub body: String,
 }
 
-/// Fetches `path`. Fails with 08006 when nobody answers there.
-pub fn get(address: SocketAddr, path: &str) -> Result<Answer> {
+impl Answer {
+    /// The error that the body describes.
+    fn error(&self) -> Error {
+        let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
+        let word = |name: &str| body["error"][name].as_str().filter(|word| !word.is_empty()).map(str::to_string);
+        let message = word("message").unwrap_or_else(|| format!("the node answered {}", self.status));
+        let mut error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        if let Some(detail) = word("detail") {
+            error = error.with_detail(detail);
+        }
+        match word("hint") {
+            Some(hint) => error.with_hint(hint),
+            None => error,
+        }
+    }
+}
+
+/// Fetches `path`. Fails with 08006 when nobody answers there, and with the node's error if it refuses the credentials.
+pub fn get(address: &Endpoint, path: &str) -> Result<Answer> {
     exchange(address, path, Method::GET, TIMEOUT)
 }
 
 /// Has a node carry out the command behind `path`; what it refuses comes back as the error it is.
-pub fn post(address: SocketAddr, path: &str) -> Result<Value> {
+pub fn post(address: &Endpoint, path: &str) -> Result<Value> {
     let answer = exchange(address, path, Method::POST, COMMAND_TIMEOUT)?;
-    let body: Value = serde_json::from_str(&answer.body).unwrap_or_default();
-    if answer.status == 200 {
-        return Ok(body);
+    match answer.status {
+        200 => Ok(serde_json::from_str(&answer.body).unwrap_or_default()),
+        _ => Err(answer.error()),
     }
-    let word = |name: &str| body["error"][name].as_str().filter(|word| !word.is_empty()).map(str::to_string);
-    let message = word("message").unwrap_or_else(|| format!("the node answered {}", answer.status));
-    let mut error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
-    if let Some(detail) = word("detail") {
-        error = error.with_detail(detail);
-    }
-    Err(match word("hint") {
-        Some(hint) => error.with_hint(hint),
-        None => error,
-    })
 }
 
-fn exchange(address: SocketAddr, path: &str, method: Method, timeout: Duration) -> Result<Answer> {
-    talk(address, path, method, timeout).map_err(|cause| {
-        Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from http://{address}{path}: {cause}")).with_hint(
-            "Is a node running there? Start one with `distdb start`, or select another with --host and --http-port.",
-        )
-    })
+fn exchange(address: &Endpoint, path: &str, method: Method, timeout: Duration) -> Result<Answer> {
+    let authorization = address.identity(path)?.header();
+    let answer = talk(address, authorization, path, method, timeout).map_err(|cause| failed(address, path, &cause))?;
+    match answer.status {
+        401 => Err(address.refused(answer.error())),
+        403 | 429 => Err(answer.error()),
+        _ => Ok(answer),
+    }
+}
+
+/// `GET /login`, before a request for `path`.
+pub fn ask_login(address: &Endpoint, authorization: Option<&HeaderValue>, path: &str) -> Result<Answer> {
+    talk(address, authorization, "/login", Method::GET, TIMEOUT).map_err(|cause| failed(address, path, &cause))
+}
+
+fn failed(address: &Endpoint, path: &str, cause: &Failure) -> Error {
+    if let Some(cause) = cause.downcast_ref::<io::Error>() {
+        if let Some(error) = stream::untrusted(address, cause) {
+            return error;
+        }
+        if let Some(rustls::Error::InvalidMessage(_)) = cause.get_ref().and_then(|inner| inner.downcast_ref()) {
+            return stream::no_tls(address);
+        }
+    }
+    let scheme = if address.tls.is_some() { "https" } else { "http" };
+    Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from {scheme}://{address}{path}: {cause}")).with_hint(
+        match address.is_local {
+            true => {
+                "Is a node running there? Start one with `distdb start`, or select another with --host and --http-port."
+            }
+            false => {
+                "Is a node running there, with --listen and a password? Select another with --host and --http-port."
+            }
+        },
+    )
 }
 
 /// False only if a connection is refused: a busy node may be slow to accept one.
-pub fn is_listening(address: SocketAddr) -> bool {
-    !TcpStream::connect_timeout(&address, TIMEOUT).is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
+pub fn is_listening(address: &Endpoint) -> bool {
+    !TcpStream::connect_timeout(&address.socket, TIMEOUT)
+        .is_err_and(|error| error.kind() == ErrorKind::ConnectionRefused)
 }
 
-fn talk(address: SocketAddr, path: &str, method: Method, timeout: Duration) -> Result<Answer, Failure> {
+fn connect(address: &Endpoint) -> io::Result<Stream> {
+    let tcp = TcpStream::connect_timeout(&address.socket, TIMEOUT)?;
+    let Some(config) = &address.tls else { return Ok(Stream::plain(tcp)) };
+    tcp.set_nodelay(true)?;
+    tcp.set_read_timeout(Some(TIMEOUT))?;
+    Stream::tls(tcp, config, &address.host)
+}
+
+fn talk(
+    address: &Endpoint,
+    authorization: Option<&HeaderValue>,
+    path: &str,
+    method: Method,
+    timeout: Duration,
+) -> Result<Answer, Failure> {
     let request = Request::builder().method(method).uri(path).header(HOST, address.to_string());
     let request = request.header(ACCEPT, "*/*").header(CONNECTION, "close").header("x-distdb-command", "1");
-    let request = request.body(Empty::<Bytes>::new())?;
-    let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
-    stream.set_nonblocking(true)?;
-    block_on(&stream, timeout, async {
-        let (mut sender, connection) = http1::handshake(Socket(&stream)).await?;
+    let mut request = request.body(Empty::<Bytes>::new())?;
+    request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
+    let stream = connect(address)?;
+    let tcp = stream.tcp().try_clone()?;
+    tcp.set_nonblocking(true)?;
+    block_on(&tcp, timeout, async {
+        let (mut sender, connection) = http1::handshake(Socket(stream)).await?;
         let asking = async {
             let (head, body) = sender.send_request(request).await?.into_parts();
             let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes();
@@ -136,7 +193,7 @@ impl Wake for Woken {
 }
 
 /// A non-blocking socket for hyper. It needs no waker, because [`block_on`] watches it.
-struct Socket<'a>(&'a TcpStream);
+struct Socket(Stream);
 
 fn unless_blocked<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     match outcome {
@@ -145,7 +202,7 @@ fn unless_blocked<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     }
 }
 
-impl hyper::rt::Read for Socket<'_> {
+impl hyper::rt::Read for Socket {
     fn poll_read(mut self: Pin<&mut Self>, _: &mut Context<'_>, mut into: ReadBufCursor<'_>) -> Poll<io::Result<()>> {
         let mut buffer = [0; 8 << 10];
         let room = into.remaining().min(buffer.len());
@@ -153,18 +210,18 @@ impl hyper::rt::Read for Socket<'_> {
     }
 }
 
-impl hyper::rt::Write for Socket<'_> {
+impl hyper::rt::Write for Socket {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         unless_blocked(self.0.write(bytes))
     }
 
-    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
+    fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        unless_blocked(self.0.flush())
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         // The node may have closed first, which does not spoil its answer.
-        let _ = self.0.shutdown(Shutdown::Write);
+        let _ = self.0.tcp().shutdown(Shutdown::Write);
         Poll::Ready(Ok(()))
     }
 }
@@ -186,7 +243,13 @@ mod tests {
                 None => drop(stream.read_to_end(&mut Vec::new())),
             }
         });
-        let answer = talk(address, "/", Method::GET, Duration::from_millis(if reply.is_some() { 60_000 } else { 200 }));
+        let answer = talk(
+            &Endpoint::local(address),
+            None,
+            "/",
+            Method::GET,
+            Duration::from_millis(if reply.is_some() { 60_000 } else { 200 }),
+        );
         server.join().unwrap();
         answer.map(|answer| (answer.status, answer.body))
     }

@@ -1,6 +1,6 @@
 //! `distdb status`: what a running node says about itself over HTTP, as aligned text.
 
-use super::{door::Door, http, show, table};
+use super::{complain, door::Door, http, show, table};
 use crate::{Error, Result, base::sqlstate::SqlState};
 use clap::Args;
 use serde_json::Value;
@@ -32,7 +32,10 @@ pub struct Status {
 impl Status {
     /// Asks and prints.
     pub fn run(self) -> Result<()> {
-        let address = self.door.address()?;
+        let mut endpoint = self.door.endpoint()?;
+        // The exit status needs no credentials, so that the command can serve as a probe.
+        endpoint.login.is_optional = !self.metrics;
+        let address = &endpoint;
         if self.metrics {
             show(&http::get(address, "/metrics")?.body);
             return Ok(());
@@ -43,6 +46,9 @@ impl Status {
             Ok(value) if self.json => show(&format!("{value}\n")),
             Ok(value) => show(&render(&value, ready.status == 200)),
             Err(_) => show(&format!("{}\n", health.body.trim_end())),
+        }
+        if address.is_anonymous() {
+            complain("note: details need a password: set DISTDB_PASSWORD, or give --password-file or --token-file\n");
         }
         if ready.status != 200 {
             let answer: Value = serde_json::from_str(&ready.body).unwrap_or_default();

@@ -2,14 +2,11 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "limits the wait for the node"))]
 
-use super::{door::Door, http, show};
+use super::{door::Door, endpoint::Endpoint, http, show};
 use crate::{Error, Result, base::sqlstate::SqlState, env::shutdown};
 use clap::Args;
 use serde_json::Value;
-use std::{
-    net::SocketAddr,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 /// What `distdb stop --help` says first.
 pub const LONG_ABOUT: &str = "\
@@ -42,7 +39,7 @@ impl Stop {
             return Err(Error::new(SqlState::QUERY_CANCELED, message).with_hint("Its log says what it is waiting for."));
         }
         // The process releases its data directory last, and the next command may start a node on it.
-        if let Some(process) = node["process_id"].as_u64() {
+        if let Some(process) = node["process_id"].as_u64().filter(|_| address.is_local) {
             wait_until(EXIT_MAX, || shutdown::has_ended(process));
         }
         show(&format!("{name} has stopped\n"));
@@ -51,10 +48,12 @@ impl Stop {
 }
 
 /// Whether the process that has accepted the command still listens. A supervisor may already have started another.
-fn is_serving(address: SocketAddr, node: &Value) -> bool {
+fn is_serving(address: &Endpoint, node: &Value) -> bool {
     match http::get(address, "/health") {
         Ok(answer) => {
-            serde_json::from_str::<Value>(&answer.body).is_ok_and(|now| now["process_id"] == node["process_id"])
+            // A node that cannot check passwords any more leaves out the process.
+            let is_same = |now: Value| now["process_id"].is_null() || now["process_id"] == node["process_id"];
+            serde_json::from_str(&answer.body).is_ok_and(is_same)
         }
         Err(_) => http::is_listening(address),
     }

@@ -2,10 +2,14 @@
 //!
 //! Socket calls time out every [`POLL_INTERVAL`], so that an interrupt becomes a cancel request without a second thread.
 
-use super::Target;
+use super::{Target, scram};
 use crate::{
     Error, Result,
     base::{limits::WIRE_BATCH_BYTES_MAX, sqlstate::SqlState},
+    cli::{
+        login,
+        stream::{self, Stream},
+    },
 };
 use bytes::BytesMut;
 use fallible_iterator::FallibleIterator;
@@ -30,6 +34,10 @@ const READ_BYTES: usize = 64 << 10;
 const INCOMING_BYTES_MAX: usize = 4 * WIRE_BATCH_BYTES_MAX;
 /// Rows that [`Connection::query`] collects. It is for catalog queries.
 const COLLECTED_ROWS_MAX: usize = 1 << 20;
+
+const NO_SCRAM: &str = "the server does not authenticate with SCRAM-SHA-256, so it is not a distdb node";
+const UNPROVEN: &str = "the server did not prove that it knows the password";
+const OTHER_PROTOCOL: &str = "the answer is not in the PostgreSQL protocol; is this the HTTP port?";
 
 /// The values of a row as text; `None` is NULL.
 pub type Row = Vec<Option<String>>;
@@ -72,7 +80,7 @@ pub enum Event {
 
 /// A session on a node. Its methods fail with 08006 when the connection is lost.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     address: String,
     input: BytesMut,
     chunk: Vec<u8>,
@@ -88,14 +96,19 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects and waits until the session is ready.
+    /// Connects, authenticates and waits until the session is ready. Prompts for a password if the node wants one and none is given.
     pub fn open(target: &Target) -> Result<Connection> {
-        let address = target.address();
-        let stream = connect(target).map_err(|cause| {
-            Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from {address}: {cause}")).with_hint(
-                "Is a node running there? Start one with `distdb start`, or select another with --host and --pg-port.",
-            )
-        })?;
+        if let Some(connection) = Connection::try_open(target)? {
+            return Ok(connection);
+        }
+        // On a new connection, because the node does not wait for a person to type.
+        let again = target.password.prompt(&target.user).map(|_| Connection::try_open(target)).transpose()?;
+        again.flatten().ok_or_else(|| login::password_needed(target.address(), &target.user))
+    }
+
+    /// `None` if the node wants a password and there is none.
+    fn try_open(target: &Target) -> Result<Option<Connection>> {
+        let (address, stream) = (target.address(), open_stream(target)?);
         let mut connection = Connection {
             stream,
             address,
@@ -111,6 +124,9 @@ impl Connection {
         let own = [("user", target.user.as_str()), ("database", &target.database), ("client_encoding", "UTF8")];
         let more = target.parameters.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         connection.send(|out| frontend::startup_message(own.into_iter().chain(more), out))?;
+        if !connection.authenticate(target)? {
+            return Ok(None);
+        }
         loop {
             match connection.next()? {
                 Event::Failed(error) => return Err(error),
@@ -119,7 +135,45 @@ impl Connection {
             }
         }
         connection.timeout = None;
-        Ok(connection)
+        Ok(Some(connection))
+    }
+
+    /// Answers the node's challenges until it accepts. `false` if it wants a password and there is none.
+    fn authenticate(&mut self, target: &Target) -> Result<bool> {
+        let mut exchange = None;
+        loop {
+            match (self.receive()?, &mut exchange) {
+                (Message::AuthenticationOk, None) => return Ok(true),
+                (Message::AuthenticationSasl(body), None) => {
+                    let Some(password) = target.password.given()? else { return Ok(false) };
+                    let offered: Vec<String> =
+                        body.mechanisms().map(|name| Ok(name.into())).collect().map_err(|cause| self.lost(cause))?;
+                    let begun = scram::begin(&password.text, &offered, self.stream.certificate());
+                    let (mechanism, scram) = begun.ok_or_else(|| self.lost(NO_SCRAM))?;
+                    self.send(|out| frontend::sasl_initial_response(mechanism, scram.message(), out))?;
+                    exchange = Some(scram);
+                }
+                (Message::AuthenticationSaslContinue(body), Some(scram)) => {
+                    scram.update(body.data()).map_err(|cause| self.lost(cause))?;
+                    self.send(|out| frontend::sasl_response(scram.message(), out))?;
+                }
+                (Message::AuthenticationSaslFinal(body), Some(scram)) => {
+                    scram.finish(body.data()).map_err(|_| self.lost(UNPROVEN))?;
+                    exchange = None;
+                }
+                (Message::ErrorResponse(body), _) => {
+                    let error = notice(body.fields()).map_err(|cause| self.lost(cause))?.body;
+                    let password = target.password.given().ok().flatten();
+                    return Err(match password.filter(|_| error.state() == SqlState::INVALID_PASSWORD) {
+                        Some(password) => password.refused(error),
+                        None => error,
+                    });
+                }
+                (Message::NoticeResponse(_), _) => {}
+                (_, Some(_)) => return Err(self.lost(UNPROVEN)),
+                (_, None) => return Err(self.lost(NO_SCRAM)),
+            }
+        }
     }
 
     /// From now on, the running statement is cancelled when `flag` is set.
@@ -171,9 +225,9 @@ impl Connection {
     /// Sends a piece of COPY data. Returns `false` once the node has answered, which means that the COPY has failed.
     pub fn copy_data(&mut self, data: &[u8]) -> Result<bool> {
         self.send(|out| frontend::CopyData::new(data).map(|message| message.write(out)))?;
-        self.stream.set_nonblocking(true).map_err(|cause| self.lost(cause))?;
+        self.stream.tcp().set_nonblocking(true).map_err(|cause| self.lost(cause))?;
         let filled = self.fill();
-        self.stream.set_nonblocking(false).map_err(|cause| self.lost(cause))?;
+        self.stream.tcp().set_nonblocking(false).map_err(|cause| self.lost(cause))?;
         filled?;
         Ok(self.input.first() != Some(&b'E'))
     }
@@ -221,11 +275,6 @@ impl Connection {
                 self.cancel_key = (body.process_id(), body.secret_key());
                 return Ok(None);
             }
-            Message::AuthenticationCleartextPassword
-            | Message::AuthenticationMd5Password(_)
-            | Message::AuthenticationSasl(_) => {
-                return Err(io::Error::other("the server asks for a password, so it is not a distdb node"));
-            }
             _ => return Ok(None),
         }))
     }
@@ -238,7 +287,7 @@ impl Connection {
             if let [_, a, b, c, d, ..] = self.input[..]
                 && u32::from_be_bytes([a, b, c, d]) as usize > INCOMING_BYTES_MAX
             {
-                return Err(self.lost("the answer is not in the PostgreSQL protocol; is this the HTTP port?"));
+                return Err(self.lost(OTHER_PROTOCOL));
             }
             if let Some(message) = Message::parse(&mut self.input).map_err(|cause| self.lost(cause))? {
                 return Ok(message);
@@ -268,14 +317,16 @@ impl Connection {
         write(&mut message)
             .map_err(|cause| Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("cannot send this: {cause}")))?;
         let mut rest = &message[..];
-        while !rest.is_empty() {
-            match self.stream.write(rest) {
-                Ok(length) => rest = &rest[length..],
+        loop {
+            let written =
+                if rest.is_empty() { self.stream.flush().map(|()| None) } else { self.stream.write(rest).map(Some) };
+            match written {
+                Ok(None) => return Ok(()),
+                Ok(Some(length)) => rest = &rest[length..],
                 Err(cause) if is_pause(&cause) => self.cancel_if_interrupted(),
                 Err(cause) => return Err(self.lost(cause)),
             }
         }
-        Ok(())
     }
 
     fn cancel_if_interrupted(&mut self) {
@@ -294,7 +345,7 @@ impl Connection {
 
     fn send_cancel_request(&self) -> io::Result<()> {
         let timeout = Duration::from_secs(5);
-        let mut stream = TcpStream::connect_timeout(&self.stream.peer_addr()?, timeout)?;
+        let mut stream = TcpStream::connect_timeout(&self.stream.tcp().peer_addr()?, timeout)?;
         let mut request = BytesMut::new();
         frontend::cancel_request(self.cancel_key.0, self.cancel_key.1, &mut request);
         stream.set_read_timeout(Some(timeout))?;
@@ -313,7 +364,7 @@ impl Drop for Connection {
     fn drop(&mut self) {
         let mut message = BytesMut::new();
         frontend::terminate(&mut message);
-        let _ = self.stream.write_all(&message);
+        let _ = self.stream.write_all(&message).and_then(|()| self.stream.flush());
     }
 }
 
@@ -324,9 +375,45 @@ fn connect(target: &Target) -> io::Result<TcpStream> {
     }
     let stream = outcome?;
     stream.set_nodelay(true)?;
-    stream.set_read_timeout(Some(POLL_INTERVAL))?;
-    stream.set_write_timeout(Some(POLL_INTERVAL))?;
+    stream.set_read_timeout(Some(target.connect_timeout))?;
     Ok(stream)
+}
+
+/// Connects, and negotiates TLS.
+fn open_stream(target: &Target) -> Result<Stream> {
+    let address = target.address();
+    let failed = |cause: io::Error| {
+        stream::untrusted(&address, &cause).unwrap_or_else(|| {
+            let cause = if is_pause(&cause) { "timed out".into() } else { cause.to_string() };
+            Error::new(SqlState::CONNECTION_FAILURE, format!("no answer from {address}: {cause}")).with_hint(
+                "Is a node running there? Start one with `distdb start`, or select another with --host and --pg-port.",
+            )
+        })
+    };
+    let mut tcp = connect(target).map_err(failed)?;
+    let stream = match &target.tls {
+        Some(config) if offers_tls(&mut tcp).map_err(failed)? => {
+            Stream::tls(tcp, config, &target.host).map_err(failed)?
+        }
+        _ if target.requires_tls => return Err(stream::no_tls(&address)),
+        _ => Stream::plain(tcp),
+    };
+    stream.tcp().set_read_timeout(Some(POLL_INTERVAL)).map_err(failed)?;
+    stream.tcp().set_write_timeout(Some(POLL_INTERVAL)).map_err(failed)?;
+    Ok(stream)
+}
+
+/// Reads exactly one byte, so that nothing sent in the clear can pass for a part of the encrypted stream.
+fn offers_tls(tcp: &mut TcpStream) -> io::Result<bool> {
+    let (mut request, mut answer) = (BytesMut::new(), [0]);
+    frontend::ssl_request(&mut request);
+    tcp.write_all(&request)?;
+    tcp.read_exact(&mut answer)?;
+    match &answer {
+        b"S" => Ok(true),
+        b"N" => Ok(false),
+        _ => Err(io::Error::other(OTHER_PROTOCOL)),
+    }
 }
 
 fn is_pause(cause: &io::Error) -> bool {

@@ -3,6 +3,7 @@
 //! It uses simple queries and the text format only. The `postgres` crate would bring a second runtime into the binary.
 
 mod connection;
+mod scram;
 mod target;
 
 pub use connection::{Column, Connection, Event, Row, Transaction};

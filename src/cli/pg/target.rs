@@ -1,12 +1,20 @@
 //! Which node and database to connect to: a URL, flags, and the node's own variables and configuration file.
 
-use crate::{Error, Result, base::sqlstate::SqlState, config};
+use crate::{
+    Error, Result,
+    base::sqlstate::SqlState,
+    cli::login::{DEFAULT_USER, LoginArgs, PasswordSource},
+    config::{
+        self,
+        client_tls::{SslMode, client_config},
+    },
+};
 use clap::Args;
 use percent_encoding::percent_decode_str;
-use std::time::Duration;
+use rustls::ClientConfig;
+use std::{net::IpAddr, path::PathBuf, sync::Arc, time::Duration};
 
 const DEFAULT_DATABASE: &str = "distdb";
-const DEFAULT_USER: &str = "distdb";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The flags that select a node. They override the parts of a URL.
@@ -22,18 +30,22 @@ pub struct TargetArgs {
     /// Database [default: distdb]
     #[arg(long, short, value_name = "NAME")]
     database: Option<String>,
-    /// User name [default: distdb]
-    #[arg(long, short = 'U', value_name = "NAME")]
-    user: Option<String>,
+    #[command(flatten)]
+    login: LoginArgs,
 }
 
 /// Everything needed to open a connection.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Target {
     pub host: String,
     pub port: u16,
     pub database: String,
     pub user: String,
+    /// Shared by all connections of a command, so that it prompts once.
+    pub password: Arc<PasswordSource>,
+    /// `None` if TLS is not to be tried.
+    pub tls: Option<Arc<ClientConfig>>,
+    pub requires_tls: bool,
     pub connect_timeout: Duration,
     /// Further parameters of the startup message.
     pub parameters: Vec<(String, String)>,
@@ -53,11 +65,17 @@ impl TargetArgs {
         if !url.parameters.iter().any(|(name, _)| name == "application_name") {
             url.parameters.push(("application_name".into(), program.into()));
         }
+        let (mode, root) = self.login.tls(url.sslmode, url.sslrootcert)?;
+        let is_loopback = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
+        let mode = mode.unwrap_or(if is_loopback { SslMode::Disable } else { SslMode::Prefer });
         Ok(Target {
+            password: Arc::new(self.login.password(url.password)?),
+            tls: (mode != SslMode::Disable).then(|| client_config(mode, root.as_deref()).map(Arc::new)).transpose()?,
+            requires_tls: mode >= SslMode::Require,
             host,
             port,
             database: self.database.or(url.database).unwrap_or_else(|| DEFAULT_DATABASE.into()),
-            user: self.user.or(url.user).unwrap_or_else(|| DEFAULT_USER.into()),
+            user: self.login.user.or(url.user).unwrap_or_else(|| DEFAULT_USER.into()),
             connect_timeout: url.connect_timeout.unwrap_or(CONNECT_TIMEOUT),
             parameters: url.parameters,
         })
@@ -73,12 +91,16 @@ impl Target {
 }
 
 /// The parts that a `postgresql://` URL gives.
-#[derive(Debug, Default, PartialEq)]
+#[derive(Default)]
+#[cfg_attr(test, derive(Debug, PartialEq))]
 struct Url {
     host: Option<String>,
     port: Option<u16>,
     database: Option<String>,
     user: Option<String>,
+    password: Option<String>,
+    sslmode: Option<SslMode>,
+    sslrootcert: Option<PathBuf>,
     connect_timeout: Option<Duration>,
     parameters: Vec<(String, String)>,
 }
@@ -87,6 +109,13 @@ impl Url {
     fn parse(text: &str) -> Result<Url> {
         let rest = text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://"));
         let rest = rest.ok_or_else(|| invalid("it does not start with postgresql://"))?;
+        // What follows would be taken for a host or parameter, and be repeated in errors.
+        if let Some((before, _)) = rest.rsplit_once('@')
+            && let Some((start, _)) = before.split_once(['/', '?'])
+            && start.rsplit_once(':').is_some_and(|(_, end)| !start.contains(['@', ']']) && end.parse::<u16>().is_err())
+        {
+            return Err(invalid("write / as %2F and ? as %3F in a password"));
+        }
         let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, database) = rest.split_once('/').unwrap_or((rest, ""));
         let (credentials, address) = authority.rsplit_once('@').unwrap_or(("", authority));
@@ -95,8 +124,9 @@ impl Url {
             _ => (address, ""),
         };
         let mut url = Url::default();
-        // A node asks for no password, so one in the URL is not needed.
-        url.set("user", credentials.split(':').next().unwrap_or_default())?;
+        let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+        url.set("user", user)?;
+        url.set("password", password)?;
         url.set("host", host.trim_start_matches('[').trim_end_matches(']'))?;
         url.set("port", port)?;
         url.set("dbname", database)?;
@@ -126,8 +156,9 @@ impl Url {
                 self.connect_timeout = Some(Duration::from_secs(seconds.into()));
             }
             "application_name" | "options" => self.parameters.push((name.into(), value)),
-            "sslmode" if ["disable", "allow", "prefer"].contains(&value.as_str()) => {}
-            "sslmode" => return Err(invalid("this client has no TLS, so sslmode must be disable, allow or prefer")),
+            "password" => self.password = Some(value),
+            "sslmode" => self.sslmode = Some(value.parse().map_err(|why: String| invalid(&why))?),
+            "sslrootcert" => self.sslrootcert = Some(value.into()),
             _ => return Err(invalid(&format!("the parameter {name:?} is not supported"))),
         }
         Ok(())
@@ -152,6 +183,9 @@ mod tests {
             port: Some(7),
             database: Some("my db".into()),
             user: Some("a@b".into()),
+            password: Some("secret".into()),
+            sslmode: Some(SslMode::Disable),
+            sslrootcert: None,
             connect_timeout: None,
             parameters: vec![("options".into(), "-c a.b=1".into())],
         };
@@ -162,10 +196,11 @@ mod tests {
 
     #[test]
     fn bad_urls_are_refused_without_their_password() {
-        for rest in ["h:70000", "h/%zz", "h/%ff", "h/%00", "a,b", "h?sslmode=require", "h?colour=red", "h?user"] {
+        for rest in ["h:70000", "h/%zz", "h/%ff", "h/%00", "a,b", "h?sslmode=maybe", "h?colour=red", "h?user"] {
             let error = Url::parse(&format!("postgresql://u:secret@{rest}")).unwrap_err();
             assert!(error.message().starts_with("invalid URL") && !error.message().contains("secret"), "{rest}");
         }
+        assert!(Url::parse("postgresql://u:se?cr=et@h").unwrap_err().message().contains("%3F"));
         assert!(Url::parse("mysql://h").is_err());
     }
 }

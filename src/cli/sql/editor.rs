@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     Error, Result,
+    base::sqlstate::SqlState,
     cli::{
         complain,
         pg::{Target, Transaction},
@@ -47,7 +48,7 @@ pub fn run(mut shell: Shell, mut history: Option<PathBuf>) -> Result<ExitCode> {
             }
             Err(cause) => return Err(terminal_error(cause)),
         };
-        let saved = editor.add_history_entry(text.trim_end());
+        let saved = if may_hold_password(&text) { Ok(false) } else { editor.add_history_entry(text.trim_end()) };
         if let Some(path) = &history
             && let Err(cause) = saved.and_then(|_| editor.append_history(path))
         {
@@ -58,6 +59,7 @@ pub fn run(mut shell: Shell, mut history: Option<PathBuf>) -> Result<ExitCode> {
             Err(Stop::Quit | Stop::OutputClosed) => break,
             Err(Stop::Disconnected) => match shell.reconnect(shell.target.clone()) {
                 Ok(()) => complain("Connected again. The transaction and settings of the old session are gone.\n"),
+                Err(error) if error.state() == SqlState::INVALID_PASSWORD => return Err(error),
                 Err(_) => complain("The node does not answer. The next statement fails and tries to connect again.\n"),
             },
             _ => {}
@@ -65,6 +67,15 @@ pub fn run(mut shell: Shell, mut history: Option<PathBuf>) -> Result<ExitCode> {
     }
     shell.close();
     Ok(ExitCode::SUCCESS)
+}
+
+/// Whether the word PASSWORD comes before a string, as in `ALTER ROLE`. Such input is kept out of the history.
+fn may_hold_password(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
+    text.split("password").skip(1).any(|rest| {
+        let rest = rest.trim_start();
+        ["'", "e'", "u&'", "$", "--", "/*"].iter().any(|start| rest.starts_with(start))
+    })
 }
 
 fn editor() -> rustyline::Result<Editor<SqlHelper, FileHistory>> {

@@ -34,6 +34,7 @@ running statement, and \\? lists the backslash commands. If standard input is no
 Examples:
   distdb sql
   distdb sql postgresql://127.0.0.1:5434/shop
+  distdb sql --host db1.example --user ann --sslrootcert server.crt
   distdb sql -f schema.sql
   distdb sql --csv -c 'SELECT * FROM users' > users.csv
 

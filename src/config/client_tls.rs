@@ -1,0 +1,179 @@
+//! TLS for clients of the PostgreSQL and HTTP ports, with libpq's `sslmode` and `sslrootcert`. The commands and the load tester
+//! share it.
+
+use super::invalid;
+use crate::{Error, Result};
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+    client::{
+        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
+        verify_server_cert_signed_by_trust_anchor, verify_server_name,
+    },
+    crypto::{WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature},
+    pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject},
+    server::ParsedCertificate,
+};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    str::FromStr,
+    sync::Arc,
+};
+
+/// Where Debian, Red Hat, SUSE and Alpine keep the authorities that the system trusts.
+const SYSTEM_ROOTS: [&str; 4] = [
+    "/etc/ssl/certs/ca-certificates.crt",
+    "/etc/pki/tls/certs/ca-bundle.crt",
+    "/etc/ssl/ca-bundle.pem",
+    "/etc/ssl/cert.pem",
+];
+
+/// How much a client demands of a connection, from least to most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SslMode {
+    /// No TLS. `allow` means the same, because a node never insists on TLS at its PostgreSQL port.
+    Disable,
+    /// TLS if the server offers it.
+    Prefer,
+    /// TLS. The certificate is checked as by `VerifyCa` if a root certificate is given, and otherwise not at all.
+    Require,
+    /// The certificate must be signed by a root certificate.
+    VerifyCa,
+    /// It must also name the host.
+    VerifyFull,
+}
+
+impl FromStr for SslMode {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<SslMode, String> {
+        match text {
+            "disable" | "allow" => Ok(SslMode::Disable),
+            "prefer" => Ok(SslMode::Prefer),
+            "require" => Ok(SslMode::Require),
+            "verify-ca" => Ok(SslMode::VerifyCa),
+            "verify-full" => Ok(SslMode::VerifyFull),
+            _ => Err("sslmode must be disable, allow, prefer, require, verify-ca or verify-full".into()),
+        }
+    }
+}
+
+/// The settings of a TLS client. `root` is a PEM file or the word `system`, which is also the default of the modes that verify.
+pub fn client_config(mode: SslMode, root: Option<&Path>) -> Result<ClientConfig> {
+    let trusted = match root.filter(|path| *path != Path::new("system")) {
+        Some(path) => Some(read_roots(path)?),
+        // Anyone can get a certificate for some name from a public authority.
+        None if mode == SslMode::VerifyCa || root.is_some() && mode != SslMode::VerifyFull => {
+            return Err(invalid("the system's root certificates can be used only with sslmode verify-full")
+                .with_hint("Use verify-full, or give the certificate of your own authority as sslrootcert."));
+        }
+        None if mode == SslMode::VerifyFull => Some(system_roots()),
+        None => None,
+    };
+    let provider = Arc::new(ring::default_provider());
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(trusted.iter().flatten().cloned());
+    let algorithms = provider.signature_verification_algorithms;
+    let verifier = Verifier { trusted, roots, checks_name: mode == SslMode::VerifyFull, algorithms };
+    let builder = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let builder = builder.map_err(|cause| Error::internal("TLS has no protocol version").with_cause(cause))?;
+    Ok(builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier)).with_no_client_auth())
+}
+
+fn read_roots(path: &Path) -> Result<Vec<CertificateDer<'static>>> {
+    let refused = |why: String| {
+        invalid(format!("cannot use the root certificate {}: {why}", path.display())).with_hint(
+            "Give a PEM file: the node's tls/server.crt, or the certificate of the authority that signed its own.",
+        )
+    };
+    let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    match read.map_err(|cause| refused(cause.to_string()))? {
+        roots if roots.is_empty() => Err(refused("there is no certificate in it".into())),
+        roots => Ok(roots),
+    }
+}
+
+/// Empty on a system without any; every certificate is then refused.
+fn system_roots() -> Vec<CertificateDer<'static>> {
+    let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
+    named.into_iter().chain(SYSTEM_ROOTS.map(PathBuf::from)).find_map(|path| read_roots(&path).ok()).unwrap_or_default()
+}
+
+/// Why a handshake failed and what to do about it, if the server's certificate was the reason.
+pub fn explain_refusal(cause: &io::Error) -> Option<(String, &'static str)> {
+    let rustls::Error::InvalidCertificate(why) = cause.get_ref()?.downcast_ref()? else { return None };
+    Some(match why {
+        CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. } => (
+            why.to_string(),
+            "Connect by a name in the certificate, add this one with `distdb start --tls-names`, or use sslmode verify-ca.",
+        ),
+        CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+            ("it has expired".into(), "Renew the node's certificate, or correct this machine's clock.")
+        }
+        CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
+            ("it is not valid yet".into(), "Correct the clock of this machine or of the node.")
+        }
+        _ => (
+            "it is not signed by a trusted authority".into(),
+            "Give the authority's certificate as sslrootcert; for a self-signed one, a copy of tls/server.crt from the node's \
+             data directory. With sslmode require and no sslrootcert, the connection is encrypted but the node is not verified.",
+        ),
+    })
+}
+
+#[derive(Debug)]
+struct Verifier {
+    /// `None` accepts any certificate.
+    trusted: Option<Vec<CertificateDer<'static>>>,
+    roots: RootCertStore,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        shown: &CertificateDer<'_>,
+        between: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(trusted) = &self.trusted else { return Ok(ServerCertVerified::assertion()) };
+        let parsed = ParsedCertificate::try_from(shown)?;
+        match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, between, now, self.algorithms.all) {
+            // `openssl req -x509` marks its self-signed certificates as authorities, which webpki refuses after it has checked
+            // the dates. libpq accepts one that is itself in the file of roots.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(why)))
+                if matches!(why.0.downcast_ref(), Some(webpki::Error::CaUsedAsEndEntity))
+                    && trusted.iter().any(|root| root.as_ref() == shown.as_ref()) => {}
+            outcome => outcome?,
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, shown, signature, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        shown: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, shown, signature, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}
