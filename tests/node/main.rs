@@ -4,6 +4,7 @@
 mod api;
 mod backup;
 mod bad_input;
+mod certificates;
 mod cluster;
 mod copy_input;
 mod deadlocks;

@@ -52,3 +52,35 @@ impl ConfigCache {
         Ok(configs)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        base::ids::{NodeId, ShardId},
+        observe::metrics::Registry,
+        transport::{
+            Role,
+            authority::{self, Validity},
+        },
+    };
+
+    #[test]
+    fn an_authority_is_trusted_until_it_expires() {
+        let [old, new] = [100, 200].map(|until| authority::create("main", Validity { from: 1, until }).unwrap());
+        let own = authority::issue(&new, "node1", &[], Validity { from: 1, until: 300 }).unwrap();
+        let credentials = Credentials {
+            authority: (old.certificate + &new.certificate).into_bytes(),
+            certificate: own.certificate.into_bytes(),
+            key: own.key.into_bytes(),
+        };
+        assert_eq!(credentials.hold_until("node1", 50).unwrap(), 200);
+        let cache = ConfigCache::new(&credentials.tls_for(Role::Member, "node1", 0).unwrap(), Default::default());
+        let address = "127.0.0.1:0".parse().unwrap();
+        let options = Options::new((NodeId(1), "node1"), ShardId(0), "main", address, Registry::new().shard(0));
+        let options = Options { credentials: Some(credentials), ..options };
+        let trusted_until = |now| cache.current(&options, now).map(|configs| configs.trusted_until);
+        assert_eq!((trusted_until(100).unwrap(), trusted_until(101).unwrap()), (100, 200));
+        assert!(trusted_until(201).unwrap_err().message().contains("it has expired"));
+    }
+}
