@@ -1,0 +1,128 @@
+# Prometheus alert rules for distdb. docs/runbook.md has a section for each, and shows how to scrape the nodes.
+# They expect the job name "distdb". Several clusters need a target label "cluster" that tells them apart.
+groups:
+  - name: distdb
+    rules:
+      - alert: DistdbNodeDown
+        expr: up{job="distdb"} == 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} does not answer"
+          runbook: docs/runbook.md#distdbnodedown
+
+      - alert: DistdbMajorityDown
+        expr: avg by (job, cluster) (up{job="distdb"}) <= 0.5
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Half or more of the nodes do not answer"
+          runbook: docs/runbook.md#distdbmajoritydown
+
+      - alert: DistdbPeerUnreachable
+        expr: sum by (job, instance, peer) (rate(transport_connects_failed_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot connect to {{ $labels.peer }}"
+          runbook: docs/runbook.md#distdbpeerunreachable
+
+      - alert: DistdbReplicasUnhealthy
+        expr: max by (job, cluster) (distdb_replicas_ailing) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Replicas are behind or unreachable"
+          runbook: docs/runbook.md#distdbreplicasunhealthy
+
+      - alert: DistdbDiskFull
+        expr: max by (job, instance) (distdb_disk_full) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full"
+          runbook: docs/runbook.md#distdbdiskfull
+
+      - alert: DistdbDamagedFiles
+        expr: sum by (job, instance) (distdb_damaged_files) > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has damaged files that were not repaired"
+          runbook: docs/runbook.md#distdbdamagedfiles
+
+      - alert: DistdbRepeatedRepairs
+        expr: sum by (job, instance) (increase(distdb_replica_repairs_total[1d])) > 2
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} keeps finding damaged replicas"
+          runbook: docs/runbook.md#distdbrepeatedrepairs
+
+      - alert: DistdbNodeProblem
+        expr: max by (job, instance, problem, remedy) (distdb_trouble) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }}: {{ $labels.problem }}"
+          runbook: docs/runbook.md#distdbnodeproblem
+
+      - alert: DistdbCertificateExpiring
+        expr: distdb_certificate_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 30 days"
+          runbook: docs/runbook.md#distdbcertificateexpiring
+
+      - alert: DistdbCertificateAboutToExpire
+        expr: distdb_certificate_expiry_timestamp_seconds - time() < 3 * 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within 3 days, or has expired"
+          runbook: docs/runbook.md#distdbcertificateabouttoexpire
+
+      - alert: DistdbCertificateReloadFailed
+        expr: distdb_certificate_reload_failed > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} refuses its new {{ $labels.certificate }} certificate"
+          runbook: docs/runbook.md#distdbcertificatereloadfailed
+
+      - alert: DistdbBackupOverdue
+        expr: time() - max by (job, cluster) (max_over_time(distdb_backup_last_success_timestamp_seconds[7d])) > 26 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: "The last backup is older than 26 hours"
+          runbook: docs/runbook.md#distdbbackupoverdue
+
+      - alert: DistdbWritesThrottled
+        expr: max by (job, instance) (rate(distdb_write_throttled_seconds_total[5m])) > 0.2
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Writes on {{ $labels.instance }} wait for flushes and compactions"
+          runbook: docs/runbook.md#distdbwritesthrottled
+
+      - alert: DistdbStatementsFailing
+        expr: >-
+          sum by (job, instance) (rate(distdb_statement_errors_total[5m]))
+          > 1 + 0.05 * sum by (job, instance) (rate(distdb_statement_seconds_count[5m]))
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "More than 5 % of the statements on {{ $labels.instance }} fail"
+          runbook: docs/runbook.md#distdbstatementsfailing

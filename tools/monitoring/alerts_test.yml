@@ -1,0 +1,25 @@
+# Run with `promtool test rules tools/monitoring/alerts_test.yml`. A cluster is healthy for 20 minutes, then has every problem at once.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - { series: 'up{job="distdb",instance="a"}', values: 1x120 }
+      - { series: 'up{job="distdb",instance="b"}', values: 1x20 0x99 }
+      - { series: 'transport_connects_failed_total{instance="a",peer="b"}', values: 3x20 4+9x99 }
+      - { series: 'distdb_replicas_ailing{instance="a"}', values: 0x20 2x99 }
+      - { series: 'distdb_disk_full{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_damaged_files{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_replica_repairs_total{instance="a"}', values: 1x20 2+1x99 }
+      - { series: 'distdb_trouble{instance="a",problem="p",remedy="r"}', values: _x20 1x99 }
+      - { series: 'distdb_certificate_expiry_timestamp_seconds{instance="a"}', values: 9000000x20 90000x99 }
+      - { series: 'distdb_certificate_reload_failed{instance="a"}', values: 0x20 1x99 }
+      - { series: 'distdb_backup_last_success_timestamp_seconds{instance="a"}', values: -90000x120 }
+      - { series: 'distdb_write_throttled_seconds_total{instance="a"}', values: 0+1x20 50+30x99 }
+      - { series: 'distdb_statement_seconds_count{instance="a"}', values: 0+60000x120 }
+      - { series: 'distdb_statement_errors_total{instance="a"}', values: 0+600x20 20000+6000x99 }
+    promql_expr_test:
+      - { expr: ALERTS, eval_time: 19m, exp_samples: [] }
+      - expr: count(count by (alertname) (ALERTS{alertstate="firing"}))
+        eval_time: 100m
+        exp_samples: [{ labels: "{}", value: 14 }]
