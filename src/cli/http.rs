@@ -10,7 +10,7 @@ use super::{
 use crate::{Error, Result, base::sqlstate::SqlState};
 use bytes::Bytes;
 use futures_lite::future::or;
-use http_body_util::{BodyExt, Empty, Limited};
+use http_body_util::{BodyExt, Full, Limited};
 use hyper::{
     Method, Request,
     client::conn::http1,
@@ -34,8 +34,10 @@ use std::{
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// What changes a cluster may have to wait for a new leader.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
-/// The longest one names all tables of a node.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+/// For a request that carries or fetches rows.
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60);
+/// The longest one is a piece of a backup.
+const ANSWER_BYTES_MAX: usize = 128 << 20;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
@@ -46,12 +48,21 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// The error that the body describes.
+    /// The node's SQLSTATE, if the body has one.
+    fn state(&self) -> Option<SqlState> {
+        SqlState::from_text(serde_json::from_str::<Value>(&self.body).ok()?["error"]["code"].as_str()?)
+    }
+
+    /// The error that the body describes, under a SQLSTATE that gives exit status 1.
     fn error(&self) -> Error {
+        self.error_as(SqlState::INVALID_PARAMETER_VALUE)
+    }
+
+    fn error_as(&self, state: SqlState) -> Error {
         let body: Value = serde_json::from_str(&self.body).unwrap_or_default();
         let word = |name: &str| body["error"][name].as_str().filter(|word| !word.is_empty()).map(str::to_string);
         let message = word("message").unwrap_or_else(|| format!("the node answered {}", self.status));
-        let mut error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
+        let mut error = Error::new(state, message);
         if let Some(detail) = word("detail") {
             error = error.with_detail(detail);
         }
@@ -64,21 +75,31 @@ impl Answer {
 
 /// Fetches `path`. Fails with 08006 when nobody answers there, and with the node's error if it refuses the credentials.
 pub fn get(address: &Endpoint, path: &str) -> Result<Answer> {
-    exchange(address, path, Method::GET, TIMEOUT)
+    exchange(address, path, None, TIMEOUT)
 }
 
 /// Has a node carry out the command behind `path`; what it refuses comes back as the error it is.
 pub fn post(address: &Endpoint, path: &str) -> Result<Value> {
-    let answer = exchange(address, path, Method::POST, COMMAND_TIMEOUT)?;
+    let answer = exchange(address, path, Some(Vec::new()), COMMAND_TIMEOUT)?;
     match answer.status {
         200 => Ok(serde_json::from_str(&answer.body).unwrap_or_default()),
         _ => Err(answer.error()),
     }
 }
 
-fn exchange(address: &Endpoint, path: &str, method: Method, timeout: Duration) -> Result<Answer> {
+/// As [`post`] with a body. An error keeps the node's SQLSTATE, so that the caller can decide whether to retry.
+pub fn post_bytes(address: &Endpoint, path: &str, body: Vec<u8>) -> Result<Value> {
+    let answer = exchange(address, path, Some(body), TRANSFER_TIMEOUT)?;
+    match answer.status {
+        200 => Ok(serde_json::from_str(&answer.body).unwrap_or_default()),
+        _ => Err(answer.error_as(answer.state().unwrap_or(SqlState::INVALID_PARAMETER_VALUE))),
+    }
+}
+
+/// A POST if there is a `body`, and otherwise a GET.
+fn exchange(address: &Endpoint, path: &str, body: Option<Vec<u8>>, timeout: Duration) -> Result<Answer> {
     let authorization = address.identity(path)?.header();
-    let answer = talk(address, authorization, path, method, timeout).map_err(|cause| failed(address, path, &cause))?;
+    let answer = talk(address, authorization, path, body, timeout).map_err(|cause| failed(address, path, &cause))?;
     match answer.status {
         401 => Err(address.refused(answer.error())),
         403 | 429 => Err(answer.error()),
@@ -88,7 +109,7 @@ fn exchange(address: &Endpoint, path: &str, method: Method, timeout: Duration) -
 
 /// `GET /login`, before a request for `path`.
 pub fn ask_login(address: &Endpoint, authorization: Option<&HeaderValue>, path: &str) -> Result<Answer> {
-    talk(address, authorization, "/login", Method::GET, TIMEOUT).map_err(|cause| failed(address, path, &cause))
+    talk(address, authorization, "/login", None, TIMEOUT).map_err(|cause| failed(address, path, &cause))
 }
 
 fn failed(address: &Endpoint, path: &str, cause: &Failure) -> Error {
@@ -131,15 +152,17 @@ fn talk(
     address: &Endpoint,
     authorization: Option<&HeaderValue>,
     path: &str,
-    method: Method,
+    body: Option<Vec<u8>>,
     timeout: Duration,
 ) -> Result<Answer, Failure> {
+    let method = if body.is_some() { Method::POST } else { Method::GET };
     let request = Request::builder().method(method).uri(path).header(HOST, address.to_string());
     let request = request.header(ACCEPT, "*/*").header(CONNECTION, "close").header("x-distdb-command", "1");
-    let mut request = request.body(Empty::<Bytes>::new())?;
+    let mut request = request.body(Full::new(Bytes::from(body.unwrap_or_default())))?;
     request.headers_mut().extend(authorization.map(|value| (AUTHORIZATION, value.clone())));
     let stream = connect(address)?;
     let tcp = stream.tcp().try_clone()?;
+    tcp.set_write_timeout(Some(timeout))?;
     tcp.set_nonblocking(true)?;
     block_on(&tcp, timeout, async {
         let (mut sender, connection) = http1::handshake(Socket(stream)).await?;
@@ -157,7 +180,7 @@ fn talk(
     })
 }
 
-/// Polls `work` whenever it has woken itself or `stream` has something to read. A request is too short to wait for room.
+/// Polls `work` whenever it has woken itself or `stream` has something to read.
 fn block_on<T>(
     stream: &TcpStream,
     timeout: Duration,
@@ -192,8 +215,17 @@ impl Wake for Woken {
     }
 }
 
-/// A non-blocking socket for hyper. It needs no waker, because [`block_on`] watches it.
+/// A socket for hyper. It needs no waker, because writes block and [`block_on`] watches for something to read.
 struct Socket(Stream);
+
+impl Socket {
+    fn blocking<T>(&mut self, write: impl FnOnce(&mut Stream) -> io::Result<T>) -> io::Result<T> {
+        self.0.tcp().set_nonblocking(false)?;
+        let written = write(&mut self.0);
+        self.0.tcp().set_nonblocking(true)?;
+        written.map_err(|cause| if cause.kind() == ErrorKind::WouldBlock { ErrorKind::TimedOut.into() } else { cause })
+    }
+}
 
 fn unless_blocked<T>(outcome: io::Result<T>) -> Poll<io::Result<T>> {
     match outcome {
@@ -212,11 +244,11 @@ impl hyper::rt::Read for Socket {
 
 impl hyper::rt::Write for Socket {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        unless_blocked(self.0.write(bytes))
+        Poll::Ready(self.blocking(|stream| stream.write(bytes)))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        unless_blocked(self.0.flush())
+        Poll::Ready(self.blocking(Stream::flush))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -247,7 +279,7 @@ mod tests {
             &Endpoint::local(address),
             None,
             "/",
-            Method::GET,
+            None,
             Duration::from_millis(if reply.is_some() { 60_000 } else { 200 }),
         );
         server.join().unwrap();
