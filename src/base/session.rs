@@ -28,9 +28,18 @@ const INCARNATIONS_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SessionToken {
     clock: Timestamp,
-    /// Multi-leader tablets: the highest sequence number by origin and incarnation.
-    operations: BTreeMap<(TabletId, NodeId, u64), u64>,
+    /// Multi-leader tablets: the highest sequence number of each origin and incarnation, in ascending order. Every request with a
+    /// token decodes it, which a tree would make slow.
+    operations: Vec<Progress>,
     positions: BTreeMap<TabletId, LeaderPosition>,
+}
+
+/// A tablet, an origin, and a sequence number of it.
+type Progress = (TabletId, NodeId, u64);
+
+/// The same with the incarnation in place of the sequence number.
+fn incarnation_of(&(tablet, origin, sequence): &Progress) -> Progress {
+    (tablet, origin, sequence >> SEQUENCE_BITS)
 }
 
 /// What a session has seen of a leader-follower tablet.
@@ -62,18 +71,38 @@ impl SessionToken {
 
     /// The sequence numbers up to which a replica of a multi-leader tablet must have each origin's operations.
     pub fn operations(&self, tablet: TabletId) -> Vec<(NodeId, u64)> {
-        let entries = self.operations.range((tablet, NodeId(0), 0)..=(tablet, NodeId(u32::MAX), u64::MAX));
-        entries.map(|((_, origin, _), sequence)| (*origin, *sequence)).collect()
+        self.iter_operations(tablet).collect()
+    }
+
+    /// The same without an allocation.
+    pub fn iter_operations(&self, tablet: TabletId) -> impl Iterator<Item = (NodeId, u64)> + '_ {
+        let entries = self.operations[self.operations.partition_point(|entry| entry.0 < tablet)..].iter();
+        entries.take_while(move |entry| entry.0 == tablet).map(|&(_, origin, sequence)| (origin, sequence))
     }
 
     /// Records an operation that the session has made, or may have read.
     pub fn note_operation(&mut self, tablet: TabletId, origin: NodeId, sequence: u64) {
-        let highest = self.operations.entry((tablet, origin, sequence >> SEQUENCE_BITS)).or_default();
-        *highest = sequence.max(*highest);
-        let mut of_origin = self.operations.range((tablet, origin, 0)..=(tablet, origin, u64::MAX));
-        if let Some((&oldest, _)) = of_origin.nth_back(INCARNATIONS_MAX) {
-            self.operations.remove(&oldest);
+        let new = (tablet, origin, sequence);
+        match self.operations.binary_search_by_key(&incarnation_of(&new), incarnation_of) {
+            Ok(place) => self.operations[place] = new.max(self.operations[place]),
+            Err(place) => {
+                self.operations.insert(place, new);
+                self.normalize();
+            }
         }
+    }
+
+    /// Restores the order of the operations, and leaves the highest one of each of an origin's latest incarnations.
+    fn normalize(&mut self) {
+        self.operations.sort();
+        self.operations.reverse();
+        self.operations.dedup_by_key(|entry| incarnation_of(entry));
+        let (mut current, mut count) = (None, 0);
+        self.operations.retain(|&(tablet, origin, _)| {
+            count = if current.replace((tablet, origin)) == Some((tablet, origin)) { count + 1 } else { 1 };
+            count <= INCARNATIONS_MAX
+        });
+        self.operations.reverse();
     }
 
     /// What a follower must have before it serves the session.
@@ -107,9 +136,8 @@ impl SessionToken {
     /// Adds the progress of another token.
     pub fn merge(&mut self, other: &SessionToken) {
         self.observe(other.clock);
-        for (&(tablet, origin, _), &sequence) in &other.operations {
-            self.note_operation(tablet, origin, sequence);
-        }
+        self.operations.extend(&other.operations);
+        self.normalize();
         for (&tablet, position) in &other.positions {
             self.note_epoch(tablet, position.epoch);
             self.note_commit(tablet, position.commit);
@@ -128,12 +156,12 @@ impl SessionToken {
         let (bytes, stored_checksum) = bytes.split_last_chunk()?;
         let mut reader = Reader(Some(bytes).filter(|bytes| checksum(bytes) == *stored_checksum)?);
         let mut token = SessionToken { clock: reader.stamp()?, ..SessionToken::default() };
-        reader.list::<(), ()>(|reader| {
+        token.operations = reader.list(|reader| {
             let (tablet, origin) = (TabletId(reader.number()?), NodeId(reader.number()?));
             let (incarnation, offset) = (reader.number::<u64>()?, reader.number::<u64>()?);
-            token.note_operation(tablet, origin, incarnation << SEQUENCE_BITS | offset);
-            Some(())
+            Some((tablet, origin, incarnation << SEQUENCE_BITS | offset))
         })?;
+        token.normalize();
         token.positions = reader.list(|reader| {
             let (tablet, epoch) = (TabletId(reader.number()?), reader.number()?);
             Some((tablet, LeaderPosition { epoch, commit: reader.stamp()?, has_used_leader: reader.byte()? != 0 }))
@@ -153,11 +181,12 @@ impl fmt::Display for SessionToken {
         if self.is_empty() {
             return Ok(());
         }
-        let mut bytes = Vec::new();
+        let mut bytes = Vec::with_capacity(16 + 8 * self.operations.len());
         put_stamp(self.clock, &mut bytes);
         put_count(self.operations.len(), &mut bytes);
-        for (&(tablet, origin, incarnation), sequence) in &self.operations {
-            for number in [tablet.0.into(), origin.0.into(), incarnation, sequence % (1 << SEQUENCE_BITS)] {
+        for &(tablet, origin, sequence) in &self.operations {
+            for number in [tablet.0.into(), origin.0.into(), sequence >> SEQUENCE_BITS, sequence % (1 << SEQUENCE_BITS)]
+            {
                 put_number(number, &mut bytes);
             }
         }

@@ -47,7 +47,6 @@ impl Users {
 
     /// Takes the token of a response, which is empty if it equals the one that was `sent`.
     pub fn advance(&mut self, user: &str, sent: Progress, received: String) -> Result<()> {
-        let received = if received.is_empty() { sent.token } else { received };
         if received.is_empty() {
             return Ok(());
         }

@@ -77,8 +77,8 @@ pub async fn read_row(
     (table, key): (&Arc<Table>, &[u8]),
     positions: &[usize],
 ) -> Result<Option<Batch>> {
-    let records = access.quorums(shard.kv(), table).read(&[key.to_vec()]).await.map_err(for_client)?;
-    let Some(Some(record)) = records.first() else { return Ok(None) };
+    let record = access.quorums(shard.kv(), table).read_one(key).await.map_err(for_client)?;
+    let Some(record) = &record else { return Ok(None) };
     let reader = RecordReader::new(table, positions.to_vec(), shard.control().topology())?;
     let mut columns = reader.empty_columns();
     Ok(reader.push(key, record, &mut columns)?.then_some(Batch { rows: 1, columns }))

@@ -1,7 +1,8 @@
 //! Saves the rows of a diverged replica to `system.divergent_ops`, after which the replica is replaced.
 //!
 //! It lists each row that the replica changed after its log forked, unless the table has that very row now. The rows are
-//! upserted, so the job starts over after a failure or a restart.
+//! upserted, so the job starts over after a failure or a restart. Hinted writes to multi-leader tables that come too
+//! late go to the same table.
 
 use super::{change_catalog, retry_after, running};
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
         json::Json,
         key,
         limits::{KEY_BYTES_MAX, PARTITION_PAGE_BYTES, ROW_BYTES_MAX},
+        merge,
         time::Timestamp,
         value::Value,
     },
@@ -23,6 +25,7 @@ use crate::{
         },
     },
     error::{Error, Result},
+    replication::multi::proto::Entry,
     sql::record::json_members,
     storage::lsm::Latest,
     tablet::leader::{Appointee, Divergence},
@@ -58,6 +61,10 @@ struct RowVersion {
 }
 
 pub(super) async fn run(core: Weak<Core>) {
+    if let Some(running) = running(&core) {
+        let core = core.clone();
+        running.shard.kv().hints().save_late_with(Box::new(move |late| Box::pin(save_late(core.clone(), late))));
+    }
     while let Some(core) = running(&core) {
         let Some(replicas) = core.shard.tablets().raft() else { return };
         let mut pause = super::POLL;
@@ -94,20 +101,45 @@ async fn save(core: &Rc<Core>, tree: &Transactions, divergence: Divergence) -> R
         let keys: Vec<_> = page.iter().map(|version| (version.tablet, version.key.clone())).collect();
         let mut memory = core.shard.scratch().budget().hold(0);
         let current = core.shard.kv().get_many(view, &keys, |bytes| memory.grow(bytes)).await?;
-        let mut by_database: BTreeMap<DatabaseId, Vec<Vec<Value>>> = BTreeMap::new();
-        let node = core.shard.control().topology().name_of(core.shard.router().node());
-        for (version, _) in page.iter().zip(current).filter(|(version, current)| version.row != *current) {
-            let Some(schema) = catalog.schema(version.table.schema) else { continue };
-            let epoch = Value::Int8(i64::try_from(divergence.epoch).unwrap_or(i64::MAX));
-            let names = [&schema.name, &version.table.name, &node].map(Value::text);
-            let values = names.into_iter().chain([epoch]).chain(version.values(core.shard.env().wall_micros())?);
-            by_database.entry(schema.database).or_default().push(values.collect());
-        }
-        for (database, rows) in by_database {
-            saved += rows.len();
-            insert(core, database, rows).await?;
+        let lost = page.iter().zip(current).filter(|(version, current)| version.row != *current);
+        saved += save_rows(core, &catalog, divergence.epoch, lost.map(|(version, _)| version).collect()).await?;
+    }
+}
+
+/// Saves hinted records under epoch 0. A late delete of a row that is gone has lost nothing.
+async fn save_late(core: Weak<Core>, late: Vec<Entry>) -> Result<()> {
+    let core = running(&core).ok_or_else(|| Error::internal("the node is stopping"))?;
+    let (catalog, mut versions) = (core.shard.catalog(), Vec::new());
+    for Entry { key, record } in late {
+        let header = merge::header(&record)?;
+        let table = key::split(&key).and_then(|(storage, ..)| catalog.table_of_storage(storage));
+        if let (Some(table), Some(tablet), Some(row)) = (table, catalog.tablet_of_key(&key), header.row) {
+            let (table, key, row) = (table.clone(), key.to_vec(), Some(row.to_vec()));
+            versions.push(RowVersion { table, tablet, key, row, at: header.stamp });
         }
     }
+    for page in versions.chunks(PAGE_ROWS_MAX) {
+        save_rows(&core, &catalog, 0, page.iter().collect()).await?;
+    }
+    Ok(())
+}
+
+/// Returns the number of rows.
+async fn save_rows(core: &Rc<Core>, catalog: &Catalog, epoch: u64, versions: Vec<&RowVersion>) -> Result<usize> {
+    let mut by_database: BTreeMap<DatabaseId, Vec<Vec<Value>>> = BTreeMap::new();
+    let node = core.shard.control().topology().name_of(core.shard.router().node());
+    for version in versions {
+        let Some(schema) = catalog.schema(version.table.schema) else { continue };
+        let epoch = Value::Int8(i64::try_from(epoch).unwrap_or(i64::MAX));
+        let names = [&schema.name, &version.table.name, &node].map(Value::text);
+        let values = names.into_iter().chain([epoch]).chain(version.values(core.shard.env().wall_micros())?);
+        by_database.entry(schema.database).or_default().push(values.collect());
+    }
+    let saved = by_database.values().map(Vec::len).sum();
+    for (database, rows) in by_database {
+        insert(core, database, rows).await?;
+    }
+    Ok(saved)
 }
 
 /// The next rows that were changed after a time; empty at the end.

@@ -256,8 +256,7 @@ impl MultiRecords<'_> {
     }
 
     async fn read(self, stored: &[u8]) -> Result<Option<Vec<u8>>> {
-        let quorums = self.options.quorums(self.kv, &self.namespace.table);
-        Ok(quorums.read(&[stored.to_vec()]).await?.pop().flatten())
+        self.options.quorums(self.kv, &self.namespace.table).read_one(stored).await
     }
 
     fn state(self, stored: &[u8], record: &[u8]) -> Result<Option<MergeState>> {

@@ -7,7 +7,8 @@
 //! SYSTEM_STORAGE · BY_KEY · key hash · node · tablet · number     empty; lets sloppy reads find it
 //! ```
 //!
-//! Invariant: a hint is synced before it is acknowledged, and removed only after a replica has synced its operation.
+//! Invariant: a hint is synced before it is acknowledged, and removed only after a replica has synced its operation, or
+//! after the rows that came too late for that have been saved.
 
 use crate::{
     base::{
@@ -25,7 +26,7 @@ use crate::{
     env::signal::Signal,
     error::{Error, Result},
     kv::Kv,
-    replication::multi::proto::{MergeRequest, Operation, PushRequest},
+    replication::multi::proto::{Entry, MergeRequest, Operation, OperationId, PushRequest},
     rpc::{
         Router,
         calls::{self, KeyValue},
@@ -35,9 +36,10 @@ use crate::{
 };
 use prost::Message;
 use std::{
-    cell::{Cell, RefCell},
+    cell::{Cell, OnceCell, RefCell},
     collections::BTreeMap,
     ops::Bound,
+    pin::Pin,
     time::Duration,
 };
 
@@ -53,6 +55,9 @@ const DELIVERY_PAUSE: Duration = Duration::from_millis(250);
 
 /// The replica that hints are for.
 type Target = (NodeId, TabletId);
+
+/// Durably keeps hinted records that no replica takes, because they could undo a delete whose tombstone is purged.
+pub type SaveLate = Box<dyn Fn(Vec<Entry>) -> Pin<Box<dyn Future<Output = Result<()>>>>>;
 
 /// A row of `system.hints`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,12 +95,18 @@ pub struct HintStore {
     counts: RefCell<BTreeMap<Target, u64>>,
     bytes: Cell<u64>,
     arrived: Signal,
+    save_late: OnceCell<SaveLate>,
 }
 
 impl HintStore {
     pub(in crate::kv) fn new(router: Router) -> HintStore {
-        let (is_open, counts, bytes, arrived) = Default::default();
-        HintStore { router, is_open, counts, bytes, arrived }
+        let (is_open, counts, bytes, arrived, save_late) = Default::default();
+        HintStore { router, is_open, counts, bytes, arrived, save_late }
+    }
+
+    /// Sets where records go that come too late. Their hints stay until then.
+    pub fn save_late_with(&self, save: SaveLate) {
+        self.save_late.get_or_init(|| save);
     }
 
     /// Handles [`calls::StoreHint`]. The hints of a node may take as many bytes as an op log (53400).
@@ -213,24 +224,35 @@ impl HintStore {
     }
 
     async fn hand_over(&self, replica: Option<Seat>, tablet: TabletId, operations: Vec<Operation>) -> Result<()> {
-        let (operations, unnumbered): (Vec<_>, Vec<_>) = operations.into_iter().partition(|it| it.id.is_some());
+        let topology = self.router.topology();
+        let has_origin = |id: OperationId| topology.places(tablet).any(|place| place.id() == id.origin());
+        // Causal stability has not waited for the operations of a removed origin, so they may be too old as well.
+        let is_orphan = |it: &&Operation| it.id.is_none_or(|id| replica.is_some() && !has_origin(id));
+        let orphans = Vec::from_iter(operations.iter().filter(is_orphan).flat_map(|it| it.entries.clone()));
+        let operations = Vec::from_iter(operations.into_iter().filter(|it| it.id.is_some()));
         // If the tablet is gone, the origins of numbered operations have handed their rows on.
         if let Some(replica) = replica.filter(|_| !operations.is_empty()) {
             let call = calls::PushOperations { request: Proto(PushRequest { operations, ..PushRequest::default() }) };
             self.router.call_replica(replica, tablet, call).await?;
         }
-        // No replica has the others, so each goes to the tablet that has its key now.
+        // No origin will pass the others on, so each goes to the tablet that has its key now.
         let (catalog, mut by_tablet) = (self.router.catalog(), BTreeMap::<TabletId, Vec<_>>::new());
-        for entry in unnumbered.into_iter().flat_map(|operation| operation.entries) {
+        for entry in orphans {
             if key::split(&entry.key).is_some_and(|(storage, ..)| !catalog.is_gone(storage)) {
                 by_tablet.entry(catalog.tablet_of_key(&entry.key).unwrap_or(tablet)).or_default().push(entry);
             }
         }
         for (tablet, entries) in by_tablet {
-            let request = Proto(MergeRequest { entries, is_operation: true, ..MergeRequest::default() });
-            let dropped = self.router.call(tablet, calls::MergeRecords { request }).await?.0.too_old;
-            if dropped > 0 {
-                tracing::warn!(dropped, %tablet, "hinted writes were dropped: they could undo deletes that are purged");
+            let request =
+                Proto(MergeRequest { entries: entries.clone(), is_operation: true, ..MergeRequest::default() });
+            let reply = self.router.call(tablet, calls::MergeRecords { request }).await?.0;
+            if reply.too_old > 0 {
+                // A replica of an older version does not say which.
+                let is_dropped = |position: &u32| reply.dropped.is_empty() || reply.dropped.contains(position);
+                let late = (0..).zip(entries).filter(|(position, _)| is_dropped(position)).map(|(_, entry)| entry);
+                let save = self.save_late.get().ok_or_else(|| Error::internal("the node has not started yet"))?;
+                save(late.collect()).await?;
+                tracing::warn!(rows = reply.too_old, %tablet, "hinted writes came too late, and are in system.divergent_ops");
             }
         }
         Ok(())

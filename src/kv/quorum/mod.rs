@@ -14,7 +14,7 @@ mod read;
 mod salting;
 mod write;
 
-pub use hints::{HintCount, HintStore, hint_counts};
+pub use hints::{HintCount, HintStore, SaveLate, hint_counts};
 pub use write::{Receipt, partly_written};
 
 use super::Kv;

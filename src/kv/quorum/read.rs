@@ -34,6 +34,21 @@ struct Answer {
 }
 
 impl Quorums<'_> {
+    /// The merged record of one user key. It may be a tombstone.
+    pub async fn read_one(self, key: &[u8]) -> Result<Option<Vec<u8>>> {
+        // At R = 1 a replica of this core is the whole quorum.
+        if self.read_quorum(usize::MAX) == 1 && self.salted_keys().is_none() {
+            let (tablet, multi) = (self.tablet_of(&*self.keyspace()?, key)?, self.router().tablets().multi());
+            if let Some(record) = multi.read_local(tablet, self.table, key, self.session).await {
+                if let Some(record) = &record {
+                    self.session.borrow_mut().observe(merge::latest_stamp(record)?);
+                }
+                return Ok(record);
+            }
+        }
+        Ok(Box::pin(self.read(&[key.to_vec()])).await?.pop().flatten())
+    }
+
     /// The merged records of user keys of any tablets, in order. Some may be tombstones.
     pub async fn read(self, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
         let salted = self.salted_keys();

@@ -59,7 +59,11 @@ impl Quorums<'_> {
     pub async fn write(self, mutations: Vec<Mutation>, wants_records: bool) -> Result<Vec<Receipt>> {
         match self.salted_keys() {
             Some(salted) => Box::pin(self.write_salted(&salted, mutations, wants_records)).await,
-            None => self.write_rows(mutations, wants_records).await,
+            None if mutations.len() == 1 => {
+                let tablet = self.tablet_of(&*self.keyspace()?, &mutations[0].key)?;
+                self.write_operation(tablet, &mutations, wants_records).await
+            }
+            None => Box::pin(self.write_rows(mutations, wants_records)).await,
         }
     }
 

@@ -32,8 +32,8 @@ fn quorums<'a>(
 
 /// The visible row of a stored key.
 pub(super) async fn get(kv: &Kv, layout: &RecordLayout, stored: &[u8], is_local: bool) -> Result<Option<Vec<u8>>> {
-    let mut records = quorums(kv, layout, &RefCell::default(), is_local).read(&[stored.to_vec()]).await?;
-    records.pop().flatten().map_or(Ok(None), |record| Ok(merge::header(&record)?.row.map(<[u8]>::to_vec)))
+    let record = quorums(kv, layout, &RefCell::default(), is_local).read_one(stored).await?;
+    record.map_or(Ok(None), |record| Ok(merge::header(&record)?.row.map(<[u8]>::to_vec)))
 }
 
 /// Writes and deletes rows at the table's write quorum.

@@ -74,6 +74,12 @@ impl AppliedSet {
         other.runs().all(|run| self.run_before(run.node, run.first).is_some_and(|own| own.last >= run.last))
     }
 
+    /// Whether it has an operation and all earlier ones of its incarnation.
+    pub fn covers_up_to(&self, OperationId { node, sequence }: OperationId) -> bool {
+        let first = first_of(sequence);
+        first > sequence || self.run_before(node, first).is_some_and(|run| run.last >= sequence)
+    }
+
     /// Adds an operation.
     pub fn insert(&mut self, id: OperationId) {
         self.insert_run(Run { node: id.node, first: id.sequence, last: id.sequence });

@@ -1,7 +1,7 @@
 //! The calls on records and transactions. With a `tx_id` a call is a step of that transaction; otherwise it is one of its own.
 
 use crate::{
-    base::{modes::Quorum, sqlstate::SqlState, text::shorten},
+    base::{modes::Quorum, session::SessionToken, sqlstate::SqlState, text::shorten},
     coordinator::{
         Consistency, Coordinator, Listing, LockStrategy, MergeState, Record, RecordChange, RecordKey, RecordOptions,
         Sibling, TransactionHandle, TransactionOptions, WriteReceipt,
@@ -18,29 +18,31 @@ pub(super) struct Target<'a> {
     namespace: &'a str,
     transaction: Option<TransactionHandle>,
     options: RecordOptions,
+    received: SessionToken,
 }
 
 impl<'a> Target<'a> {
     pub fn of(coordinator: &'a Coordinator, namespace: &'a str, request: &kv::Request) -> Result<Target<'a>> {
         let (write, read) =
             (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
-        let session = if request.session.is_empty() { Default::default() } else { request.session.parse()? };
+        let received: SessionToken =
+            if request.session.is_empty() { Default::default() } else { request.session.parse()? };
         let options = RecordOptions {
             consistency: Consistency { write, read, sloppy: request.sloppy },
             read_from_any: request.read_from_any,
-            session: RefCell::new(session),
+            session: RefCell::new(received.clone()),
         };
         let transaction = match request.tx_id.as_str() {
             "" => None,
             id => Some(coordinator.records().transaction(kv::split_transaction_id(id)?.1)?),
         };
-        Ok(Target { coordinator, namespace, transaction, options })
+        Ok(Target { coordinator, namespace, transaction, options, received })
     }
 
-    /// The token for the response; empty if it asks nothing of any replica.
+    /// The token for the response; empty if it is the request's.
     pub fn session(&self) -> String {
         let token = self.options.session.borrow();
-        if token.is_empty() { String::new() } else { token.to_string() }
+        if *token == self.received { String::new() } else { token.to_string() }
     }
 
     /// The answer to a request that must not be forwarded, if it would have to be.

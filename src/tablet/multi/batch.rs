@@ -269,7 +269,7 @@ impl<'a> Batch<'a> {
     /// Applies those of the operations that are new here.
     pub async fn receive(&mut self, operations: &[Operation], source: Source) -> Result<Outcome> {
         let mut outcome = Outcome::default();
-        for operation in operations {
+        for (position, operation) in operations.iter().enumerate() {
             let id = operation.id.ok_or_else(|| Error::internal("an operation has no id"))?;
             if self.state.applied.contains(id) {
                 continue;
@@ -293,7 +293,7 @@ impl<'a> Batch<'a> {
             self.take(draft);
             self.note_applied(operation);
             outcome.changed += 1;
-            outcome.operations.extend(matches!(source, Source::Push(_)).then(|| operation.clone()));
+            outcome.received.push(position);
         }
         Ok(outcome)
     }
@@ -311,7 +311,7 @@ impl<'a> Batch<'a> {
         let keys = entries.iter().map(|entry| &*entry.key);
         self.writer.admit(keys).await.map_err(|failure| self.replica.tablet.error(failure))?;
         let (mut outcome, mut draft) = (Outcome::default(), Draft::new());
-        for entry in entries.iter().filter(|entry| !entry.record.is_empty()) {
+        for (position, entry) in (0..).zip(entries).filter(|(_, entry)| !entry.record.is_empty()) {
             let storage = storage_of(&entry.key)?;
             if !self.is_obsolete(storage, &entry.key) {
                 // Skipping it would not do: after a repair, the replica counts the peer's operations as applied.
@@ -321,7 +321,7 @@ impl<'a> Batch<'a> {
                 let mark = self.admit(storage)?;
                 match self.merge_entry(&mut draft, entry, mark, mark).await? {
                     Some(has_changed) => outcome.changed += u32::from(has_changed),
-                    None => outcome.too_old += 1,
+                    None => outcome.too_old.push(position),
                 }
             }
         }

@@ -79,7 +79,7 @@ impl Fences {
     }
 
     /// A table that the catalog does not have yet may be in any keyspace.
-    fn is_closed(&self, catalog: &Catalog, storage: StorageId) -> bool {
+    pub fn is_closed(&self, catalog: &Catalog, storage: StorageId) -> bool {
         match self.of_storage(catalog, storage) {
             Some(fence) => fence.catalog > catalog.version(),
             None => self.any_closed(catalog) && catalog.table_of_storage(storage).is_none(),

@@ -49,6 +49,7 @@ use crate::{
         ids::{IndexId, NodeId, Seat, TabletId},
         join::join_all,
         position::Intervals,
+        session::SessionToken,
         sqlstate::SqlState,
         time::Timestamp,
         value::Value,
@@ -223,6 +224,20 @@ impl Multi {
             Request::Digest(call) => Reply::Digest(Proto(Box::pin(repair::digest(replica, call.request.0)).await?)),
             Request::Repair(call) => Reply::Repair(Proto(Box::pin(repair::page(replica, call.request.0)).await?)),
         })
+    }
+
+    /// Reads one record from this core's replica without a call. `None` if there is no such replica, or it cannot answer at once.
+    pub async fn read_local(
+        &self,
+        tablet: TabletId,
+        table: &Table,
+        key: &[u8],
+        session: &RefCell<SessionToken>,
+    ) -> Option<Option<Vec<u8>>> {
+        let replica = self.replicas.borrow().get(&tablet).cloned()?;
+        let is_current = Replica::name_in(&self.host, tablet).is_ok_and(|name| name == replica.name);
+        self.storage.transactions(tablet).filter(|_| is_current)?;
+        read::point(&replica, table, key, session).await
     }
 
     /// The snapshot at which a fragment reads one index of a table, once the replica has built that index, and whether the

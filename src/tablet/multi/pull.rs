@@ -13,7 +13,7 @@ use super::{
     writer::{Source, Work},
 };
 use crate::{
-    base::join::join_all,
+    base::{hash, join::join_all},
     cluster::proto::Proto,
     error::{Error, Result},
     replication::multi::{
@@ -145,8 +145,8 @@ pub(super) async fn catch_up(replica: &Rc<Replica>, others: u32, mut session: Ap
 
 /// The operations of a session that the replica lacks, if it has to catch up at all.
 pub(super) fn lacks(replica: &Replica, freshness: &Freshness) -> Option<AppliedSet> {
-    let session = AppliedSet::up_to(&freshness.operations);
-    (freshness.others > 0 || !replica.state.borrow().applied.covers(&session)).then_some(session)
+    let has_session = freshness.operations.iter().all(|id| replica.state.borrow().applied.covers_up_to(*id));
+    (freshness.others > 0 || !has_session).then(|| AppliedSet::up_to(&freshness.operations))
 }
 
 /// The background pulls from one peer.
@@ -157,7 +157,8 @@ struct Puller {
     overdue: Option<AppliedSet>,
     /// The op log of the peer has lacked operations in the round before, too. Another peer's may have had them.
     was_truncated: bool,
-    repaired_at: Duration,
+    /// By the wall clock, in microseconds.
+    repaired_at: i64,
 }
 
 /// The replica's turn to pull in the background.
@@ -171,7 +172,7 @@ impl Drop for Turn<'_> {
 
 /// Runs the rounds with a peer until it is cancelled.
 pub(super) async fn run(replica: Rc<Replica>, peer: Rc<Peer>) {
-    let (env, repaired_at) = (replica.env().clone(), replica.env().now());
+    let (env, repaired_at) = (replica.env().clone(), replica.env().wall_micros());
     let mut puller = Puller { replica, peer, overdue: None, was_truncated: false, repaired_at };
     let mut exchanged_at = None;
     loop {
@@ -198,6 +199,17 @@ impl Puller {
             && *peer.applied.borrow() == replica.state.borrow().applied
     }
 
+    /// Intervals are counted on the wall clock, or a node that restarts often would never reach the end of one. Each pair of
+    /// replicas has its own phase, so that they do not all scan at once.
+    fn is_repair_due(&self) -> bool {
+        let Puller { replica, peer, .. } = self;
+        let interval = (replica.layout().topology.settings.anti_entropy_interval().as_micros() as u64).max(1);
+        let pair = [replica.tablet.id.0, replica.name.0.0, peer.place.seat.node.0].map(u32::to_le_bytes);
+        let phase = hash::bytes(pair.as_flattened()) % interval;
+        let number = |micros: i64| micros.unsigned_abs().saturating_add(phase) / interval;
+        number(replica.env().wall_micros()) != number(self.repaired_at)
+    }
+
     async fn round(&mut self) -> Result<()> {
         let (replica, peer) = (self.replica.clone(), self.peer.clone());
         if !replica.host.is_reachable(peer.place.seat) {
@@ -209,8 +221,7 @@ impl Puller {
             self.overdue = None;
             return Ok(());
         }
-        let interval = replica.layout().topology.settings.anti_entropy_interval();
-        let is_repair_due = replica.env().now() >= self.repaired_at + interval;
+        let is_repair_due = self.is_repair_due();
         let missing = || overdue.difference(&replica.state.borrow().applied);
         let has_work = !replica.is_ready() || is_repair_due || !missing().is_empty();
         if !has_work || replica.is_pulling.replace(true) {
@@ -228,9 +239,9 @@ impl Puller {
         let needs_sync = std::mem::replace(&mut self.was_truncated, is_truncated) && is_truncated;
         if peer.is_ready() && (needs_sync || !replica.is_ready()) {
             Box::pin(repair::sync(&replica, &peer)).await?;
-            (self.was_truncated, self.repaired_at) = (false, replica.env().now());
+            (self.was_truncated, self.repaired_at) = (false, replica.env().wall_micros());
         } else if is_repair_due && peer.is_ready() {
-            self.repaired_at = replica.env().now();
+            self.repaired_at = replica.env().wall_micros();
             Box::pin(repair::check(&replica, &peer)).await?;
         }
         Ok(())

@@ -1,7 +1,8 @@
 //! Writes at the origin, and pushing operations along the topology of their table.
 //!
 //! A push is only the fast path: one that is dropped is made up for by the peer's next pull. One push is in flight to each peer,
-//! and what is committed meanwhile forms the next one.
+//! and what is committed meanwhile forms the next one. Each push costs the peer a commit and a sync, so under load those that no
+//! quorum waits for are paced: they are fewer and larger.
 
 use super::{
     batch::storage_of,
@@ -35,6 +36,9 @@ const QUORUM_WAIT_MAX: Duration = Duration::from_secs(5);
 const LIVENESS_CHECK: Duration = Duration::from_millis(100);
 /// The pause before a failed push is repeated.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The least time between two pushes to a peer, unless a quorum waits for one or it is full.
+const PUSH_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A push takes no further operation once it has so many bytes.
 const PUSH_BYTES: usize = 1 << 20;
 /// An outbox with so many bytes takes no further operation.
@@ -46,9 +50,15 @@ pub(super) struct Outbox {
     operations: VecDeque<Operation>,
     bytes: usize,
     wants_pull: bool,
+    /// A write's quorum waits for what is queued.
+    is_awaited: bool,
 }
 
 impl Outbox {
+    fn is_urgent(&self) -> bool {
+        self.is_awaited || self.wants_pull || self.bytes >= PUSH_BYTES
+    }
+
     fn next_push(&mut self) -> Option<PushRequest> {
         let (mut operations, before) = (Vec::new(), self.bytes);
         while before - self.bytes < PUSH_BYTES
@@ -57,6 +67,7 @@ impl Outbox {
             self.bytes -= operation.bytes();
             operations.push(operation);
         }
+        self.is_awaited &= !self.operations.is_empty();
         let wants_pull = std::mem::take(&mut self.wants_pull);
         (wants_pull || !operations.is_empty()).then_some(PushRequest { sender: None, operations, wants_pull })
     }
@@ -92,13 +103,16 @@ pub(super) fn enqueue(replica: &Rc<Replica>, operations: &[Operation], sender: O
                 continue;
             }
             let mut outbox = peer.outbox.borrow_mut();
+            let was_empty = outbox.operations.is_empty();
             for operation in run.iter().filter(|it| it.id.is_some_and(|id| id.origin() != peer.place.id())) {
                 if outbox.bytes < OUTBOX_BYTES_MAX {
                     outbox.bytes += operation.bytes();
                     outbox.operations.push_back(operation.clone());
                 }
             }
-            peer.queued.set();
+            if was_empty || outbox.is_urgent() {
+                peer.queued.set();
+            }
         }
     }
 }
@@ -106,13 +120,19 @@ pub(super) fn enqueue(replica: &Rc<Replica>, operations: &[Operation], sender: O
 /// Sends what is queued for a peer, until it is cancelled.
 pub(super) async fn run(replica: Rc<Replica>, peer: Rc<Peer>) {
     let (env, seat) = (replica.env(), peer.place.seat);
+    let mut due = Duration::ZERO;
     loop {
+        if !peer.outbox.borrow().is_urgent() && env.now() < due {
+            env.timeout(due.saturating_sub(env.recently()), peer.queued.wait()).await;
+            continue;
+        }
         let next = peer.outbox.borrow_mut().next_push();
         let Some(push) = next else {
             peer.queued.wait().await;
             continue;
         };
         let until = env.now() + QUORUM_WAIT_MAX;
+        due = env.recently() + PUSH_INTERVAL;
         while replica.host.is_live(seat) {
             let request = Proto(PushRequest { sender: Some(replica.summary()), ..push.clone() });
             match replica.call(seat, PushOperations { request }).await.and_then(|reply| replica.hear(&reply.0)) {
@@ -177,7 +197,7 @@ pub(super) async fn merge(replica: &Rc<Replica>, request: MergeRequest) -> Resul
     if is_repair {
         replica.read_repairs.update(|count| count + u64::from(outcome.changed));
     }
-    Ok(MergeReply { changed: outcome.changed, too_old: outcome.too_old })
+    Ok(MergeReply { changed: outcome.changed, too_old: outcome.too_old.len() as u32, dropped: outcome.too_old })
 }
 
 fn paused() -> Error {
@@ -223,6 +243,23 @@ impl Quorum<'_> {
         .with_hint("Nothing was written. Start or resume the other nodes, or ask for a lower write quorum.")
     }
 
+    /// Has an operation pushed at once to as many peers as the quorum needs. Each origin begins with the next node, which spreads
+    /// these pushes. If that peer is slow, the paced push to another one completes the quorum.
+    fn hurry(&self, operation: &Operation) {
+        let (peers, own) = (&self.layout.peers, self.replica.name.0);
+        let linked = linked(self.replica, &self.layout, storage_in(operation));
+        let is_linked = |peer: &Peer| linked.as_ref().is_none_or(|nodes| nodes.contains(&peer.place.seat.node));
+        let mut targets = Vec::from_iter(peers.iter().filter(|peer| self.is_live(peer) && is_linked(peer)));
+        targets.sort_by_key(|peer| peer.place.seat.node.0.wrapping_sub(own.0));
+        let needed = if self.layout.next.is_empty() { self.wanted.saturating_sub(1) } else { peers.len() };
+        for peer in targets.into_iter().take(needed) {
+            let mut outbox = peer.outbox.borrow_mut();
+            if !outbox.operations.is_empty() && !std::mem::replace(&mut outbox.is_awaited, true) {
+                peer.queued.set();
+            }
+        }
+    }
+
     /// Has peers pull that the quorum needs and that this replica has no link to.
     fn ask_unlinked(&self, operation: &Operation) {
         let Some(linked) = linked(self.replica, &self.layout, storage_in(operation)) else { return };
@@ -248,7 +285,10 @@ pub(super) async fn mutate(replica: &Rc<Replica>, request: MutateRequest) -> Res
     let mut outcome = replica.queue.submit(Work::Mutate(request)).await?;
     let operation = outcome.operations.pop().ok_or_else(|| Error::internal("a write has made no operation"))?;
     let (env, id) = (replica.env(), operation.id.unwrap_or_default());
-    let until = env.now() + QUORUM_WAIT_MAX;
+    let until = env.recently() + QUORUM_WAIT_MAX;
+    if quorum.wanted > 1 {
+        quorum.hurry(&operation);
+    }
     let is_met = loop {
         quorum.layout = replica.layout();
         let may_sync = |peer: &Peer| quorum.has_synced(peer, id) || quorum.is_live(peer);
@@ -256,7 +296,7 @@ pub(super) async fn mutate(replica: &Rc<Replica>, request: MutateRequest) -> Res
             break true;
         }
         let waits = quorum.layout.peers.iter().any(|peer| may_sync(peer) && !quorum.has_synced(peer, id));
-        if env.now() >= until || is_sloppy && !waits {
+        if env.recently() >= until || is_sloppy && !waits {
             break false;
         }
         quorum.ask_unlinked(&operation);

@@ -1,20 +1,21 @@
 //! Reads of one replica. Each sees a snapshot of the replica's own clock, taken when it is fresh enough.
 
-use super::{batch::storage_of, fence, index, pull, replica::Replica, unavailable};
+use super::{batch::storage_of, fence, index, pull, replica::Replica, state::State, unavailable};
 use crate::{
     base::{
-        ids::{IndexId, StorageId, TableId},
+        ids::{IndexId, NodeId, StorageId, TableId},
         key, merge,
+        session::SessionToken,
         sqlstate::SqlState,
     },
-    catalog::Catalog,
+    catalog::{Catalog, Table},
     error::{Error, Result},
-    replication::multi::proto::{Entry, Freshness, ReadReply, ReadRequest, ScanReply, ScanRequest},
+    replication::multi::proto::{Entry, Freshness, OperationId, ReadReply, ReadRequest, ScanReply, ScanRequest},
     storage::lsm::Direction,
     txn::ReadView,
 };
 use bytes::Bytes;
-use std::{ops::Bound, rc::Rc};
+use std::{cell::RefCell, ops::Bound, rc::Rc};
 
 /// A reply ends with the record that brings it to this size.
 const REPLY_BYTES: usize = 1 << 20;
@@ -70,6 +71,36 @@ pub(super) async fn records(replica: &Rc<Replica>, request: ReadRequest) -> Resu
         }
     }
     Ok(ReadReply { records, position: Some(replica.position()) })
+}
+
+/// Reads one record, or that there is none, and adds the replica's position to the session. `None` if the read would have to wait
+/// or fails: [`records`] handles those cases.
+pub(super) async fn point(
+    replica: &Rc<Replica>,
+    table: &Table,
+    key: &[u8],
+    session: &RefCell<SessionToken>,
+) -> Option<Option<Vec<u8>>> {
+    let (transactions, tablet) = (replica.transactions(), replica.tablet.id);
+    let may_serve = |catalog: &Catalog| {
+        let State { applied, fences, .. } = &*replica.state.borrow();
+        let is_applied = |(NodeId(node), sequence)| applied.covers_up_to(OperationId { node, sequence });
+        session.borrow().iter_operations(tablet).all(is_applied)
+            && !fences.is_closed(catalog, table.storage)
+            && check_table(catalog, table.id.0, table.version, table.storage).is_ok()
+            && fences.check_key(catalog, tablet, table.storage, key).is_ok()
+    };
+    if !replica.is_readable() || !replica.layout().is_established(replica.name) || !transactions.with_catalog(may_serve)
+    {
+        return None;
+    }
+    let snapshot = transactions.begin_snapshot();
+    let view = ReadView::at(snapshot.timestamp());
+    let record = transactions.get_with(&view, key, <[u8]>::to_vec).await.ok()?;
+    transactions.try_check_read(&view, key).ok()?.then_some(())?;
+    let mut session = session.borrow_mut();
+    replica.for_each_seen(|run| session.note_operation(tablet, NodeId(run.node), run.last));
+    Some(record)
 }
 
 /// Handles [`ScanRecords`](super::calls::ScanRecords).

@@ -24,7 +24,7 @@ use crate::{
     error::{Error, Result},
     replication::multi::{
         AppliedSet, ReplicaName, Stability,
-        proto::{LinkStatus, Position, ReplicaStatus, Summary},
+        proto::{LinkStatus, Position, ReplicaStatus, Run, Summary},
     },
     storage::log::LogPosition,
     tablet::{Call, Tablet},
@@ -288,11 +288,17 @@ impl Replica {
 
     /// An upper bound of the operations that reads have reflected so far.
     pub fn position(&self) -> Position {
-        let mut seen = self.state.borrow().applied.clone();
-        seen.union(&self.glimpsed.borrow());
-        let durable = self.transactions().journal().durable_end();
-        self.committing.borrow().iter().filter(|(end, _)| *end <= durable).for_each(|(_, applied)| seen.union(applied));
+        let mut seen = AppliedSet::default();
+        self.for_each_seen(|run| seen.insert_run(run));
         Position { node: self.name.0.0, core: self.transactions().shard().0.into(), operations: seen.highest() }
+    }
+
+    /// Visits the runs of operations that [`Replica::position`] sums up. They may overlap.
+    pub fn for_each_seen(&self, visit: impl FnMut(Run)) {
+        let (state, glimpsed, committing) = (self.state.borrow(), self.glimpsed.borrow(), self.committing.borrow());
+        let durable = committing.iter().filter(|(end, _)| *end <= self.transactions().journal().durable_end());
+        let sets = [&state.applied, &*glimpsed].into_iter().chain(durable.map(|(_, applied)| applied));
+        sets.flat_map(AppliedSet::runs).for_each(visit);
     }
 
     /// Whether a stamp is too far in the future for the clock to follow it.

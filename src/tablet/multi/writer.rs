@@ -79,13 +79,16 @@ impl Work {
 /// What a job has done.
 #[derive(Default)]
 pub(super) struct Outcome {
-    /// The operations to push.
+    /// The operations that the replica has originated.
     pub operations: Vec<Operation>,
+    /// The positions of the received operations that were new here, ascending.
+    pub received: Vec<usize>,
     /// The new record of each mutation.
     pub records: Vec<Bytes>,
     /// Records that have changed, or rows that were removed.
     pub changed: u32,
-    pub too_old: u32,
+    /// The positions of the entries that were too old to merge.
+    pub too_old: Vec<u32>,
     /// Where a sweep goes on.
     pub next: Option<Vec<u8>>,
 }
@@ -214,9 +217,13 @@ async fn compute(batch: &mut Batch<'_>, work: &Work) -> Result<Outcome> {
 
 /// Pushes the job's operations, also if its caller has gone away, and replies.
 fn answer(replica: &Rc<Replica>, job: Job, outcome: Result<Outcome>) {
-    let sender = if let Work::Receive(_, Source::Push(sender)) = job.work { Some(sender) } else { None };
-    if let Ok(outcome) = &outcome {
-        push::enqueue(replica, &outcome.operations, sender);
+    match (&outcome, job.work) {
+        (Ok(outcome), Work::Receive(operations, Source::Push(sender))) => {
+            let new = operations.into_iter().enumerate().filter(|(at, _)| outcome.received.binary_search(at).is_ok());
+            push::enqueue(replica, &Vec::from_iter(new.map(|(_, operation)| operation)), Some(sender));
+        }
+        (Ok(outcome), _) => push::enqueue(replica, &outcome.operations, None),
+        (Err(_), _) => {}
     }
     job.reply.send(outcome);
 }

@@ -312,3 +312,42 @@ fn hinted_writes_survive_a_power_cut_and_reach_their_replica() {
 fn skipping_a_hint_is_caught() {
     hand_off(true, "Int8(19)");
 }
+
+#[test]
+fn a_hint_that_could_undo_a_purged_delete_is_kept_as_a_divergent_row() {
+    with_table_of(plan(1), |Scenario { env, machines, .. }| async move {
+        let create = LOOSE.replace("partitions = 1", "partitions = 1, rf = 1, sloppy = true");
+        run_all(&mut session(&machines.all[0]), &[&create, "INSERT INTO t VALUES (2, 'old')"]).await;
+        let patience = Change::Set { name: "replace_after".into(), value: Some(3600) };
+        shard(&machines.all[0]).control().change_topology(patience).await.unwrap();
+        env.sleep(Duration::from_secs(5)).await;
+        let catalog = shard(&machines.all[0]).catalog();
+        let table = catalog.tables().find(|table| table.name == "t").unwrap();
+        let tablet = catalog.keyspace(table.keyspace).unwrap().partitions()[0].tablet;
+        let number = shard(&machines.all[0]).router().replicas_of(tablet)[0].node.0 as usize - 1;
+        let [owner, others @ ..] = [0, 1, 2].map(|step| &machines.all[(number + step) % 3]);
+        machines.stop(owner, true);
+        env.sleep(Duration::from_secs(10)).await;
+        let upsert = "INSERT INTO t VALUES (1, 'late'), (2, 'new') ON CONFLICT (k) DO UPDATE SET v = excluded.v";
+        run_all(&mut session(others[0]), &[upsert]).await;
+        for other in others {
+            shard(other).tablets().multi().set_paused(true).await;
+        }
+
+        machines.start(owner).unwrap();
+        converge(&env, &machines).await;
+        run_all(&mut session(owner), &["INSERT INTO t VALUES (1, '')", "DELETE FROM t WHERE k = 1"]).await;
+        let later = WallClock { ahead_micros: 4 * 3_600_000_000, gains_micros: 0 };
+        machines.all.iter().for_each(|machine| machine.set_clock(later));
+        until(&env, "the tombstone goes", async || statuses(owner).iter().all(|it| it.tombstones == 0)).await;
+        for other in others {
+            shard(other).tablets().multi().set_paused(false).await;
+        }
+        let mut own = session(owner);
+        until(&env, "the hint is delivered", async || count(&mut own, "system.hints").await == "Int8(0)").await;
+        let late = "system.divergent_ops WHERE table_name = 't' AND epoch = 0 AND data::text LIKE '%late%'";
+        for from in ["t", "t WHERE v = 'new'", "system.divergent_ops", late] {
+            assert_eq!(count(&mut own, from).await, "Int8(1)", "{from}");
+        }
+    });
+}

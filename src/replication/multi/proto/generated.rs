@@ -169,13 +169,16 @@ pub struct MergeRequest {
     #[prost(uint64, tag = "4")]
     pub token: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct MergeReply {
     #[prost(uint32, tag = "1")]
     pub changed: u32,
     /// Entries that were dropped because their key may have been deleted and its tombstone purged.
     #[prost(uint32, tag = "2")]
     pub too_old: u32,
+    /// Their positions in the request.
+    #[prost(uint32, repeated, tag = "3")]
+    pub dropped: ::prost::alloc::vec::Vec<u32>,
 }
 /// What a replica tells its peers about itself. All of it is durable.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -5,7 +5,7 @@
 //! - `multi_counts`: a counter and a set that every update changes together, so a lost or doubled increment shows.
 //! - `multi_carts`: siblings that clients merge. Every acknowledged item is in one of them.
 //! - `multi_sessions`: read from one replica, with the token of a session on another node.
-//! - `multi_loose`: written to one replica. It only has to converge, as all of them do.
+//! - `multi_loose`: written to one replica or, failing that, as a hint. It only has to converge, as all of them do.
 
 use super::{Tables, Told, number, read};
 use crate::{
@@ -48,7 +48,12 @@ pub fn setup(tables: Tables) -> Vec<String> {
         create("multi_counts", "n pncounter, items orset", "1", ", topology = 'star'"),
         create("multi_carts", "items TEXT", "1", ", conflict = 'vector'"),
         create("multi_sessions", "v INT", "200", ", read_quorum = 'one'"),
-        create("multi_loose", "v INT", "5", ", write_quorum = 'one', read_quorum = 'one', topology = 'ring'"),
+        create(
+            "multi_loose",
+            "v INT",
+            "5",
+            ", write_quorum = 'one', read_quorum = 'one', topology = 'ring', sloppy = true",
+        ),
     ];
     statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_counts (k) VALUES ({key})")));
     statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_carts VALUES ({key}, '')")));
