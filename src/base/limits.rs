@@ -164,6 +164,9 @@ pub const LOCK_WAITERS_MAX: usize = 16_384;
 pub const WAITS_TOLD_MAX: usize = 4096;
 /// Aborted transactions that a core remembers, so that writes of theirs that are still under way come too late.
 pub const ABORTED_REMEMBERED_MAX: usize = 4096;
+
+/// Buffered writes that the leader of a tablet hands to its successor. Transactions beyond it fail.
+pub const HANDOVER_BYTES_MAX: usize = 32 << 20;
 /// Replaced table versions that a tablet's leader remembers, so that statements which began before the change can finish.
 pub const SUPERSEDED_SCHEMAS_MAX: usize = 1024;
 /// Reads that a transaction remembers so as to move its snapshot later; one that has read more keeps its snapshot.

@@ -185,7 +185,9 @@ impl Tablet {
             }
             (Action::Appoint { leader, base, in_sync }, Some(why)) => {
                 // The first wanted replica should lead. A named one stays first, and gets the tablet once it has caught up.
-                if *leader != state.leader && !matches!(why, Vacancy::Requested(Some(_))) {
+                // So does a leader that has handed over because its node stops.
+                let keeps_order = matches!(why, Vacancy::Requested(Some(_))) || why == Vacancy::Handover(*leader);
+                if *leader != state.leader && !keeps_order {
                     self.rotate_to(*leader);
                 }
                 (state.leader, state.vacancy, state.in_sync) = (*leader, None, in_sync.clone());

@@ -1,9 +1,10 @@
 //! The client of the timestamp oracle. All statements of a core that wait for an epoch share one request.
 
 use crate::{
+    base::sqlstate::SqlState,
     catalog,
     env::{TaskClass, signal::Signal},
-    error::Result,
+    error::{Error, Result},
     rpc::{Router, calls},
 };
 use std::{
@@ -14,6 +15,9 @@ use std::{
 
 /// After so long without an epoch, callers that can do without one go on.
 pub const OVERDUE: Duration = Duration::from_millis(100);
+
+/// After so long without an epoch, a majority that this node does not reach is taken for lost. Other nodes may forward to it.
+const MAJORITY_OVERDUE: Duration = Duration::from_millis(600);
 
 /// A core's requests for epochs.
 pub(super) struct Epochs {
@@ -69,6 +73,21 @@ impl Epochs {
     pub async fn missing_for(&self, time: Duration) {
         if let Some(left) = time.checked_sub(self.missed()) {
             self.router.env().sleep(left).await;
+        }
+    }
+
+    pub async fn majority_lost(&self) -> Error {
+        loop {
+            self.router.env().sleep(OVERDUE).await;
+            let (topology, network) = (self.router.topology(), self.router.network());
+            let Some(system) = topology.tablets.get(&topology.system_tablet()) else { continue };
+            let reached = system.places().filter(|place| network.is_none_or(|it| !it.misses(place.seat.node)));
+            if reached.count() <= system.wanted.len() / 2 && self.missed() >= MAJORITY_OVERDUE {
+                let message = "the partition that holds the catalog has no majority";
+                return Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+                    .with_hint("Nothing was changed. Start the nodes that `distdb status` lists as unreachable.")
+                    .with_final();
+            }
         }
     }
 

@@ -62,7 +62,6 @@ async fn follow(router: Router, replicas: Replicas) {
     loop {
         for appointee in Appointee::all(&replicas) {
             appointee.follow(&topology);
-            appointee.check_handover();
         }
         topology = next_round(&router, &topology).await;
     }

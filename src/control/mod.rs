@@ -9,6 +9,7 @@
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
 //! | `placement.rs` | moves replicas to where the topology wants them |
+//! | `handover.rs` | planned changes of leaders, which keep the open transactions |
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
@@ -25,6 +26,7 @@ mod catalog_sync;
 mod compaction;
 mod epochs;
 mod failover;
+mod handover;
 mod heartbeat;
 mod horizon;
 pub mod join;
@@ -44,8 +46,8 @@ pub use ping::Pulse;
 pub use promotion::SystemRows;
 
 use self::{
-    catalog_sync::CatalogSync, compaction::Compactions, epochs::Epochs, horizon::Horizon, oracle::Oracle, ping::Pings,
-    takeover::Takeover, topology::TopologyStore,
+    catalog_sync::CatalogSync, compaction::Compactions, epochs::Epochs, handover::Handovers, horizon::Horizon,
+    oracle::Oracle, ping::Pings, takeover::Takeover, topology::TopologyStore,
 };
 use crate::{
     base::ids::TabletId,
@@ -56,7 +58,10 @@ use crate::{
     catalog::Catalog,
     cluster::{
         Change, Reads, Topology,
-        proto::{CompactionRequest, LogReport, LogReportRequest, SnapshotReports},
+        proto::{
+            CompactionRequest, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LogReport, LogReportRequest,
+            SnapshotReports,
+        },
     },
     env::{TaskClass, Tasks},
     error::{Error, Result},
@@ -87,6 +92,7 @@ struct Inner {
     oracle: Oracle,
     epochs: Rc<Epochs>,
     takeover: Rc<Takeover>,
+    handovers: Rc<Handovers>,
     topology: Rc<TopologyStore>,
     pings: Rc<Pings>,
     horizon: Rc<Horizon>,
@@ -97,11 +103,24 @@ impl Control {
     /// Starts nothing yet: see [`Control::join`] and [`Control::start_node`].
     pub fn new(router: Router) -> Control {
         let (catalogs, epochs) = (CatalogSync::new(router.clone()), Rc::new(Epochs::new(router.clone())));
-        let takeover = Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone()));
+        let handovers = Handovers::new(router.clone());
+        let takeover =
+            Rc::new(Takeover::new(router.tablets().clone(), epochs.clone(), catalogs.clone(), handovers.clone()));
         let topology = Rc::new(TopologyStore::new(router.clone(), catalogs.clone()));
         let horizon = Horizon::new(router.clone());
         let (oracle, pings, compactions) = Default::default();
-        Control(Rc::new(Inner { router, catalogs, oracle, epochs, takeover, topology, pings, horizon, compactions }))
+        Control(Rc::new(Inner {
+            router,
+            catalogs,
+            oracle,
+            epochs,
+            takeover,
+            handovers,
+            topology,
+            pings,
+            horizon,
+            compactions,
+        }))
     }
 
     /// Makes this core part of a cluster: waits for its bootstrap, hosts the core's replicas and starts the background tasks. The
@@ -113,7 +132,7 @@ impl Control {
         placement::host_initial(router, &network).await?;
         router.attach(network.clone());
         takeover.register();
-        tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone()));
+        tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone(), self.0.handovers.clone()));
         failover::start(topology, tasks);
         if router.topology().settings.reads != Reads::Lease {
             tasks.spawn(TaskClass::Background, takeover.clone().stay_informed());
@@ -266,6 +285,26 @@ impl Control {
         compaction::on_all_cores(&self.0.router, &self.0.horizon, storages).await
     }
 
+    /// Before the node stops: hands the tablets that this core leads to other nodes, and takes no others. It may be called again.
+    pub async fn hand_over_all(&self, limit: Duration) {
+        self.0.handovers.leave(limit).await;
+    }
+
+    /// Directly before the node closes its connections: makes the other nodes send their calls elsewhere.
+    pub async fn announce_stop(&self) {
+        self.0.handovers.announce_stop().await;
+    }
+
+    /// Handles [`calls::OfferLeadership`].
+    pub fn consider_offer(&self, offer: &LeadershipOffer) -> bool {
+        self.0.handovers.consider(offer)
+    }
+
+    /// Handles [`calls::FetchLeaderState`].
+    pub fn leader_state(&self, request: &LeaderStateRequest) -> Result<LeaderStatePart> {
+        self.0.handovers.give_state(request)
+    }
+
     /// Handles [`calls::ReportLog`].
     pub async fn report_log(&self, request: LogReportRequest) -> Result<LogReport> {
         failover::report_log(&self.0.router, request).await
@@ -290,6 +329,11 @@ impl Control {
     /// Resolves when epochs have been requested in vain for so long. To be raced against [`Control::catch_up`].
     pub async fn without_epoch_for(&self, time: Duration) {
         self.0.epochs.missing_for(time).await;
+    }
+
+    /// Resolves to 57P03 once the system tablet is known to have no majority. To be raced against [`Control::catch_up`].
+    pub async fn without_system_majority(&self) -> Error {
+        self.0.epochs.majority_lost().await
     }
 
     /// Whether the last epoch named a newer catalog than this core's, and the system tablet has not been overdue since.

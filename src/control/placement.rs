@@ -4,7 +4,10 @@
 //! tablet that is led here takes the next step (`cluster::next_step`). The core that leads the system tablet also chooses
 //! what moves next (`cluster::plan`). Nothing of this is remembered anywhere but in the topology and in the groups' logs.
 
-use super::topology::TopologyStore;
+use super::{
+    handover::{Handovers, Reason},
+    topology::TopologyStore,
+};
 use crate::{
     base::{
         ids::{ClusterId, NodeId, TabletId},
@@ -27,40 +30,34 @@ const BUSY: Duration = Duration::from_millis(50);
 const IDLE: Duration = Duration::from_millis(500);
 /// How long the system tablet may take to hear that a move is through, before others get their turn.
 const TELL_MAX: Duration = Duration::from_secs(2);
-/// How long a leader that is to go waits for a moment in which no transaction is open: those that are then must be run again.
-const QUIET_MAX: Duration = Duration::from_secs(10);
-/// How often a core asks another node to lead in its place: each time is felt by those who write there.
-const HAND_OVER_EVERY: Duration = Duration::from_secs(2);
-/// How soon it asks again for the same tablet: the other one may not want to.
-const HAND_OVER_AGAIN: Duration = Duration::from_secs(30);
+/// For how long a leader whose replica is to go tries to hand over. Then it removes itself, which fails its open transactions.
+const HAND_OVER_MAX: Duration = Duration::from_secs(20);
 
-/// What a core remembers of the leaders here that shall lead no more.
-#[derive(Default)]
-struct Handovers {
-    /// Since when they wait for a quiet moment to go.
+/// The tablets that a core leads and that another replica should lead.
+struct Successions {
+    handovers: Rc<Handovers>,
+    /// Since when the leaders whose replicas are to go have tried to hand over.
     going: BTreeMap<TabletId, Duration>,
-    /// Those that were asked to hand over, and when.
-    asked: BTreeMap<TabletId, Duration>,
 }
 
 /// Runs for as long as the core is there.
-pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
+pub(super) async fn run(store: Rc<TopologyStore>, network: Network, handovers: Rc<Handovers>) {
     let router = &store.router;
     let Some(replicas) = router.tablets().raft().cloned() else { return };
-    let mut handovers = Handovers::default();
+    let mut successions = Successions { handovers, going: BTreeMap::new() };
+    let seat = Seat { node: network.own(), core: router.core() };
     // Replicas come and go by the topology alone.
     let mut placed = None;
     while !network.has_left() {
         let topology = network.topology();
-        if placed != Some(topology.version) {
+        if placed != Some(topology.version) && !successions.handovers.delays_removal(&topology, seat) {
             let was_waiting = has_unsaved_rows(&replicas);
-            match place(router, &replicas, &network, &topology, Seat { node: network.own(), core: router.core() }).await
-            {
+            match place(router, &replicas, &network, &topology, seat).await {
                 Ok(()) => placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(&replicas)),
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }
         }
-        let is_busy = lead(&store, &replicas, &topology, &mut handovers).await;
+        let is_busy = lead(&store, &replicas, &topology, &mut successions).await;
         if let Err(error) = plan(&store, &network).await {
             tracing::debug!(%error, "nothing is moved for now");
         }
@@ -154,11 +151,11 @@ fn lacks_initial_replicas(replicas: &Replicas, topology: &Topology, seat: Seat) 
 }
 
 /// Takes a step for each tablet that is led here; tells whether some are on their way.
-async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, handovers: &mut Handovers) -> bool {
-    let is_elected = |replica: &Replica| replica.leads().is_some() && replica.appointment.is_none();
+async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, successions: &mut Successions) -> bool {
+    successions.going.retain(|tablet, _| replicas.replica(*tablet).is_some_and(|replica| replica.leads().is_some()));
     let mut is_busy = false;
     for replica in replicas.all() {
-        let Some(tablet) = topology.tablets.get(&replica.tablet).filter(|_| is_elected(&replica)) else {
+        let Some(tablet) = topology.tablets.get(&replica.tablet).filter(|_| replica.leads().is_some()) else {
             continue;
         };
         is_busy |= !tablet.going.is_empty();
@@ -169,16 +166,21 @@ async fn lead(store: &TopologyStore, replicas: &Replicas, topology: &Topology, h
             continue;
         }
         let own = (replica.id.node, replica.id.incarnation);
-        if !tablet.is_moving() && tablet.wanted.first().is_some_and(|first| first.id() == own) {
+        let (handovers, first) = (&successions.handovers, tablet.wanted.first().map(|first| id_of(first.id())));
+        if handovers.must_yield(&replica) {
+            handovers.give_way(replicas, &replica);
+        } else if replica.appointment.is_some() && first != Some(replica.id) {
+            let successors = handovers.successors(replicas, &replica).into_iter().filter(|id| Some(*id) == first);
+            handovers.start(&replica, successors.collect(), Reason::Move);
+        }
+        if replica.appointment.is_some() || !tablet.is_moving() && first == Some(replica.id) {
             // That is nearly always so, and there may be thousands.
-            handovers.going.remove(&replica.tablet);
+            successions.going.remove(&replica.tablet);
             continue;
         }
         let Some(standing) = standing(&replica) else { continue };
         let step = cluster::next_step(tablet, &standing, own);
-        if !handovers.allows(&replica, &step, store.router.env().now()) {
-            continue;
-        }
+        let step = successions.amend(replicas, &replica, step, store.router.env().now());
         if let Err(error) = take(store, replicas, replica.tablet, step, standing).await {
             tracing::debug!(%error, tablet = %replica.tablet, "a replica does not move on yet");
         }
@@ -204,34 +206,31 @@ fn replace_after(network: &Network) -> Duration {
     network.topology().settings.replace_after.map_or(network.options.replace_after, Duration::from_secs)
 }
 
-impl Handovers {
-    /// Whether now is the moment for a step.
-    fn allows(&mut self, replica: &Replica, step: &Step, now: Duration) -> bool {
-        let is_quiet = || replica.transactions().is_some_and(|transactions| transactions.is_quiet());
+impl Successions {
+    /// Starts the handover that a step needs, and returns what is left to do now. A leader does not remove itself: it would not
+    /// learn the outcome of its last commits. Its successor removes it.
+    fn amend(&mut self, replicas: &Replicas, replica: &Rc<Replica>, step: Step, now: Duration) -> Step {
         let own = (replica.id.node, replica.id.incarnation);
         match step {
             Step::HandOver(to) => {
-                self.asked.retain(|_, at| now < *at + HAND_OVER_AGAIN);
-                let is_time = self.asked.values().all(|at| now >= *at + HAND_OVER_EVERY);
-                let is_able = !self.asked.contains_key(&replica.tablet)
-                    && replica.group.borrow().has_everything(id_of(to.id()))
-                    && is_quiet();
-                if is_time && is_able {
-                    self.asked.insert(replica.tablet, now);
-                }
-                return is_time && is_able;
+                self.handovers.start(replica, vec![id_of(to.id())], Reason::Balance);
+                Step::Wait
             }
-            Step::Switch { go, .. }
-                if go.contains(&own)
-                    && !is_quiet()
-                    && now < *self.going.entry(replica.tablet).or_insert(now) + QUIET_MAX =>
+            Step::Switch { come, mut go }
+                if go.contains(&own) && now < *self.going.entry(replica.tablet).or_insert(now) + HAND_OVER_MAX =>
             {
-                return false;
+                let stays = |id: &ReplicaId| !go.contains(&(id.node, id.incarnation));
+                if replica.group.borrow().membership().voters.iter().any(stays) {
+                    let successors = self.handovers.successors(replicas, replica).into_iter().filter(stays);
+                    self.handovers.start(replica, successors.collect(), Reason::Move);
+                    return Step::Wait;
+                }
+                // No voter stays, so the new replicas must become voters first.
+                go.retain(|id| *id != own);
+                Step::Switch { come, go }
             }
-            _ => {}
+            step => step,
         }
-        self.going.remove(&replica.tablet);
-        true
     }
 }
 

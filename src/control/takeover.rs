@@ -1,11 +1,13 @@
 //! Leader takeover: what an elected replica waits for before it serves.
 //!
 //! It needs a timestamp above every snapshot that its predecessors served, and the current catalog. It gets both from the system
-//! tablet or, if that does not reply, from the other replicas (`tablet/raft/hearsay.rs`).
+//! tablet or, if that does not reply, from the other replicas (`tablet/raft/hearsay.rs`). After a planned change it first fetches the
+//! open transactions (`handover.rs`).
 
 use super::{
     catalog_sync::CatalogSync,
     epochs::{Epochs, OVERDUE},
+    handover::Handovers,
 };
 use crate::{
     base::ids::TabletId,
@@ -26,11 +28,12 @@ pub(super) struct Takeover {
     tablets: TabletSet,
     epochs: Rc<Epochs>,
     catalogs: CatalogSync,
+    handovers: Rc<Handovers>,
 }
 
 impl Takeover {
-    pub fn new(tablets: TabletSet, epochs: Rc<Epochs>, catalogs: CatalogSync) -> Takeover {
-        Takeover { tablets, epochs, catalogs }
+    pub fn new(tablets: TabletSet, epochs: Rc<Epochs>, catalogs: CatalogSync, handovers: Rc<Handovers>) -> Takeover {
+        Takeover { tablets, epochs, catalogs, handovers }
     }
 
     /// Makes every elected replica of the core wait for [`Takeover::prepare`].
@@ -51,6 +54,7 @@ impl Takeover {
     }
 
     async fn prepare(&self, tablet: TabletId) -> Result<Tables> {
+        self.handovers.inherit(tablet).await;
         // The system tablet is the oracle, and has no tables.
         if self.is_system(tablet) {
             return Ok(Tables::Known);

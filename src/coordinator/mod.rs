@@ -143,6 +143,22 @@ impl Coordinator {
         }
     }
 
+    /// The first step of a stop: refuses new key-value transactions with 57P01, and waits for the open ones, for `grace` at most.
+    pub async fn drain_transactions(&self, grace: std::time::Duration) {
+        const POLL: std::time::Duration = std::time::Duration::from_millis(10);
+        self.1.is_draining.set(true);
+        let env = self.shard().env();
+        let until = env.now() + grace;
+        while !self.1.registry.borrow().is_empty() && env.now() < until {
+            env.sleep(POLL).await;
+        }
+    }
+
+    /// Whether [`Coordinator::drain_transactions`] was called.
+    pub fn is_draining(&self) -> bool {
+        self.1.is_draining.get()
+    }
+
     /// The node has waited long enough: running statements end with 57P01, new ones are refused.
     pub fn shut_down(&self) {
         self.0.shut_down();

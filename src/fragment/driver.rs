@@ -2,7 +2,7 @@
 
 use super::{brought::Brought, modify::Modifier, owner::TabletContext, source::Source};
 use crate::{
-    base::batch::Batch,
+    base::{batch::Batch, time::Timestamp},
     error::{Error, Result},
     fragment::scratch::ScratchFile,
     rpc::{FragmentRequest, Modify, Summary},
@@ -10,7 +10,7 @@ use crate::{
         execute::{self, Executor, Step},
         expr::Context,
     },
-    txn::{ReadView, TableUse},
+    txn::{ReadView, Readers, TableUse, interrupted},
 };
 use std::{rc::Rc, sync::Arc};
 
@@ -30,6 +30,9 @@ pub struct Driver {
     sources: Vec<Option<Feed>>,
     modifier: Option<Modifier>,
     has_started: bool,
+    /// The leader's lease has outlasted a read at the view's snapshot, so later leaders commit after that snapshot.
+    is_lease_checked: bool,
+    _reader: Readers,
     view: ReadView,
     /// The versions of the tables that it only reads. A writer's table is checked when the writer is admitted.
     scanned: Vec<TableUse>,
@@ -81,9 +84,21 @@ impl Driver {
             }
         };
         let sent = watched.then(|| nothing_sent(&tablet));
-        let brought = Vec::new();
-        let has_started = false;
-        Ok(Driver { tablet, executor, sources, modifier, has_started, view, scanned, scratch, sent, brought, context })
+        Ok(Driver {
+            _reader: tablet.transactions.add_reader(),
+            tablet,
+            executor,
+            sources,
+            modifier,
+            has_started: false,
+            is_lease_checked: false,
+            view,
+            scanned,
+            scratch,
+            sent,
+            brought: Vec::new(),
+            context,
+        })
     }
 
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
@@ -106,8 +121,13 @@ impl Driver {
             let checked = self.tablet.transactions.check_schema(&self.view, &self.scanned).await;
             checked.map_err(|failure| self.tablet.error(failure))?;
         }
-        let batch = batch?;
-        self.tablet.recheck_lease().await?;
+        let writes = self.modifier.is_some();
+        let fail = |error| if writes { interrupted(error) } else { error };
+        let batch = batch.map_err(fail)?;
+        if !self.is_lease_checked {
+            self.tablet.recheck_lease().await.map_err(fail)?;
+            self.is_lease_checked = !writes && self.view.snapshot != Timestamp::MAX;
+        }
         if let (Some(sent), Some(batch)) = (&mut self.sent, &batch) {
             sent.rows += batch.rows as u64;
             sent.bytes += batch.bytes() as u64;

@@ -24,6 +24,8 @@ pub(super) struct Position {
     /// The lane whose entry was given out last.
     current: Option<usize>,
     permit: Option<Permit>,
+    /// A range was opened and read.
+    has_begun: bool,
 }
 
 #[derive(Default)]
@@ -49,7 +51,7 @@ impl Position {
             last_partition = partition;
         }
         lanes.iter_mut().for_each(|lane| lane.ranges.reverse());
-        Position { lanes, reverse, current: None, permit: None }
+        Position { lanes, reverse, current: None, permit: None, has_begun: false }
     }
 
     /// Goes to the next entry of all; false at the end.
@@ -64,12 +66,17 @@ impl Position {
                         Some(range) => {
                             // Opening a range may wait for commits.
                             self.permit = None;
-                            lane.scan = Some(tablet.transactions.scan(view, range, direction).await);
+                            lane.scan = Some(match self.has_begun {
+                                false => tablet.transactions.scan(view, range, direction).await,
+                                true => tablet.transactions.resume_scan(view, range, direction).await,
+                            });
                         }
                     }
                     continue;
                 };
-                match scan.try_next().map_err(|failure| tablet.error(failure))? {
+                let step = scan.try_next().map_err(|failure| tablet.error(failure))?;
+                self.has_begun = true;
+                match step {
                     Step::Entry => lane.ready = true,
                     Step::End => lane.scan = None,
                     Step::Load => {

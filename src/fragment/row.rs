@@ -10,7 +10,7 @@ use crate::{
         expr::predicate,
         plan::Node,
     },
-    txn::{ReadView, Writer},
+    txn::{ReadView, Writer, interrupted},
 };
 
 impl TabletContext {
@@ -50,7 +50,7 @@ impl TabletContext {
         if is_wanted {
             modifier.take(batch);
         }
-        let returned = modifier.change_more().await?;
+        let returned = modifier.change_more().await.map_err(interrupted)?;
         let mut summary = modifier.take_summary();
         if let Some(began) = began {
             let busy_nanos = self.fragments.env().now().saturating_sub(began).as_nanos() as u64;

@@ -32,7 +32,8 @@ impl Liveness {
     /// A core of a node has said something. Tells whether it is the first sign of a start of the node after others.
     pub fn note(&self, (node, core): (NodeId, ShardId), boot: u64, now: Duration) -> bool {
         let mut lives = self.0.borrow_mut();
-        let life = lives.entry(node).or_insert_with(|| Life { since: now, last: now, ..Life::default() });
+        // The first contact is no break: transactions of the node that are here already were handed over by another leader.
+        let life = lives.entry(node).or_insert_with(|| Life { last: now, ..Life::default() });
         let (known, starts) = life.boots.entry(core).or_insert((boot, 0));
         if *known != boot {
             (*known, *starts) = (boot, *starts + 1);

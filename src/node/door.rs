@@ -72,6 +72,7 @@ impl Stage {
     /// Whether statements are served, or why not.
     async fn check(&self) -> Result<(), String> {
         match self {
+            Stage::Serving(coordinator) if coordinator.is_draining() => Err("the node is stopping".into()),
             // Where one of a cluster has no room for writes, others lead.
             Stage::Serving(coordinator) if coordinator.shard().control().topology().is_replicated() => {
                 manage::check_majorities(coordinator.shard(), &self.statuses().await).await

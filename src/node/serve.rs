@@ -387,22 +387,34 @@ impl Core {
 
     /// The reverse of the start.
     async fn close(self, pg: Option<pg::Server>, drivers: DriverListener, at_work: AtWork) -> Result<()> {
-        self.stage.replace(Stage::Stopping(self.shard.clone()));
-        let until = self.env.now() + GRACE;
-        drivers.drain(GRACE).await;
-        if let Some(http) = &self.http {
-            http.drain(until.saturating_sub(self.env.now())).await;
-        }
-        match pg {
-            Some(pg) => pg.stop(until.saturating_sub(self.env.now()), || self.coordinator.shut_down()).await,
-            None => self.coordinator.shut_down(),
-        }
+        let (until, control) = (self.env.now() + GRACE, self.shard.control());
+        let clients = async {
+            pg.iter().for_each(pg::Server::end_idle_sessions);
+            // Their further calls are requests of their own, which are refused from the next step on.
+            self.coordinator.drain_transactions(GRACE).await;
+            self.stage.replace(Stage::Stopping(self.shard.clone()));
+            drivers.drain(until.saturating_sub(self.env.now())).await;
+            if let Some(http) = &self.http {
+                http.drain(until.saturating_sub(self.env.now())).await;
+            }
+            match pg {
+                Some(pg) => pg.stop(until.saturating_sub(self.env.now()), || self.coordinator.shut_down()).await,
+                None => self.coordinator.shut_down(),
+            }
+        };
+        futures_lite::future::zip(clients, control.hand_over_all(GRACE)).await;
         if let Some(http) = &self.http {
             http.finish().await;
         }
         drivers.finish().await;
+        // The core may have been elected again while it waited for its clients.
+        let left = until.saturating_sub(self.env.now());
+        if !left.is_zero() {
+            control.hand_over_all(left).await;
+        }
         // Sessions of other cores may go on reading and writing here.
         at_work.end().await;
+        control.announce_stop().await;
         // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
         self.shard.router().disconnect().await;
         let closed = self.shard.close().await;

@@ -28,8 +28,9 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LoadReport, LogListing, LogReport,
-            LogReportRequest, MemtableListing, NodeLinks, OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
+            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LeaderStatePart, LeaderStateRequest,
+            LeadershipOffer, LoadReport, LogListing, LogReport, LogReportRequest, MemtableListing, NodeLinks,
+            OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
         },
     },
     env::queue::{Receiver, Sender},
@@ -89,7 +90,7 @@ family! {
     /// Records that a node is alive, and where. Replies with the current topology.
     27 Announce { heartbeat: Heartbeat } -> Arc<Topology>, idempotent;
     /// Changes the members, the replica placement or a setting.
-    28 ChangeTopology { change: Change } -> Arc<Topology>, once;
+    28 ChangeTopology { change: Change } -> Arc<Topology>, copied;
     /// The version of the stored catalog.
     39 GetCatalogVersion -> u64, repeatable;
 }
@@ -181,6 +182,12 @@ family! {
     200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
     /// The snapshot at which the core's follower of a tablet may be read, if it may.
     202 PinFollower { tablet: crate::base::ids::TabletId } -> Option<Timestamp>, idempotent;
+    /// Asks whether the core's replica will take a tablet over. If so, it fetches the leader's transactions once it is elected.
+    234 OfferLeadership { offer: Proto<LeadershipOffer> } -> bool, idempotent;
+    /// A part of the transactions that were open when a leader on the core stepped down.
+    235 FetchLeaderState { request: Proto<LeaderStateRequest> } -> Proto<LeaderStatePart>, idempotent;
+    /// The node is about to close its connections, and should get no more calls for tablets.
+    236 AnnounceStop { node: NodeId } -> (), idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
     /// The state of the core's multi-leader replicas.

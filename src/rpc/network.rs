@@ -48,6 +48,8 @@ pub struct Connections {
     pub(super) transport: Transport,
     pub(super) leaders: LeaderCache,
     pub(super) lock_waits: LockWaitBudget,
+    /// The nodes that have just said that they stop.
+    pub(super) stopping: std::cell::RefCell<std::collections::BTreeSet<NodeId>>,
     topology: Rc<TopologyCache>,
 }
 
@@ -61,8 +63,8 @@ impl Deref for Network {
 
 impl Network {
     pub(super) fn new(transport: Transport, topology: Rc<TopologyCache>, options: NodeOptions) -> Network {
-        let (leaders, lock_waits) = Default::default();
-        Network(Rc::new(Connections { options, transport, leaders, lock_waits, topology }))
+        let (leaders, lock_waits, stopping) = Default::default();
+        Network(Rc::new(Connections { options, transport, leaders, lock_waits, stopping, topology }))
     }
 
     /// Has the core's endpoint take connections from clients, too.

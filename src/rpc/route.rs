@@ -142,6 +142,7 @@ impl Network {
         let (topology, transport) = (self.topology(), &self.transport);
         let last = self.leaders.get(tablet);
         let seats = topology.places(tablet).map(|place| place.seat).filter(|seat| topology.may_lead(tablet, *seat));
+        let seats = seats.filter(|seat| !self.is_stopping(seat.node));
         let is_lost = |seat: &Seat| seat.node != self.own() && transport.has_lost(seat.node, seat.core);
         let (lost, near): (Vec<Seat>, Vec<Seat>) = seats.partition(is_lost);
         let mut routes: Vec<Route> = near.into_iter().map(Route::To).collect();
@@ -156,7 +157,8 @@ impl Network {
         }
         let was_forwarded = matches!(last, Some(Route::By(_)));
         if !lost.is_empty() && (may_forward || was_forwarded) {
-            let others = topology.members.keys().copied().filter(|node| *node != self.own());
+            let others =
+                topology.members.keys().copied().filter(|node| *node != self.own() && !self.is_stopping(*node));
             let helpers = others.filter(|node| !transport.has_lost(*node, ShardId(0))).map(Route::By);
             let mut helpers: Vec<Route> = helpers.collect();
             helpers.sort_by_key(|route| Some(*route) != last);
@@ -175,7 +177,11 @@ impl Network {
     /// Whether there is such a core, and the link to it is not known to be broken.
     pub(super) fn is_near(&self, seat: Seat) -> bool {
         let is_there = self.topology().members.get(&seat.node).is_some_and(|member| seat.core.0 < member.cores);
-        is_there && !self.transport.has_lost(seat.node, seat.core)
+        is_there && !self.transport.has_lost(seat.node, seat.core) && !self.is_stopping(seat.node)
+    }
+
+    fn is_stopping(&self, node: NodeId) -> bool {
+        self.stopping.borrow().contains(&node)
     }
 }
 

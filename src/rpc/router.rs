@@ -40,6 +40,9 @@ const NO_TABLET: TabletId = TabletId(0);
 /// How long a call waits for the first epoch of a node that has begun to serve without one, once a majority is back.
 const EPOCH_WAIT_MAX: Duration = Duration::from_secs(5);
 
+/// How long a node is avoided after it has said that it stops. By then it refuses calls, or has started again.
+const STOP_MAX: Duration = Duration::from_secs(1);
+
 /// Executes the calls that need more than the tablets. The part of a call that must keep its order is done before a method returns.
 pub trait Dispatcher {
     /// Starts a call on this core. `tablet` has no meaning for a core call.
@@ -152,7 +155,8 @@ impl Router {
         if self.floor() != Timestamp::MIN && origin == Origin::ThisNode && !matches!(request, Request::Control(_)) {
             Box::pin(self.check_floor(tablet, request.writer())).await?;
         }
-        if let Some(here) = self.0.tablets.get(tablet) {
+        // A paused leader may refuse the request, and only a search can send any request again.
+        if let Some(here) = self.0.tablets.get(tablet).filter(|here| !here.transactions.is_paused()) {
             let copy = if here.is_replicated() { request.copy_for_retry() } else { None };
             let response = match request {
                 Request::Tablet(request) => here.finish(here.start(request)).await.map(Response::Tablet),
@@ -160,7 +164,7 @@ impl Router {
             };
             request = match (response, copy) {
                 // Another replica has taken over meanwhile.
-                (Err(error), Some(copy)) if is_elsewhere(&error, false) => copy,
+                (Err(error), Some(copy)) if is_elsewhere(&error, !copy.is_idempotent()) => copy,
                 (response, _) => return response,
             };
         } else if let Some(core) = self.local_core(tablet) {
@@ -203,7 +207,8 @@ impl Router {
             Box::pin(self.check_floor(tablet, request.modify.as_ref().map(|modify| modify.transaction))).await?;
         }
         if let Some(here) = self.0.tablets.get(tablet) {
-            match here.read_barrier().await {
+            let accepts = |()| here.transactions.check_accepts().map_err(|failure| here.error(failure));
+            match here.read_barrier().await.and_then(accepts) {
                 Ok(()) => return Ok(Location::Core(self.core())),
                 // Another replica has just taken over.
                 Err(error) if is_elsewhere(&error, false) => {}
@@ -354,6 +359,20 @@ impl Router {
 
     pub(crate) fn require_network(&self) -> Result<&Network> {
         self.network().ok_or_else(|| Error::internal("the request needs another node, and this node is in no cluster"))
+    }
+
+    /// Handles [`calls::AnnounceStop`]: no route leads to the node until its connections are closed.
+    pub fn avoid(&self, node: NodeId) {
+        let Some(network) = self.network().cloned() else { return };
+        if !network.stopping.borrow_mut().insert(node) {
+            return;
+        }
+        let env = self.env().clone();
+        let expiring = async move {
+            env.sleep(STOP_MAX).await;
+            network.stopping.borrow_mut().remove(&node);
+        };
+        self.env().spawn(crate::env::TaskClass::Replication, expiring).detach();
     }
 
     /// Closes the connections to other nodes, after the calls in flight.

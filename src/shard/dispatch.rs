@@ -197,6 +197,13 @@ impl Shard {
                 CoreReply::ResetOps(())
             }
             CoreRequest::PinFollower(call) => CoreReply::PinFollower(self.tablets().pin_follower(call.tablet)),
+            CoreRequest::OfferLeadership(call) => {
+                CoreReply::OfferLeadership(self.control().consider_offer(&call.offer.0))
+            }
+            CoreRequest::AnnounceStop(call) => {
+                self.router().avoid(call.node);
+                CoreReply::AnnounceStop(())
+            }
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
             CoreRequest::Ping(call) => {
@@ -253,6 +260,9 @@ impl Shard {
             }
             CoreRequest::ReportLog(call) => {
                 Ok(CoreReply::ReportLog(Proto(self.control().report_log(call.request.0).await?)))
+            }
+            CoreRequest::FetchLeaderState(call) => {
+                self.control().leader_state(&call.request.0).map(|part| CoreReply::FetchLeaderState(Proto(part)))
             }
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;

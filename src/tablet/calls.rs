@@ -55,9 +55,9 @@ macro_rules! tablet_calls {
         /// statements up to the last one that are still in flight have no effect.
         6 Rollback { transaction: TransactionId, statements: RangeInclusive<u32>, keep_locks: bool } -> (), copied;
         /// Commits a transaction that has written to this tablet only. It may have no writes left.
-        8 CommitTransaction { transaction: TransactionId } -> Timestamp, once;
+        8 CommitTransaction { transaction: TransactionId } -> Timestamp, copied;
         /// The first phase of two-phase commit. A participant without writes prepares too.
-        9 Prepare { transaction: TransactionId, participants: Vec<TabletId> } -> Timestamp, once;
+        9 Prepare { transaction: TransactionId, participants: Vec<TabletId> } -> Timestamp, copied;
         /// Ends a transaction, prepared or not, and replies once the decision is durable. Without `flush` that is with the next
         /// write or tick. Aborting an unknown transaction or repeating a decision is no error.
         10 Decide { transaction: TransactionId, decision: Decision, flush: bool } -> (), repeatable;
@@ -75,7 +75,7 @@ macro_rules! tablet_calls {
         18 Flush -> (), once;
         /// Lets transactions that have written to a locked table on some tablet write to it on this one.
         21 AdmitWriters { table: TableId, transaction: TransactionId, holders: Vec<TransactionId> } -> (), idempotent;
-        /// Succeeds only at the tablet's current leader.
+        /// Succeeds only at the tablet's current leader, and not while that hands over.
         24 ReadBarrier -> (), idempotent;
         /// What the tablet owns (`None` if that has never changed), and a timestamp before any later change of it.
         31 GetOwnership -> (Option<Ownership>, Timestamp), idempotent;

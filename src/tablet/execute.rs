@@ -85,10 +85,14 @@ impl Tablet {
             }
             TabletRequest::GetNewestCommit(_) => done(TabletReply::GetNewestCommit(transactions.lsm().newest_commit())),
             TabletRequest::Forget(call) => {
+                transactions.check_accepts()?;
                 transactions.forget(&call.transactions);
                 done(TabletReply::Forget(()))
             }
-            TabletRequest::LockTable(call) => Started::LockingTable(transactions.ask(call.table, call.transaction)?),
+            TabletRequest::LockTable(call) => {
+                transactions.check_accepts()?;
+                Started::LockingTable(transactions.ask(call.table, call.transaction)?)
+            }
             TabletRequest::UnlockTable(call) => {
                 transactions.unfence(call.transaction, call.only);
                 done(TabletReply::UnlockTable(()))
@@ -155,7 +159,7 @@ impl Tablet {
             self.read_barrier_for(transaction).await?;
         }
         match request {
-            TabletRequest::ReadBarrier(_) => Ok(TabletReply::ReadBarrier(())),
+            TabletRequest::ReadBarrier(_) => transactions.check_accepts().map(TabletReply::ReadBarrier),
             TabletRequest::Rollback(_) => Ok(TabletReply::Rollback(())),
             TabletRequest::Get(call) => {
                 let value = self.read(&call.view, vec![call.key]).await?.pop().flatten();

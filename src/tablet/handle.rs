@@ -2,7 +2,7 @@
 //!
 //! Invariant: a leader may have been deposed without knowing it. So a reply that others act on either has a committed log record
 //! behind it or follows a [`Tablet::read_barrier`]. One barrier is enough for a writing transaction, because no later leader
-//! accepts it. A call that only releases something needs neither.
+//! accepts it without its writes. A call that only releases something needs neither.
 
 use super::{Replication, leader::Appointee};
 use crate::{

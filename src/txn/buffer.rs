@@ -150,6 +150,14 @@ impl Buffer {
         self.bytes -= freed;
     }
 
+    /// Every write with its key, its value, whether the key was inserted, and its statement, in an order that [`Buffer::put`] takes.
+    pub fn versions(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>, bool, u32)> {
+        self.entries.iter().flat_map(|(key, entry)| {
+            let versions = entry.older.iter().chain([&entry.newest]);
+            versions.map(move |version| (key.as_slice(), version.value.as_deref(), entry.inserted, version.statement))
+        })
+    }
+
     /// All keys.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.entries.keys().map(Vec::as_slice)

@@ -132,6 +132,7 @@ impl Transactions {
         writes: &mut Vec<Write>,
         tables: &[TableUse],
     ) -> Result<Tried<Ticket>, Failure> {
+        self.check_accepts()?;
         if let Some(obstacle) = self.check_tables(None, tables)? {
             return Ok(Tried::Wait(obstacle));
         }
@@ -186,11 +187,13 @@ impl Transactions {
         keys.find_map(|key| state.pending.on_key(key, matters)).map(|pending| pending.done.clone())
     }
 
-    /// Commits a transaction that has written on this core alone. If it fails, the transaction is rolled back.
+    /// Commits a transaction that has written on this core alone. If it fails, the transaction is rolled back, unless it may commit
+    /// with the next leader ([`Transactions::check_accepts`]).
     pub async fn commit(&self, transaction: TransactionId) -> Result<Timestamp, Failure> {
         self.save_loads(transaction).await?;
         self.0.journal.room().await;
         loop {
+            self.check_accepts()?;
             match self.try_commit(transaction) {
                 Ok(Tried::Done(ticket)) => return self.applied(ticket).await,
                 Ok(Tried::Wait(obstacle)) => {

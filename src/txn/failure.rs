@@ -2,7 +2,7 @@
 
 use crate::{
     base::{ids::TableId, limits::DELETED_RANGES_MAX, sqlstate::SqlState},
-    error::Error,
+    error::{Effect, Error, NotOwner},
 };
 
 /// A failed call of this layer.
@@ -21,6 +21,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// See [`interrupted`].
+    pub(super) fn interrupted(self) -> Failure {
+        if let Failure::Error(error) = self { Failure::Error(interrupted(error)) } else { self }
+    }
+
     /// Says which row of the statement's input it is about, if that is known (not 0).
     pub(super) fn of_row(self, row: u64) -> Failure {
         if row == 0 { self } else { Failure::OfRow(row, Box::new(self)) }
@@ -136,4 +141,22 @@ pub(super) fn taken_over() -> Failure {
             .with_detail("Whatever the transaction had written there before is lost.")
             .with_hint("Run the transaction again."),
     )
+}
+
+/// For a call that may have buffered writes: turns the loss of a leader into 40001, because the router would send the call again and
+/// the next leader may have those writes. The statement can be rolled back and run again. Other errors stay.
+pub fn interrupted(error: Error) -> Error {
+    if !error.has_lost_leader() || error.effect() != Effect::NotDone {
+        return error;
+    }
+    Error::new(SqlState::SERIALIZATION_FAILURE, "a partition changed its leader while the statement wrote to it")
+        .with_hint("Run the transaction again.")
+        .with_stale_snapshot()
+        .with_not_owner(NotOwner { leader: None, replicas: Vec::new() })
+        .with_cause(error)
+}
+
+/// Whether an error comes from [`interrupted`].
+pub fn is_interrupted(error: &Error) -> bool {
+    error.state() == SqlState::SERIALIZATION_FAILURE && error.not_owner().is_some()
 }

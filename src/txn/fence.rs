@@ -155,6 +155,12 @@ impl Fences {
         self.standing.is_empty() && self.waiters.is_empty()
     }
 
+    /// The transactions that hold a fence, or ask for one.
+    pub fn changers(&self) -> impl Iterator<Item = TransactionId> {
+        let asking = self.waiters.iter().filter(|waiter| waiter.statement.is_none()).map(|waiter| waiter.transaction);
+        self.standing.values().map(|fence| fence.owner).chain(asking)
+    }
+
     /// Who has had a fence since before some time.
     pub fn owners_since(&self, then: Duration) -> impl Iterator<Item = TransactionId> {
         self.standing.values().filter(move |fence| fence.since < then).map(|fence| fence.owner)

@@ -20,6 +20,7 @@ use crate::{
         ids::{TabletId, TransactionId},
         time::Timestamp,
     },
+    cluster::proto::LeaderState,
     env::Env,
     error::{Error, Result},
     storage::{
@@ -260,13 +261,26 @@ impl Follower {
     /// Begins to take transactions; `journal` is where their records go from now on.
     pub fn lead(self, common: &Common, journal: Journal) -> Transactions {
         let led_from = if journal.is_replicated() { common.sequencer.last().next() } else { Timestamp::default() };
-        self.lead_from(common, journal, led_from)
+        self.lead_from(common, journal, led_from, None)
     }
 
     /// The same for the first leader of a tablet. No write can have been lost to an earlier one, so it also takes transactions
     /// that are older than itself, such as the one whose CREATE TABLE asked for the tablet.
     pub fn lead_first(self, common: &Common, journal: Journal) -> Transactions {
-        self.lead_from(common, journal, Timestamp::default())
+        self.lead_from(common, journal, Timestamp::default(), None)
+    }
+
+    /// The same with the transactions of the leader before, all of whose records were applied here (`handover.rs`).
+    pub fn succeed(self, common: &Common, journal: Journal, inherited: LeaderState) -> Transactions {
+        let has_spills = {
+            let provisional = self.retained.retention.provisional.borrow();
+            let mut spilled = inherited.open.iter().flat_map(|open| &open.spilled);
+            spilled.all(|spilled| provisional.get(Timestamp(spilled.version)) == Some(Resolution::Open))
+        };
+        if !has_spills {
+            return self.lead(common, journal);
+        }
+        self.lead_from(common, journal, Timestamp(inherited.led_from), Some(inherited))
     }
 
     fn inner(&self, common: &Common, journal: Journal, led_from: Timestamp) -> super::Inner {
@@ -290,19 +304,30 @@ impl Follower {
             settled: Default::default(),
             edges: Default::default(),
             closed: Cell::new(false),
+            handover: Default::default(),
+            draining: Default::default(),
         }
     }
 
-    fn lead_from(self, common: &Common, journal: Journal, led_from: Timestamp) -> Transactions {
+    fn lead_from(
+        self,
+        common: &Common,
+        journal: Journal,
+        led_from: Timestamp,
+        inherited: Option<LeaderState>,
+    ) -> Transactions {
         let transactions = Transactions(Rc::new(self.inner(common, journal, led_from)));
         transactions.take_over(self.prepared, self.decided);
         let open = transactions.0.retained.open.take();
         if transactions.0.journal.is_replicated() {
-            // Whoever led before has taken its open transactions along.
+            match inherited {
+                Some(inherited) => transactions.adopt(inherited),
+                // It is not known here whether the coordinators of prepared transactions are alive.
+                None => drop(transactions.abandon(|_, _| true)),
+            }
             transactions.settle();
-            // Nor is it known here whether the coordinators of prepared ones have lived to see this.
-            transactions.abandon(|_, _| true);
-            let orphans: BTreeSet<TransactionId> = open.into_values().collect();
+            let is_lost = |transaction: &TransactionId| !transactions.0.state.borrow().open.contains_key(transaction);
+            let orphans: BTreeSet<TransactionId> = open.into_values().filter(is_lost).collect();
             orphans.into_iter().for_each(|orphan| transactions.tell_replicas_of_abort(orphan));
         }
         transactions

@@ -88,6 +88,13 @@ fn is_owned_in(periods: &[Period], position: &[u8]) -> bool {
     !periods.is_empty() && periods.iter().all(|period| period.owned.contains(position))
 }
 
+/// Whether a position has never left since it was first owned in these periods. A write was checked when it was made, so the periods
+/// before the position came do not matter for it.
+fn has_stayed(periods: &[Period], position: &[u8]) -> bool {
+    let first = periods.iter().position(|period| period.owned.contains(position));
+    first.is_some_and(|first| is_owned_in(&periods[first..], position))
+}
+
 impl Transactions {
     /// The ownership row, if the tablet has one. Waits for a change that the view would see.
     pub async fn ownership(&self, view: &ReadView) -> Result<Option<Rc<Ownership>>, Failure> {
@@ -145,19 +152,31 @@ impl Transactions {
 
     /// Fails if the reader may have written to a former leader: it would miss its own rows, and learn why only at its commit.
     fn check_own_writes(&self, view: &ReadView) -> Result<(), Failure> {
+        let is_inherited = |transaction| self.0.state.borrow().readable(transaction).is_some();
         match view.transaction {
-            Some(transaction) if transaction.0 < self.0.led_from.0 => Err(taken_over()),
+            Some(transaction) if transaction.0 < self.0.led_from.0 && !is_inherited(transaction) => Err(taken_over()),
             _ => Ok(()),
         }
     }
 
     /// Fails unless a writer at `snapshot` may write a key here; gives the gate to wait for if the key's partition is closed.
     pub(super) fn check_place(&self, key: &[u8], snapshot: Timestamp) -> Result<Option<Gate>, Failure> {
+        self.check_periods(key, snapshot, is_owned_in)
+    }
+
+    /// The same with any test of the periods from the snapshot on.
+    #[inline]
+    fn check_periods(
+        &self,
+        key: &[u8],
+        snapshot: Timestamp,
+        is_owned: impl Fn(&[Period], &[u8]) -> bool,
+    ) -> Result<Option<Gate>, Failure> {
         let held = &self.0.retained.held;
         let current = held.current.borrow();
         let Some(ownership) = current.as_ref().filter(|_| !self.0.options.write_anywhere) else { return Ok(None) };
         let Some((keyspace, position)) = locate(ownership, &self.0.catalog.borrow(), key)? else { return Ok(None) };
-        if ownership.since(keyspace, snapshot).is_some_and(|periods| !is_owned_in(periods, &position)) {
+        if ownership.since(keyspace, snapshot).is_some_and(|periods| !is_owned(periods, &position)) {
             return Err(self.conflicts(moved()));
         }
         let closed = ownership.closed().filter(|span| span.keyspace == keyspace && span.positions.contains(&position));
@@ -191,13 +210,14 @@ impl Transactions {
                 || ownership.since(keyspace, open.first_snapshot).is_some_and(|all| all.is_empty() || differ(all))
         };
         let mut spilled = open.spilled_storages.iter().filter_map(|storage| self.keyspace_of(*storage));
-        if spilled.any(has_changed) || self.check_places_of(open.keys(), open.first_snapshot)?.is_some() {
+        let closed = open.keys().find_map(|key| self.check_periods(key, open.first_snapshot, has_stayed).transpose());
+        if spilled.any(has_changed) || closed.transpose()?.is_some() {
             return Err(self.conflicts(conflict()));
         }
         Ok(())
     }
 
-    fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {
+    pub(super) fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {
         self.0.catalog.borrow().table_of_storage(storage).map(|table| table.keyspace)
     }
 

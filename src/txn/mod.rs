@@ -40,6 +40,7 @@ mod buffer;
 mod changed;
 mod commit;
 mod delete_range;
+mod drain;
 mod failure;
 mod fence;
 mod follower;
@@ -47,6 +48,7 @@ mod follower;
 mod follower_tests;
 mod gate;
 mod guard;
+mod handover;
 mod image;
 mod journal;
 mod load;
@@ -78,10 +80,12 @@ pub use applying::Changes;
 pub use blind::flush_when_durable;
 pub use changed::{Changed, Counts};
 pub use commit::Whole;
-pub use failure::{Failure, stale_snapshot};
+pub use drain::Drain;
+pub use failure::{Failure, interrupted, is_interrupted, stale_snapshot};
 pub use fence::Waiting;
 pub use follower::Follower;
 pub use guard::Writers;
+pub use handover::{Pause, Readers};
 pub use journal::{Acknowledgement, Group, Journal, Replicated};
 pub use load::LoadStep;
 pub use newest_catalog::NewestCatalog;
@@ -183,6 +187,12 @@ pub struct Options {
     /// Deliberately broken: explicit row locks are neither checked nor taken. A control.
     #[doc(hidden)]
     pub ignore_row_locks: bool,
+    /// Leaders hand over without their open transactions, as while a node of an older build is a member. A control.
+    #[doc(hidden)]
+    pub hand_over_without_transactions: bool,
+    /// Deliberately broken: a successor takes old transactions, but gets none of their writes. A control.
+    #[doc(hidden)]
+    pub forget_open_transactions: bool,
     #[doc(hidden)]
     pub multi_controls: crate::replication::multi::Controls,
 }
@@ -201,6 +211,8 @@ impl Default for Options {
             write_anywhere: false,
             trust_read_schemas: false,
             ignore_row_locks: false,
+            hand_over_without_transactions: false,
+            forget_open_transactions: false,
             multi_controls: Default::default(),
         }
     }
@@ -268,7 +280,10 @@ struct Inner {
     /// Who waits for which of them.
     edges: RefCell<Vec<Rc<Edge>>>,
     closed: Cell<bool>,
-    /// Of a replicated tablet: transactions that began before may have written to whoever led it then.
+    handover: handover::Handover,
+    /// The positions that take no new writers for now, and the gate that opens afterwards (`drain.rs`).
+    draining: RefCell<Option<(Span, gate::Gate)>>,
+    /// Of a replicated tablet: transactions that began before, and are not open here, may have lost writes with an earlier leader.
     led_from: Timestamp,
     /// It only reads a follower's tree, whose horizon may be far behind the node's.
     is_reader: bool,
@@ -283,6 +298,11 @@ impl Transactions {
     /// Rows written here lately.
     pub fn changed(&self) -> &Changed {
         &self.0.changed
+    }
+
+    /// The settings.
+    pub fn options(&self) -> &Options {
+        &self.0.options
     }
 
     /// The tree below.

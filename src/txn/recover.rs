@@ -76,15 +76,16 @@ impl Transactions {
         state.prepared.iter().map(|(transaction, prepared)| prepared.in_doubt(*transaction)).collect()
     }
 
-    /// What is open and belongs to no prepared transaction was never committed.
+    /// A provisional version that belongs to no prepared or open transaction was never committed.
     pub fn settle(&self) {
-        let prepared: HashSet<Timestamp> = {
+        let owned: HashSet<Timestamp> = {
             let state = self.0.state.borrow();
-            state.prepared.values().flat_map(|prepared| prepared.versions.iter().copied()).collect()
+            let prepared = state.prepared.values().flat_map(|prepared| prepared.versions.iter());
+            prepared.chain(state.open.values().flat_map(|open| open.own.iter())).copied().collect()
         };
         let mut provisional = self.0.retained.retention.provisional.borrow_mut();
         let open = provisional.iter().filter(|(_, resolution)| *resolution == Resolution::Open);
-        let open: Vec<Timestamp> = open.map(|(version, _)| version).filter(|one| !prepared.contains(one)).collect();
+        let open: Vec<Timestamp> = open.map(|(version, _)| version).filter(|one| !owned.contains(one)).collect();
         open.into_iter().for_each(|version| provisional.set(version, Resolution::Aborted));
     }
 

@@ -9,7 +9,7 @@
 //! | Another transaction writes or locks the key | It waits |
 //! | A blind commit writes the key | It is refused, and its caller tries again |
 //! | An unsynced write or a range deletion takes the key | The holder is doomed |
-//! | The leader changes, or the key moves, before the holder prepares | The holder's commit fails |
+//! | The leader fails, or the key moves, before the holder prepares | The holder's commit fails |
 //! | The holder prepares | The keys go into the prepare record, and are pending on every leader until the decision |
 
 use super::{Failure, Transactions, applying::Changes, pending::key_hash, state::State};
@@ -50,9 +50,19 @@ impl RowLocks {
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction locks too many rows");
             return Err(error.with_hint("Split the work over several transactions.").into());
         }
+        self.insert(key, statement);
+        Ok(())
+    }
+
+    /// Adds a new key without checking the bound.
+    pub fn insert(&mut self, key: Vec<u8>, statement: u32) {
         self.bytes += key.len() + ENTRY_BYTES;
         self.keys.insert(key, statement);
-        Ok(())
+    }
+
+    /// Each key with the first statement that locked it.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], u32)> {
+        self.keys.iter().map(|(key, statement)| (key.as_slice(), *statement))
     }
 
     pub fn is_empty(&self) -> bool {

@@ -62,6 +62,16 @@ struct Overlay {
 impl Transactions {
     /// Begins to read a range. Its keys lie in one storage, the one of its lower bound.
     pub async fn scan(&self, view: ReadView, range: Range, direction: Direction) -> Scan {
+        self.open_scan(view, range, direction, false).await
+    }
+
+    /// The same for a reader that has read this storage through this leader before, with the same view. It has waited for all commits
+    /// that it may see, so it can go on after a handover.
+    pub async fn resume_scan(&self, view: ReadView, range: Range, direction: Direction) -> Scan {
+        self.open_scan(view, range, direction, view.snapshot != Timestamp::MAX).await
+    }
+
+    async fn open_scan(&self, view: ReadView, range: Range, direction: Direction, is_resumed: bool) -> Scan {
         // From here on nothing is committed below the snapshot.
         self.0.sequencer.saw(view.snapshot);
         let bound = match (&range.0, &range.1) {
@@ -74,7 +84,8 @@ impl Transactions {
         }
         let cursor = self.0.lsm.cursor(self.tree_view(&view), range.clone(), direction);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
-        let refusal = match self.admit_snapshot(view.snapshot).and_then(|()| self.check_leads()) {
+        let check_leader = |()| if is_resumed && self.has_handed_over() { Ok(()) } else { self.check_leads() };
+        let refusal = match self.admit_snapshot(view.snapshot).and_then(check_leader) {
             Err(Failure::Error(error)) => Some(error),
             _ => None,
         };
@@ -102,7 +113,7 @@ impl Transactions {
     /// `Some(spills)` if the view's transaction has buffered anything.
     fn has_own_writes(&self, view: &ReadView) -> Option<u64> {
         let state = self.0.state.borrow();
-        let open = state.open.get(&view.transaction?)?;
+        let open = state.readable(view.transaction?)?;
         (!open.buffer.is_empty()).then_some(open.spills)
     }
 }
@@ -246,7 +257,7 @@ impl Scan {
     fn advance_overlay(&mut self) {
         let Some(overlay) = &mut self.overlay else { return };
         let state = self.transactions.0.state.borrow();
-        let open = self.view.transaction.and_then(|transaction| state.open.get(&transaction));
+        let open = self.view.transaction.and_then(|transaction| state.readable(transaction));
         let Some(open) = open else { return };
         let reverse = self.direction == Direction::Backward;
         let range = rest(&self.range, overlay.passed.as_deref(), reverse);
@@ -261,7 +272,7 @@ impl Scan {
         let Some(overlay) = &mut self.overlay else { return };
         let spills = {
             let state = self.transactions.0.state.borrow();
-            self.view.transaction.and_then(|transaction| state.open.get(&transaction)).map(|open| open.spills)
+            self.view.transaction.and_then(|transaction| state.readable(transaction)).map(|open| open.spills)
         };
         let Some(spills) = spills.filter(|spills| *spills != overlay.spills) else { return };
         overlay.spills = spills;

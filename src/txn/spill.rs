@@ -31,6 +31,11 @@ impl Transactions {
     }
 
     fn try_spill(&self, transaction: TransactionId) -> Result<Tried<()>, Failure> {
+        self.check_leads()?;
+        // The group may refuse the record, which would lose the buffer.
+        if self.is_paused() {
+            return Ok(Tried::Done(()));
+        }
         let (statements, base) = {
             let mut state = self.0.state.borrow_mut();
             let state = &mut *state;
@@ -66,7 +71,7 @@ impl Transactions {
             if let Err(failure) = self.apply_provisional(transaction, at, &changes) {
                 // What was in the buffer is lost (the disk is full), and so is the transaction.
                 versions.iter().for_each(|(_, version)| self.resolve(&[*version], Resolution::Aborted));
-                self.abort_open(transaction);
+                self.abort(transaction);
                 return Err(failure);
             }
         }

@@ -67,7 +67,7 @@ pub struct Open {
     /// Tables its writes were planned with.
     pub tables: Vec<TableUse>,
     /// For each of `tables`, the first and the last statement that wrote to it.
-    table_statements: Vec<(u32, u32)>,
+    pub table_statements: Vec<(u32, u32)>,
     /// A key of it that was committed by somebody who takes no locks, and whether that left a live version.
     pub doomed: Option<(Vec<u8>, bool)>,
     /// When it was last used.
@@ -129,6 +129,11 @@ impl Aborted {
         }
     }
 
+    /// The transactions with their last such statement, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = (TransactionId, u32)> {
+        self.order.iter().copied()
+    }
+
     /// Whether a statement is one of them.
     pub fn contains(&self, transaction: TransactionId, statement: u32) -> bool {
         self.known.get(&transaction).is_some_and(|last| statement <= *last)
@@ -138,6 +143,10 @@ impl Aborted {
 /// Everything under way.
 pub struct State {
     pub open: HashMap<TransactionId, Open>,
+    /// The leader has stepped down.
+    pub is_closed: bool,
+    /// The transactions that were open then, for scans in flight and for the successor.
+    pub former: BTreeMap<TransactionId, Open>,
     pub prepared: BTreeMap<TransactionId, Prepared>,
     /// Decisions that a participant may still ask for, with the start of their prepare.
     pub decided: BTreeMap<TransactionId, (Decision, LogPosition)>,
@@ -158,6 +167,8 @@ impl State {
     pub fn new(applied: LogPosition, sequencer: Arc<Sequencer>) -> State {
         State {
             open: HashMap::default(),
+            is_closed: false,
+            former: BTreeMap::new(),
             prepared: BTreeMap::new(),
             decided: BTreeMap::new(),
             deciding: VecDeque::new(),
@@ -169,6 +180,11 @@ impl State {
             superseded: Default::default(),
             buffered_bytes: 0,
         }
+    }
+
+    /// A transaction's writes for a read that has begun, which may outlast the leadership.
+    pub fn readable(&self, transaction: TransactionId) -> Option<&Open> {
+        self.open.get(&transaction).or_else(|| self.former.get(&transaction))
     }
 
     /// Takes an open transaction out: it neither holds nor waits for anything after this.

@@ -1,7 +1,7 @@
 //! The end of leading: from transactions under way back to what the records tell.
 //!
 //! What a majority has is kept: prepared transactions, and decisions. Everything else is either known to later leaders from
-//! the records or never was: open transactions end, waiters are let go and find out that the replica leads no more, and
+//! the records or never was: open transactions end here (`handover.rs`), waiters are let go and find out that the replica leads no more, and
 //! commits whose records are not there to stay are forgotten. Their records may still come to stay; then they arrive like
 //! everybody's, and whoever waits for them hears of it from the journal.
 
@@ -25,17 +25,17 @@ impl Transactions {
         let mut follower = Follower::after(self, kept);
         let mut state = self.0.state.borrow_mut();
         self.take_back_decisions(&mut state);
+        self.freeze(&mut state);
         for (transaction, prepared) in mem::take(&mut state.prepared) {
             self.hand_over(&mut follower, transaction, prepared, kept);
         }
         follower.decided = mem::take(&mut state.decided);
-        let open: Vec<TransactionId> = state.open.keys().copied().collect();
-        open.into_iter().for_each(|transaction| drop(state.take_open(transaction)));
         while state.applying.pop(LogPosition(u64::MAX)).is_some() {}
         state.pending.clear();
         state.fences.clear();
         drop(state);
         self.0.retained.held.wake_writers();
+        self.end_drain();
         self.settle_waits();
         follower
     }

@@ -69,10 +69,12 @@ impl InDoubt {
 }
 
 impl Transactions {
-    /// Promises to commit and gives the proposed timestamp. If it fails, the transaction is rolled back here.
+    /// Promises to commit and gives the proposed timestamp. If it fails, the transaction is rolled back here, as in
+    /// [`Transactions::commit`].
     pub async fn prepare(&self, transaction: TransactionId, participants: Vec<TabletId>) -> Result<Timestamp, Failure> {
         self.save_loads(transaction).await?;
         self.0.journal.room().await;
+        self.check_accepts()?;
         let (proposed, end) =
             self.prepare_now(transaction, participants).inspect_err(|_| self.abort_open(transaction))?;
         if !self.0.options.acknowledge_before_sync {

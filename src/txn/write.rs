@@ -11,6 +11,7 @@ use super::{
     buffer::Own,
     failure::{conflict, gone, stale, taken_over},
     gate::Gate,
+    journal::leads_no_more,
     locks::{Acquired, Wait},
     pending::{Pending, key_hash},
     record::{Decision, Encoder},
@@ -68,6 +69,9 @@ pub struct Writer {
 impl Writer {
     /// Its transaction, unless that has ended or the statement was rolled back.
     pub(super) fn open<'s>(&self, state: &'s mut State) -> Result<&'s mut Open, Failure> {
+        if state.is_closed {
+            return Err(leads_no_more().into());
+        }
         let open = state.open.get_mut(&self.transaction);
         open.filter(|open| open.first_alive <= self.statement).ok_or_else(gone)
     }
@@ -83,7 +87,7 @@ impl Transactions {
         snapshot: Timestamp,
         patience: Option<Duration>,
     ) -> Result<Writer, Failure> {
-        self.check_leads()?;
+        self.check_accepts()?;
         self.admit_snapshot(snapshot)?;
         let now = self.0.env.now();
         let mut state = self.0.state.borrow_mut();
@@ -102,7 +106,7 @@ impl Transactions {
     }
 
     /// Whether this replica is known to have led after a transaction began. Later leaders refuse transactions that are older
-    /// than they are: so what it has written, or promised, to this tablet is here, or it does not commit.
+    /// than they are, or inherit them: so what it has written, or promised, to this tablet is here, or it does not commit.
     pub fn is_confirmed(&self, transaction: TransactionId) -> bool {
         let state = self.0.state.borrow();
         match state.open.get(&transaction) {
@@ -126,6 +130,10 @@ impl Transactions {
         writes.iter().try_for_each(|write| self.check_size(&write.key, write.value()))?;
         self.check_space()?;
         self.check_resident(writes.iter().map(|write| (write.key.as_slice(), write.value())))?;
+        if self.is_paused() && self.is_large(writer.transaction) {
+            // Nothing is spilled during a pause.
+            Box::pin(self.resumed()).await;
+        }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
         for (number, write) in writes.into_iter().enumerate() {
@@ -136,6 +144,7 @@ impl Transactions {
 
     /// The same for a pack of a statement whose load was let in.
     pub(super) async fn write_pack(&self, writer: &Writer, pack: &Pack) -> Result<(), Failure> {
+        let _counted = self.0.handover.packs.clone();
         self.check_space()?;
         self.0.lsm.throttle().await;
         for (number, entry) in pack.iter().enumerate() {
@@ -146,9 +155,10 @@ impl Transactions {
     }
 
     async fn write_next(&self, writer: &Writer, number: usize, write: Write) -> Result<(), Failure> {
-        self.write_one(writer, write).await?;
+        let written = self.write_one(writer, write).await;
+        written.map_err(|failure| if number == 0 { failure } else { failure.interrupted() })?;
         if self.is_large(writer.transaction) {
-            self.spill(writer.transaction).await?;
+            self.spill(writer.transaction).await.map_err(Failure::interrupted)?;
             self.0.lsm.throttle().await;
         }
         if number.is_multiple_of(ROWS_BETWEEN_YIELDS) {
@@ -218,7 +228,7 @@ impl Transactions {
         let mut state = self.0.state.borrow_mut();
         let open = writer.open(&mut state)?;
         self.check_doom(open)?;
-        if let Some(gate) = self.check_place(&write.key, open.snapshot)? {
+        if let Some(gate) = self.check_place(&write.key, open.snapshot)?.or_else(|| self.drain_gate(open, &write.key)) {
             return Ok(Tried::Wait(Obstacle::Commit(gate)));
         }
         let insert = matches!(write.kind, WriteKind::Insert(_));
@@ -426,7 +436,7 @@ impl Transactions {
         let own = match view.transaction {
             None => None,
             Some(transaction) => {
-                self.0.state.borrow().open.get(&transaction).map(|open| open.own_before(view.statement))
+                self.0.state.borrow().readable(transaction).map(|open| open.own_before(view.statement))
             }
         };
         crate::storage::lsm::View { snapshot: view.snapshot, own: own.unwrap_or_else(|| self.0.no_versions.clone()) }

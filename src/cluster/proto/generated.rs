@@ -331,3 +331,129 @@ pub struct LogReport {
     #[prost(uint64, tag = "5")]
     pub committed_index: u64,
 }
+/// A leader's offer to hand a tablet over. The node and the core are the leader's.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeadershipOffer {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint32, tag = "3")]
+    pub node: u32,
+    #[prost(uint32, tag = "4")]
+    pub core: u32,
+}
+/// Asks the former leader of a term for its encoded LeaderState, from a byte offset on.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaderStateRequest {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint64, tag = "2")]
+    pub term: u64,
+    #[prost(uint64, tag = "3")]
+    pub offset: u64,
+}
+/// Without bytes and not the last: the leader has not stepped down yet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LeaderStatePart {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub bytes: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub is_last: bool,
+}
+/// What a leader knew of transactions when it stepped down, beyond its log.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LeaderState {
+    /// The index of its last record.
+    #[prost(uint64, tag = "1")]
+    pub last_index: u64,
+    /// Transactions with a lower id may have lost writes, unless they are listed in `open`.
+    #[prost(uint64, tag = "2")]
+    pub led_from: u64,
+    #[prost(message, repeated, tag = "3")]
+    pub open: ::prost::alloc::vec::Vec<OpenTransaction>,
+    /// Prepared transactions whose coordinator is expected to send the decision.
+    #[prost(uint64, repeated, tag = "4")]
+    pub awaited: ::prost::alloc::vec::Vec<u64>,
+    /// Oldest first.
+    #[prost(message, repeated, tag = "5")]
+    pub aborted: ::prost::alloc::vec::Vec<AbortedStatements>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct OpenTransaction {
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    #[prost(uint64, tag = "2")]
+    pub snapshot: u64,
+    #[prost(uint64, tag = "3")]
+    pub first_snapshot: u64,
+    /// Statements before this one were rolled back or have ended.
+    #[prost(uint32, tag = "4")]
+    pub first_alive: u32,
+    /// By key, and then by statement.
+    #[prost(message, repeated, tag = "5")]
+    pub writes: ::prost::alloc::vec::Vec<BufferedWrite>,
+    #[prost(message, repeated, tag = "6")]
+    pub locked: ::prost::alloc::vec::Vec<LockedKey>,
+    #[prost(bool, tag = "7")]
+    pub wants_locks: bool,
+    /// The hashes of the keys whose locks it holds.
+    #[prost(fixed64, repeated, tag = "8")]
+    pub claims: ::prost::alloc::vec::Vec<u64>,
+    #[prost(message, repeated, tag = "9")]
+    pub spilled: ::prost::alloc::vec::Vec<SpilledVersion>,
+    #[prost(uint32, repeated, tag = "10")]
+    pub spilled_storages: ::prost::alloc::vec::Vec<u32>,
+    #[prost(message, repeated, tag = "11")]
+    pub tables: ::prost::alloc::vec::Vec<WrittenTable>,
+    /// A key on which a commit without locks has overtaken it, and whether that left a live version.
+    #[prost(bytes = "bytes", optional, tag = "12")]
+    pub doomed_key: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(bool, tag = "13")]
+    pub is_doomed_key_live: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct BufferedWrite {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    /// Absent for a deletion.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub value: ::core::option::Option<::prost::bytes::Bytes>,
+    #[prost(uint32, tag = "3")]
+    pub statement: u32,
+    /// The transaction's first write of the key was an insert.
+    #[prost(bool, tag = "4")]
+    pub is_inserted: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LockedKey {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub key: ::prost::bytes::Bytes,
+    #[prost(uint32, tag = "2")]
+    pub statement: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SpilledVersion {
+    #[prost(uint32, tag = "1")]
+    pub statement: u32,
+    #[prost(uint64, tag = "2")]
+    pub version: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct WrittenTable {
+    #[prost(uint32, tag = "1")]
+    pub table: u32,
+    #[prost(uint32, tag = "2")]
+    pub version: u32,
+    #[prost(uint32, tag = "3")]
+    pub first_statement: u32,
+    #[prost(uint32, tag = "4")]
+    pub last_statement: u32,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AbortedStatements {
+    #[prost(uint64, tag = "1")]
+    pub transaction: u64,
+    #[prost(uint32, tag = "2")]
+    pub last_statement: u32,
+}

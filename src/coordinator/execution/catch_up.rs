@@ -90,7 +90,15 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
     }
     let core = execution.connection.core.clone();
-    let by_system = async { core.shard.control().catch_up().await.map(|()| false) };
+    let is_definition = matches!(statement.body, Body::Define(_));
+    let by_system = async {
+        let control = core.shard.control();
+        // A schema change cannot do without the system tablet, and would look for its leader twice more.
+        let hopeless = async {
+            if is_definition { Err(control.without_system_majority().await) } else { future::pending().await }
+        };
+        future::or(control.catch_up(), hopeless).await.map(|()| false)
+    };
     let by_tablets = async {
         core.shard.control().without_epoch_for(if execution.is_autocommit() { OVERDUE } else { LONG_OVERDUE }).await;
         let reach = reach_of(execution, statement, values);

@@ -1,7 +1,7 @@
 //! Moves the rows at some positions of a keyspace from one tablet to another, while they are read and written.
 //!
 //! 1. The source's leader copies all rows and index entries, and then what has changed meanwhile, until that is little.
-//! 2. It closes the positions, so that writers wait, and copies the last changes.
+//! 2. It lets the open writers of the positions finish (`txn/drain.rs`). It closes the positions, so that writers wait, and copies the last changes.
 //! 3. One transaction changes the catalog and the ownership rows of both tablets (`txn/ownership.rs`).
 //! 4. The source deletes the rows that were left behind (`cleanup.rs`).
 //!
@@ -37,6 +37,8 @@ const CLOSED_MAX: Duration = Duration::from_secs(10);
 /// How long the switch waits for a moment without open writers, which it might abort. A bulk load is waited for much longer.
 const SMALL_WRITERS_WAIT: Duration = Duration::from_millis(500);
 const LARGE_WRITERS_WAIT: Duration = Duration::from_secs(600);
+/// How long new writers wait for the open ones. Those that are left then fail.
+const DRAIN_MAX: Duration = Duration::from_secs(2);
 const WRITERS_POLL: Duration = Duration::from_millis(5);
 
 /// Attempts at the switch for one copy: another migration may change one of the two rows at the same time.
@@ -221,8 +223,14 @@ impl Migration<'_> {
         let (span, catalog) = (&self.span, transaction.catalog());
         let keyspace = catalog.keyspace(span.keyspace).ok_or_else(changed)?;
         let moved = keyspace.after_move(&span.positions, self.source.tablet, self.target.tablet).ok_or_else(changed)?;
+        let (env, drain) = (self.core.shard.env(), self.transactions.drain_span(span.clone()));
+        let until = env.now() + DRAIN_MAX;
+        while !drain.is_done() && env.now() < until && !self.core.stopping.get() {
+            env.sleep(WRITERS_POLL).await;
+        }
         let row = self.source.read_ownership(span.keyspace).await?;
         self.source.commit(row, |ownership| ownership.set_closed(Some(span.clone()))).await?;
+        drop(drain);
         self.pass(token, self.wanted(since, Vec::new(), None), Pace::Unlimited).await?;
         let mut source = self.source.read_ownership(span.keyspace).await?;
         let mut target = self.target.read_ownership(span.keyspace).await?;

@@ -52,6 +52,8 @@ pub(super) struct KeyValueState {
     pub registry: RefCell<TransactionRegistry>,
     /// Aborts the transactions that run on this core.
     pub stop: Signal,
+    /// The node is stopping, and begins no more transactions.
+    pub is_draining: std::cell::Cell<bool>,
 }
 
 /// The records of all namespaces, as one core reaches them.
@@ -192,7 +194,7 @@ impl Records<'_> {
         options.check()?;
         let transaction = RecordTransaction::begin(self.0, options).await?;
         self.kv().control().seal_snapshots().await;
-        if self.0.0.stopping.get() {
+        if self.0.0.stopping.get() || self.0.is_draining() {
             return Err(Error::new(SqlState::ADMIN_SHUTDOWN, "the node is stopping"));
         }
         self.0.1.registry.borrow().start(self.0.shard().env(), transaction, self.0.1.stop.wait())

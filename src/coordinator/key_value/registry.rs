@@ -78,6 +78,11 @@ impl TransactionRegistry {
         Ok(handle)
     }
 
+    /// Whether no core of the node has an open transaction.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries().is_empty()
+    }
+
     pub(super) fn find(&self, id: &str) -> Result<TransactionHandle> {
         let id = u128::from_str_radix(id, 16).ok().filter(|_| id.len() == 32);
         let id = id.filter(|id| self.entries().contains_key(id)).ok_or_else(not_open)?;

@@ -4,6 +4,7 @@
 //!   its leader or a partition has moved.
 //! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`kv/transaction/refresh.rs`). In
 //!   autocommit it also starts over as a new transaction, for example after a deadlock or while a tablet is being split.
+//! - A change in a transaction that loses a leader runs again at the same snapshot.
 
 use super::Session;
 use crate::{
@@ -11,6 +12,7 @@ use crate::{
     error::{Effect, Error, Result},
     kv::Mark,
     sql::plan::MultiUse,
+    txn::is_interrupted,
 };
 use std::time::Duration;
 
@@ -31,7 +33,7 @@ pub(super) struct Retry {
 
 impl Retry {
     pub fn of_read(execution: &Execution<'_>) -> Retry {
-        let (is_autocommit, mark) = (execution.is_autocommit(), Mark::default());
+        let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
         Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, mark }
     }
 
@@ -68,9 +70,17 @@ impl Retry {
             connection.refresh_catalog().await?;
         }
         let keeps_transaction = match self.is_read {
+            // The current catalog has not helped: the row has moved to a tablet that cannot be read at the snapshot.
+            true if !self.is_autocommit && error.is_stale_snapshot() && self.tries_left < READ_TRIES_MAX - 2 => {
+                connection.refresh_snapshot(self.mark).await?
+            }
             true => !self.is_autocommit,
             // It has left nothing in the transaction.
             false if session.state.multi_use == MultiUse::Only => !self.is_autocommit,
+            false if !self.is_autocommit && (error.has_lost_leader() || is_interrupted(&error)) => {
+                connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
+                connection.restart_statement(self.mark).await?
+            }
             false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
         if keeps_transaction {

@@ -170,6 +170,12 @@ impl Connection {
         Ok(is_refreshed)
     }
 
+    /// Takes back what a statement has written since `mark`, so that it can run again. False if the transaction must fail.
+    pub async fn restart_statement(&mut self, mark: Mark) -> Result<bool> {
+        let Some(open) = &mut self.transaction else { return Ok(false) };
+        self.cancel.race(open.kv.restart_statement(mark)).await
+    }
+
     /// Where the transaction stands, for [`Connection::refresh_snapshot`].
     pub fn mark(&self) -> Mark {
         self.kv().map(kv::Transaction::mark).unwrap_or_default()

@@ -120,6 +120,12 @@ impl Transaction {
         refresh::refresh(self, mark, without_epoch).await
     }
 
+    /// After a statement has lost a leader: discards the writes since `mark` and keeps their locks, so that it can run again at the
+    /// same snapshot. A leader that has not inherited the transaction refuses it then. Returns false after a schema change.
+    pub async fn restart_statement(&mut self, mark: Mark) -> Result<bool> {
+        refresh::restart(self, mark).await
+    }
+
     /// Between two statements: moves the snapshot to this core's time, unless something that was read has changed.
     pub async fn move_snapshot_to_now(&mut self) -> Result<bool> {
         refresh::move_to_now(self).await

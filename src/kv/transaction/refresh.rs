@@ -27,11 +27,12 @@ use crate::{
     base::{
         ids::TabletId,
         limits::{READS_REMEMBERED_MAX, REREAD_ROWS_MAX},
+        time::Timestamp,
     },
     control::OVERDUE,
     error::Result,
-    rpc::{Reread, calls},
-    txn::Snapshot,
+    rpc::{Reread, Router, calls},
+    txn::{ReadView, Snapshot},
 };
 use futures_lite::future;
 use std::{collections::BTreeMap, rc::Rc};
@@ -107,6 +108,18 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
     move_to_now(transaction).await
 }
 
+/// See [`Transaction::restart_statement`].
+pub(super) async fn restart(transaction: &mut Transaction, mark: Mark) -> Result<bool> {
+    // Table locks do not outlast a change of leaders.
+    if transaction.catalog_change.is_some() || !transaction.table_locks.is_empty() {
+        return Ok(false);
+    }
+    transaction.reads.go_back(mark);
+    let statements = mark.statement + 1..=transaction.statement;
+    transaction.earlier_attempts = Some(statements.clone()).filter(|attempts| !attempts.is_empty());
+    transaction.undo_statements(statements, true).await.map(|()| true)
+}
+
 /// Advances the clock past the versions that the transaction's writes have met.
 async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) -> Result<()> {
     let kv = &transaction.kv;
@@ -131,15 +144,44 @@ pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     let new = router.tablets().own().begin_snapshot();
     let (from, to) = (old.timestamp(), new.timestamp());
     let mut by_tablet: BTreeMap<TabletId, Vec<Reread>> = BTreeMap::new();
-    for (tablet, read) in &transaction.reads.list {
-        by_tablet.entry(*tablet).or_default().push(read.clone());
+    let (catalog, mut moved) = (router.catalog(), Vec::new());
+    for (number, (tablet, read)) in transaction.reads.list.iter().enumerate() {
+        if let Reread::Key(key) = read
+            && let Some(owner) = catalog.tablet_of_key(key).filter(|owner| owner != tablet)
+        {
+            if !has_moved_unchanged(router, key, (*tablet, from), (owner, to)).await? {
+                return Ok(false);
+            }
+            moved.push((number, owner));
+        } else {
+            by_tablet.entry(*tablet).or_default().push(read.clone());
+        }
     }
     let validate = |(tablet, reads)| router.call(tablet, calls::ValidateReads { reads, from, to });
     let is_same = all(by_tablet.into_iter().map(validate).collect()).await?.into_iter().all(|unchanged| unchanged);
     if is_same {
         transaction.snapshot = Some(Rc::new(new));
+        moved.into_iter().for_each(|(number, owner)| transaction.reads.list[number].0 = owner);
     }
     Ok(is_same)
+}
+
+/// Whether a key has the same value on its new tablet as it had on the old one. Each tablet checks that it owned the key then.
+async fn has_moved_unchanged(
+    router: &Router,
+    key: &[u8],
+    before: (TabletId, Timestamp),
+    after: (TabletId, Timestamp),
+) -> Result<bool> {
+    let get = |(tablet, at)| router.call(tablet, calls::Get { view: ReadView::at(at), key: key.to_vec() });
+    match all(vec![get(before), get(after)]).await {
+        Ok(values) => {
+            let mut values = values.into_iter().map(calls::Lookup::into_value);
+            Ok(values.next() == values.next())
+        }
+        Err(error) if error.is_stale_snapshot() => Ok(false),
+        Err(error) => Err(error),
+    }
 }
 
 /// A current snapshot, unless one of these keys has another value there than in the transaction's snapshot.

@@ -17,6 +17,11 @@ impl Group {
         (members.current_index() <= commit && !membership.is_joint()).then_some(membership)
     }
 
+    /// The term of an entry that is in memory, or was the last to leave it.
+    pub fn term_at(&self, index: super::Index) -> Option<super::Term> {
+        self.core.log.term_at(index)
+    }
+
     /// Those others who have answered this leader lately and have nearly everything that is committed.
     pub fn complete_replicas(&self) -> impl Iterator<Item = ReplicaId> {
         let peers = match &self.role {

@@ -139,6 +139,11 @@ impl Server {
         self.shared.sessions()
     }
 
+    /// Ends each session as soon as it is outside a transaction.
+    pub fn end_idle_sessions(&self) {
+        self.shared.stop(Stopping::Idle);
+    }
+
     /// Takes no more connections and lets sessions finish their statements and transactions for `grace`. Then `give_up` is
     /// called, which is to end the statements that still run, and all connections end.
     pub async fn stop(self, grace: Duration, give_up: impl FnOnce()) {

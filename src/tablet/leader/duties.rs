@@ -18,11 +18,6 @@ use std::{collections::BTreeMap, time::Duration};
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// How many entries a follower may lack when the leader begins to wait for it.
 const JOIN_LAG_MAX: u64 = 256;
-/// How long a handover waits for a moment without open transactions, and how long it then refuses writes.
-const QUIET_WAIT_MAX: Duration = Duration::from_secs(10);
-const HANDOVER_MAX: Duration = Duration::from_secs(2);
-/// How long it takes writes again after a handover has failed.
-const HANDOVER_PAUSE: Duration = Duration::from_secs(10);
 
 /// The state of one epoch. A follower uses only `in_sync`.
 #[derive(Default)]
@@ -39,18 +34,6 @@ pub(super) struct Leading {
     /// The greatest index and round that a barrier has waited for.
     barrier: (Index, u64),
     silent_since: BTreeMap<ReplicaId, Duration>,
-    handover: Handover,
-}
-
-#[derive(Clone, Copy, Default)]
-enum Handover {
-    #[default]
-    None,
-    AwaitingQuiet(Duration),
-    /// Writes are refused since then, so that the successor can catch up.
-    Draining(Duration),
-    /// An attempt has ended then without success.
-    Failed(Duration),
 }
 
 impl Leading {
@@ -73,10 +56,6 @@ impl Leading {
         self.retiring.as_ref().is_some_and(|(going, _)| going.iter().any(|place| place.id() == key_of(id)))
     }
 
-    pub fn is_handing_over(&self) -> bool {
-        matches!(self.handover, Handover::Draining(_))
-    }
-
     pub fn note_barrier(&mut self, index: Index, round: u64) {
         self.barrier = (self.barrier.0.max(index), self.barrier.1.max(round));
     }
@@ -96,16 +75,22 @@ impl Appointee {
         let followers: Vec<FollowerProgress> = self.replica.group.borrow().followers().collect();
         let (last, now) = (status.last.index, self.replicas.env().now());
         self.next_in_sync(leadership, &followers, last, now)
-            .or_else(|| self.hand_over(tablet, &followers, last, now))
+            .or_else(|| self.hand_over(&followers, last))
             .or_else(|| self.settle(tablet, &followers, last))
     }
 
-    /// Ends a handover that has taken too long. Called often, also while the system tablet does not answer.
-    pub fn check_handover(&self) {
-        let (mut leading, now) = (self.state.leading.borrow_mut(), self.replicas.env().now());
-        if matches!(leading.handover, Handover::Draining(since) if now >= since + HANDOVER_MAX) {
-            leading.handover = Handover::Failed(now);
-        }
+    /// The followers that could lead without a loss.
+    pub fn successors(&self) -> Vec<ReplicaId> {
+        let (leading, group) = (self.state.leading.borrow(), self.replica.group.borrow());
+        let able = group.followers().filter(|it| leading.in_sync.contains(&it.id) && self.is_available(it));
+        able.map(|follower| follower.id).collect()
+    }
+
+    /// Makes the leader refuse all records and give way to a follower, or with `None` go on. The caller has paused its transactions,
+    /// and has confirmed the leadership since.
+    pub fn set_successor(&self, successor: Option<ReplicaId>) {
+        self.state.successor.set(successor);
+        self.replicas.push(&self.replica);
     }
 
     fn next_in_sync(
@@ -148,23 +133,12 @@ impl Appointee {
         is_changed.then_some(Action::SetInSync { revision: leadership.revision, followers: next })
     }
 
-    /// Gives way to the replica that should lead.
-    fn hand_over(&self, tablet: &Tablet, followers: &[FollowerProgress], last: Index, now: Duration) -> Option<Action> {
-        let mut leading = self.state.leading.borrow_mut();
-        let first = tablet.wanted.first()?.id();
-        let successor = followers.iter().find(|follower| {
-            key_of(follower.id) == first && leading.in_sync.contains(&follower.id) && self.is_available(follower)
-        });
-        let is_quiet = self.replica.transactions().is_some_and(|transactions| transactions.is_quiet());
-        leading.handover = match (successor, leading.handover) {
-            (_, Handover::Failed(at)) if now >= at + HANDOVER_PAUSE => Handover::None,
-            (None, _) => Handover::None,
-            (_, Handover::None) => Handover::AwaitingQuiet(now),
-            (_, Handover::AwaitingQuiet(since)) if is_quiet || now >= since + QUIET_WAIT_MAX => Handover::Draining(now),
-            (_, unchanged) => unchanged,
-        };
-        let successor = successor.filter(|successor| leading.is_handing_over() && successor.matched == last)?;
-        Some(Action::Vacate(Vacancy::Handover(key_of(successor.id))))
+    /// Gives way to the successor once that has the whole log, and no reply waits for a follower.
+    fn hand_over(&self, followers: &[FollowerProgress], last: Index) -> Option<Action> {
+        let (successor, round) = (self.state.successor.get()?, self.state.leading.borrow().barrier.1);
+        let has_all = |follower: &FollowerProgress| follower.matched == last && follower.round >= round;
+        let is_ready = followers.iter().any(|it| it.id == successor && has_all(it)) && self.all_in_sync(has_all);
+        is_ready.then_some(Action::Vacate(Vacancy::Handover(key_of(successor))))
     }
 
     /// Ends a move once the wanted replicas have everything that was acknowledged with the help of the others.

@@ -46,6 +46,8 @@ pub struct Appointment {
     leading: RefCell<duties::Leading>,
     /// The greatest id of the transactions that it has accepted without confirming its leadership.
     unconfirmed: Cell<Timestamp>,
+    /// See [`Appointee::set_successor`].
+    successor: Cell<Option<ReplicaId>>,
     /// A log index and the newest timestamp up to it, until the followers in sync have that index.
     sample: Cell<Option<(Index, Timestamp)>>,
     /// The oldest snapshots of follower reads in the current and the previous [`PIN_TIME`], and when the current one began.
@@ -81,7 +83,11 @@ impl Appointment {
 
     /// Ends a leadership. The transactions that were not confirmed must not go on with another leader.
     pub(super) fn step_down(&self, transactions: &Transactions) {
-        transactions.sequencer().note_deposed(self.unconfirmed.take());
+        let unconfirmed = self.unconfirmed.take();
+        // A handover has confirmed all of them.
+        if self.successor.take().is_none() {
+            transactions.sequencer().note_deposed(unconfirmed);
+        }
         self.sample.set(None);
         self.progress.set();
     }

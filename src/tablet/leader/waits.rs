@@ -158,7 +158,7 @@ impl LeaderJournal {
 
 impl txn::Group for LeaderJournal {
     fn propose(&self, record: Vec<u8>) -> Result<u64> {
-        if self.appointee().is_some_and(|it| it.state.leading.borrow().is_handing_over()) {
+        if self.appointee().is_some_and(|it| it.state.successor.get().is_some()) {
             let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the partition is being handed to another leader");
             return Err(error.with_hint("Run the transaction again."));
         }

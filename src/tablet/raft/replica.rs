@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{ids::TabletId, limits, sqlstate::SqlState, time::Timestamp},
+    cluster::proto::LeaderState,
     env::signal::Signal,
     error::{Error, Result},
     replication::raft::{self, Entry, EntryId, Group, Index, Payload, ReplicaId, Term},
@@ -45,6 +46,12 @@ pub struct Replica {
     applied: Cell<u64>,
     /// The first own entry of a leader that does not serve yet.
     elected: Cell<Option<(Term, Index)>>,
+    /// The term of the entry before that one.
+    previous_term: Cell<Option<Term>>,
+    /// The transactions that it will begin to serve with.
+    inherited: RefCell<Option<LeaderState>>,
+    /// It should lead nothing: it hands the tablet over with its open transactions, and declines offers.
+    pub must_yield: Cell<bool>,
     reads: RefCell<Reads>,
     /// Where in the core's log writes begin, by the index of their first entry.
     pub placed: RefCell<VecDeque<(u64, LogPosition)>>,
@@ -124,6 +131,9 @@ impl Replica {
             role: RefCell::new(Role::Following(Box::new(follower))),
             past: RefCell::default(),
             elected: Cell::new(None),
+            previous_term: Cell::new(None),
+            inherited: RefCell::default(),
+            must_yield: Cell::new(false),
             reads: RefCell::default(),
             placed: RefCell::default(),
             truncated: Cell::new(0),
@@ -360,6 +370,22 @@ impl Replica {
     /// Was elected; serves once its first own entry is applied.
     pub fn elected(&self, term: Term, noop: Index) {
         self.elected.set(Some((term, noop)));
+        self.previous_term.set(self.group.borrow().term_at(Index(noop.0.saturating_sub(1))));
+        self.inherited.take();
+    }
+
+    /// Whether it was elected, and no leader has served since that of `previous`. A Raft leader commits an entry before it serves. An
+    /// appointed leader's entries can be lost, so there the terms must follow each other.
+    pub fn follows_directly(&self, previous: Term) -> bool {
+        let is_next = |(term, _): (Term, Index)| self.appointment.is_none() || term.0 == previous.0 + 1;
+        self.previous_term.get() == Some(previous) && self.elected.get().is_some_and(is_next)
+    }
+
+    /// Takes the transactions of the leader of `previous`, if it follows that directly and has all its records.
+    pub fn inherit(&self, previous: Term, state: LeaderState) {
+        if self.follows_directly(previous) && self.elected.get().is_some_and(|(_, noop)| state.last_index < noop.0) {
+            self.inherited.replace(Some(state));
+        }
     }
 
     /// Whether it has been elected and everything before is applied: it may serve.
@@ -378,8 +404,12 @@ impl Replica {
             Role::Following(follower) => {
                 let journal = Replicated::new(self.applied.get(), proposer);
                 // Records may be proposed meanwhile: nothing that does so looks at the role.
-                let lead = if term == Term(1) { Follower::lead_first } else { Follower::lead };
-                let transactions = lead(*follower, common, Journal::Replicated(journal.clone()));
+                let records = Journal::Replicated(journal.clone());
+                let transactions = match self.inherited.take() {
+                    Some(inherited) => (*follower).succeed(common, records, inherited),
+                    None if term == Term(1) => (*follower).lead_first(common, records),
+                    None => (*follower).lead(common, records),
+                };
                 *role = Role::Leading { transactions, journal, term };
             }
             other => *role = other,
