@@ -37,6 +37,8 @@ pub enum Fault {
     ReplicaMoves,
     /// It is killed, and started with another number of cores.
     CoresChange,
+    /// It is stopped in good order and started again. Sometimes it, or another node, crashes while it hands over.
+    PlannedRestart,
 }
 
 impl Fault {
@@ -58,6 +60,7 @@ impl Fault {
         Fault::ReplicaMoves,
         Fault::ReplicaMoves,
         Fault::CoresChange,
+        Fault::PlannedRestart,
     ];
 
     /// Each of them once.
@@ -75,6 +78,7 @@ impl Fault {
         Fault::DiskFails,
         Fault::ReplicaMoves,
         Fault::CoresChange,
+        Fault::PlannedRestart,
     ];
 
     /// As it is counted.
@@ -93,12 +97,16 @@ impl Fault {
             Fault::DiskFails => "disk fails",
             Fault::ReplicaMoves => "replica moves",
             Fault::CoresChange => "cores change",
+            Fault::PlannedRestart => "planned restart",
         }
     }
 }
 
 /// How long power stays on at most while there is little to lose.
 const WRITE_WITHIN: Duration = Duration::from_secs(1);
+
+/// How long a node may take to stop, whatever else is wrong.
+const STOP_MAX: Duration = Duration::from_secs(40);
 
 /// Has tablets split, and merged, now and then, for as long as this runs.
 pub async fn reshape(env: Env, machines: Rc<Machines>, mut random: Random) {
@@ -216,6 +224,7 @@ impl Nemesis<'_> {
             }
             Fault::ReplicaMoves => self.move_replica(victim),
             Fault::CoresChange => self.change_cores(victim),
+            Fault::PlannedRestart => self.restart(victim).await,
             Fault::CutOff | Fault::CutOneWay | Fault::CutInPart => self.cut(fault, victim),
             Fault::ClockJumps => {
                 let ahead_micros = self.random.below(20_000_000) as i64 - 10_000_000;
@@ -236,6 +245,36 @@ impl Nemesis<'_> {
                 victim.set_disk_faults(Faults::default());
             }
         }
+    }
+
+    async fn restart(&mut self, victim: &Machine) {
+        if victim.door(0).is_none() {
+            return;
+        }
+        victim.ask_to_stop();
+        let all = &self.machines.all;
+        let crashing = self.random.one_in(2).then(|| &all[self.random.below(all.len() as u64) as usize]);
+        let crashing = crashing.filter(|machine| machine.is_on());
+        if let Some(machine) = crashing {
+            let micros_max = [1_000, 10_000, 100_000][self.random.below(3) as usize];
+            self.env.sleep(Duration::from_micros(self.random.below(micros_max))).await;
+            self.machines.trace.note(format!("n{} crashes", machine.id));
+            self.machines.stop(machine, self.random.one_in(2));
+        }
+        let until = self.env.now() + STOP_MAX;
+        while victim.is_on() && !victim.has_ended() && victim.halt_reason().is_none() {
+            if self.env.now() >= until {
+                // A disk that has failed may keep it from closing its files.
+                if !victim.is_tainted.get() {
+                    self.machines.trace.violation(format!("n{} does not stop within {STOP_MAX:?}", victim.id));
+                }
+                break;
+            }
+            self.env.sleep(Duration::from_millis(10)).await;
+        }
+        self.machines.stop(victim, self.random.one_in(2));
+        self.pass(1000).await;
+        crashing.into_iter().chain([victim]).for_each(|machine| self.start(machine));
     }
 
     fn change_cores(&mut self, victim: &Machine) {

@@ -278,6 +278,13 @@ impl Machine {
         matches!(self.part.get(), Part::Joining | Part::Member | Part::Leaving)
     }
 
+    /// Does what SIGTERM does.
+    pub fn ask_to_stop(&self) {
+        if let State::On(process) = &*self.state.borrow() {
+            process.commands.borrow().iter().for_each(|core| drop(core.try_send(Command::Stop)));
+        }
+    }
+
     /// Whether its node has served, and ended by itself.
     pub fn has_ended(&self) -> bool {
         match &*self.state.borrow() {

@@ -17,6 +17,8 @@ mod connection;
 mod deposed_tests;
 mod faults;
 #[cfg(test)]
+mod handover_tests;
+#[cfg(test)]
 mod key_value_tests;
 #[cfg(test)]
 mod leader_tests;
