@@ -1,0 +1,250 @@
+//! Roles and their memberships.
+//!
+//! The administrator and the predefined roles exist without being stored, so a catalog that nobody has given a role, a password
+//! or a grant has no rows about them.
+
+use super::{Acl, ObjectKind, Verifier, map::Map};
+use crate::base::ids::{DatabaseId, RoleId, SchemaId};
+use serde::{Deserialize, Serialize};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, LazyLock},
+};
+
+/// The name of the role that every catalog has.
+pub const ADMINISTRATOR_NAME: &str = "distdb";
+
+impl RoleId {
+    /// Stands for every role in a grant.
+    pub const PUBLIC: RoleId = RoleId(0);
+    /// The superuser that cannot be dropped. It owns what has no other owner.
+    pub const ADMINISTRATOR: RoleId = RoleId(10);
+    /// `pg_read_all_data`: its members may read every table.
+    pub const READ_ALL_DATA: RoleId = RoleId(6181);
+    /// `pg_write_all_data`: its members may insert, update and delete in every table.
+    pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
+    /// `pg_signal_backend`: its members may stop the sessions of all but superusers.
+    pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
+    /// `pg_database_owner`.
+    pub const DATABASE_OWNER: RoleId = RoleId(6171);
+    /// No role has this id, so it has no privileges, not even those of PUBLIC.
+    pub const NOBODY: RoleId = RoleId(u32::MAX);
+}
+
+/// PostgreSQL's predefined roles. Clients ask whether the user is a member of one.
+const PREDEFINED: [(RoleId, &str); 12] = [
+    (RoleId::READ_ALL_DATA, "pg_read_all_data"),
+    (RoleId::WRITE_ALL_DATA, "pg_write_all_data"),
+    (RoleId::SIGNAL_BACKEND, "pg_signal_backend"),
+    (RoleId::DATABASE_OWNER, "pg_database_owner"),
+    (RoleId(3373), "pg_monitor"),
+    (RoleId(3374), "pg_read_all_settings"),
+    (RoleId(3375), "pg_read_all_stats"),
+    (RoleId(3377), "pg_stat_scan_tables"),
+    (RoleId(4544), "pg_checkpoint"),
+    (RoleId(4569), "pg_read_server_files"),
+    (RoleId(4570), "pg_write_server_files"),
+    (RoleId(4571), "pg_execute_server_program"),
+];
+
+/// The administrator, and then the predefined roles.
+static BUILT_IN: LazyLock<Vec<Role>> = LazyLock::new(|| {
+    let administrator = Role {
+        is_superuser: true,
+        can_create_roles: true,
+        can_create_databases: true,
+        can_log_in: true,
+        ..Role::new(RoleId::ADMINISTRATOR, ADMINISTRATOR_NAME)
+    };
+    std::iter::once(administrator).chain(PREDEFINED.map(|(id, name)| Role::new(id, name))).collect()
+});
+
+/// A user, or a group of users.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Role {
+    pub id: RoleId,
+    pub name: String,
+    pub is_superuser: bool,
+    /// Whether it has the privileges of the roles that it is a member of without SET ROLE.
+    pub inherits: bool,
+    pub can_create_roles: bool,
+    pub can_create_databases: bool,
+    pub can_log_in: bool,
+    /// Sessions on one node.
+    pub connection_limit: Option<u32>,
+    /// When its password expires, as a `timestamptz`.
+    pub valid_until: Option<i64>,
+    pub verifier: Option<Verifier>,
+    pub member_of: Vec<Membership>,
+    pub default_privileges: Vec<DefaultPrivileges>,
+}
+
+/// A role that another one is a direct member of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Membership {
+    pub role: RoleId,
+    pub grantor: RoleId,
+    /// WITH ADMIN OPTION: the member may add and remove others.
+    pub is_admin: bool,
+}
+
+/// What is granted on the objects that a role creates.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DefaultPrivileges {
+    pub database: DatabaseId,
+    /// The list of a schema is added to that of the database, which replaces the initial one.
+    pub schema: Option<SchemaId>,
+    pub kind: ObjectKind,
+    pub acl: Acl,
+}
+
+impl Role {
+    /// A role with the defaults of CREATE ROLE.
+    pub fn new(id: RoleId, name: &str) -> Role {
+        Role {
+            id,
+            name: name.into(),
+            is_superuser: false,
+            inherits: true,
+            can_create_roles: false,
+            can_create_databases: false,
+            can_log_in: false,
+            connection_limit: None,
+            valid_until: None,
+            verifier: None,
+            member_of: Vec::new(),
+            default_privileges: Vec::new(),
+        }
+    }
+
+    /// Whether it is one of PostgreSQL's `pg_*` roles.
+    pub fn is_predefined(&self) -> bool {
+        PREDEFINED.iter().any(|(id, _)| *id == self.id)
+    }
+}
+
+/// The roles of a catalog. All databases share them.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Roles {
+    pub(super) stored: Map<RoleId, Arc<Role>>,
+    /// Derived.
+    names: Map<Arc<str>, RoleId>,
+}
+
+impl Roles {
+    /// A role by id.
+    pub fn get(&self, id: RoleId) -> Option<&Role> {
+        self.stored.get(&id).map(Arc::as_ref).or_else(|| BUILT_IN.iter().find(|role| role.id == id))
+    }
+
+    /// A role by name.
+    pub fn named(&self, name: &str) -> Option<&Role> {
+        match self.names.get(name) {
+            Some(id) => self.get(*id),
+            None => BUILT_IN.iter().find(|role| role.name == name),
+        }
+    }
+
+    /// The administrator and the roles that were created, oldest first.
+    pub fn iter(&self) -> impl Iterator<Item = &Role> {
+        let created = self.stored.values().map(Arc::as_ref).filter(|role| role.id != RoleId::ADMINISTRATOR);
+        self.get(RoleId::ADMINISTRATOR).into_iter().chain(created)
+    }
+
+    /// The verifier of the administrator's password.
+    pub fn administrator_verifier(&self) -> Option<&Verifier> {
+        self.stored.get(&RoleId::ADMINISTRATOR)?.verifier.as_ref()
+    }
+
+    /// Whether clients must log in. They must from the moment that the administrator has a password.
+    pub fn require_authentication(&self) -> bool {
+        self.administrator_verifier().is_some()
+    }
+
+    /// Whether a role passes every check.
+    #[inline]
+    pub fn is_superuser(&self, id: RoleId) -> bool {
+        id == RoleId::ADMINISTRATOR || self.get(id).is_some_and(|role| role.is_superuser)
+    }
+
+    /// A role and all that it is a member of, directly or not. Empty if it does not exist.
+    pub fn memberships(&self, id: RoleId) -> BTreeSet<RoleId> {
+        self.reachable(id, |_| true)
+    }
+
+    /// A role and all whose privileges it inherits. Empty if it does not exist.
+    pub fn inherited(&self, id: RoleId) -> BTreeSet<RoleId> {
+        self.reachable(id, |role| role.inherits)
+    }
+
+    /// Whether `member` may SET ROLE to `role`.
+    pub fn is_member(&self, member: RoleId, role: RoleId) -> bool {
+        self.is_superuser(member) || self.memberships(member).contains(&role)
+    }
+
+    /// Whether `member` has the privileges of `role` without SET ROLE.
+    pub fn has_privileges_of(&self, member: RoleId, role: RoleId) -> bool {
+        self.is_superuser(member) || self.inherited(member).contains(&role)
+    }
+
+    /// Whether `member` has the ADMIN OPTION on `role`.
+    pub fn is_admin_of(&self, member: RoleId, role: RoleId) -> bool {
+        let mut held = self.memberships(member).into_iter().filter_map(|id| self.get(id)).flat_map(|it| &it.member_of);
+        self.is_superuser(member) || held.any(|membership| membership.role == role && membership.is_admin)
+    }
+
+    fn reachable(&self, start: RoleId, follows: impl Fn(&Role) -> bool) -> BTreeSet<RoleId> {
+        let (mut found, mut pending) = (BTreeSet::new(), Vec::new());
+        let mut next = Some(start);
+        while let Some(id) = next {
+            if let Some(role) = self.get(id)
+                && found.insert(id)
+                && follows(role)
+            {
+                pending.extend(role.member_of.iter().map(|membership| membership.role));
+            }
+            next = pending.pop();
+        }
+        found
+    }
+
+    /// Adds a role, or replaces the one with its id. The caller has seen to it that the name is free.
+    pub fn put(&mut self, role: Role) {
+        self.forget(role.id);
+        if !BUILT_IN.contains(&role) {
+            self.names.insert(role.name.as_str().into(), role.id);
+            self.stored.insert(role.id, Arc::new(role));
+        }
+    }
+
+    /// Changes a role, if it exists.
+    pub fn edit(&mut self, id: RoleId, edit: impl FnOnce(&mut Role)) {
+        if let Some(mut role) = self.get(id).cloned() {
+            edit(&mut role);
+            self.put(role);
+        }
+    }
+
+    /// Removes a role, and ends the memberships in it.
+    pub fn remove(&mut self, id: RoleId) {
+        self.forget(id);
+        let members = self.iter().filter(|role| role.member_of.iter().any(|membership| membership.role == id));
+        for member in members.map(|role| role.id).collect::<Vec<_>>() {
+            self.edit(member, |role| role.member_of.retain(|membership| membership.role != id));
+        }
+    }
+
+    /// Removes the default privileges of a database or schema that is dropped.
+    pub(super) fn remove_defaults(&mut self, is_gone: impl Fn(&DefaultPrivileges) -> bool) {
+        let holders = self.iter().filter(|role| role.default_privileges.iter().any(&is_gone));
+        for id in holders.map(|role| role.id).collect::<Vec<_>>() {
+            self.edit(id, |role| role.default_privileges.retain(|defaults| !is_gone(defaults)));
+        }
+    }
+
+    fn forget(&mut self, id: RoleId) {
+        if let Some(old) = self.stored.remove(&id) {
+            self.names.remove(old.name.as_str());
+        }
+    }
+}

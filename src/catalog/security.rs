@@ -1,0 +1,219 @@
+//! Who owns a database, schema or table, and who holds which privileges on it.
+//!
+//! This lies beside the object's descriptor, under its oid, so a grant changes no table version and disturbs no writer. Oids are
+//! never used twice: an object that is created under an old name has none of the old grants.
+
+use super::{Acl, Catalog, ObjectKind, Privileges};
+use crate::{
+    base::{
+        ids::{DatabaseId, RoleId, SchemaId, TableId},
+        sqlstate::SqlState,
+    },
+    error::{Error, Result},
+};
+use serde::{Deserialize, Serialize};
+use std::{borrow::Cow, sync::Arc};
+
+/// Something that has an owner and privileges.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Object {
+    Database(DatabaseId),
+    Schema(SchemaId),
+    Table(TableId),
+}
+
+impl Object {
+    /// Its kind.
+    pub fn kind(self) -> ObjectKind {
+        match self {
+            Object::Database(_) => ObjectKind::Database,
+            Object::Schema(_) => ObjectKind::Schema,
+            Object::Table(_) => ObjectKind::Table,
+        }
+    }
+
+    /// Its oid, which no object of another kind has.
+    pub fn oid(self) -> u32 {
+        match self {
+            Object::Database(DatabaseId(oid)) | Object::Schema(SchemaId(oid)) | Object::Table(TableId(oid)) => oid,
+        }
+    }
+}
+
+/// The owner and the grants of an object. There is none for an object of the administrator that has its initial privileges.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Security {
+    pub object: Object,
+    pub owner: RoleId,
+    /// `None` until something is granted or revoked.
+    pub acl: Option<Acl>,
+}
+
+/// The privileges that a role has on an object, and those that it may grant.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct HeldPrivileges {
+    pub privileges: Privileges,
+    pub grantable: Privileges,
+}
+
+impl Catalog {
+    /// Whether it stores anything about roles. Builds from before roles cannot read such a catalog.
+    pub fn uses_roles(&self) -> bool {
+        self.roles.stored.iter().next().is_some() || self.security.iter().next().is_some()
+    }
+
+    /// The objects that have another owner than the administrator, or other privileges than their initial ones.
+    pub fn secured_objects(&self) -> impl Iterator<Item = &Security> {
+        self.security.values().map(Arc::as_ref)
+    }
+
+    /// The owner of an object.
+    pub fn owner(&self, object: Object) -> RoleId {
+        self.security.get(&object.oid()).map_or(RoleId::ADMINISTRATOR, |security| security.owner)
+    }
+
+    /// The list of an object, if anything was ever granted or revoked on it.
+    pub fn changed_acl(&self, object: Object) -> Option<&Acl> {
+        self.security.get(&object.oid())?.acl.as_ref()
+    }
+
+    /// The list that holds for an object.
+    pub fn acl(&self, object: Object) -> Cow<'_, Acl> {
+        match self.changed_acl(object) {
+            Some(acl) => Cow::Borrowed(acl),
+            None => Cow::Owned(Acl::initial(object.kind(), self.owner(object), self.initially_public(object))),
+        }
+    }
+
+    fn initially_public(&self, object: Object) -> Privileges {
+        let is_shared = |id: SchemaId| {
+            self.schema(id).is_some_and(|schema| schema.name == "public")
+                || self.records_entry().is_some_and(|entry| entry.schema == id)
+        };
+        match object {
+            Object::Database(_) => Privileges::CONNECT | Privileges::TEMPORARY,
+            Object::Schema(id) if is_shared(id) => Privileges::USAGE,
+            Object::Schema(_) | Object::Table(_) => Privileges::NONE,
+        }
+    }
+
+    /// The name of an object; `None` if it does not exist.
+    pub fn name_of(&self, object: Object) -> Option<&str> {
+        match object {
+            Object::Database(id) => self.databases.get(&id).map(|database| database.name.as_str()),
+            Object::Schema(id) => self.schema(id).map(|schema| schema.name.as_str()),
+            Object::Table(id) => self.table(id).map(|table| table.name.as_str()),
+        }
+    }
+
+    /// What an object lies in: the schema of a table, the database of a schema.
+    pub fn parent_of(&self, object: Object) -> Option<Object> {
+        match object {
+            Object::Database(_) => None,
+            Object::Schema(id) => self.schema(id).map(|schema| Object::Database(schema.database)),
+            Object::Table(id) => self.table(id).map(|table| Object::Schema(table.schema)),
+        }
+    }
+
+    /// An object, and what it lies in, up to the database.
+    pub fn ancestry(&self, object: Object) -> impl Iterator<Item = Object> {
+        std::iter::successors(Some(object), move |object| self.parent_of(*object))
+    }
+
+    /// What a role, or [`RoleId::PUBLIC`], holds on an object.
+    pub fn held(&self, role: RoleId, object: Object) -> HeldPrivileges {
+        let all = object.kind().all_privileges();
+        if self.roles.is_superuser(role) {
+            return HeldPrivileges { privileges: all, grantable: all };
+        }
+        let (roles, mut held) = (self.roles.inherited(role), HeldPrivileges::default());
+        if roles.is_empty() && role != RoleId::PUBLIC {
+            return held;
+        }
+        for grant in self.acl(object).grants() {
+            if grant.grantee == RoleId::PUBLIC || roles.contains(&grant.grantee) {
+                held.privileges = held.privileges | grant.privileges;
+                held.grantable = held.grantable | grant.grantable;
+            }
+        }
+        if roles.contains(&self.owner(object)) {
+            held.grantable = all;
+        }
+        let write = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
+        for (predefined, privileges) in [(RoleId::READ_ALL_DATA, Privileges::SELECT), (RoleId::WRITE_ALL_DATA, write)] {
+            if roles.contains(&predefined) {
+                held.privileges = held.privileges | ((privileges | Privileges::USAGE) & all);
+            }
+        }
+        held
+    }
+
+    /// Whether a role has all of these privileges on an object.
+    pub fn allows(&self, role: RoleId, object: Object, privileges: Privileges) -> bool {
+        privileges.is_empty() || self.held(role, object).privileges.contains(privileges)
+    }
+
+    /// Fails with 42501 unless it has.
+    pub fn require(&self, role: RoleId, object: Object, privileges: Privileges) -> Result<()> {
+        if self.allows(role, object, privileges) {
+            return Ok(());
+        }
+        let (kind, missing) = (object.kind().name(), privileges - self.held(role, object).privileges);
+        let message = format!("permission denied for {kind} {}", self.name_of(object).unwrap_or_default());
+        let hint = format!("Ask the owner of the {kind} to grant {}.", missing.names());
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint(hint))
+    }
+
+    /// The same for a table, which also needs USAGE on its schema.
+    pub fn require_on_table(&self, role: RoleId, table: TableId, privileges: Privileges) -> Result<()> {
+        if let Some(schema) = self.parent_of(Object::Table(table)) {
+            self.require(role, schema, Privileges::USAGE)?;
+        }
+        self.require(role, Object::Table(table), privileges)
+    }
+
+    /// Whether a role may act as the owner of an object.
+    pub fn is_owned_by(&self, object: Object, role: RoleId) -> bool {
+        self.roles.has_privileges_of(role, self.owner(object))
+    }
+
+    /// Fails with 42501 unless it may.
+    pub fn require_owner(&self, role: RoleId, object: Object) -> Result<()> {
+        if self.is_owned_by(object, role) {
+            return Ok(());
+        }
+        let message = format!("must be owner of {} {}", object.kind().name(), self.name_of(object).unwrap_or_default());
+        Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint("Ask its owner or an administrator."))
+    }
+
+    /// Gives a new object its owner, and the privileges that the owner has made the default.
+    pub fn adopt(&mut self, object: Object, owner: RoleId) {
+        let defaults = self.roles.get(owner).into_iter().flat_map(|role| &role.default_privileges);
+        let ancestry: Vec<Object> = self.ancestry(object).collect();
+        let defaults = defaults.filter(|it| it.kind == object.kind() && ancestry.contains(&Object::Database(it.database)));
+        let mut acl = defaults.clone().find(|it| it.schema.is_none()).map(|it| it.acl.clone());
+        for added in defaults.filter(|it| it.schema.is_some_and(|id| ancestry.contains(&Object::Schema(id)))) {
+            let acl = acl.get_or_insert_with(|| Acl::initial(object.kind(), owner, Privileges::NONE));
+            added.acl.grants().iter().for_each(|grant| acl.grant(*grant));
+        }
+        self.put_security(Security { object, owner, acl });
+    }
+
+    /// Changes the owner of an object.
+    pub fn set_owner(&mut self, object: Object, owner: RoleId) {
+        let acl = self.changed_acl(object).map(|acl| acl.with_owner(self.owner(object), owner));
+        self.put_security(Security { object, owner, acl });
+    }
+
+    /// Replaces the list of an object.
+    pub fn set_acl(&mut self, object: Object, acl: Acl) {
+        self.put_security(Security { object, owner: self.owner(object), acl: Some(acl) });
+    }
+
+    pub(super) fn put_security(&mut self, security: Security) {
+        match security {
+            Security { object, owner: RoleId::ADMINISTRATOR, acl: None } => _ = self.security.remove(&object.oid()),
+            security => self.security.insert(security.object.oid(), Arc::new(security)),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! Roles, owners and grants, and the audit record of every DDL statement.
+
+use crate::{
+    base::features::Feature,
+    catalog::{Object, Verifier},
+    coordinator::{execution::Execution, state::audit::AuditKind},
+    error::Result,
+    sql::{
+        access::{self, statement::AccessStatement},
+        define::Define,
+        parse::Parsed,
+    },
+};
+
+/// Statements of one transaction that wait for its commit. Further ones are recorded at once, as unconfirmed.
+const PENDING_EVENTS_MAX: usize = 1000;
+
+pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStatement) -> Result<()> {
+    let (connection, mut salt) = (&mut *execution.connection, [0; Verifier::SALT_BYTES]);
+    connection.core.shard.env().fill_random(&mut salt);
+    let (catalog, shared) = (connection.catalog(), &*connection);
+    let work = || shared.with_scope(&catalog, |scope| access::apply(statement, &catalog, scope, Some(salt)));
+    let applied = shared.preemptible().run(work).await?;
+    *connection.catalog_mut()? = applied.catalog;
+    applied.notices.into_iter().for_each(|notice| connection.notice(notice));
+    applied.warnings.into_iter().for_each(|warning| connection.warning(warning));
+    Ok(())
+}
+
+/// Makes the current role the owner of a new object.
+pub fn adopt(execution: &mut Execution<'_>, object: Object) -> Result<()> {
+    let owner = execution.connection.actor(&execution.connection.catalog()).role;
+    execution.connection.catalog_mut()?.adopt(object, owner);
+    Ok(())
+}
+
+/// Fails if the transaction would give the catalog its first rows about roles while a node of the cluster cannot read them.
+pub fn check_readable_by_all_nodes(execution: &Execution<'_>) -> Result<()> {
+    match execution.connection.catalog_change() {
+        Some(change) if change.current.uses_roles() && !change.base.uses_roles() => {
+            execution.connection.core.shard.router().require_feature(Feature::Roles)
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Has the statement written to the audit log when its transaction commits.
+pub fn audit(execution: &mut Execution<'_>, define: &Define, parsed: &Parsed) {
+    let connection = &mut *execution.connection;
+    if !connection.catalog().roles().require_authentication() {
+        return;
+    }
+    let is_grant = matches!(define, Define::Access(statement) if statement.changes_grants());
+    let mut event = connection.event(if is_grant { AuditKind::Grant } else { AuditKind::Ddl }, &parsed.redacted());
+    let pending = &mut connection.open_transaction().audited;
+    if pending.len() < PENDING_EVENTS_MAX {
+        return pending.push(event);
+    }
+    event.unconfirmed = true;
+    connection.core.audit(&event);
+}

@@ -1,0 +1,160 @@
+//! Whether a role may run a planned statement.
+//!
+//! The binder notes what a statement needs of each table that it names. What DDL and utility statements need beyond that is
+//! decided here, in matches without a default arm, so a new kind of statement does not compile until it has a rule.
+
+use super::{Scope, apply, denied, lost_role, owners::check_transfer};
+use crate::{
+    base::{
+        ids::{RoleId, TableId},
+        sqlstate::SqlState,
+    },
+    catalog::{Catalog, Object, Privileges},
+    error::Result,
+    sql::{
+        define::{AlterTable, CreateTable, Define},
+        plan::{Body, Statement},
+        system::placement,
+        utility::Utility,
+    },
+};
+
+/// Something that a statement requires of the role that runs it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// These privileges, and USAGE on the table's schema.
+    Table(TableId, Privileges),
+    /// The name of a system catalog that only superusers may read.
+    Superuser(&'static str),
+}
+
+/// Fails with 42501 unless the session's role may run the statement.
+pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Result<()> {
+    let role = scope.actor.role;
+    if catalog.roles().is_superuser(role) {
+        return Ok(());
+    }
+    let is_about_session = matches!(&statement.body, Body::Utility(utility) if is_about_session(utility));
+    if catalog.roles().get(role).is_none() && !is_about_session {
+        return Err(lost_role());
+    }
+    for need in &statement.needs {
+        match *need {
+            Need::Table(table, privileges) => catalog.require_on_table(role, table, privileges)?,
+            Need::Superuser(name) => return Err(denied(format!("permission denied for table {name}"))),
+        }
+    }
+    match &statement.body {
+        Body::Define(define) => check_define(define, catalog, scope),
+        Body::Utility(Utility::Show(Some(name))) if name == "jobs" => Err(denied("must be superuser to show jobs")),
+        Body::Utility(_)
+        | Body::Explain(_)
+        | Body::Query(_)
+        | Body::PointRead(_)
+        | Body::Insert(_)
+        | Body::Update(_)
+        | Body::Delete(_)
+        | Body::ChangeFound(_) => Ok(()),
+    }
+}
+
+/// Whether a session that has lost its role may still run it. The others have their needs, prepare a statement that is checked by
+/// itself, or skip the tables of other owners.
+fn is_about_session(utility: &Utility) -> bool {
+    match utility {
+        Utility::Begin { .. }
+        | Utility::Commit { .. }
+        | Utility::Rollback { .. }
+        | Utility::Savepoint(_)
+        | Utility::ReleaseSavepoint(_)
+        | Utility::RollbackTo(_)
+        | Utility::SetTransaction(_)
+        | Utility::SetSessionCharacteristics(_)
+        | Utility::Set { .. }
+        | Utility::Reset(_)
+        | Utility::Show(_)
+        | Utility::Close(_)
+        | Utility::Deallocate(_)
+        | Utility::Discard
+        | Utility::Accepted(_)
+        | Utility::Empty => true,
+        Utility::ShowListing(_)
+        | Utility::Copy(_)
+        | Utility::Prepare { .. }
+        | Utility::Execute { .. }
+        | Utility::Declare { .. }
+        | Utility::Fetch { .. }
+        | Utility::Vacuum { .. }
+        | Utility::Analyze { .. } => false,
+    }
+}
+
+fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<()> {
+    let role = scope.actor.role;
+    let require_owner = |object: Option<Object>| object.map_or(Ok(()), |object| catalog.require_owner(role, object));
+    match define {
+        Define::CreateDatabase { owner, .. } => match catalog.roles().get(role) {
+            Some(actor) if actor.can_create_databases => scope.require_member(catalog, *owner),
+            _ => Err(denied("permission denied to create database")),
+        },
+        Define::DropDatabase { name, .. } => require_owner(catalog.database(name).map(|it| Object::Database(it.id))),
+        Define::CreateSchema { name, owner, .. } => {
+            catalog.require(role, Object::Database(scope.database), Privileges::CREATE)?;
+            // Its owner would get the records of the key-value calls, or the rows that a failover has lost.
+            let existing = catalog.resolve_schema(scope.database, name);
+            if name == placement::SCHEMA || existing.is_some_and(|schema| catalog.is_built_in_schema(schema.id)) {
+                return Err(denied(format!("must be superuser to create schema {name}")));
+            }
+            scope.require_member(catalog, *owner)
+        }
+        Define::DropSchema { names, .. } => names.iter().try_for_each(|name| {
+            require_owner(catalog.resolve_schema(scope.database, name).map(|schema| Object::Schema(schema.id)))
+        }),
+        Define::CreateTable(create) => check_create_table(create, catalog, role),
+        Define::DropTable { tables, .. } => tables.iter().try_for_each(|table| check_drop(catalog, role, *table)),
+        Define::DropIndex { indexes, .. } => indexes.iter().try_for_each(|(table, _)| check_drop(catalog, role, *table)),
+        Define::CreateIndex(create) => {
+            catalog.require_owner(role, Object::Table(create.table))?;
+            require_create_beside(catalog, role, create.table)
+        }
+        Define::AlterTable { table, actions } => {
+            catalog.require_owner(role, Object::Table(*table))?;
+            actions.iter().try_for_each(|action| match action {
+                AlterTable::SetOwner(owner) => check_transfer(catalog, &scope, Object::Table(*table), *owner),
+                AlterTable::RenameTable { .. } | AlterTable::AddPrimaryKey { .. } | AlterTable::AddUnique { .. } => {
+                    require_create_beside(catalog, role, *table)
+                }
+                _ => Ok(()),
+            })
+        }
+        // Tried out first, so that a statement that is not allowed takes no locks.
+        Define::Access(statement) => match apply(statement, catalog, scope, None) {
+            Err(error) if error.state() == SqlState::INSUFFICIENT_PRIVILEGE => Err(error),
+            _ => Ok(()),
+        },
+        Define::Truncate { .. } | Define::DropAbsent { .. } | Define::AlterMissingTable { .. } => Ok(()),
+    }
+}
+
+fn check_create_table(create: &CreateTable, catalog: &Catalog, role: RoleId) -> Result<()> {
+    catalog.require(role, Object::Schema(create.schema), Privileges::CREATE)?;
+    let columns = create.columns.iter().map(|column| column.name.as_str());
+    match catalog.records_table().filter(|_| catalog.displaces_records(create.schema, &create.name, columns)) {
+        Some(renamed) => catalog.require_owner(role, Object::Table(renamed.id)),
+        None => Ok(()),
+    }
+}
+
+/// The owner of a schema may drop whatever is in it.
+fn check_drop(catalog: &Catalog, role: RoleId, table: TableId) -> Result<()> {
+    catalog.require_on_table(role, table, Privileges::NONE)?;
+    match catalog.parent_of(Object::Table(table)) {
+        Some(schema) if catalog.is_owned_by(schema, role) => Ok(()),
+        _ => catalog.require_owner(role, Object::Table(table)),
+    }
+}
+
+/// For a statement that takes a new name in the schema of a table.
+fn require_create_beside(catalog: &Catalog, role: RoleId, table: TableId) -> Result<()> {
+    catalog.parent_of(Object::Table(table)).map_or(Ok(()), |schema| catalog.require(role, schema, Privileges::CREATE))
+}
