@@ -120,6 +120,12 @@ impl Error {
         self
     }
 
+    /// Removes the DETAIL line.
+    pub(crate) fn without_detail(mut self) -> Error {
+        self.0.detail = None;
+        self
+    }
+
     /// Adds the HINT line: what to do next, as a sentence.
     pub fn with_hint(mut self, hint: impl Into<String>) -> Error {
         self.0.hint = Some(hint.into());

@@ -44,6 +44,10 @@ id!(
     DatabaseId(u32)
 );
 id!(
+    /// A role. Also its `oid`.
+    RoleId(u32)
+);
+id!(
     /// A schema (namespace). Also its `oid`.
     SchemaId(u32)
 );

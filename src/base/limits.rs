@@ -293,6 +293,15 @@ pub const REPLACE_AFTER_SECONDS: std::ops::RangeInclusive<u64> = 5..=31_536_000;
 /// Epochs that a node may go on by itself after the last one that it was handed.
 pub const OWN_EPOCHS_MAX: u64 = 60_000;
 
+/// Roles of a catalog.
+pub const ROLES_MAX: usize = 10_000;
+/// Roles that one role is a direct member of.
+pub const MEMBERSHIPS_MAX: usize = 1000;
+/// Entries of one access control list.
+pub const GRANTS_MAX: usize = 2500;
+/// Bytes of a password or its verifier.
+pub const PASSWORD_BYTES_MAX: usize = 1024;
+
 const _: () = assert!(ROW_BYTES_MAX <= MESSAGE_BYTES_MAX);
 // The longest row fits a proposal, and so a log record and a frame, behind a full buffer or page.
 const _: () =

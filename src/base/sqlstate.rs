@@ -11,6 +11,10 @@ impl SqlState {
     pub const SUCCESSFUL_COMPLETION: SqlState = SqlState(*b"00000");
     /// `01000`
     pub const WARNING: SqlState = SqlState(*b"01000");
+    /// `01006`
+    pub const PRIVILEGE_NOT_REVOKED: SqlState = SqlState(*b"01006");
+    /// `01007`
+    pub const PRIVILEGE_NOT_GRANTED: SqlState = SqlState(*b"01007");
     /// `02000`
     pub const NO_DATA: SqlState = SqlState(*b"02000");
     /// `08P01`
@@ -19,6 +23,8 @@ impl SqlState {
     pub const CONNECTION_FAILURE: SqlState = SqlState(*b"08006");
     /// `0A000`
     pub const FEATURE_NOT_SUPPORTED: SqlState = SqlState(*b"0A000");
+    /// `0LP01`
+    pub const INVALID_GRANT_OPERATION: SqlState = SqlState(*b"0LP01");
     /// `21000`
     pub const CARDINALITY_VIOLATION: SqlState = SqlState(*b"21000");
     /// `22000`

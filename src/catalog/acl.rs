@@ -180,7 +180,9 @@ impl Acl {
     /// Adds privileges and grant options.
     pub fn grant(&mut self, new: Grant) {
         match self.0.iter_mut().find(|old| (old.grantee, old.grantor) == (new.grantee, new.grantor)) {
-            Some(old) => (old.privileges, old.grantable) = (old.privileges | new.privileges, old.grantable | new.grantable),
+            Some(old) => {
+                (old.privileges, old.grantable) = (old.privileges | new.privileges, old.grantable | new.grantable)
+            }
             None if new.privileges.is_empty() => {}
             None => self.0.push(new),
         }

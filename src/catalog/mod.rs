@@ -2,11 +2,12 @@
 //!
 //! A [`Catalog`] is an immutable, versioned picture. Every core holds the newest one. A transaction that changes it works
 //! on a copy; its commit writes what differs as rows of the system keyspace ([`stored`]) and then hands the new picture to
-//! every core. Nothing here reads a disk, a clock or a network, and nothing here checks privileges.
+//! every core. Nothing here reads a disk, a clock or a network.
 //!
 //! Invariants: names are unique within their schema (tables and indexes share one name space); ids and storages are never
 //! used twice; every table's keyspace exists, and its schema too but for those of `salting.rs`. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
+mod acl;
 mod descriptor;
 mod divergent;
 mod duplicate;
@@ -18,10 +19,14 @@ mod partitioner;
 mod records;
 pub mod repartition;
 pub mod ring;
+mod roles;
 mod salting;
+mod security;
 mod statistics;
 mod stored;
+mod verifier;
 
+pub use acl::{Acl, Grant, ObjectKind, Privileges};
 pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
 pub use duplicate::{duplicate_key, show_value};
@@ -31,9 +36,12 @@ pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
+pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles};
 pub use salting::{SaltedKey, Salting};
+pub use security::{HeldPrivileges, Object, Security};
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
+pub use verifier::Verifier;
 
 use map::Map;
 use stored::Header;
@@ -78,6 +86,9 @@ pub struct Catalog {
     statistics: Map<TableId, Arc<TableStatistics>>,
     /// Which table the key-value calls use.
     records: Option<Arc<RecordsEntry>>,
+    roles: Roles,
+    /// Owners and grants, by the oid of their object.
+    security: Map<u32, Arc<Security>>,
     /// Derived: tables and their indexes by name.
     relations: Map<SchemaId, Map<Arc<str>, Relation>>,
     /// Derived: schemas by name.
@@ -176,6 +187,17 @@ impl Catalog {
         let next_storage = self.header.next_storage.max(copy.header.next_storage);
         let header = Header { next_oid, next_storage, ..self.header };
         (header != self.header).then(|| Catalog { header, ..self.clone() })
+    }
+
+    /// The roles.
+    #[inline]
+    pub fn roles(&self) -> &Roles {
+        &self.roles
+    }
+
+    /// The roles, to be changed.
+    pub fn roles_mut(&mut self) -> &mut Roles {
+        &mut self.roles
     }
 
     /// All databases.
@@ -333,6 +355,8 @@ impl Catalog {
         let schemas: Vec<SchemaId> = self.schemas(id).map(|schema| schema.id).collect();
         schemas.into_iter().for_each(|schema| self.remove_schema(schema));
         self.databases.remove(&id);
+        self.security.remove(&id.0);
+        self.roles.remove_defaults(|defaults| defaults.database == id);
         self.rehome_records(id);
     }
 
@@ -346,6 +370,8 @@ impl Catalog {
     /// Removes a schema and its tables. The built-in table stays, and so does its schema.
     pub fn remove_schema(&mut self, id: SchemaId) {
         self.tables_of(id).into_iter().for_each(|table| self.remove_table(table));
+        self.security.remove(&id.0);
+        self.roles.remove_defaults(|defaults| defaults.schema == Some(id));
         if !self.release_schema(id) {
             self.forget_schema(id);
         }
@@ -384,6 +410,7 @@ impl Catalog {
     pub fn remove_table(&mut self, id: TableId) {
         if let Some(companion) = self.table(id).and_then(|table| table.salting()).map(|salting| salting.companion) {
             self.forget_table(companion);
+            self.security.remove(&companion.0);
         }
         let keyspace = self.table(id).map(|table| table.keyspace).filter(|keyspace| keyspace.0 >= FIRST_USER_OID);
         self.forget_table(id);
@@ -391,6 +418,7 @@ impl Catalog {
             self.remove_keyspace(unused);
         }
         self.statistics.remove(&id);
+        self.security.remove(&id.0);
     }
 
     /// What was found out about a table, if its rows are still those that were looked at.

@@ -190,7 +190,8 @@ impl Catalog {
     pub fn adopt(&mut self, object: Object, owner: RoleId) {
         let defaults = self.roles.get(owner).into_iter().flat_map(|role| &role.default_privileges);
         let ancestry: Vec<Object> = self.ancestry(object).collect();
-        let defaults = defaults.filter(|it| it.kind == object.kind() && ancestry.contains(&Object::Database(it.database)));
+        let defaults =
+            defaults.filter(|it| it.kind == object.kind() && ancestry.contains(&Object::Database(it.database)));
         let mut acl = defaults.clone().find(|it| it.schema.is_none()).map(|it| it.acl.clone());
         for added in defaults.filter(|it| it.schema.is_some_and(|id| ancestry.contains(&Object::Schema(id)))) {
             let acl = acl.get_or_insert_with(|| Acl::initial(object.kind(), owner, Privileges::NONE));

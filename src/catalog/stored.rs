@@ -36,6 +36,10 @@ enum Kind {
     Statistics = 5,
     /// One row, which format 1 lacks.
     Records = 6,
+    /// This kind and the next exist only once roles are used.
+    Role = 7,
+    /// With the oid of its object.
+    Security = 8,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -55,6 +59,8 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     compare(&mut rows, Kind::Keyspace, &old.keyspaces, &new.keyspaces, |id: &KeyspaceId| id.0)?;
     compare(&mut rows, Kind::Table, &old.tables, &new.tables, |id: &TableId| id.0)?;
     compare(&mut rows, Kind::Statistics, &old.statistics, &new.statistics, |id: &TableId| id.0)?;
+    compare(&mut rows, Kind::Role, &old.roles.stored, &new.roles.stored, |id| id.0)?;
+    compare(&mut rows, Kind::Security, &old.security, &new.security, |oid| *oid)?;
     if old.records != new.records {
         rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
     }
@@ -96,6 +102,8 @@ pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<C
             kind if kind == Kind::Table as u8 => catalog.put_table(decode::<Table>(&value)?),
             kind if kind == Kind::Statistics as u8 => catalog.put_statistics(decode::<TableStatistics>(&value)?),
             kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(&value)?)),
+            kind if kind == Kind::Role as u8 => catalog.roles.put(decode(&value)?),
+            kind if kind == Kind::Security as u8 => catalog.put_security(decode(&value)?),
             other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
         }
     }

@@ -110,7 +110,9 @@ impl Access<'_> {
         let user = &credentials.user;
         let found = self.with_catalog(|catalog| match catalog.roles().named(user) {
             None => Err(Refusal::Unknown),
-            Some(role) => self.refusal(role, Some(&credentials.verifier).filter(|_| is_proven)).map_or(Ok(role.id), Err),
+            Some(role) => {
+                self.refusal(role, Some(&credentials.verifier).filter(|_| is_proven)).map_or(Ok(role.id), Err)
+            }
         });
         let role = found.map_err(|refusal| {
             self.audit_failed_login(user, remote, refusal.reason());
@@ -207,6 +209,11 @@ impl Access<'_> {
     /// Writes a line of the audit log. `detail` must hold no secret.
     pub fn audit(self, principal: &Principal, kind: AuditKind, detail: &str) {
         self.0.0.audit(&AuditEvent::new(kind, principal.name(), principal.remote(), detail));
+    }
+
+    /// Blocks until the audit log is written. For a core that stops.
+    pub fn flush_audit(self) {
+        self.0.0.access.borrow().flush();
     }
 
     /// Records a login that has failed before [`Access::log_in`].

@@ -11,6 +11,7 @@
 //! retries); `dml`, `ddl` and `jobs` (the kinds of statements, and background work); `execution` (one statement: its plan, queries
 //! and writes); `state` (what statements share: settings, the transaction, the core). Start with [`Session::start_simple`].
 
+mod access;
 mod ddl;
 mod dml;
 mod execution;
@@ -26,6 +27,7 @@ use jobs::auto_analyze::start_auto_analyze;
 use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
+pub use access::{Access, Credentials, NamespaceUse};
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
@@ -43,12 +45,16 @@ pub use session::{
     protocol::{Fetch, IdleLimit, Started, Watcher},
 };
 pub use state::{
+    audit::AuditKind,
     connection::{Notice, Startup},
+    identity::Principal,
+    node_access::NodeAccess,
     report::PartitionInfo,
     shared::Metrics,
 };
 
 // What the doors need of the rows below.
+pub use crate::catalog::{Privileges, Verifier};
 pub use crate::kv::quorum::Consistency;
 pub use crate::sql::{
     execute::memory::Held as Memory,
@@ -72,6 +78,16 @@ impl Coordinator {
         self.1.registry.replace(registry);
     }
 
+    /// Makes this core use the node's audit log and its list of sessions. Call it before the first session is opened.
+    pub fn share_access(&self, access: NodeAccess) {
+        self.0.access.replace(access);
+    }
+
+    /// Logs clients in, and checks what they may do outside SQL.
+    pub fn access(&self) -> Access<'_> {
+        Access(self)
+    }
+
     /// Reads and writes the records of key-value namespaces.
     pub fn records(&self) -> Records<'_> {
         Records(self)
@@ -84,7 +100,7 @@ impl Coordinator {
 
     /// Shows and changes the key-value namespaces.
     pub fn namespaces(&self) -> Namespaces<'_> {
-        Namespaces(self)
+        Namespaces(self, None)
     }
 
     /// The shard on this core.
@@ -131,9 +147,19 @@ impl Coordinator {
         self.0.sessions_max.set(Some(sessions));
     }
 
-    /// Begins a session, or says why it may not: 3D000 for an unknown database, 22023 for a bad setting.
+    /// Begins a session of the administrator under any name, or says why it may not: 3D000 for an unknown database, 22023 for a bad setting.
     pub fn open_session(&self, startup: Startup) -> Result<Session> {
-        Connection::open(self.0.clone(), startup).map(Session::new)
+        self.open_session_as(&Principal::trusted(), startup)
+    }
+
+    /// Begins a session of somebody who has logged in. It also fails without CONNECT on the database (42501), and when the role
+    /// has as many sessions as it may (53300).
+    pub fn open_session_as(&self, principal: &Principal, startup: Startup) -> Result<Session> {
+        Connection::open(self.0.clone(), principal, startup).map(Session::new).inspect_err(|error| {
+            if principal.0.is_some() {
+                self.access().audit(principal, AuditKind::LoginFailed, error.message());
+            }
+        })
     }
 
     /// Stops whatever the session with this process id runs, if the secret fits. It says nothing about success.

@@ -19,6 +19,7 @@ pub mod cpu;
 mod file;
 pub mod folder;
 pub mod glommio;
+pub mod line_log;
 pub mod lock;
 mod memory;
 mod net;

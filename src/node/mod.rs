@@ -192,6 +192,7 @@ impl Node {
             _lock: lock,
         };
         let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
+        let access = crate::coordinator::NodeAccess::new(&config.data_dir);
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
         // Several nodes of a cluster may share a machine, each with a part of its processors.
         let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
@@ -212,6 +213,7 @@ impl Node {
                 reports: reports.clone(),
                 at_work,
                 transactions: transactions.clone(),
+                access: access.clone(),
                 local: clients.next(),
             };
             let cpu = cpus[(others + usize::from(number) % cores) % cpus.len()];

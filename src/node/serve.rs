@@ -16,7 +16,7 @@ use crate::{
     catalog::Catalog,
     config::NodeConfig,
     control::unless_shut_down,
-    coordinator::{Coordinator, Metrics, TransactionRegistry},
+    coordinator::{Coordinator, Metrics, NodeAccess, TransactionRegistry},
     env::{
         Env, LocalPart, TaskClass,
         queue::{Receiver, Sender},
@@ -60,6 +60,7 @@ pub struct Start {
     pub reports: mpsc::Sender<Report>,
     pub at_work: AtWork,
     pub transactions: TransactionRegistry,
+    pub access: NodeAccess,
     /// Its part of the clients that come by the Unix socket.
     pub local: Option<LocalPart>,
 }
@@ -133,6 +134,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     }
     let coordinator = Coordinator::new(shard.clone(), Metrics::new(&registry.shard(id.0)));
     coordinator.share_transactions(start.transactions);
+    coordinator.share_access(start.access);
     stage.replace(Stage::Waiting(shard.clone()));
     let mut core = Core { env, config, shard, coordinator, stage, http };
     if id == ShardId(0)
@@ -418,6 +420,7 @@ impl Core {
         // Others learn that this one goes, and do not have to wait until it has been silent for long enough.
         self.shard.router().disconnect().await;
         let closed = self.shard.close().await;
+        self.coordinator.access().flush_audit();
         // Last, because `distdb stop` takes the closed port for the end of the node.
         if let Some(http) = self.http {
             http.stop().await;

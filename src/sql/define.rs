@@ -2,19 +2,22 @@
 
 use crate::{
     base::{
-        ids::{SchemaId, TableId},
+        ids::{RoleId, SchemaId, TableId},
         modes::{CrdtKind, Quorum},
         sqlstate::SqlState,
         types::DataType,
     },
     catalog::{Engine, IndexColumn, IndexExpression, MultiOptions, Placement},
+    sql::access::statement::AccessStatement,
 };
+use std::sync::Arc;
 
 /// A change of the catalog.
 #[derive(Clone, Debug)]
 pub enum Define {
     CreateDatabase {
         name: String,
+        owner: RoleId,
     },
     DropDatabase {
         name: String,
@@ -23,12 +26,15 @@ pub enum Define {
     CreateSchema {
         name: String,
         if_not_exists: bool,
+        owner: RoleId,
     },
     DropSchema {
         names: Vec<String>,
         if_exists: bool,
         cascade: bool,
     },
+    /// A statement about roles, owners or grants.
+    Access(Arc<AccessStatement>),
     CreateTable(CreateTable),
     DropTable {
         tables: Vec<TableId>,
@@ -144,6 +150,7 @@ pub enum AlterTable {
         read: Option<Quorum>,
         sloppy: Option<bool>,
     },
+    SetOwner(RoleId),
     /// IF EXISTS or IF NOT EXISTS has found nothing to do.
     Skip {
         state: SqlState,

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 /// Binds, optimizes and plans a statement. `parameter_types` are those that the client declared.
 pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Option<DataType>]) -> Result<Statement> {
-    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes } =
+    let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
         let known = &WithCatalog { statistics: bind.statistics, catalog: bind.catalog };
@@ -41,7 +41,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
             all if all == dependencies.len() && !reads_sizes => MultiUse::Only,
             _ => MultiUse::Mixed,
         };
-        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use };
+        let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs };
         whole.statement(bound, known)
     })
 }
@@ -91,13 +91,14 @@ struct Whole {
     dependencies: Vec<(crate::base::ids::TableId, u32)>,
     reads_sizes: bool,
     multi_use: MultiUse,
+    needs: Vec<super::access::Need>,
 }
 
 impl Whole {
     fn statement(self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let (body, fields, estimate) = self.body(bound, known)?;
-        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use } = self;
-        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate })
+        let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs } = self;
+        Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate, needs })
     }
 
     fn body(&self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {

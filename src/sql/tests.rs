@@ -52,7 +52,7 @@ impl World {
             catalog: &self.catalog,
             database,
             search_path: &self.search_path,
-            user: "tester",
+            actor: crate::sql::access::Actor::administrator("tester"),
             settings: &settings,
             style: &Default::default(),
             fixes_clock: false,

@@ -282,7 +282,7 @@ pub fn prepare(parsed: &sql::parse::Parsed, catalog: &Catalog) -> Result<sql::pl
         catalog,
         database: catalog.database("distdb").map(|database| database.id).unwrap_or_default(),
         search_path: &["public".into()],
-        user: "tester",
+        actor: sql::access::Actor::administrator("tester"),
         settings: &|_| None,
         style: &Default::default(),
         fixes_clock: false,

@@ -18,7 +18,7 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Index, Table},
+    catalog::{Index, Object, Table},
     coordinator::execution::{Execution, plan::bind_default},
     error::{Error, Result},
     sql::{
@@ -56,6 +56,7 @@ pub async fn alter_table(execution: &mut Execution<'_>, id: TableId, actions: &[
             AlterTable::SetQuorums { write, read, sloppy } => {
                 super::quorums::change(execution, &table, (*write, *read), *sloppy)?;
             }
+            AlterTable::SetOwner(owner) => execution.connection.catalog_mut()?.set_owner(Object::Table(id), *owner),
             AlterTable::Skip { state, notice } => skipping(execution, *state, notice.clone()),
         }
     }

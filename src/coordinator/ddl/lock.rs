@@ -1,15 +1,24 @@
 //! Which tables a DDL statement locks.
 
-use crate::{base::ids::TableId, catalog::Catalog, sql::define::Define};
+use crate::{
+    base::ids::TableId,
+    catalog::Catalog,
+    sql::{
+        access::{Scope, dropped_tables},
+        define::Define,
+    },
+};
 
 /// The existing tables that a statement changes.
-pub fn tables_changed(define: &Define, catalog: &Catalog, own: crate::base::ids::DatabaseId) -> Vec<TableId> {
+pub fn tables_changed(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Vec<TableId> {
+    let own = scope.database;
     let mut tables: Vec<TableId> = match define {
         Define::CreateDatabase { .. }
         | Define::CreateSchema { .. }
         | Define::CreateTable(_)
         | Define::DropAbsent { .. }
         | Define::AlterMissingTable { .. } => Vec::new(),
+        Define::Access(statement) => dropped_tables(statement, catalog, scope),
         Define::DropDatabase { name, .. } => {
             let database = catalog.database(name).filter(|database| database.id != own);
             let schemas = database.into_iter().flat_map(|database| catalog.schemas(database.id));

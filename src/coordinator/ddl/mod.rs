@@ -5,6 +5,7 @@
 //! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`kv/transaction/table_lock.rs`). New storages
 //! are filled under the same transaction: a crash or a rollback leaves nothing behind.
 
+mod access;
 mod alter;
 mod edit;
 mod fill;
@@ -39,9 +40,10 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
     let define = as_define(&statement)?;
     check_not_built_in(define, &execution.connection.catalog())?;
     match define {
-        Define::CreateDatabase { name } => create_database(execution, name)?,
+        Define::Access(statement) => access::change_access(execution, statement).await?,
+        Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
-        Define::CreateSchema { name, if_not_exists } => create_schema(execution, name, *if_not_exists)?,
+        Define::CreateSchema { name, if_not_exists, owner } => create_schema(execution, name, *if_not_exists, *owner)?,
         Define::DropSchema { names, if_exists, cascade } => {
             drop_schemas(execution, names, *if_exists, *cascade).await?
         }
@@ -57,6 +59,8 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
             skipping(execution, SqlState::SUCCESSFUL_COMPLETION, message);
         }
     }
+    access::check_readable_by_all_nodes(execution)?;
+    access::audit(execution, define, plan.parsed());
     Ok(tag_of(define).to_string())
 }
 
@@ -68,7 +72,7 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
         let statement = plan.statement(execution.connection).await?;
         let define = as_define(&statement)?;
         execution.connection.check_writable(tag_of(define))?;
-        let tables = tables_changed(define, &catalog, execution.connection.database);
+        let tables = execution.connection.with_scope(&catalog, |scope| tables_changed(define, &catalog, scope));
         // Fences carry the number of their statement, by which a savepoint tells those that came after it.
         execution.connection.begin_statement();
         for &table in &tables {
@@ -110,6 +114,7 @@ fn as_define(statement: &Statement) -> Result<&Define> {
 
 fn tag_of(define: &Define) -> &'static str {
     match define {
+        Define::Access(statement) => statement.tag(),
         Define::CreateDatabase { .. } => "CREATE DATABASE",
         Define::DropDatabase { .. } => "DROP DATABASE",
         Define::CreateSchema { .. } => "CREATE SCHEMA",

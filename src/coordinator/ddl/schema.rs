@@ -3,10 +3,10 @@
 use super::{edit::skipping, table::drop_tables};
 use crate::{
     base::{
-        ids::{DatabaseId, SchemaId, TableId},
+        ids::{DatabaseId, RoleId, SchemaId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Database, Schema},
+    catalog::{Database, Object, Schema},
     coordinator::execution::Execution,
     error::{Error, Result},
     sql::system,
@@ -15,7 +15,7 @@ use crate::{
 /// Tables that a message names.
 const LISTED_MAX: usize = 100;
 
-pub fn create_database(execution: &mut Execution<'_>, name: &str) -> Result<()> {
+pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId) -> Result<()> {
     execution.connection.not_in_a_block("CREATE DATABASE")?;
     if execution.connection.catalog().database(name).is_some() {
         let message = format!("database \"{name}\" already exists");
@@ -26,6 +26,8 @@ pub fn create_database(execution: &mut Execution<'_>, name: &str) -> Result<()> 
     catalog.put_database(Database { id: database, name: name.to_string() });
     let id = SchemaId(catalog.next_oid());
     catalog.put_schema(Schema { id, database, name: "public".into() });
+    catalog.adopt(Object::Database(database), owner);
+    catalog.adopt(Object::Schema(id), owner);
     catalog.return_records_to(database);
     Ok(())
 }
@@ -52,12 +54,13 @@ pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists:
     Ok(())
 }
 
-pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: bool) -> Result<()> {
+pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: bool, owner: RoleId) -> Result<()> {
     let database = execution.connection.database;
     let existing = execution.connection.catalog().resolve_schema(database, name).map(|schema| schema.id);
     if let Some(id) = existing
         && execution.connection.catalog_mut()?.claim_schema(id)
     {
+        execution.connection.catalog_mut()?.set_owner(Object::Schema(id), owner);
         return Ok(());
     }
     if existing.is_some() || system::namespace_oid(name).is_some() {
@@ -71,6 +74,7 @@ pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: b
     let catalog = execution.connection.catalog_mut()?;
     let id = SchemaId(catalog.next_oid());
     catalog.put_schema(Schema { id, database, name: name.to_string() });
+    catalog.adopt(Object::Schema(id), owner);
     Ok(())
 }
 

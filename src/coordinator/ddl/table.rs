@@ -77,6 +77,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     // Last, so that a statement that is refused creates no tablets.
     table.keyspace = keyspace::for_table(execution, &table, &create.placement).await?;
     execution.connection.catalog_mut()?.put_table(table);
+    super::access::adopt(execution, crate::catalog::Object::Table(id))?;
     execution.connection.open_transaction().kv.note_new_table(id);
     let database = execution.connection.database;
     if create.placement.replication.mode == crate::catalog::ReplicationMode::Leader

@@ -184,7 +184,13 @@ impl Query {
                     _ => Feed::exchange(gather, catalog, &context)?,
                 },
                 Source::Virtual { relation, columns, types }
-                    if let Some(scan) = ViewScan::new(relation, columns, types, catalog, database) =>
+                    if let Some(scan) = ViewScan::new(
+                        relation,
+                        columns,
+                        types,
+                        catalog,
+                        (database, context.session.current_role()),
+                    ) =>
                 {
                     Feed::View(Box::new(scan))
                 }

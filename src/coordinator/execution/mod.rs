@@ -132,7 +132,7 @@ impl Execution<'_> {
         for change in context.take_setting_changes() {
             // Settings end with a transaction, which a read of one row has not opened.
             self.connection.open_transaction();
-            self.connection.settings.set(&change.name, Some(&change.value), change.local, true)?;
+            self.connection.set(&change.name, Some(&change.value), change.local, true)?;
         }
         let time = context.take_sleep();
         if !time.is_zero() {

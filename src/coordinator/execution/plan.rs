@@ -1,4 +1,7 @@
-//! Planning a statement, and planning it again when the search path or the catalog has changed.
+//! Planning a statement, and planning it again when the search path, the role or the catalog has changed.
+//!
+//! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
+//! allowed can be prepared, and fails when it runs.
 
 use super::stamp::CatalogStamp;
 use crate::{
@@ -44,6 +47,8 @@ struct Plan {
     /// What it was planned for.
     search_path: Rc<[String]>,
     catalog: CatalogStamp,
+    /// The version of the session's identity, if that may run it.
+    allowed_for: Option<u64>,
     /// Indexes that it leaves aside.
     newer: Newer,
 }
@@ -101,6 +106,7 @@ impl CachedPlan {
     fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
         let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
+            && plan.allowed_for == Some(connection.settings.identity_version())
             && plan.newer == connection.newer()
             && plan.search_path == *connection.settings.search_path();
         is_valid.then(|| plan.statement.clone())
@@ -112,6 +118,11 @@ impl CachedPlan {
             let plan = Plan::new(connection, &self.parsed, &types, &self.style, self.fixes_clock).await?;
             if let Some(told) = &self.fixed_fields {
                 check_types(&plan.statement.fields, told).map_err(Error::with_stale_catalog)?;
+            }
+            if connection.authorize(&plan.statement).is_err() {
+                // This node may not have received a grant yet.
+                connection.refresh_catalog().await?;
+                connection.authorize(&plan.statement)?;
             }
             // Planning yields, so others may have changed the catalog since it began. A change of other tables counts as coming
             // after this statement.
@@ -155,10 +166,15 @@ impl Plan {
         fixes_clock: bool,
     ) -> Result<Plan> {
         let (catalog, newer) = (connection.catalog(), connection.newer());
-        let prepare = |bind: &sql::BindContext| sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types);
-        let work = || with_bind_context(connection, &catalog, style, prepare).map(Arc::new);
+        let prepare = |bind: &sql::BindContext| {
+            let statement = sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types)?;
+            Ok((sql::access::check(&statement, &catalog, bind.scope()).is_ok(), Arc::new(statement)))
+        };
+        let work = || with_bind_context(connection, &catalog, style, prepare);
+        let (is_allowed, statement) = connection.preemptible().run(work).await?;
         Ok(Plan {
-            statement: connection.preemptible().run(work).await?,
+            statement,
+            allowed_for: is_allowed.then(|| connection.settings.identity_version()),
             search_path: connection.settings.search_path().clone(),
             catalog: CatalogStamp::of(&catalog, connection.catalog_change()),
             newer,
@@ -227,14 +243,16 @@ pub fn with_bind_context<T>(
     let settings = |name: &str| connection.settings.get(name);
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
     let statistics = Known { catalog, live, cores, newer: connection.newer() };
-    body(&sql::BindContext {
-        catalog,
-        database: connection.database,
-        search_path: connection.settings.search_path(),
-        user: &connection.user,
-        settings: &settings,
-        style,
-        fixes_clock: false,
-        statistics: &statistics,
+    connection.with_scope(catalog, |scope| {
+        body(&sql::BindContext {
+            catalog,
+            database: connection.database,
+            search_path: scope.search_path,
+            actor: scope.actor,
+            settings: &settings,
+            style,
+            fixes_clock: false,
+            statistics: &statistics,
+        })
     })
 }

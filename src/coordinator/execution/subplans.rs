@@ -10,6 +10,7 @@ use super::{
 use crate::{
     base::{
         batch::{Batch, Column},
+        ids::RoleId,
         row,
         sqlstate::SqlState,
         types::DataType,
@@ -122,6 +123,7 @@ async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context
 
 /// Stops a session; false, with a warning, if there is none with this process id.
 async fn stop(process_id: i32, ends: bool, core: &Rc<Core>, context: &Context) -> Result<bool> {
+    check_may_stop(core.access.borrow().role_of(process_id), context)?;
     let found = core.stop(process_id, Stop { secret: None, ends }).await?;
     if !found {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
@@ -132,6 +134,17 @@ async fn stop(process_id: i32, ends: bool, core: &Rc<Core>, context: &Context) -
         });
     }
     Ok(found)
+}
+
+/// Fails with 42501 unless the session may stop one that has logged in as `target`.
+fn check_may_stop(target: RoleId, context: &Context) -> Result<()> {
+    let (roles, own) = (context.session.catalog.roles(), context.session.current_role());
+    let is_entitled = [target, RoleId::SIGNAL_BACKEND].iter().any(|role| roles.has_privileges_of(own, *role));
+    if roles.is_superuser(own) || is_entitled && !roles.is_superuser(target) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "permission denied to stop that session")
+        .with_hint("It takes the privileges of its role or of pg_signal_backend; only a superuser stops a superuser."))
 }
 
 /// A subquery that is run for each row of the query around it.

@@ -2,8 +2,13 @@
 
 use super::multi_views;
 use crate::{
-    base::{batch::Batch, ids::DatabaseId, types::DataType, value::Value},
-    catalog::{Catalog, Engine, Keyspace, ReplicationMode, Schema, Table},
+    base::{
+        batch::Batch,
+        ids::{DatabaseId, RoleId},
+        types::DataType,
+        value::Value,
+    },
+    catalog::{Catalog, Engine, Keyspace, Object, Privileges, ReplicationMode, Schema, Table},
     coordinator::state::{report::ClusterReport, shared::Core},
     error::{Error, Result},
     sql::{execute::memory::Held, system},
@@ -25,7 +30,8 @@ pub struct ViewScan {
     columns: Vec<usize>,
     types: Vec<DataType>,
     catalog: Catalog,
-    database: DatabaseId,
+    /// The session's database and role.
+    reader: (DatabaseId, RoleId),
     rows: Option<(VecDeque<Batch>, Held)>,
 }
 
@@ -36,17 +42,17 @@ impl ViewScan {
         columns: &[usize],
         types: &[DataType],
         catalog: &Catalog,
-        database: DatabaseId,
+        reader: (DatabaseId, RoleId),
     ) -> Option<ViewScan> {
         let (_, view) = relation.split_once('.').filter(|(schema, _)| *schema == system::placement::SCHEMA)?;
         let (columns, types) = (columns.to_vec(), types.to_vec());
-        Some(ViewScan { view: view.into(), columns, types, catalog: catalog.clone(), database, rows: None })
+        Some(ViewScan { view: view.into(), columns, types, catalog: catalog.clone(), reader, rows: None })
     }
 
     pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {
         if self.rows.is_none() {
             let mut held = core.shard.scratch().budget().hold(0);
-            let rows = rows(core, &self.view, &self.catalog, self.database, &mut held).await?;
+            let rows = rows(core, &self.view, &self.catalog, self.reader, &mut held).await?;
             self.rows = Some((system::batches(rows, &self.columns, &self.types).into(), held));
         }
         Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))
@@ -54,7 +60,13 @@ impl ViewScan {
 }
 
 /// The rows of a view for a session in `database`. `held` is charged for them first.
-async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, held: &mut Held) -> Result<Vec<Row>> {
+async fn rows(
+    core: &Core,
+    view: &str,
+    catalog: &Catalog,
+    (database, role): (DatabaseId, RoleId),
+    held: &mut Held,
+) -> Result<Vec<Row>> {
     let tables = || {
         catalog.tables().filter(|table| !catalog.is_divergent_ops(table)).filter_map(move |table| {
             let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
@@ -67,6 +79,9 @@ async fn rows(core: &Core, view: &str, catalog: &Catalog, database: DatabaseId, 
             Ok(tables().map(|(schema, table, keyspace)| table_row(schema, table, keyspace, copies)).collect())
         }
         "partitions" => {
+            // The bounds are data of the table.
+            let tables =
+                || tables().filter(|(_, table, _)| catalog.allows(role, Object::Table(table.id), Privileges::SELECT));
             held.grow(tables().map(|(_, _, keyspace)| keyspace.partitions().len() * ROW_BYTES).sum())?;
             let (report, mut rows) = (ClusterReport::collect(core).await, Vec::new());
             for (schema, table, keyspace) in tables() {

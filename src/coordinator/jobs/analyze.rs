@@ -69,7 +69,8 @@ async fn sample_with_retries(
     }
 }
 
-fn all_tables(catalog: &Catalog, database: crate::base::ids::DatabaseId) -> Vec<AnalyzeTable> {
+/// The users' tables of a database, with all their columns.
+pub fn all_tables(catalog: &Catalog, database: crate::base::ids::DatabaseId) -> Vec<AnalyzeTable> {
     let here = |table: &&Arc<Table>| catalog.schema(table.schema).is_some_and(|schema| schema.database == database);
     let tables = catalog.user_tables().filter(here);
     tables.map(|table| AnalyzeTable { table: table.id, columns: Vec::new() }).collect()

@@ -14,6 +14,7 @@ use crate::{
         execution::{Execution, StatementState},
         state::{
             connection::{Connection, Startup},
+            identity::Principal,
             live::report_row_counts,
             shared::Core,
         },
@@ -82,7 +83,7 @@ async fn analyze_in_background(core: &Rc<Core>, table: TableId) -> Result<()> {
     let database = schema.and_then(|schema| databases.find(|database| database.id == schema.database));
     let Some(database) = database else { return Ok(()) };
     let startup = Startup { user: "distdb".into(), database: database.name.clone(), ..Startup::default() };
-    let mut connection = Connection::open(core.clone(), startup)?;
+    let mut connection = Connection::open(core.clone(), &Principal::trusted(), startup)?;
     let mut state = StatementState { in_background: true, last_in_batch: true, ..StatementState::default() };
     let mut execution = Execution { connection: &mut connection, state: &mut state };
     let outcome = analyze(&mut execution, &[AnalyzeTable { table, columns: Vec::new() }], false).await;

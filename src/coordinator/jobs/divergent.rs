@@ -223,7 +223,11 @@ async fn insert(core: &Rc<Core>, database: DatabaseId, rows: Vec<Vec<Value>>) ->
     }
     let parameters = vec![("lock_timeout".into(), "10s".into())];
     let startup = Startup { user: "distdb".into(), database: name, parameters, ..Startup::default() };
-    let mut session = Session::new(Connection::open(core.clone(), startup)?);
+    let mut session = Session::new(Connection::open(
+        core.clone(),
+        &crate::coordinator::state::identity::Principal::trusted(),
+        startup,
+    )?);
     let inserting = async {
         session.prepare("upsert", UPSERT, &[]).await?;
         for row in rows {

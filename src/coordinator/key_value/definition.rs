@@ -13,7 +13,7 @@ use crate::{
         text::shorten,
     },
     catalog::{Catalog, Engine, MultiOptions, Partitioner, ReplicationMode},
-    coordinator::{Coordinator, Session},
+    coordinator::{Coordinator, Principal, Session},
     error::{Error, Result},
     kv::records::Retry,
     sql::{
@@ -69,9 +69,14 @@ pub struct NamespaceInfo {
 
 /// The namespaces, as one core reaches them. The futures that change one must be run to their end.
 #[derive(Clone, Copy)]
-pub struct Namespaces<'a>(pub(in crate::coordinator) &'a Coordinator);
+pub struct Namespaces<'a>(pub(in crate::coordinator) &'a Coordinator, pub(in crate::coordinator) Option<&'a Principal>);
 
-impl Namespaces<'_> {
+impl<'a> Namespaces<'a> {
+    /// The same, where changes need the privileges of their SQL statements, and a new namespace belongs to the principal.
+    pub fn acting_as(self, principal: &'a Principal) -> Namespaces<'a> {
+        Namespaces(self.0, Some(principal))
+    }
+
     /// All of them, by name.
     pub async fn list(self) -> Vec<NamespaceInfo> {
         let catalog = self.current_catalog().await;
@@ -180,7 +185,7 @@ impl Namespaces<'_> {
             Ok(())
         };
         let mut retry = Retry::default();
-        while let Err(error) = in_schema(self.0, schema, table, work).await {
+        while let Err(error) = in_schema(self.0, self.1.unwrap_or(&Principal::trusted()), schema, table, work).await {
             retry.after(self.0.shard().kv(), error).await?;
         }
         Ok(())

@@ -20,6 +20,7 @@ pub use crate::base::locking::{LockStrategy, TransactionOptions};
 pub use definition::{NamespaceInfo, NamespaceOptions, Namespaces};
 pub use listing::{Listing, Page};
 pub use multi::{MergeState, MultiReceipt, RecordChange, RecordOptions, Sibling, WriteReceipt};
+pub(super) use namespace::namespace_table;
 pub use namespace::{DEFAULT_NAMESPACE, Record, RecordKey};
 pub use plain::Change;
 pub use registry::{TransactionHandle, TransactionRegistry};

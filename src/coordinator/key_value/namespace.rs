@@ -119,18 +119,26 @@ pub(super) fn table_name<'a>(catalog: &'a Catalog, namespace: &'a str) -> Option
     }
 }
 
+/// The table that has the name of a namespace; 42P01 if there is none.
+pub(in crate::coordinator) fn namespace_table<'c>(catalog: &'c Catalog, name: &str) -> Result<&'c Arc<Table>> {
+    match table_name(catalog, name).and_then(|(schema, name)| catalog.relation(schema, name)) {
+        Some(crate::catalog::Relation::Table(id)) => catalog.table(id).ok_or_else(|| missing(name)),
+        _ => Err(missing(name)),
+    }
+}
+
+fn missing(name: &str) -> Error {
+    Error::new(SqlState::UNDEFINED_TABLE, format!("namespace \"{}\" does not exist", shorten(name)))
+        .with_hint("GET /namespaces lists the namespaces, and POST /namespaces creates one.")
+}
+
 impl Namespace {
     /// Fails with 42P01 if there is no such table, or it has other columns or another primary key.
     pub fn resolve(catalog: &Arc<Catalog>, name: &str) -> Result<Namespace> {
-        let missing = || {
-            Error::new(SqlState::UNDEFINED_TABLE, format!("namespace \"{}\" does not exist", shorten(name)))
-                .with_hint("GET /namespaces lists the namespaces, and POST /namespaces creates one.")
-        };
-        let relation = table_name(catalog, name).and_then(|(schema, name)| catalog.relation(schema, name));
-        let Some(crate::catalog::Relation::Table(id)) = relation else { return Err(missing()) };
-        let table = catalog.table(id).ok_or_else(missing)?;
+        let table = namespace_table(catalog, name)?;
         let kind = table.namespace_type().ok_or_else(|| {
-            missing().with_detail("The table of this name has other columns or another primary key than a namespace.")
+            missing(name)
+                .with_detail("The table of this name has other columns or another primary key than a namespace.")
         })?;
         let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::corrupt("a table has no keyspace"))?;
         Ok(Namespace {

@@ -6,7 +6,7 @@
 use crate::{
     base::{ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, value::Value, write::check_key_bytes},
     catalog::Table,
-    coordinator::{Coordinator, Fetch, Session, Started, Startup},
+    coordinator::{Coordinator, Fetch, Principal, Session, Started, Startup},
     error::{Error, Result},
     kv::records::{self, Retry, Scope},
     sql::expr::functions::quote::identifier,
@@ -102,12 +102,13 @@ async fn in_transaction<T>(
     table: &Table,
     work: impl AsyncFnOnce(&mut Session, &str) -> Result<T>,
 ) -> Result<T> {
-    in_schema(coordinator, table.schema, &table.name, work).await
+    in_schema(coordinator, &Principal::trusted(), table.schema, &table.name, work).await
 }
 
 /// The same for a table that need not exist.
 pub(super) async fn in_schema<T>(
     coordinator: &Coordinator,
+    principal: &Principal,
     schema: SchemaId,
     table: &str,
     work: impl AsyncFnOnce(&mut Session, &str) -> Result<T>,
@@ -116,12 +117,15 @@ pub(super) async fn in_schema<T>(
     let schema = catalog.schema(schema);
     let database = schema.and_then(|schema| catalog.databases().find(|database| database.id == schema.database));
     let (schema, database) = schema.zip(database).ok_or_else(|| Error::internal("a table is in no database"))?;
-    let mut session = coordinator.open_session(Startup {
-        user: "distdb".into(),
-        database: database.name.clone(),
-        parameters: vec![("lock_timeout".into(), LOCK_TIMEOUT.into())],
-        ..Startup::default()
-    })?;
+    let mut session = coordinator.open_session_as(
+        principal,
+        Startup {
+            user: "distdb".into(),
+            database: database.name.clone(),
+            parameters: vec![("lock_timeout".into(), LOCK_TIMEOUT.into())],
+            ..Startup::default()
+        },
+    )?;
     let name = format!("{}.{}", identifier(&schema.name), identifier(table));
     let outcome = match work(&mut session, &name).await {
         Ok(outcome) => session.end_batch().await.map(|()| outcome),

@@ -27,7 +27,7 @@ impl TableName {
         TableName::Table { database: None, name: name.into() }
     }
 
-    pub(super) fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
+    pub(in crate::coordinator) fn resolve(&self, catalog: &Catalog) -> Result<Arc<Table>> {
         let find = |database: &str, schema: &str, name: &str| {
             catalog.resolve_table(catalog.database(database)?.id, &[], Some(schema), name).cloned()
         };

@@ -152,6 +152,7 @@ impl Session {
         if self.reported_version == self.connection.settings.version() {
             return Vec::new();
         }
+        self.connection.show_superuser();
         self.reported_version = self.connection.settings.version();
         let now = self.connection.settings.reported();
         let changed = now.iter().zip(&self.reported).filter(|(new, old)| new != old).map(|(new, _)| new.clone());

@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, sqlstate::SqlState, value::Value},
+    catalog::{Object, Privileges},
     coordinator::{
         ddl::run_define,
         dml::{
@@ -29,10 +30,12 @@ use crate::{
             statement_name,
             subplans::statement_context,
         },
+        state::{audit::AuditKind, connection::Connection},
     },
     error::{Error, Result},
     sql::{
         self,
+        access::Need,
         plan::{Body, Explain, Statement},
     },
 };
@@ -75,6 +78,7 @@ impl Session {
                 false => self.attempt_change(&prepared, values_now).await,
             };
             let Err(error) = attempt else { return attempt };
+            let error = without_unreadable_values(error, &statement, &self.connection);
             let is_stale = error.is_stale_catalog();
             Box::pin(retry.recover(self, error)).await?;
             self.state.ops.restart();
@@ -109,7 +113,8 @@ impl Session {
     }
 
     async fn start_explain(&mut self, explain: &Explain, values: Vec<Value>, prepared: &Prepared) -> Result<Started> {
-        let lines = run_explain(&mut self.execution(), explain, values, run_change).await?;
+        let lines = run_explain(&mut self.execution(), explain, values, run_change).await;
+        let lines = lines.map_err(|error| without_unreadable_values(error, &explain.statement, &self.connection))?;
         text_rows(self, lines.into_iter().map(|line| vec![line]).collect(), 1, "EXPLAIN");
         Ok(Started::Rows(prepared.shared_fields()))
     }
@@ -339,7 +344,10 @@ impl Session {
     }
 
     /// The listener met an error: an implicit transaction rolls back, an explicit one waits for its end.
-    pub async fn fail(&mut self, _error: &Error) {
+    pub async fn fail(&mut self, error: &Error) {
+        if error.state() == SqlState::INSUFFICIENT_PRIVILEGE {
+            self.connection.core.audit(&self.connection.event(AuditKind::Denied, error.message()));
+        }
         self.connection.core.metrics.statement_errors.increment();
         self.abandon_statement().await;
     }
@@ -379,6 +387,20 @@ impl Session {
         }
         self.connection.roll_back()
     }
+}
+
+/// The detail of a violated constraint shows values of the row, which a role that may only update it must not see.
+fn without_unreadable_values(error: Error, statement: &Statement, connection: &Connection) -> Error {
+    if !error.state().as_str().starts_with("23") {
+        return error;
+    }
+    let catalog = connection.catalog();
+    let role = connection.actor(&catalog).role;
+    let is_blind = |need: &Need| {
+        matches!(*need, Need::Table(table, privileges)
+            if privileges.contains(Privileges::UPDATE) && !catalog.allows(role, Object::Table(table), Privileges::SELECT))
+    };
+    if statement.needs.iter().any(is_blind) { error.without_detail() } else { error }
 }
 
 /// The first `max_rows` rows and the rest.

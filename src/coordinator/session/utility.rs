@@ -6,7 +6,7 @@ use super::{
     prepared::Prepared,
     protocol::Started,
     run::Run,
-    vacuum::vacuum,
+    vacuum::maintain,
 };
 use crate::{
     base::{
@@ -15,7 +15,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    coordinator::{execution::kept::Kept, jobs::analyze::analyze, state::settings::Modes},
+    coordinator::{execution::kept::Kept, state::settings::Modes},
     error::{Error, Result},
     sql::{
         self,
@@ -82,14 +82,13 @@ pub(super) async fn run_utility(
         }
         Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
         Utility::Accepted(_) => {}
-        Utility::Vacuum { tables, analyze: and_analyze, verbose } => {
-            // Boxed: every utility statement would have to have room for it.
-            Box::pin(vacuum(&mut session.execution(), tables)).await?;
-            if *and_analyze {
-                analyze(&mut session.execution(), tables, *verbose).await?;
-            }
+        // Boxed: every utility statement would have to have room for it.
+        Utility::Vacuum { tables, analyze, verbose } => {
+            Box::pin(maintain(&mut session.execution(), tables, (true, *analyze), *verbose)).await?;
         }
-        Utility::Analyze { tables, verbose } => analyze(&mut session.execution(), tables, *verbose).await?,
+        Utility::Analyze { tables, verbose } => {
+            Box::pin(maintain(&mut session.execution(), tables, (false, true), *verbose)).await?;
+        }
     }
     session.finish_command().await?;
     done(tag_of(utility))
@@ -219,7 +218,7 @@ fn set_setting(session: &mut Session, name: &str, value: Option<&str>, local: bo
     // Also without BEGIN a change stands or falls with its transaction.
     let transaction = session.connection.open_transaction();
     let has_queried = transaction.kv.snapshot().is_some() || transaction.kv.statement() > 0;
-    session.connection.settings.set(name, value, local, has_queried)?;
+    session.connection.set(name, value, local, has_queried)?;
     if matches!(name, "transaction_isolation" | "default_transaction_isolation")
         && matches!(value.and_then(Isolation::named), Some(Isolation::ReadCommitted | Isolation::ReadUncommitted))
     {
@@ -245,13 +244,15 @@ fn discard(session: &mut Session) -> Result<()> {
     }
     session.forget_statements();
     session.portals.clear();
-    reset_all(session);
+    session.connection.open_transaction();
+    session.connection.settings.discard_all();
     // It commits at once, as in PostgreSQL: a pooler sends the next client's statement right behind it.
     session.state.last_in_batch = true;
     Ok(())
 }
 
 fn show(session: &mut Session, name: Option<&str>, prepared: &Prepared) -> Result<Started> {
+    session.connection.show_superuser();
     let rows: Vec<Vec<String>> = match name {
         None => session
             .connection

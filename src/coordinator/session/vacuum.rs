@@ -1,14 +1,55 @@
-//! VACUUM: removes the row versions and tombstones that no snapshot can see, on every replica.
+//! VACUUM and ANALYZE. The first removes the row versions and tombstones that no snapshot can see, on every replica.
 
 use crate::{
     base::{ids::StorageId, sqlstate::SqlState},
-    coordinator::execution::Execution,
+    catalog::Object,
+    coordinator::{
+        execution::Execution,
+        jobs::analyze::{all_tables, analyze},
+        state::connection::Connection,
+    },
     error::{Error, Result},
     sql::utility::AnalyzeTable,
 };
 
+/// Vacuums or analyzes these tables, or all if none is named.
+pub async fn maintain(
+    execution: &mut Execution<'_>,
+    tables: &[AnalyzeTable],
+    (vacuums, analyzes): (bool, bool),
+    verbose: bool,
+) -> Result<()> {
+    let Some(tables) = permitted(execution.connection, tables, if vacuums { "vacuum" } else { "analyze" }) else {
+        return Ok(());
+    };
+    if vacuums {
+        vacuum(execution, &tables).await?;
+    }
+    if analyzes { analyze(execution, &tables, verbose).await } else { Ok(()) }
+}
+
+/// As in PostgreSQL, the tables of other owners are skipped with a warning. `None` if no table is left.
+fn permitted(connection: &mut Connection, tables: &[AnalyzeTable], verb: &str) -> Option<Vec<AnalyzeTable>> {
+    let catalog = connection.catalog();
+    let role = connection.actor(&catalog).role;
+    if catalog.roles().is_superuser(role) {
+        return Some(tables.to_vec());
+    }
+    let mut tables = if tables.is_empty() { all_tables(&catalog, connection.database) } else { tables.to_vec() };
+    let owns_database = catalog.is_owned_by(Object::Database(connection.database), role);
+    tables.retain(|one| {
+        let is_permitted = owns_database || catalog.is_owned_by(Object::Table(one.table), role);
+        if let Some(table) = catalog.table(one.table).filter(|_| !is_permitted) {
+            let message = format!("skipping \"{}\" --- only table or database owner can {verb} it", table.name);
+            connection.warning(Error::new(SqlState::WARNING, message));
+        }
+        is_permitted
+    });
+    Some(tables).filter(|tables| !tables.is_empty())
+}
+
 /// Compacts these tables with their indexes, or everything if none is named.
-pub async fn vacuum(execution: &mut Execution<'_>, tables: &[AnalyzeTable]) -> Result<()> {
+async fn vacuum(execution: &mut Execution<'_>, tables: &[AnalyzeTable]) -> Result<()> {
     let connection = &mut *execution.connection;
     let (catalog, control) = (connection.catalog(), connection.core.shard.control().clone());
     let storages: Vec<StorageId> = tables.iter().filter_map(|one| Some(catalog.table(one.table)?.storage)).collect();

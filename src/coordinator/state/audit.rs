@@ -57,7 +57,8 @@ impl AuditEvent {
     /// Long texts are cut.
     pub fn new(event: AuditKind, user: &str, remote: &str, detail: &str) -> AuditEvent {
         let cut = |text: &str, bytes: usize| crate::base::text::cut_to_bytes(text, bytes).to_owned();
-        let (user, remote, detail) = (cut(user, NAME_BYTES_MAX), cut(remote, NAME_BYTES_MAX), cut(detail, DETAIL_BYTES_MAX));
+        let (user, remote, detail) =
+            (cut(user, NAME_BYTES_MAX), cut(remote, NAME_BYTES_MAX), cut(detail, DETAIL_BYTES_MAX));
         AuditEvent { event, user, role: None, database: None, remote, detail, unconfirmed: false }
     }
 }

@@ -1,7 +1,9 @@
 //! The part of a session that statements work with: its identity, settings, open transaction and notices.
 
 use super::{
+    audit::{AuditEvent, AuditKind},
     cancel::Cancel,
+    identity::{Login, Principal},
     replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
@@ -10,15 +12,16 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{DatabaseId, TableId},
+        ids::{DatabaseId, RoleId, TableId},
         sqlstate::SqlState,
         text::Style,
     },
-    catalog::Catalog,
-    error::{Error, Result},
+    catalog::{Catalog, Object, Privileges},
+    error::{Effect, Error, Result},
     kv::{self, CatalogChange, Mark},
     sql::{
         self,
+        access::{Actor, Scope},
         expr::{Expr, SessionFacts},
         plan::Statement,
     },
@@ -55,7 +58,7 @@ pub struct Connection {
     pub secret: i32,
     /// Of the last statement's randomness.
     pub seed: u64,
-    pub user: String,
+    login: Login,
     pub database: DatabaseId,
     database_name: String,
     pub settings: Settings,
@@ -72,7 +75,10 @@ pub struct Connection {
 
 impl Connection {
     /// Fails with 3D000 for an unknown database and with 22023 for a bad setting.
-    pub fn open(core: Rc<Core>, startup: Startup) -> Result<Connection> {
+    pub fn open(core: Rc<Core>, principal: &Principal, mut startup: Startup) -> Result<Connection> {
+        if let Some(user) = &principal.0 {
+            (startup.user, startup.remote) = (user.name.clone(), user.remote.clone());
+        }
         let name = if startup.database.is_empty() { &startup.user } else { &startup.database };
         let catalog = core.shard.catalog();
         let Some(database) = catalog.database(name) else {
@@ -80,16 +86,19 @@ impl Connection {
             let hint = "Name a database when you connect. The default one is \"distdb\".";
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, message).with_hint(hint));
         };
+        catalog.require(principal.role(), Object::Database(database.id), Privileges::CONNECT)?;
         let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
         let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user, connections_max)?;
+        let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
+        settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
         let cancel = Rc::new(Cancel::default());
         let secret = core.shard.env().random_u64() as i32;
         let process_id = core.register(secret, &cancel);
-        Ok(Connection {
+        let mut connection = Connection {
             process_id,
             secret,
             seed: core.shard.env().random_u64(),
-            user: startup.user,
+            login,
             database: database.id,
             database_name: database.name.clone(),
             settings,
@@ -100,7 +109,60 @@ impl Connection {
             notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
             cancel,
             core,
-        })
+        };
+        if let Some(role) = catalog.roles().get(principal.role()).filter(|role| role.id != RoleId::ADMINISTRATOR) {
+            connection.core.access.borrow().enter(process_id, role)?;
+        }
+        connection.show_superuser();
+        Ok(connection)
+    }
+
+    /// The roles that the session acts as, by a catalog that it sees.
+    pub fn actor<'a>(&'a self, catalog: &'a Catalog) -> Actor<'a> {
+        self.login.actor(&self.settings, catalog)
+    }
+
+    /// Runs `work` with the session's roles, and with the schemas of its search path that it may use.
+    pub fn with_scope<T>(&self, catalog: &Catalog, work: impl FnOnce(Scope<'_>) -> T) -> T {
+        let (actor, path) = (self.actor(catalog), self.settings.search_path());
+        let is_usable = |name: &&String| {
+            let schema = catalog.resolve_schema(self.database, name);
+            schema.is_some_and(|schema| catalog.allows(actor.role, Object::Schema(schema.id), Privileges::USAGE))
+        };
+        let usable: Option<Vec<String>> =
+            (!catalog.roles().is_superuser(actor.role)).then(|| path.iter().filter(is_usable).cloned().collect());
+        let search_path = usable.as_deref().unwrap_or(path);
+        work(Scope { actor, database: self.database, search_path, style: self.settings.style() })
+    }
+
+    /// Fails with 42501 unless the session may run the statement now.
+    pub fn authorize(&self, statement: &Statement) -> Result<()> {
+        let catalog = self.catalog();
+        self.with_scope(&catalog, |scope| sql::access::check(statement, &catalog, scope))
+    }
+
+    /// Changes a setting as [`Settings::set`] does, if the session may.
+    pub fn set(&mut self, name: &str, value: Option<&str>, local: bool, has_queried: bool) -> Result<()> {
+        if let Some(value) = value {
+            self.login.check_setting(&self.settings, &self.catalog(), name, value)?;
+        }
+        self.settings.set(name, value, local, has_queried)
+    }
+
+    /// Brings the setting `is_superuser` up to date.
+    pub fn show_superuser(&mut self) {
+        let catalog = self.catalog();
+        let is_superuser = catalog.roles().is_superuser(self.actor(&catalog).role);
+        self.settings.show_superuser(is_superuser);
+    }
+
+    /// A line of the audit log about this session.
+    pub fn event(&self, kind: AuditKind, detail: &str) -> AuditEvent {
+        let (catalog, mut event) =
+            (self.catalog(), AuditEvent::new(kind, &self.login.name, &self.login.remote, detail));
+        event.role = Some(self.actor(&catalog).name).filter(|role| *role != self.login.name).map(Into::into);
+        event.database = Some(self.database_name.clone());
+        event
     }
 
     /// The open transaction; an implicit one is begun if there is none.
@@ -120,7 +182,7 @@ impl Connection {
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
     pub async fn commit(&mut self) -> Result<()> {
-        if self.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty()) {
+        if self.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty() || !open.audited.is_empty()) {
             // Boxed: every commit would have to have room for it.
             return Box::pin(self.commit_mixed()).await;
         }
@@ -130,14 +192,22 @@ impl Connection {
         committed
     }
 
-    /// Commits, and then sends the writes to multi-leader tables. If these are sure to fail, it rolls back instead.
+    /// Commits, and then records its DDL and sends its writes to multi-leader tables. If these are sure to fail, it rolls back instead.
     async fn commit_mixed(&mut self) -> Result<()> {
         let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
         if let Err(error) = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv())) {
             self.roll_back().await;
             return Err(error);
         }
-        Box::pin(self.commit()).await?;
+        let audited = std::mem::take(&mut self.open_transaction().audited);
+        let committed = Box::pin(self.commit()).await;
+        if committed.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown) {
+            for mut event in audited {
+                event.unconfirmed = committed.is_err();
+                core.audit(&event);
+            }
+        }
+        committed?;
         for writes in deferred {
             writes.send(core.shard.kv()).await?;
         }
@@ -323,13 +393,16 @@ impl Connection {
         {
             return facts.clone();
         }
-        let catalog = self.catalog();
+        self.show_superuser();
+        let (catalog, version) = (self.catalog(), self.settings.version());
         let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
+        let actor = self.actor(&catalog);
         let facts = Arc::new(SessionFacts {
             style: self.settings.style().clone(),
-            user: self.user.clone(),
+            user: actor.name.into(),
+            role: Some(actor.role),
             database: self.database_name.clone(),
-            search_path: self.settings.search_path().iter().filter(exists).cloned().collect(),
+            search_path: self.with_scope(&catalog, |scope| scope.search_path.iter().filter(exists).cloned().collect()),
             settings: self.settings.all().into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect(),
             initial_settings: self.settings.initial().clone(),
             process_id: self.process_id,
@@ -374,6 +447,9 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
+        if self.login.role != RoleId::ADMINISTRATOR {
+            self.core.access.borrow().leave(self.process_id);
+        }
         self.core.unregister(self.process_id);
     }
 }

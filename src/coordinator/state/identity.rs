@@ -81,7 +81,9 @@ impl Login {
     /// The id and the shown name of the role that `name` has led to.
     fn switched<'a, E>(&self, catalog: &Catalog, name: &'a str, found: Result<&'a Role, E>) -> (RoleId, &'a str) {
         match found {
-            Ok(role) if role.id == RoleId::ADMINISTRATOR && !catalog.roles().require_authentication() => (role.id, name),
+            Ok(role) if role.id == RoleId::ADMINISTRATOR && !catalog.roles().require_authentication() => {
+                (role.id, name)
+            }
             Ok(role) => (role.id, &role.name),
             Err(_) => (RoleId::NOBODY, name),
         }

@@ -1,9 +1,12 @@
 //! State that the statements of a connection share, and that the connections of a core share. The other folders of
 //! `coordinator` build on it; it imports none of them.
 
+pub mod audit;
 pub mod cancel;
 pub mod connection;
+pub mod identity;
 pub mod live;
+pub mod node_access;
 pub mod replicas;
 pub mod report;
 pub mod settings;

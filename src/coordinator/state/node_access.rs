@@ -30,8 +30,7 @@ impl NodeAccess {
         NodeAccess(Arc::new(Shared { audit: Some(AuditLog::new(folder)), sessions: Mutex::default() }))
     }
 
-    /// Blocks until the audit log is written. For a core that stops.
-    pub fn flush(&self) {
+    pub(in crate::coordinator) fn flush(&self) {
         self.0.audit.iter().for_each(AuditLog::flush);
     }
 

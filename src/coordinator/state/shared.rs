@@ -1,8 +1,10 @@
 //! What the sessions and background jobs of one core share: its shard, its metrics and the registry of sessions.
 
 use super::{
+    audit::AuditEvent,
     cancel::{Cancel, Reason},
     live::Live,
+    node_access::NodeAccess,
 };
 use crate::{
     base::ids::{ShardId, TabletId},
@@ -87,6 +89,7 @@ pub struct Core {
     pub closing: Cell<Option<TabletId>>,
     /// Sessions that clients may have on this core, if it serves PostgreSQL's protocol.
     pub sessions_max: Cell<Option<usize>>,
+    pub access: RefCell<NodeAccess>,
     /// Set when the node stops taking statements.
     pub stopping: Cell<bool>,
 }
@@ -110,6 +113,7 @@ impl Core {
             live: Rc::default(),
             closing: Cell::default(),
             sessions_max: Cell::new(None),
+            access: RefCell::default(),
             stopping: Cell::new(false),
         });
         let canceller = Rc::downgrade(&core);
@@ -121,6 +125,13 @@ impl Core {
             reporter.upgrade().map(|core| core.metrics.report(core.shard.env().now().saturating_sub(began)))
         }));
         core
+    }
+
+    /// Writes a line of the audit log, which a node has only while clients must log in.
+    pub fn audit(&self, event: &AuditEvent) {
+        if self.shard.transactions().with_catalog(|catalog| catalog.roles().require_authentication()) {
+            self.access.borrow().record(self.shard.env(), event);
+        }
     }
 
     /// Number of open sessions.

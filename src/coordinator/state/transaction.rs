@@ -1,5 +1,6 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
+use super::audit::AuditEvent;
 use super::{replicas::DeferredWrites, visibility::Made};
 use crate::{
     error::Result,
@@ -17,6 +18,8 @@ pub struct SessionTransaction {
     pub failed: bool,
     /// Its writes to multi-leader tables, in order.
     pub deferred: Vec<DeferredWrites>,
+    /// Its DDL statements, for the audit log.
+    pub audited: Vec<AuditEvent>,
     /// At the same positions as those of `kv`.
     savepoints: Vec<Savepoint>,
     /// What now() says, in microseconds since the Unix epoch.
@@ -29,6 +32,8 @@ struct Savepoint {
     portals: u64,
     /// How many deferred writes came before it.
     deferred: usize,
+    /// And how many DDL statements.
+    audited: usize,
 }
 
 impl SessionTransaction {
@@ -40,6 +45,7 @@ impl SessionTransaction {
             explicit: false,
             failed: false,
             deferred: Vec::new(),
+            audited: Vec::new(),
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
         }
@@ -52,7 +58,12 @@ impl SessionTransaction {
 
     pub fn set_savepoint(&mut self, name: &str, portals: u64) -> Result<()> {
         self.kv.savepoint()?;
-        self.savepoints.push(Savepoint { name: name.to_string(), portals, deferred: self.deferred.len() });
+        self.savepoints.push(Savepoint {
+            name: name.to_string(),
+            portals,
+            deferred: self.deferred.len(),
+            audited: self.audited.len(),
+        });
         Ok(())
     }
 
@@ -71,6 +82,7 @@ impl SessionTransaction {
     pub async fn rollback_to_savepoint(&mut self, position: usize) -> Result<()> {
         self.savepoints.truncate(position + 1);
         self.deferred.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.deferred));
+        self.audited.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.audited));
         self.kv.rollback_to_savepoint(position).await?;
         self.failed = false;
         Ok(())

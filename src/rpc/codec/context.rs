@@ -103,6 +103,7 @@ impl Form for SessionFacts {
         let SessionFacts {
             style,
             user,
+            role: _,
             database,
             search_path,
             settings,
@@ -130,6 +131,7 @@ impl Form for SessionFacts {
         Ok(SessionFacts {
             style: Form::read(from)?,
             user: Form::read(from)?,
+            role: None,
             database: Form::read(from)?,
             search_path: Form::read(from)?,
             process_id: Form::read(from)?,

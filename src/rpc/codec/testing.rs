@@ -158,6 +158,7 @@ pub(super) fn facts(catalog: &Arc<Catalog>) -> SessionFacts {
             now_micros: -5,
         },
         user: "somebody".into(),
+        role: None,
         database: "distdb".into(),
         search_path: vec!["public".into(), "ö".into()],
         settings: BTreeMap::from([("a".into(), "1".into()), ("b".into(), String::new())]),

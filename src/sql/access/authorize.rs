@@ -112,7 +112,9 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
         }),
         Define::CreateTable(create) => check_create_table(create, catalog, role),
         Define::DropTable { tables, .. } => tables.iter().try_for_each(|table| check_drop(catalog, role, *table)),
-        Define::DropIndex { indexes, .. } => indexes.iter().try_for_each(|(table, _)| check_drop(catalog, role, *table)),
+        Define::DropIndex { indexes, .. } => {
+            indexes.iter().try_for_each(|(table, _)| check_drop(catalog, role, *table))
+        }
         Define::CreateIndex(create) => {
             catalog.require_owner(role, Object::Table(create.table))?;
             require_create_beside(catalog, role, create.table)

@@ -24,7 +24,9 @@ pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Ta
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
     }
     let objects: Vec<Object> = match targets {
-        Targets::Named(names) => names.iter().map(|name| find_object(edit, change.kind, name)).collect::<Result<_>>()?,
+        Targets::Named(names) => {
+            names.iter().map(|name| find_object(edit, change.kind, name)).collect::<Result<_>>()?
+        }
         Targets::AllInSchemas(schemas) => all_in(edit, change.kind, schemas)?,
     };
     let (grantees, wanted) = (grantees(edit, change)?, wanted(change)?);
@@ -179,8 +181,9 @@ fn find_schema(edit: &Edit<'_>, name: &str) -> Result<SchemaId> {
 }
 
 fn of_the_system(name: &str) -> Error {
-    Error::unsupported(format_args!("changing the owner or privileges of \"{name}\""))
-        .with_hint("Every role may read the system catalogs, except for passwords and the statistics of others' tables.")
+    Error::unsupported(format_args!("changing the owner or privileges of \"{name}\"")).with_hint(
+        "Every role may read the system catalogs, except for passwords and the statistics of others' tables.",
+    )
 }
 
 fn all_in(edit: &Edit<'_>, kind: ObjectKind, schemas: &[String]) -> Result<Vec<Object>> {

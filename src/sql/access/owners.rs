@@ -89,10 +89,12 @@ pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool)
 fn drop_object(catalog: &mut Catalog, object: Object, cascade: bool) -> Result<()> {
     match object {
         Object::Database(_) => {}
-        Object::Table(id) => match catalog.table(id).is_some_and(|it| catalog.is_built_in(it) || catalog.is_divergent_ops(it)) {
-            true => catalog.set_owner(object, RoleId::ADMINISTRATOR),
-            false => catalog.remove_table(id),
-        },
+        Object::Table(id) => {
+            match catalog.table(id).is_some_and(|it| catalog.is_built_in(it) || catalog.is_divergent_ops(it)) {
+                true => catalog.set_owner(object, RoleId::ADMINISTRATOR),
+                false => catalog.remove_table(id),
+            }
+        }
         Object::Schema(id) if cascade || catalog.tables_of(id).is_empty() => catalog.remove_schema(id),
         Object::Schema(_) => {
             let name = catalog.name_of(object).unwrap_or_default();
@@ -112,8 +114,10 @@ fn former_owners(edit: &Edit<'_>, names: &[RoleName], verb: &str) -> Result<Vec<
             return Err(denied(format!("permission denied to {verb} objects")));
         }
         if role.id == RoleId::ADMINISTRATOR {
-            let message =
-                format!("cannot {verb} objects owned by role {} because they are required by the database system", role.name);
+            let message = format!(
+                "cannot {verb} objects owned by role {} because they are required by the database system",
+                role.name
+            );
             return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("Name each object."));
         }
         Ok(role.id)

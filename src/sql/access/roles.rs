@@ -77,7 +77,7 @@ fn check_administrator(role: &Role, had_password: bool) -> Result<()> {
         Role { is_superuser: false, .. } => "stay a superuser",
         Role { can_log_in: false, .. } => "be able to log in",
         Role { verifier: None, .. } if had_password => "keep a password",
-        Role { valid_until: Some(..i64::MAX), .. } => "have a password that does not expire",
+        Role { valid_until: Some(until), .. } if *until != i64::MAX => "have a password that does not expire",
         _ => return Ok(()),
     };
     Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("role \"{}\" must {what}", role.name))
@@ -99,7 +99,8 @@ fn set_options(edit: &mut Edit<'_>, role: &mut Role, options: &RoleOptions) -> R
         None => {}
     }
     if let Some(written) = &options.valid_until
-        && let Value::Timestamptz(at) = text::parse_with(written, DataType::of(TypeKind::Timestamptz), edit.scope.style)?
+        && let Value::Timestamptz(at) =
+            text::parse_with(written, DataType::of(TypeKind::Timestamptz), edit.scope.style)?
     {
         role.valid_until = Some(at);
     }
@@ -187,7 +188,8 @@ pub(super) fn remove(edit: &mut Edit<'_>, names: &[String], if_exists: bool) -> 
 
 pub(super) fn change_membership(edit: &mut Edit<'_>, change: &MembershipChange) -> Result<()> {
     let actor = edit.scope.actor.role;
-    let grantor = change.granted_by.as_ref().map_or(Ok(actor), |by| edit.scope.role(&edit.catalog, by).map(|it| it.id))?;
+    let grantor =
+        change.granted_by.as_ref().map_or(Ok(actor), |by| edit.scope.role(&edit.catalog, by).map(|it| it.id))?;
     if grantor != actor && !edit.catalog.roles().is_superuser(actor) {
         return Err(denied("must be superuser to set grantor"));
     }
@@ -210,8 +212,11 @@ fn add_member(edit: &mut Edit<'_>, member: RoleId, new: Membership) -> Result<()
     let roles = edit.catalog.roles();
     let (group, joining) = roles.get(new.role).zip(roles.get(member)).ok_or_else(lost_role)?;
     check_not_predefined(joining)?;
-    if group.is_predefined() && ![RoleId::READ_ALL_DATA, RoleId::WRITE_ALL_DATA, RoleId::SIGNAL_BACKEND].contains(&group.id) {
-        let hint = "The predefined roles that take members are pg_read_all_data, pg_write_all_data and pg_signal_backend.";
+    if group.is_predefined()
+        && ![RoleId::READ_ALL_DATA, RoleId::WRITE_ALL_DATA, RoleId::SIGNAL_BACKEND].contains(&group.id)
+    {
+        let hint =
+            "The predefined roles that take members are pg_read_all_data, pg_write_all_data and pg_signal_backend.";
         return Err(Error::unsupported(format_args!("membership in {}", group.name)).with_hint(hint));
     }
     if roles.memberships(new.role).contains(&member) {

@@ -6,18 +6,47 @@ use std::fmt;
 /// One such statement.
 #[derive(Clone, Debug)]
 pub enum AccessStatement {
-    CreateRole { name: String, options: RoleOptions },
-    AlterRole { role: RoleName, options: RoleOptions },
-    RenameRole { name: String, new_name: String },
-    DropRoles { names: Vec<String>, if_exists: bool },
+    CreateRole {
+        name: String,
+        options: RoleOptions,
+    },
+    AlterRole {
+        role: RoleName,
+        options: RoleOptions,
+    },
+    RenameRole {
+        name: String,
+        new_name: String,
+    },
+    DropRoles {
+        names: Vec<String>,
+        if_exists: bool,
+    },
     Membership(MembershipChange),
-    Privileges { change: PrivilegeChange, targets: Targets },
+    Privileges {
+        change: PrivilegeChange,
+        targets: Targets,
+    },
     /// Without roles it is about the current one, and without schemas about the whole database.
-    DefaultPrivileges { change: PrivilegeChange, roles: Vec<RoleName>, schemas: Vec<String> },
+    DefaultPrivileges {
+        change: PrivilegeChange,
+        roles: Vec<RoleName>,
+        schemas: Vec<String>,
+    },
     /// ALTER DATABASE or ALTER SCHEMA with OWNER TO.
-    SetOwner { kind: ObjectKind, name: String, owner: RoleName },
-    ReassignOwned { roles: Vec<RoleName>, owner: RoleName },
-    DropOwned { roles: Vec<RoleName>, cascade: bool },
+    SetOwner {
+        kind: ObjectKind,
+        name: String,
+        owner: RoleName,
+    },
+    ReassignOwned {
+        roles: Vec<RoleName>,
+        owner: RoleName,
+    },
+    DropOwned {
+        roles: Vec<RoleName>,
+        cascade: bool,
+    },
 }
 
 impl AccessStatement {

@@ -176,6 +176,11 @@ impl Binder<'_> {
                 let action = modes::change(&self.table_parameters(options, span)?, mode);
                 return Ok(action.map_err(|error| self.at(error, span))?.map(Action::Bound));
             }
+            O::OwnerTo { new_owner } => Action::Bound(AlterTable::SetOwner(match new_owner {
+                ast::Owner::Ident(owner) => self.owner_role(owner)?,
+                ast::Owner::CurrentRole | ast::Owner::CurrentUser => self.context.actor.role,
+                ast::Owner::SessionUser => self.context.actor.session_role,
+            })),
             other => return self.check_other_action(table, other, span).map(|()| None),
         }))
     }
@@ -201,7 +206,6 @@ impl Binder<'_> {
     fn check_other_action(&self, table: &Table, operation: &AlterTableOperation, span: Span) -> Result<()> {
         use AlterTableOperation as O;
         let feature = match operation {
-            O::OwnerTo { new_owner: ast::Owner::Ident(owner) } => return self.owner_role(owner).map(drop),
             O::ReplicaIdentity { identity: ast::ReplicaIdentity::Index(index) } => {
                 let (name, span) = located(index);
                 let is_key = table.primary_key.as_ref().is_some_and(|key| key.name == name);
@@ -211,7 +215,7 @@ impl Binder<'_> {
                 let message = format!("unique index \"{name}\" for table \"{}\" does not exist", table.name);
                 return Err(self.error(SqlState::UNDEFINED_OBJECT, message, span));
             }
-            O::OwnerTo { new_owner: _ } | O::ReplicaIdentity { identity: _ } | O::SetLogged => return Ok(()),
+            O::ReplicaIdentity { identity: _ } | O::SetLogged => return Ok(()),
             O::SetUnlogged => "SET UNLOGGED",
             O::RenameConstraint { old_name: _, new_name: _ } => "RENAME CONSTRAINT",
             O::ValidateConstraint { name: _ } => "VALIDATE CONSTRAINT",

@@ -206,6 +206,7 @@ impl Binder<'_> {
             (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
                 return Ok(Expr::Literal { value: Value::Oid(data_type.oid()), data_type: resolved.result });
             }
+            (Function::CurrentUser, _) if name == "session_user" => return Ok(self.session_user(resolved.result)),
             // They quote what a cast to text gives, which for a boolean is not its output form.
             (Function::QuoteLiteral | Function::QuoteNullable, _) => {
                 resolved.arguments.fill(DataType::of(TypeKind::Text))
@@ -226,6 +227,14 @@ impl Binder<'_> {
             converted.push(self.argument(argument, to, tree)?);
         }
         Ok(Expr::Call { function: resolved.function, arguments: converted, data_type: resolved.result })
+    }
+
+    /// The plan is made anew when the session's user changes, so fragments need not know it.
+    fn session_user(&self, data_type: DataType) -> Expr {
+        match self.context.actor.session_name {
+            name if name != self.context.actor.name => Expr::Literal { value: Value::text(name), data_type },
+            _ => Expr::Call { function: Function::CurrentUser, arguments: Vec::new(), data_type },
+        }
     }
 
     fn coalesce(&mut self, trees: &[&ast::Expr], scope: Scope<'_>, span: Span) -> Result<Expr> {

@@ -10,7 +10,7 @@ use crate::{
         ids::{ColumnId, IndexId},
         sqlstate::SqlState,
     },
-    catalog::Table,
+    catalog::{Privileges, Table},
     error::{Error, Result},
     sql::{
         parse,
@@ -55,6 +55,9 @@ impl Binder<'_> {
             OnConflictAction::DoNothing => None,
             OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, table, own)?),
         };
+        // Naming a key means reading it.
+        let reads = if conflict_target.is_some() { Privileges::SELECT } else { Privileges::NONE };
+        self.need(table, if update.is_some() { reads | Privileges::UPDATE } else { reads });
         Ok(Some(OnConflict { arbiters, update }))
     }
 

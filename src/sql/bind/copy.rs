@@ -3,7 +3,7 @@
 use super::{Binder, Bound};
 use crate::{
     base::sqlstate::SqlState,
-    catalog::Table,
+    catalog::{Privileges, Table},
     error::{Error, Result},
     sql::{
         copy::Encoding,
@@ -32,7 +32,7 @@ impl Binder<'_> {
         match &copy.source {
             ast::CopySource::Table { table_name, columns } => {
                 let name = self.name(table_name)?;
-                let table = self.table(&name)?;
+                let table = self.table(&name, if copy.from { Privileges::INSERT } else { Privileges::SELECT })?;
                 let columns = self.copy_columns(&table, columns)?;
                 let names: Vec<String> = columns.iter().map(|&position| table.columns[position].name.clone()).collect();
                 let options = copy_options(copy, &names, Some(&table))?;

@@ -2,9 +2,12 @@
 
 use super::{Binder, relation::Name};
 use crate::{
-    base::{ids::SchemaId, sqlstate::SqlState},
+    base::{
+        ids::{RoleId, SchemaId},
+        sqlstate::SqlState,
+    },
     error::{Error, Result},
-    sql::{define::Define, names, system},
+    sql::{access::statement::RoleName, define::Define, names, system},
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -44,8 +47,15 @@ impl Binder<'_> {
                 self.reject_clauses(&format!("DROP {object_type}"), &foreign, Span::empty())?;
                 self.drop_objects(*object_type, names, table.as_ref(), *if_exists, *cascade)
             }
-            other => self.create_database(other).unwrap_or_else(|| Err(unsupported_statement(other))),
+            other => self
+                .create_database(other, self.context.actor.role)
+                .unwrap_or_else(|| Err(unsupported_statement(other))),
         }
+    }
+
+    pub(super) fn owned_database(&self, statement: &ast::Statement, owner: &str) -> Result<Define> {
+        let owner = self.context.scope().holder(self.context.catalog, &RoleName::Named(owner.into()))?;
+        self.create_database(statement, owner).unwrap_or_else(|| Err(unsupported_statement(statement)))
     }
 
     /// 42601 for the first of these clauses of other databases that the statement has.
@@ -77,7 +87,7 @@ impl Binder<'_> {
     }
 
     /// `None` for any other statement.
-    fn create_database(&self, statement: &ast::Statement) -> Option<Result<Define>> {
+    fn create_database(&self, statement: &ast::Statement, owner: RoleId) -> Option<Result<Define>> {
         #[rustfmt::skip]
         let ast::Statement::CreateDatabase {
             db_name, if_not_exists, location, managed_location, or_replace, transient, clone,
@@ -102,34 +112,29 @@ impl Binder<'_> {
             (with_tags.is_some() || with_contacts.is_some(), "tags or contacts"),
         ];
         let name = self.reject_clauses("CREATE DATABASE", &foreign, db_name.span());
-        Some(name.and_then(|()| self.plain_name(db_name)).map(|name| Define::CreateDatabase { name }))
+        Some(name.and_then(|()| self.plain_name(db_name)).map(|name| Define::CreateDatabase { name, owner }))
     }
 
     fn create_schema(&mut self, tree: &ast::SchemaName, if_not_exists: bool) -> Result<Define> {
-        let name = match tree {
-            ast::SchemaName::Simple(name) => self.plain_name(name)?,
-            ast::SchemaName::NamedAuthorization(name, owner) => {
-                self.owner_role(owner)?;
-                self.plain_name(name)?
-            }
-            ast::SchemaName::UnnamedAuthorization(owner) => self.owner_role(owner)?,
+        let (name, owner) = match tree {
+            ast::SchemaName::Simple(name) => (self.plain_name(name)?, self.context.actor.role),
+            ast::SchemaName::NamedAuthorization(name, owner) => (self.plain_name(name)?, self.owner_role(owner)?),
+            ast::SchemaName::UnnamedAuthorization(owner) => match role_name(owner) {
+                RoleName::Named(name) => (name, self.owner_role(owner)?),
+                RoleName::SessionUser => (self.context.actor.session_name.into(), self.context.actor.session_role),
+                RoleName::CurrentUser | RoleName::Public => (self.context.actor.name.into(), self.context.actor.role),
+            },
         };
         if name.starts_with("pg_") {
             return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
                 .with_detail("The prefix \"pg_\" is reserved for system schemas."));
         }
-        Ok(Define::CreateSchema { name, if_not_exists })
+        Ok(Define::CreateSchema { name, if_not_exists, owner })
     }
 
     /// The role that is to own an object.
-    pub(super) fn owner_role(&self, tree: &ast::Ident) -> Result<String> {
-        let ast::Ident { value: _, quote_style, span } = tree;
-        let name = names::fold(tree);
-        if quote_style.is_none() && matches!(name.as_str(), "current_user" | "current_role" | "session_user") {
-            return Ok(self.context.user.to_owned());
-        }
-        system::check_role(&name, self.context.user).map_err(|error| self.at(error, *span))?;
-        Ok(name)
+    pub(super) fn owner_role(&self, tree: &ast::Ident) -> Result<RoleId> {
+        self.context.scope().holder(self.context.catalog, &role_name(tree)).map_err(|error| self.at(error, tree.span))
     }
 
     /// The schema that a new object goes to.
@@ -150,6 +155,14 @@ impl Binder<'_> {
         found.map(|schema| schema.id).ok_or_else(|| {
             self.error(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in", name.span)
         })
+    }
+}
+
+fn role_name(tree: &ast::Ident) -> RoleName {
+    match (names::fold(tree), tree.quote_style) {
+        (name, None) if name == "current_user" || name == "current_role" => RoleName::CurrentUser,
+        (name, None) if name == "session_user" => RoleName::SessionUser,
+        (name, _) => RoleName::Named(name),
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
         ids::{IndexId, TableId},
         sqlstate::SqlState,
     },
-    catalog::Relation,
+    catalog::{Privileges, Relation},
     error::{Error, Result},
     sql::{define::Define, system},
 };
@@ -48,7 +48,7 @@ impl Binder<'_> {
                 Err(self.no_such_clause("DROP", &kind.to_string(), Span::empty()))
             }
             ObjectType::Collation | ObjectType::Role | ObjectType::Type | ObjectType::User => {
-                let hint = "The objects that can be dropped are databases, schemas, tables and indexes.";
+                let hint = "The objects that can be dropped are databases, schemas, tables, indexes and roles.";
                 Err(Error::unsupported(format_args!("DROP {kind}")).with_hint(hint))
             }
         }
@@ -95,7 +95,7 @@ impl Binder<'_> {
     fn drop_indexes(&mut self, names: &[Name], on: Option<&ast::ObjectName>, if_exists: bool) -> Result<Define> {
         let on = match on.map(|tree| self.name(tree)).transpose()? {
             Some(name) if if_exists => Some(self.table_if_exists(&name)?),
-            Some(name) => Some(Some(self.table(&name)?)),
+            Some(name) => Some(Some(self.table(&name, Privileges::NONE)?)),
             None => None,
         };
         let is_elsewhere = |id| on.as_ref().is_some_and(|on| on.as_ref().is_none_or(|table| table.id != id));

@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::{fiber, limits, sqlstate::SqlState},
-    catalog::Table,
+    catalog::{Privileges, Table},
     error::Result,
     sql::{
         names,
@@ -171,9 +171,11 @@ impl Binder<'_> {
         if self.relation(&name).is_none()
             && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
         {
+            self.needs
+                .extend(relation.is_for_superusers().then_some(crate::sql::access::Need::Superuser(relation.name)));
             return self.system_relation(relation, &name, alias);
         }
-        let table = self.table(&name)?;
+        let table = self.table(&name, Privileges::SELECT)?;
         let (plan, columns) = scan(&table, false);
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
         Ok((plan, namespace.with_oid(table.id.0).with_hidden(&table)))

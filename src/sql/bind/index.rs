@@ -7,7 +7,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::{IndexColumn, IndexExpression, Table},
+    catalog::{IndexColumn, IndexExpression, Privileges, Table},
     error::{Error, Result},
     sql::define::{CreateIndex, Define},
 };
@@ -39,7 +39,7 @@ impl Binder<'_> {
         ];
         self.reject_clauses("CREATE INDEX", &foreign, span)?;
         let name = name.as_ref().map(|name| self.plain_name(name)).transpose()?;
-        let table = self.table(&table_name)?;
+        let table = self.table(&table_name, Privileges::NONE)?;
         self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
         self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
         self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;

@@ -7,7 +7,7 @@ use super::{
 };
 use crate::{
     base::{fiber, sqlstate::SqlState},
-    catalog::{Column, Table},
+    catalog::{Column, Privileges, Table},
     error::{Error, Result},
     sql::{
         expr::Expr,
@@ -58,7 +58,7 @@ impl Binder<'_> {
             return Err(self.no_such_clause("INSERT", "a function or query as its target", span));
         };
         let name = self.name(tree)?;
-        let table = self.table(&name)?;
+        let table = self.table(&name, Privileges::INSERT)?;
         let targets = self.targets(&table, columns)?;
         let input = match source {
             None => self.default_rows(&table)?,
@@ -75,6 +75,7 @@ impl Binder<'_> {
         };
         let on_conflict = self.on_conflict(on.as_ref(), &table, &namespace, span)?;
         let returning = self.returning(returning.as_deref(), &namespace)?;
+        self.need_to_read(&table, returning.iter().flat_map(|returning| &returning.expressions));
         Ok(Bound::Insert { table, input, on_conflict, returning })
     }
 

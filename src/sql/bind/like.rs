@@ -3,7 +3,7 @@
 use super::{Binder, constraint::located};
 use crate::{
     base::{fiber, ids::ColumnId, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
-    catalog::Table,
+    catalog::{Privileges, Table},
     error::Result,
     sql::{
         define::{ColumnDefinition, CreateTable},
@@ -24,7 +24,7 @@ impl Binder<'_> {
         }
         let includes = |option: &str| included.iter().any(|included| included == option);
         let source = self.name(source)?;
-        let source = self.table(&source)?;
+        let source = self.table(&source, Privileges::SELECT)?;
         let first = table.columns.len();
         for (_, column) in source.live_columns() {
             fiber::charge(10 * table.columns.len());

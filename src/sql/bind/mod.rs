@@ -58,6 +58,7 @@ mod utility;
 mod with;
 
 use super::{
+    access::{Actor, Need, Scope},
     expr::{Aggregate, Expr},
     parse::{Parsed, SourceText, Tree},
     plan::{
@@ -74,7 +75,7 @@ use crate::{
         text::Style,
         types::{DataType, TypeKind},
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Privileges, Table},
     error::{Error, Result},
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -92,7 +93,7 @@ pub struct BindContext<'a> {
     pub database: DatabaseId,
     /// Schemas in the order they are searched, `$user` resolved, without the implicit `pg_catalog`.
     pub search_path: &'a [String],
-    pub user: &'a str,
+    pub actor: Actor<'a>,
     /// Values of the session's settings.
     pub settings: &'a dyn Fn(&str) -> Option<String>,
     /// How the literals of the statement are read.
@@ -100,6 +101,13 @@ pub struct BindContext<'a> {
     /// Whether `'now'` and `'today'` mean the time in `style`, as in a prepared statement, or are read when the plan runs.
     pub fixes_clock: bool,
     pub statistics: &'a dyn Statistics,
+}
+
+impl<'a> BindContext<'a> {
+    /// The part that checks of privileges look at.
+    pub fn scope(&self) -> Scope<'a> {
+        Scope { actor: self.actor, database: self.database, search_path: self.search_path, style: self.style }
+    }
 }
 
 /// What a statement was bound into.
@@ -175,6 +183,7 @@ pub struct BoundStatement {
     pub subplans: Vec<BoundSubplan>,
     pub dependencies: Vec<(TableId, u32)>,
     pub reads_sizes: bool,
+    pub needs: Vec<Need>,
 }
 
 /// Binds a statement. `parameter_types` are those that the client declared.
@@ -212,6 +221,7 @@ pub(in crate::sql) struct Binder<'a> {
     /// The queries around the subquery that is being bound, the innermost last.
     around: Vec<Around>,
     dependencies: Vec<(TableId, u32)>,
+    needs: Vec<Need>,
     with: With,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
@@ -239,6 +249,7 @@ impl<'a> Binder<'a> {
             subplans: Vec::new(),
             around: Vec::new(),
             dependencies: Vec::new(),
+            needs: Vec::new(),
             with: With::default(),
             aggregates: None,
             read: BTreeMap::new(),
@@ -266,12 +277,15 @@ impl<'a> Binder<'a> {
             subplans: self.subplans,
             dependencies: self.dependencies,
             reads_sizes: self.reads_sizes,
+            needs: self.needs,
         })
     }
 
     fn tree(&mut self, tree: &Tree) -> Result<Bound> {
         match tree {
             Tree::Sql(statement) => self.sql(statement),
+            Tree::OwnedDatabase(statement, owner) => self.owned_database(statement, owner).map(Bound::Define),
+            Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),
@@ -332,6 +346,24 @@ impl<'a> Binder<'a> {
         let dependency = (table.id, table.version);
         if !self.dependencies.contains(&dependency) {
             self.dependencies.push(dependency);
+        }
+    }
+
+    /// Notes that the role that runs the statement must have privileges on a table.
+    fn need(&mut self, table: &Table, privileges: Privileges) {
+        let need = Need::Table(table.id, privileges);
+        if !self.needs.contains(&need) {
+            self.needs.push(need);
+        }
+    }
+
+    /// Notes that the statement needs SELECT on the table that it changes if one of the expressions reads a column of it. Its
+    /// columns come first in their input.
+    fn need_to_read<'e>(&mut self, table: &Table, expressions: impl IntoIterator<Item = &'e Expr>) {
+        let own = table.readable_columns().count();
+        let is_own = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position < own);
+        if expressions.into_iter().any(|expression| super::plan::expressions::any(expression, &is_own)) {
+            self.need(table, Privileges::SELECT);
         }
     }
 

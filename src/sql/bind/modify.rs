@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     base::{sqlstate::SqlState, value::Value},
-    catalog::{HiddenColumn, Table},
+    catalog::{HiddenColumn, Privileges, Table},
     error::Result,
     sql::{
         define::Define,
@@ -129,6 +129,8 @@ impl Binder<'_> {
         let condition = self.restriction(&target, selection.as_ref())?;
         let returning = self.returning(returning.as_deref(), &target.namespace)?;
         let values = assignments.iter().map(|(_, value)| value);
+        let returned = returning.iter().flat_map(|returning| &returning.expressions);
+        self.need_to_read(&target.table, condition.iter().chain(values.clone()).chain(returned));
         if target.table.is_multi() || !from.is_empty() || condition.iter().chain(values).any(runs_for_each_row) {
             return Ok(found(target, condition, Some(assignments), returning));
         }
@@ -161,6 +163,8 @@ impl Binder<'_> {
         let target = self.beside(target, using, span)?;
         let condition = self.restriction(&target, selection.as_ref())?;
         let returning = self.returning(returning.as_deref(), &target.namespace)?;
+        let returned = returning.iter().flat_map(|returning| &returning.expressions);
+        self.need_to_read(&target.table, condition.iter().chain(returned));
         if target.table.is_multi() || !using.is_empty() || condition.iter().any(runs_for_each_row) {
             return Ok(found(target, condition, None, returning));
         }
@@ -191,7 +195,7 @@ impl Binder<'_> {
         ];
         self.reject_clauses(statement, &foreign, span)?;
         let name = self.name(name)?;
-        let table = self.table(&name)?;
+        let table = self.table(&name, if statement == "UPDATE" { Privileges::UPDATE } else { Privileges::DELETE })?;
         let (plan, columns) = scan(&table, true);
         let alias = alias.map(|(alias, _)| alias);
         let namespace = Namespace::of_target(&table, &name, alias.as_deref(), columns);
@@ -290,7 +294,7 @@ impl Binder<'_> {
         for ast::TruncateTableTarget { name, only, has_asterisk } in table_names {
             let name = self.name(name)?;
             self.reject_clauses("TRUNCATE", &[(*only && *has_asterisk, "both ONLY and *")], name.span)?;
-            tables.push(self.table(&name)?.id);
+            tables.push(self.table(&name, Privileges::TRUNCATE)?.id);
         }
         tables.sort_unstable();
         tables.dedup();

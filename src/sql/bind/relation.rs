@@ -3,7 +3,7 @@
 use super::Binder;
 use crate::{
     base::{sqlstate::SqlState, types::TypeKind},
-    catalog::{Relation, Table},
+    catalog::{Privileges, Relation, Table},
     error::{Error, Result},
     sql::{
         names::{self, unquoted},
@@ -58,13 +58,14 @@ impl Binder<'_> {
         Ok(Name { schema, name, span })
     }
 
-    /// The table of a name; 42P01 if there is none, 42809 if it is an index.
-    pub(super) fn table(&mut self, name: &Name) -> Result<Arc<Table>> {
+    /// The table of a name; 42P01 if there is none, 42809 if it is an index. The statement needs these privileges on it.
+    pub(super) fn table(&mut self, name: &Name, privileges: Privileges) -> Result<Arc<Table>> {
         match self.relation(name) {
             Some(Relation::Table(id)) => match self.context.catalog.table(id) {
                 Some(table) => {
                     let table = table.clone();
                     self.depend(&table);
+                    self.need(&table, privileges);
                     Ok(table)
                 }
                 None => Err(self.no_table(name)),
@@ -84,7 +85,7 @@ impl Binder<'_> {
     pub(super) fn table_if_exists(&mut self, name: &Name) -> Result<Option<Arc<Table>>> {
         match self.relation(name) {
             None => Ok(None),
-            Some(_) => self.table(name).map(Some),
+            Some(_) => self.table(name, Privileges::NONE).map(Some),
         }
     }
 

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::{
     base::sqlstate::SqlState,
+    catalog::Privileges,
     error::{Error, Result},
     sql::{
         names,
@@ -30,7 +31,7 @@ impl Binder<'_> {
             UtilityTree::ShowTables { schema } => Utility::ShowListing(Listing::Tables { schema: schema.clone() }),
             UtilityTree::ShowCreateTable(tree) => {
                 let name = self.name(tree)?;
-                Utility::ShowListing(Listing::CreateTable(self.table(&name)?.id))
+                Utility::ShowListing(Listing::CreateTable(self.table(&name, Privileges::SELECT)?.id))
             }
             UtilityTree::Reset(name) => Utility::Reset(name.clone()),
             UtilityTree::Declare { name, scroll, statement } => {
@@ -79,7 +80,7 @@ impl Binder<'_> {
         let mut tables = Vec::with_capacity(trees.len());
         for tree in trees {
             let name = self.name(&tree.table)?;
-            let table = self.table(&name)?.clone();
+            let table = self.table(&name, Privileges::NONE)?;
             let mut columns = Vec::with_capacity(tree.columns.len());
             for identifier in &tree.columns {
                 let column = names::fold(identifier);

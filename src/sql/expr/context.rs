@@ -4,7 +4,7 @@ use crate::{
     base::{
         datetime::{UNIX_EPOCH_MICROS, Zone},
         fiber,
-        ids::DatabaseId,
+        ids::{DatabaseId, RoleId},
         limits,
         sqlstate::SqlState,
         text::Style,
@@ -31,7 +31,10 @@ use std::{
 pub struct SessionFacts {
     /// How values are read from and written as text; its zone is the session's. What `now` means comes from the context.
     pub style: Style,
+    /// `current_user`.
     pub user: String,
+    /// Its id. It is not sent to another node.
+    pub role: Option<RoleId>,
     pub database: String,
     /// Effective search path: schemas that exist, without pg_catalog.
     pub search_path: Vec<String>,
@@ -45,6 +48,19 @@ pub struct SessionFacts {
     pub catalog: Arc<Catalog>,
     /// Whose objects they are.
     pub database_id: DatabaseId,
+}
+
+impl SessionFacts {
+    /// The role whose privileges count.
+    pub fn current_role(&self) -> RoleId {
+        let by_name = || crate::sql::access::find_role(&self.catalog, &self.user, &self.user).map(|role| role.id);
+        self.role.unwrap_or_else(|| by_name().unwrap_or(RoleId::NOBODY))
+    }
+
+    /// The user name that the client came with.
+    pub fn login_name(&self) -> &str {
+        self.initial_settings.get("session_authorization").unwrap_or(&self.user)
+    }
 }
 
 /// A setting that `set_config` changed.

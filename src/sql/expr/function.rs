@@ -287,6 +287,7 @@ impl Function {
             Function::ToRegclass
                 | Function::TableIsVisible
                 | Function::HasPrivilege(_)
+                | Function::RoleName
                 | Function::RelationSize(_)
                 | Function::DatabaseSize
                 | Function::IndexDefinition

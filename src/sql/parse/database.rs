@@ -24,15 +24,15 @@ const OPTIONS: &[(&str, &[&str], &str)] = &[
     ("allow_connections", &["true", "on", "1"], "Every database takes connections."),
     ("connection limit", &["-1"], "Connections are limited for the whole node."),
     ("is_template", &["false", "off", "0"], "Databases cannot be copied."),
-    ("owner", &[], "Every user may do everything; leave it out."),
+    ("owner", &[], ""),
     ("oid", &[], "Leave it out."),
 ];
 
 impl Reader<'_, '_> {
-    /// What follows `CREATE DATABASE name`.
-    pub(super) fn create_database_options(&mut self) -> Result<()> {
+    /// What follows `CREATE DATABASE name`. Gives the owner, if one is named.
+    pub(super) fn create_database_options(&mut self) -> Result<Option<String>> {
         self.accept("with");
-        let mut seen = Vec::new();
+        let (mut seen, mut owner) = (Vec::new(), None);
         while self.parser.peek_token_ref().token != Token::EOF {
             let start = self.parser.peek_token_ref().span.start;
             let mut name = self.word()?;
@@ -44,6 +44,11 @@ impl Reader<'_, '_> {
             let error = match (OPTIONS.iter().find(|(known, ..)| *known == name), value) {
                 (None, _) => Error::new(SqlState::SYNTAX_ERROR, format!("option \"{name}\" not recognized")),
                 _ if seen.contains(&name) => Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options"),
+                (_, value) if name == "owner" => {
+                    owner = value.map(crate::sql::names::cut);
+                    seen.push(name);
+                    continue;
+                }
                 (Some((_, accepted, hint)), Some(value))
                     if !accepted.contains(&value.to_ascii_lowercase().as_str()) =>
                 {
@@ -57,7 +62,7 @@ impl Reader<'_, '_> {
             };
             return Err(error.with_position(self.source.position(start)));
         }
-        Ok(())
+        Ok(owner)
     }
 
     /// What follows `DROP DATABASE name`.

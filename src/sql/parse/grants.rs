@@ -151,9 +151,10 @@ fn change(
 ) -> Result<PrivilegeChange> {
     let add = |sum: Privileges, word: &String| match Privileges::named(word) {
         Some(privilege) => Ok(sum | privilege),
-        None if word == "execute" => {
-            Err(Error::new(SqlState::INVALID_GRANT_OPERATION, format!("invalid privilege type EXECUTE for {}", kind.name())))
-        }
+        None if word == "execute" => Err(Error::new(
+            SqlState::INVALID_GRANT_OPERATION,
+            format!("invalid privilege type EXECUTE for {}", kind.name()),
+        )),
         None => Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))),
     };
     Ok(PrivilegeChange {

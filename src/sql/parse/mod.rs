@@ -18,11 +18,13 @@ mod depth;
 mod dialect;
 mod errors;
 mod expression;
+mod grants;
 mod identifiers;
 pub(super) mod keywords;
 mod lists;
 mod operand;
 mod rewrite;
+mod roles;
 mod scan;
 mod script;
 mod session;
@@ -38,6 +40,7 @@ mod weight;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
+    sql::access::statement::AccessStatement,
 };
 use scan::Scanner;
 use source::Source;
@@ -74,6 +77,9 @@ pub struct Parsed {
 #[derive(Clone, Debug)]
 pub enum Tree {
     Sql(Box<ast::Statement>),
+    /// CREATE DATABASE with an OWNER, for which `sqlparser` has no place.
+    OwnedDatabase(Box<ast::Statement>, String),
+    Access(Arc<AccessStatement>),
     Utility(UtilityTree),
     Explain(ExplainTree),
     Copy(Box<CopyTree>),
@@ -87,7 +93,9 @@ impl Parsed {
     /// Parses the next statement that is not empty.
     fn read(source: &Arc<Source>, scanner: &mut Scanner<'_>) -> Result<Option<Parsed>> {
         while !scanner.is_at_end() {
-            let mut tokens = tokens::read(source, scanner)?;
+            let start = scanner.clone();
+            let hide = |error: Error| roles::without_password(error, source.text(), start.clone());
+            let mut tokens = tokens::read(source, scanner).map_err(hide)?;
             let Some(first) = tokens.list.first() else { continue };
             let (semicolon, names) = (tokens.semicolon, std::mem::take(&mut tokens.names));
             let bytes = source.offset(first.span.start)..semicolon.unwrap_or(scanner.offset());
@@ -96,7 +104,7 @@ impl Parsed {
             let (tree, deep) = match read.map_err(|error| unsupported::instead_of(error, source, bytes.clone())) {
                 Ok((tree, height)) => (tree, height.is_deep()),
                 Err(error) if error.state() == SqlState::FEATURE_NOT_SUPPORTED => (Tree::Unsupported(error), false),
-                Err(error) => return Err(errors::at_semicolon(source, error, semicolon)),
+                Err(error) => return Err(errors::at_semicolon(source, hide(error), semicolon)),
             };
             let mut parsed =
                 Parsed { text: String::new(), source: source.clone(), tree: Some(Arc::new(tree)), deep, names };
@@ -116,6 +124,11 @@ impl Parsed {
         let mut source = Source::new(&self.text);
         source.unicode_folded = names;
         Parsed::read(&Arc::new(source), &mut Scanner::new(&self.text, 0..self.text.len()))
+    }
+
+    /// Its text as logs may show it: without a password.
+    pub fn redacted(&self) -> std::borrow::Cow<'_, str> {
+        roles::redacted(&self.text).map_or(self.text.as_str().into(), Into::into)
     }
 
     /// The syntax tree.
@@ -173,7 +186,7 @@ impl Drop for Parsed {
 
 impl std::fmt::Debug for Parsed {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Parsed").field("text", &self.text).finish_non_exhaustive()
+        f.debug_struct("Parsed").field("text", &self.redacted()).finish_non_exhaustive()
     }
 }
 

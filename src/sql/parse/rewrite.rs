@@ -44,6 +44,9 @@ struct Rewriter<'s> {
 
 /// Gives the new tokens, and the places where a reserved word may stand for a name.
 pub fn tokens(source: &Source, tokens: Vec<TokenWithSpan>) -> Result<(Vec<TokenWithSpan>, BTreeSet<Location>)> {
+    if super::roles::is_access_statement(|at| tokens.get(at)) {
+        return Ok((tokens, BTreeSet::new()));
+    }
     let mut rewriter = Rewriter {
         source,
         output: Vec::with_capacity(tokens.len()),

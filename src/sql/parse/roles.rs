@@ -115,7 +115,8 @@ fn options(reader: &mut Reader<'_, '_>, is_new: bool) -> Result<RoleOptions> {
     while reader.parser.peek_token_ref().token != Token::EOF {
         let position = reader.source.position(reader.parser.peek_token_ref().span.start);
         let option = option(reader, &mut options, is_new);
-        let option = option.map_err(|error| if error.position().is_some() { error } else { error.with_position(position) })?;
+        let option =
+            option.map_err(|error| if error.position().is_some() { error } else { error.with_position(position) })?;
         if seen.contains(&option) {
             return Err(Error::new(SqlState::SYNTAX_ERROR, "conflicting or redundant options").with_position(position));
         }
@@ -212,7 +213,9 @@ fn new_role_name(reader: &mut Reader<'_, '_>) -> Result<String> {
     let message = match role_name(reader)? {
         RoleName::Named(name) => return Ok(name),
         RoleName::Public => "role name \"public\" is reserved",
-        RoleName::CurrentUser | RoleName::SessionUser => "CURRENT_USER and SESSION_USER cannot be used as a role name here",
+        RoleName::CurrentUser | RoleName::SessionUser => {
+            "CURRENT_USER and SESSION_USER cannot be used as a role name here"
+        }
     };
     Err(Error::new(SqlState::RESERVED_NAME, message))
 }

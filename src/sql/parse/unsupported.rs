@@ -8,7 +8,6 @@ use std::{collections::VecDeque, ops::Range};
 const IN_THE_CLIENT: &str = "Run the statements one by one, with loops and conditions in the client.";
 const NOT_NEEDED: &str = "Leave it out: what it takes care of is done without being asked.";
 const NO_OBJECTS: &str = "There are databases, schemas, tables and indexes; leave out what makes other objects.";
-const NO_ROLES: &str = "Every user may do everything; leave out what manages roles and privileges.";
 const NO_SETTINGS: &str = "Use SET in the session, or the flags and the configuration file of the server.";
 const NO_PREPARED: &str = "Transactions end within their session; use COMMIT or ROLLBACK.";
 const NO_SEQUENCES: &str = "Give the column its values, or use uuid DEFAULT gen_random_uuid().";
@@ -18,7 +17,7 @@ const LEAVE_OUT: &str = "Leave it out.";
 /// What CREATE, ALTER and DROP work on, and what to do instead.
 const OBJECTS: &[(&str, &str)] = &[
     ("procedure|function|routine|trigger|event trigger|rule", IN_THE_CLIENT),
-    ("user|role|group|policy|owned|default privileges", NO_ROLES),
+    ("policy", "Privileges are granted on whole tables."),
     ("sequence", NO_SEQUENCES),
     ("statistics", "ANALYZE gathers what is known of columns one by one."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
@@ -37,7 +36,6 @@ const STATEMENTS: &[(&str, &str)] = &[
     ("refresh materialized view|import foreign schema|security label|create default conversion", NO_OBJECTS),
     ("alter database|alter system", NO_SETTINGS),
     ("alter schema", "Create another schema and copy the tables."),
-    ("grant|revoke|reassign owned", NO_ROLES),
     ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),
     ("listen|notify", NO_MESSAGES),
     ("lock", "Leave it out: conflicting transactions fail with 40001, and can be run again."),

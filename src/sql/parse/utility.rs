@@ -4,7 +4,7 @@
 use super::{
     Tree,
     dialect::{self, Postgres},
-    errors, operand,
+    errors, operand, roles,
     source::Source,
     tokens,
 };
@@ -178,6 +178,9 @@ pub fn parse(source: &Source, dialect: &Postgres, parser: &mut Parser<'_>, end: 
 
 impl Reader<'_, '_> {
     pub(super) fn statement(&mut self) -> Result<Tree> {
+        if roles::is_access_statement(|at| Some(self.parser.token_at(at))) {
+            return roles::statement(self).map(|statement| Tree::Access(statement.into()));
+        }
         let utility = match dialect::peek(self.parser, 0) {
             "explain" => return self.explain(),
             "copy" => return self.copy(),
@@ -241,7 +244,11 @@ impl Reader<'_, '_> {
                 let error = Error::unsupported("CREATE SCHEMA with elements");
                 return Err(error.with_hint("Create the schema first, then what is in it."));
             }
-            ast::Statement::CreateDatabase { .. } => self.create_database_options()?,
+            ast::Statement::CreateDatabase { .. } => {
+                if let Some(owner) = self.create_database_options()? {
+                    return Ok(Tree::OwnedDatabase(statement, owner));
+                }
+            }
             ast::Statement::Drop { object_type: ast::ObjectType::Database, .. } => self.drop_database_options()?,
             _ => {}
         }

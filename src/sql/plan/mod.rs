@@ -262,6 +262,8 @@ pub struct Statement {
     pub subplans: Arc<[Subplan]>,
     /// What the optimizer expects of the plan in `body`.
     pub estimate: Estimate,
+    /// The privileges that it takes to run it.
+    pub needs: Vec<super::access::Need>,
 }
 
 /// Whether a statement reads or writes the rows of multi-leader tables.

@@ -136,11 +136,6 @@ fn text_value(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>)
             let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { char::from(byte) } else { '?' };
             Ok(names::cut(value.to_string()).bytes().map(printable).collect())
         }
-        "role" if value == "none" => Ok(value.to_string()),
-        "role" | "session_authorization" if current("session_authorization").as_deref() != Some(value) => {
-            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("role \"{value}\" does not exist"))
-                .with_hint("A session knows only the role that it connected as."))
-        }
         _ => Ok(value.to_string()),
     }
 }

@@ -1,8 +1,8 @@
-//! Databases, roles and settings.
+//! Databases and settings.
 
 use super::{
     OWNER_OID, Relation, View,
-    words::{BOOL, CHAR, INT4, NAME, NO, NULL, OID, TEXT, TEXT_ARRAY, TIMESTAMPTZ, YES, ZERO, text},
+    words::{BOOL, CHAR, INT4, NAME, NO, NULL, OID, TEXT, TEXT_ARRAY, YES, ZERO, text},
 };
 use crate::base::value::Value;
 
@@ -35,44 +35,6 @@ pub(super) const ALL: &[Relation] = &[
             ("datacl", TEXT_ARRAY),
         ],
         rows: databases,
-    },
-    Relation {
-        oid: 12_000,
-        schema: "pg_catalog",
-        name: "pg_roles",
-        columns: &[
-            ("rolname", NAME),
-            ("rolsuper", BOOL),
-            ("rolinherit", BOOL),
-            ("rolcreaterole", BOOL),
-            ("rolcreatedb", BOOL),
-            ("rolcanlogin", BOOL),
-            ("rolreplication", BOOL),
-            ("rolconnlimit", INT4),
-            ("rolpassword", TEXT),
-            ("rolvaliduntil", TIMESTAMPTZ),
-            ("rolbypassrls", BOOL),
-            ("rolconfig", TEXT_ARRAY),
-            ("oid", OID),
-        ],
-        rows: roles,
-    },
-    Relation {
-        oid: 12_001,
-        schema: "pg_catalog",
-        name: "pg_user",
-        columns: &[
-            ("usename", NAME),
-            ("usesysid", OID),
-            ("usecreatedb", BOOL),
-            ("usesuper", BOOL),
-            ("userepl", BOOL),
-            ("usebypassrls", BOOL),
-            ("passwd", TEXT),
-            ("valuntil", TIMESTAMPTZ),
-            ("useconfig", TEXT_ARRAY),
-        ],
-        rows: users,
     },
     Relation {
         oid: 12_002,
@@ -116,10 +78,11 @@ pub(super) const ALL: &[Relation] = &[
 
 fn databases(view: &View<'_>) -> Vec<Vec<Value>> {
     let row = |database: &std::sync::Arc<crate::catalog::Database>| {
+        let (owner, acl) = view.security(crate::catalog::Object::Database(database.id));
         vec![
             Value::Oid(database.id.0),
             text(&database.name),
-            Value::Oid(OWNER_OID),
+            Value::Oid(owner.0),
             Value::Int4(ENCODING_UTF8),
             text("c"),
             NO,
@@ -132,22 +95,10 @@ fn databases(view: &View<'_>) -> Vec<Vec<Value>> {
             text("C"),
             NULL,
             NULL,
-            NULL,
+            acl,
         ]
     };
     view.catalog.databases().map(row).collect()
-}
-
-fn roles(view: &View<'_>) -> Vec<Vec<Value>> {
-    let name = text(&view.context.session.user);
-    let limit = Value::Int4(-1);
-    let password = text("********");
-    vec![vec![name, YES, YES, YES, YES, YES, YES, limit, password, NULL, YES, NULL, Value::Oid(OWNER_OID)]]
-}
-
-fn users(view: &View<'_>) -> Vec<Vec<Value>> {
-    let name = text(&view.context.session.user);
-    vec![vec![name, Value::Oid(OWNER_OID), YES, YES, YES, YES, text("********"), NULL, NULL]]
 }
 
 fn settings(view: &View<'_>) -> Vec<Vec<Value>> {

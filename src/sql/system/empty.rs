@@ -204,17 +204,6 @@ pub(super) const ALL: &[Relation] = &[
             ("fdwoptions", TEXT_ARRAY),
         ],
     ),
-    empty(
-        826,
-        "pg_default_acl",
-        &[
-            ("oid", OID),
-            ("defaclrole", OID),
-            ("defaclnamespace", OID),
-            ("defaclobjtype", CHAR),
-            ("defaclacl", TEXT_ARRAY),
-        ],
-    ),
     empty(2995, "pg_largeobject_metadata", &[("oid", OID), ("lomowner", OID), ("lomacl", TEXT_ARRAY)]),
     empty(
         3602,
@@ -227,7 +216,6 @@ pub(super) const ALL: &[Relation] = &[
         "pg_rewrite",
         &[("oid", OID), ("rulename", NAME), ("ev_class", OID), ("ev_type", CHAR), ("is_instead", BOOL)],
     ),
-    empty(1261, "pg_auth_members", &[("roleid", OID), ("member", OID), ("grantor", OID), ("admin_option", BOOL)]),
     empty(
         2616,
         "pg_opclass",

@@ -8,10 +8,11 @@ use super::{
 };
 use crate::{
     base::{
+        ids::RoleId,
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::Column,
+    catalog::{Column, Object},
 };
 
 const fn relation(
@@ -147,13 +148,13 @@ pub(super) const ALL: &[Relation] = &[
 ];
 
 fn schemata(view: &View<'_>) -> Vec<Vec<Value>> {
-    let own = view.schemas().map(|schema| schema.name.as_str());
-    let names = ["pg_catalog", "information_schema"].into_iter().chain(own);
-    let row = |name: &str| {
-        let owner = text(&view.context.session.user);
-        vec![text(view.database_name()), text(name), owner, NULL, NULL, NULL, NULL]
+    let own = view.schemas().filter(|schema| view.is_accessible(Object::Schema(schema.id)));
+    let own = own.map(|schema| (schema.name.as_str(), view.catalog.owner(Object::Schema(schema.id))));
+    let all = ["pg_catalog", "information_schema"].map(|name| (name, RoleId::ADMINISTRATOR)).into_iter().chain(own);
+    let row = |(name, owner): (&str, RoleId)| {
+        vec![text(view.database_name()), text(name), text(view.role_name(owner)), NULL, NULL, NULL, NULL]
     };
-    names.map(row).collect()
+    all.map(row).collect()
 }
 
 fn tables(view: &View<'_>) -> Vec<Vec<Value>> {
@@ -166,13 +167,13 @@ fn tables(view: &View<'_>) -> Vec<Vec<Value>> {
         names.into_iter().chain(rest).collect()
     };
     let system = all().map(|relation| row(relation.schema, relation.name, "VIEW"));
-    system.chain(view.tables().map(|(schema, table)| row(&schema.name, &table.name, "BASE TABLE"))).collect()
+    system.chain(view.accessible_tables().map(|(schema, table)| row(&schema.name, &table.name, "BASE TABLE"))).collect()
 }
 
 fn columns(view: &View<'_>) -> Vec<Vec<Value>> {
     let database = view.database_name();
     let mut rows = Vec::new();
-    for (schema, table) in view.tables() {
+    for (schema, table) in view.accessible_tables() {
         for (position, column) in table.live_columns() {
             let place = [text(&database), text(&schema.name), text(&table.name)];
             rows.push(column_row(view, place, position, column, &database));
@@ -242,7 +243,7 @@ fn numbers(data_type: DataType) -> (Value, Value, Value) {
 fn table_constraints(view: &View<'_>) -> Vec<Vec<Value>> {
     let database = text(view.database_name());
     let mut rows = Vec::new();
-    for (schema, table) in view.tables() {
+    for (schema, table) in view.accessible_tables() {
         for key in constraints::keys(table) {
             let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
             let (schema, no) = (text(&schema.name), text("NO"));
@@ -266,7 +267,7 @@ fn table_constraints(view: &View<'_>) -> Vec<Vec<Value>> {
 fn key_column_usage(view: &View<'_>) -> Vec<Vec<Value>> {
     let database = text(view.database_name());
     let mut rows = Vec::new();
-    for (schema, table) in view.tables() {
+    for (schema, table) in view.accessible_tables() {
         for key in constraints::keys(table) {
             for (place, &position) in key.columns.iter().enumerate() {
                 let column = table.columns.get(position).map_or(NULL, |column| text(&column.name));

@@ -13,14 +13,22 @@ mod information;
 pub(crate) mod placement;
 pub(crate) mod privileges;
 mod relations;
+mod roles;
 pub(crate) mod show;
 mod statistics;
 mod types;
 
 use super::expr::Context;
 use crate::{
-    base::{batch::Batch, ids::DatabaseId, limits::BATCH_ROWS, sqlstate::SqlState, types::DataType, value::Value},
-    catalog::{Catalog, Schema, Table},
+    base::{
+        batch::Batch,
+        ids::{DatabaseId, RoleId},
+        limits::BATCH_ROWS,
+        sqlstate::SqlState,
+        types::DataType,
+        value::Value,
+    },
+    catalog::{Catalog, Object, Privileges, Schema, Table},
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -32,6 +40,13 @@ pub struct Relation {
     pub name: &'static str,
     pub columns: &'static [(&'static str, DataType)],
     rows: fn(&View<'_>) -> Vec<Vec<Value>>,
+}
+
+impl Relation {
+    /// Whether it shows password verifiers, or values of every table.
+    pub fn is_for_superusers(&self) -> bool {
+        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
+    }
 }
 
 /// What rows are made from.
@@ -58,6 +73,30 @@ impl<'a> View<'a> {
         })
     }
 
+    /// Those of them that the session's role owns or has some privilege on, as `information_schema` lists them.
+    fn accessible_tables(&self) -> impl Iterator<Item = (&'a Arc<Schema>, &'a Arc<Table>)> {
+        self.tables().filter(move |(_, table)| self.is_accessible(Object::Table(table.id)))
+    }
+
+    fn is_accessible(&self, object: Object) -> bool {
+        let held = self.catalog.held(self.role(), object);
+        held.privileges | held.grantable != Privileges::NONE
+    }
+
+    fn role(&self) -> RoleId {
+        self.context.session.current_role()
+    }
+
+    fn role_name(&self, role: RoleId) -> String {
+        privileges::role_name(self.context, role.0)
+    }
+
+    /// The owner of an object, and its list of grants as a column shows it.
+    fn security(&self, object: Object) -> (RoleId, Value) {
+        let acl = self.catalog.changed_acl(object).map_or(Value::Null, |acl| roles::acl_items(self, acl));
+        (self.catalog.owner(object), acl)
+    }
+
     fn database_name(&self) -> String {
         let mut databases = self.catalog.databases();
         databases.find(|database| database.id == self.database).map(|found| found.name.clone()).unwrap_or_default()
@@ -68,8 +107,8 @@ impl<'a> View<'a> {
 pub const PG_CATALOG_OID: u32 = 11;
 /// The oid of `information_schema`.
 pub const INFORMATION_SCHEMA_OID: u32 = 13_000;
-/// The oid of the one role there is.
-pub const OWNER_OID: u32 = 10;
+/// The owner of the system's objects.
+pub const OWNER_OID: u32 = RoleId::ADMINISTRATOR.0;
 
 /// All relations.
 fn all() -> impl Iterator<Item = &'static Relation> {
@@ -79,6 +118,7 @@ fn all() -> impl Iterator<Item = &'static Relation> {
         types::ALL,
         constraints::ALL,
         database::ALL,
+        roles::ALL,
         information::ALL,
         empty::ALL,
         functions::ALL,
@@ -101,20 +141,6 @@ pub fn namespace_oid(name: &str) -> Option<u32> {
         "information_schema" => Some(INFORMATION_SCHEMA_OID),
         _ => None,
     }
-}
-
-/// PostgreSQL's predefined roles, without their prefix `pg_`. Clients ask whether the user is a member of one.
-const PREDEFINED_ROLES: &str = "checkpoint database_owner execute_server_program monitor read_all_data read_all_settings \
-    read_all_stats read_server_files signal_backend stat_scan_tables write_all_data write_server_files";
-
-/// Fails unless a role exists: the session's user, a predefined role, or a default superuser, which dumps name as the owner.
-pub(crate) fn check_role(name: &str, user: &str) -> Result<()> {
-    let is_predefined = PREDEFINED_ROLES.split(' ').any(|role| name.strip_prefix("pg_") == Some(role));
-    if is_predefined || [user, "postgres", "distdb"].contains(&name) {
-        return Ok(());
-    }
-    Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"))
-        .with_hint("Roles cannot be created yet. Use CURRENT_USER, or dump with pg_dump --no-owner."))
 }
 
 /// All rows of a relation, named `schema.name`, as a session in `database` sees them.

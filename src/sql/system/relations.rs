@@ -9,7 +9,7 @@ use super::{
 };
 use crate::{
     base::value::Value,
-    catalog::{Catalog, Index, Schema, Table, TableStatistics},
+    catalog::{Catalog, Index, Object, Schema, Table, TableStatistics},
     sql::names::quote,
 };
 use std::sync::Arc;
@@ -144,9 +144,12 @@ pub(super) const ALL: &[Relation] = &[
 
 fn namespaces(view: &View<'_>) -> Vec<Vec<Value>> {
     let system = [(PG_CATALOG_OID, "pg_catalog"), (INFORMATION_SCHEMA_OID, "information_schema")];
-    let own = view.schemas().map(|schema| (schema.id.0, schema.name.as_str()));
-    let all = system.into_iter().chain(own);
-    all.map(|(oid, name)| vec![Value::Oid(oid), text(name), Value::Oid(OWNER_OID), NULL]).collect()
+    let system = system.map(|(oid, name)| vec![Value::Oid(oid), text(name), Value::Oid(OWNER_OID), NULL]);
+    let own = view.schemas().map(|schema| {
+        let (owner, acl) = view.security(Object::Schema(schema.id));
+        vec![Value::Oid(schema.id.0), text(&schema.name), Value::Oid(owner.0), acl]
+    });
+    system.into_iter().chain(own).collect()
 }
 
 /// One row of `pg_class`.
@@ -154,6 +157,8 @@ struct Class<'a> {
     oid: u32,
     name: &'a str,
     schema: u32,
+    owner: u32,
+    acl: Value,
     method: u32,
     kind: &'a str,
     columns: usize,
@@ -171,7 +176,7 @@ impl Class<'_> {
             oid(self.schema),
             NO_OID,
             NO_OID,
-            oid(OWNER_OID),
+            oid(self.owner),
             oid(self.method),
             oid(self.oid),
             NO_OID,
@@ -197,7 +202,7 @@ impl Class<'_> {
             NO_OID,
             ZERO,
             ZERO,
-            NULL,
+            self.acl,
             NULL,
             NULL,
         ]
@@ -213,6 +218,8 @@ fn classes(view: &View<'_>) -> Vec<Vec<Value>> {
                 oid: relation.oid,
                 name: relation.name,
                 schema: if relation.schema == "pg_catalog" { PG_CATALOG_OID } else { INFORMATION_SCHEMA_OID },
+                owner: OWNER_OID,
+                acl: NULL,
                 method: if is_table { HEAP_OID } else { 0 },
                 kind: if is_table { "r" } else { "v" },
                 columns: relation.columns.len(),
@@ -226,10 +233,13 @@ fn classes(view: &View<'_>) -> Vec<Vec<Value>> {
         let has_index = table.primary_key.is_some() || !table.indexes.is_empty();
         let size =
             view.catalog.statistics(table).map(|found| move |kind: &str| (pages(found, kind), found.rows as f32));
+        let (owner, acl) = view.security(Object::Table(table.id));
         let class = |oid, name, method, kind, columns| Class {
             oid,
             name,
             schema: schema.id.0,
+            owner: owner.0,
+            acl: if kind == "r" { acl.clone() } else { NULL },
             method,
             kind,
             columns,
@@ -306,7 +316,7 @@ fn access_methods(_: &View<'_>) -> Vec<Vec<Value>> {
 fn tables(view: &View<'_>) -> Vec<Vec<Value>> {
     let row = |(schema, table): (&std::sync::Arc<Schema>, &std::sync::Arc<Table>)| {
         let has_index = table.primary_key.is_some() || !table.indexes.is_empty();
-        let owner = text(&view.context.session.user);
+        let owner = text(view.role_name(view.catalog.owner(Object::Table(table.id))));
         vec![text(&schema.name), text(&table.name), owner, NULL, Value::Bool(has_index), NO, NO, NO]
     };
     view.tables().map(row).collect()

@@ -13,7 +13,13 @@ use std::collections::BTreeSet;
 type Columns = &'static [(&'static str, DataType)];
 
 const fn relation(oid: u32, name: &'static str, columns: Columns, rows: fn(&View<'_>) -> Vec<Vec<Value>>) -> Relation {
-    Relation { oid, schema: if oid < super::INFORMATION_SCHEMA_OID { "pg_catalog" } else { "information_schema" }, name, columns, rows }
+    Relation {
+        oid,
+        schema: if oid < super::INFORMATION_SCHEMA_OID { "pg_catalog" } else { "information_schema" },
+        name,
+        columns,
+        rows,
+    }
 }
 
 const USER_COLUMNS: Columns = &[
@@ -84,11 +90,22 @@ pub(super) const ALL: &[Relation] = &[
     relation(12_001, "pg_user", USER_COLUMNS, |view| users(view, |_| text(HIDDEN))),
     relation(12_040, "pg_shadow", USER_COLUMNS, |view| users(view, verifier)),
     relation(12_041, "pg_group", &[("groname", NAME), ("grosysid", OID), ("grolist", super::words::OID_ARRAY)], groups),
-    relation(1261, "pg_auth_members", &[("roleid", OID), ("member", OID), ("grantor", OID), ("admin_option", BOOL)], members),
+    relation(
+        1261,
+        "pg_auth_members",
+        &[("roleid", OID), ("member", OID), ("grantor", OID), ("admin_option", BOOL)],
+        members,
+    ),
     relation(
         826,
         "pg_default_acl",
-        &[("oid", OID), ("defaclrole", OID), ("defaclnamespace", OID), ("defaclobjtype", CHAR), ("defaclacl", TEXT_ARRAY)],
+        &[
+            ("oid", OID),
+            ("defaclrole", OID),
+            ("defaclnamespace", OID),
+            ("defaclobjtype", CHAR),
+            ("defaclacl", TEXT_ARRAY),
+        ],
         default_privileges,
     ),
     relation(13_040, "table_privileges", TABLE_GRANT_COLUMNS, |view| table_grants(view, true)),
@@ -187,15 +204,16 @@ fn members(view: &View<'_>) -> Vec<Vec<Value>> {
 
 fn default_privileges(view: &View<'_>) -> Vec<Vec<Value>> {
     let all = view.catalog.roles().iter().flat_map(|role| role.default_privileges.iter().map(|it| (role.id, it)));
-    let rows = all.filter(|(_, it)| it.database == view.database).zip(DEFAULT_ACL_OID_BASE..).map(|((role, it), oid)| {
-        let kind = match it.kind {
-            ObjectKind::Sequence => "S",
-            ObjectKind::Schema => "n",
-            ObjectKind::Table | ObjectKind::Database => "r",
-        };
-        let schema = it.schema.map_or(0, |schema| schema.0);
-        vec![Value::Oid(oid), Value::Oid(role.0), Value::Oid(schema), text(kind), acl_items(view, &it.acl)]
-    });
+    let rows =
+        all.filter(|(_, it)| it.database == view.database).zip(DEFAULT_ACL_OID_BASE..).map(|((role, it), oid)| {
+            let kind = match it.kind {
+                ObjectKind::Sequence => "S",
+                ObjectKind::Schema => "n",
+                ObjectKind::Table | ObjectKind::Database => "r",
+            };
+            let schema = it.schema.map_or(0, |schema| schema.0);
+            vec![Value::Oid(oid), Value::Oid(role.0), Value::Oid(schema), text(kind), acl_items(view, &it.acl)]
+        });
     rows.collect()
 }
 
@@ -230,7 +248,9 @@ fn yes_or_no(yes: bool) -> Value {
 fn table_grants(view: &View<'_>, with_public: bool) -> Vec<Vec<Value>> {
     let (enabled, database, mut rows) = (enabled(view), text(view.database_name()), Vec::new());
     let is_shown = |grant: &&Grant| {
-        enabled.contains(&grant.grantor) || enabled.contains(&grant.grantee) || with_public && grant.grantee == RoleId::PUBLIC
+        enabled.contains(&grant.grantor)
+            || enabled.contains(&grant.grantee)
+            || with_public && grant.grantee == RoleId::PUBLIC
     };
     for (schema, table) in view.tables() {
         let object = Object::Table(table.id);

@@ -11,7 +11,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Column, ColumnStatistics, TableStatistics},
+    catalog::{Column, ColumnStatistics, Object, Privileges, TableStatistics},
 };
 
 const FLOAT4_ARRAY: DataType = DataType::array_of(TypeKind::Float4);
@@ -67,7 +67,9 @@ pub(super) const ALL: &[Relation] = &[
 
 fn stats(view: &View<'_>) -> Vec<Vec<Value>> {
     let mut rows = Vec::new();
-    for (schema, table) in view.tables() {
+    // Common values and bounds are data of the table.
+    let is_readable = |id| view.catalog.allows(view.role(), Object::Table(id), Privileges::SELECT);
+    for (schema, table) in view.tables().filter(|(_, table)| is_readable(table.id)) {
         let Some(found) = view.catalog.statistics(table) else { continue };
         for (column, known) in known_columns(found, table.live_columns()) {
             let [common, frequencies, histogram] = lists(known);

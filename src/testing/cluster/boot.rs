@@ -129,6 +129,7 @@ impl Boot {
             let start = Start {
                 certificates: Default::default(),
                 transactions: transactions.clone(),
+                access: Default::default(),
                 id: ShardId(id as u16),
                 config: config.clone(),
                 cores: label.cores(),

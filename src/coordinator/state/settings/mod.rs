@@ -34,6 +34,9 @@ const ENTRY_BYTES: usize = 100;
 /// The setting that shows and takes the session token.
 const SESSION: &str = "distdb.session";
 
+const ROLE: &str = "role";
+const SESSION_AUTHORIZATION: &str = "session_authorization";
+
 /// The values of one session.
 #[derive(Debug, Default)]
 pub struct Settings {
@@ -52,6 +55,8 @@ pub struct Settings {
     modes: Modes,
     /// Grows with every change.
     version: u64,
+    /// Grows when `role` or `session_authorization` changes.
+    identity_version: u64,
     derived: Derived,
     /// What the session has written and read on tables without linearizable reads. No rollback undoes that.
     token: Rc<RefCell<SessionToken>>,
@@ -84,6 +89,8 @@ struct Derived {
     memory: MemoryLimits,
     default_modes: Modes,
     search_path: Rc<[String]>,
+    session_authorization: String,
+    role: Option<String>,
     style: Style,
     consistency: Consistency,
 }
@@ -131,7 +138,7 @@ impl Settings {
         connections_max: Option<usize>,
     ) -> Result<(Settings, Option<Error>)> {
         let (mut settings, mut warning) = (Settings::default(), None);
-        settings.initial.insert("session_authorization".into(), user.into());
+        settings.initial.insert(SESSION_AUTHORIZATION.into(), user.into());
         settings.initial.extend(connections_max.map(|count| ("max_connections".into(), count.to_string())));
         for (name, value) in parameters {
             let name = check_changeable(name)?;
@@ -142,6 +149,10 @@ impl Settings {
             match settings.checked(&name, value) {
                 // The transaction that they would be for ends before the first statement.
                 Ok(_) if is_mode(&name) => {}
+                Ok(value) if name == SESSION_AUTHORIZATION && value != user => {
+                    return Err(Error::unsupported("session_authorization as a parameter of the connection")
+                        .with_hint("Use SET SESSION AUTHORIZATION, or the parameter role."));
+                }
                 Ok(value) => _ = settings.initial.insert(name, value),
                 Err(error) if name == "client_encoding" => warning = Some(error),
                 Err(error) => return Err(error),
@@ -204,6 +215,9 @@ impl Settings {
         let value = value.unwrap_or_else(|| initial.clone());
         if !is_reset {
             self.check_room(&name, &value)?;
+        }
+        if name == SESSION_AUTHORIZATION {
+            self.set(ROLE, Some("none"), local, has_queried)?;
         }
         self.save(&name);
         if is_reset {
@@ -366,8 +380,14 @@ impl Settings {
         let bytes = |name| size_kib(text(name)).and_then(|kib| u64::try_from(kib).ok()).map(|kib| kib << 10);
         let level = "default_transaction_isolation";
         let is_level_named = self.entries.contains_key(level) || self.initial.contains_key(level);
-        let resolved = |name: String| if name == "$user" { text("session_authorization").to_string() } else { name };
+        let (session_authorization, role) =
+            (text(SESSION_AUTHORIZATION), Some(text(ROLE)).filter(|role| *role != "none"));
+        let resolved =
+            |name: String| if name == "$user" { role.unwrap_or(session_authorization).to_string() } else { name };
+        let is_same_identity = session_authorization == self.session_authorization() && role == self.role();
         self.derived = Derived {
+            session_authorization: session_authorization.into(),
+            role: role.map(Into::into),
             limits: Limits {
                 statement: duration("statement_timeout"),
                 lock: duration("lock_timeout"),
@@ -393,6 +413,7 @@ impl Settings {
                 mixed_transactions: text("distdb.mixed_transactions") == "on",
             },
         };
+        self.identity_version += u64::from(!is_same_identity);
     }
 
     fn chosen_style(&self) -> Style {
@@ -422,12 +443,45 @@ impl Settings {
         self.version
     }
 
-    /// RESET ALL. It leaves the modes of the transaction alone.
-    pub fn reset_all(&mut self) {
-        for name in self.entries.keys().cloned().collect::<Vec<_>>() {
-            self.save(&name);
+    /// The name of the session's user.
+    pub fn session_authorization(&self) -> &str {
+        &self.derived.session_authorization
+    }
+
+    /// The name that SET ROLE has given.
+    pub fn role(&self) -> Option<&str> {
+        self.derived.role.as_deref()
+    }
+
+    /// Grows when one of these two changes.
+    pub fn identity_version(&self) -> u64 {
+        self.identity_version
+    }
+
+    /// Sets what `is_superuser` shows.
+    pub fn show_superuser(&mut self, is_superuser: bool) {
+        let shown = if is_superuser { "on" } else { "off" };
+        if self.value("is_superuser") != Some(shown) {
+            self.initial.insert("is_superuser".into(), shown.into());
+            self.version += 1;
         }
-        self.entries.clear();
+    }
+
+    /// RESET ALL. It leaves the modes of the transaction and the session's roles alone.
+    pub fn reset_all(&mut self) {
+        self.reset_where(|name| name != ROLE && name != SESSION_AUTHORIZATION);
+    }
+
+    /// DISCARD ALL, which also resets the roles.
+    pub fn discard_all(&mut self) {
+        self.reset_where(|_| true);
+    }
+
+    fn reset_where(&mut self, is_reset: impl Fn(&str) -> bool) {
+        for name in self.entries.keys().filter(|name| is_reset(name)).cloned().collect::<Vec<_>>() {
+            self.save(&name);
+            self.entries.remove(&name);
+        }
         self.changed();
     }
 

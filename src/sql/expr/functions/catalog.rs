@@ -48,6 +48,8 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("has_schema_privilege", F::HasPrivilege(Securable::Schema), &[ANY, ANY, TEXT], BOOL).stable(),
     signature("has_database_privilege", F::HasPrivilege(Securable::Database), &[ANY, TEXT], BOOL).stable(),
     signature("has_database_privilege", F::HasPrivilege(Securable::Database), &[ANY, ANY, TEXT], BOOL).stable(),
+    signature("has_sequence_privilege", F::HasPrivilege(Securable::Sequence), &[ANY, TEXT], BOOL).stable(),
+    signature("has_sequence_privilege", F::HasPrivilege(Securable::Sequence), &[ANY, ANY, TEXT], BOOL).stable(),
     signature("pg_has_role", F::HasPrivilege(Securable::Role), &[ANY, TEXT], BOOL).stable(),
     signature("pg_has_role", F::HasPrivilege(Securable::Role), &[ANY, ANY, TEXT], BOOL).stable(),
 ];
