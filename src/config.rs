@@ -33,6 +33,7 @@ use std::{
     time::Duration,
 };
 
+pub use crate::env::IoBackend;
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
 pub(crate) use parse::bytes as parse_bytes;
 
@@ -110,14 +111,14 @@ pub const SETTINGS: &[Setting] = &[
         flag: "cores",
         value: "NUMBER",
         help: "Cores to use, one shard on each. After a restart with another number, rows move in the background",
-        default: "all this process may run on",
+        default: "those of the data directory; for a new one, all this process may run on",
     },
     Setting {
         key: "memory",
         flag: "memory",
         value: "SIZE",
         help: "Memory budget of the node, such as 512MiB, 4GiB or 25%",
-        default: "half of the machine's",
+        default: "half of the machine's, or of the cgroup's limit",
     },
     Setting {
         key: "cache_size",
@@ -125,6 +126,14 @@ pub const SETTINGS: &[Setting] = &[
         value: "SIZE",
         help: "Block cache of the node, as a part of --memory; 0 turns it off",
         default: "a third to a half of --memory",
+    },
+    Setting {
+        key: "io_backend",
+        flag: "io-backend",
+        value: "NAME",
+        help: "How files and sockets are reached: io-uring; portable, by epoll and threads; or auto, \
+               which is io-uring where the machine allows it",
+        default: "auto",
     },
     Setting {
         key: "replication_factor",
@@ -245,6 +254,8 @@ pub struct NodeConfig {
     pub memory_bytes: u64,
     /// The block cache of the whole node, a part of `memory_bytes`; 0 turns it off. `None`: a third to a half of the budget.
     pub cache_bytes: Option<u64>,
+    /// How files and sockets are reached.
+    pub io_backend: IoBackend,
     /// Copies of each partition that are wanted; a node alone keeps one.
     pub replication_factor: u16,
     /// Of the cluster that this node begins; one that has begun keeps its own.
@@ -357,7 +368,26 @@ impl NodeConfig {
 
     /// Whether `cores` was chosen, and not merely taken from the machine.
     pub(crate) fn has_chosen_cores(&self) -> bool {
-        self.cores_are_explicit || self.cores != Machine::read().cores
+        self.cores_are_explicit || self.cores != Machine::read().default_cores()
+    }
+
+    /// These settings for an existing data folder that has so many cores. A default memory budget follows them.
+    pub(crate) fn with_stored_cores(self, cores: usize) -> NodeConfig {
+        let machine = Machine::read();
+        let has_default_memory = self.memory_bytes == machine.memory_for(self.cores);
+        let memory_bytes = if has_default_memory { machine.memory_for(cores) } else { self.memory_bytes };
+        NodeConfig { cores, memory_bytes, ..self }
+    }
+
+    /// Makes `io_backend` that of the runtimes that this thread starts, until the result is dropped.
+    pub(crate) fn select_io_backend(&self) -> Result<crate::env::backend::Selection> {
+        crate::env::backend::select(self.io_backend).map_err(|problem| {
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this machine cannot run the io_uring back end")
+                .with_detail(problem.to_string())
+                .with_hint(
+                    "Leave --io-backend (DISTDB_IO_BACKEND) out: distdb then falls back to its portable back end.",
+                )
+        })
     }
 
     /// Whether a node with these settings is to be a member of a cluster.
@@ -408,10 +438,11 @@ impl Default for NodeConfig {
             http_port: 8000,
             data_dir: "./data".into(),
             wal_dir: None,
-            cores: machine.cores,
+            cores: machine.default_cores(),
             cores_are_explicit: false,
-            memory_bytes: machine.memory_for(machine.cores),
+            memory_bytes: machine.memory_for(machine.default_cores()),
             cache_bytes: None,
+            io_backend: IoBackend::Auto,
             replication_factor: 3,
             reads: Reads::default(),
             max_transfer_rate: 64 << 20,

@@ -115,6 +115,8 @@ pub const SET_OPERATIONS_MAX: usize = 10_000;
 pub const ROW_FIELDS_MAX: usize = 1664;
 /// File operations that one core may have under way; further ones wait.
 pub const FILE_OPERATIONS_MAX: u32 = 1024;
+/// Threads that do one core's file operations on the portable I/O back end.
+pub const FILE_THREADS_MAX: usize = 16;
 /// Slow system calls (open, rename, remove) that wait for a core's helper thread; with more, the core itself waits.
 pub const HELPER_CALLS_MAX: usize = 1 << 14;
 /// Requests that wait in one core's mailbox before senders wait.

@@ -114,17 +114,17 @@ pub fn main() -> ExitCode {
         Command::Start(start) => start.run(),
         Command::Stop(stop) => stop.run(),
         Command::Demo(demo) => demo.run(),
-        Command::Router(router) => router.run(),
+        Command::Router(router) => on_io_backend(|| router.run()),
         Command::Sql(sql) => match sql.run() {
             Ok(status) => return status,
             Err(error) => Err(error),
         },
         Command::Import(import) => import.run(),
         Command::Status(status) => status.run(),
-        Command::Backup(backup) => backup.run(),
-        Command::Restore(restore) => restore.run(),
-        Command::Scrub(scrub) => scrub.run(),
-        Command::Inspect(inspect) => inspect.run(),
+        Command::Backup(backup) => on_io_backend(|| backup.run()),
+        Command::Restore(restore) => on_io_backend(|| restore.run()),
+        Command::Scrub(scrub) => on_io_backend(|| scrub.run()),
+        Command::Inspect(inspect) => on_io_backend(|| inspect.run()),
         Command::Cert(cert) => cert.run(),
         Command::Token(token) => token.run(),
         Command::Node(node) => node.run(),
@@ -139,6 +139,12 @@ pub fn main() -> ExitCode {
             ExitCode::from(exit_code(&error))
         }
     }
+}
+
+/// Runs a command on the I/O back end that `DISTDB_IO_BACKEND` or the file of `DISTDB_CONFIG` names.
+fn on_io_backend(command: impl FnOnce() -> Result<()>) -> Result<()> {
+    let _backend = crate::config::load_some([("io_backend", None)])?.select_io_backend()?;
+    command()
 }
 
 /// Writes out the last log lines when `main` returns or unwinds.

@@ -81,5 +81,5 @@ async fn run(env: Env, options: DriverOptions, mut jobs: Receiver<Job>) {
 
 fn ended() -> Error {
     Error::new(SqlState::CONNECTION_FAILURE, "the driver's thread has ended or did not start")
-        .with_hint("Like a node, it needs io_uring and some locked memory.")
+        .with_hint("It needs a few threads and file descriptors; check `ulimit -u` and `ulimit -n`.")
 }

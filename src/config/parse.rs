@@ -1,7 +1,7 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, Machine, NodeAddress, NodeConfig, Origin, Reads, SETTINGS, Value,
+    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
@@ -97,7 +97,7 @@ fn written(values: &BTreeMap<&'static str, Value>, key: &str) -> String {
 fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<NodeConfig> {
     let defaults = NodeConfig::default();
     let port = |key, default| values.get(key).map_or(Ok(default), port);
-    let cores = values.get("cores").map_or(Ok(machine.cores), number)?;
+    let cores = values.get("cores").map_or(Ok(machine.default_cores()), number)?;
     let folder = |key| values.get(key).map(directory).transpose();
     let text = |key| values.get(key).map(|value| value.text.clone());
     let memory_bytes =
@@ -115,6 +115,7 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         cores_are_explicit: values.contains_key("cores"),
         memory_bytes,
         cache_bytes: values.get("cache_size").map(|value| size_or_share(value, memory_bytes)).transpose()?,
+        io_backend: values.get("io_backend").map_or(Ok(defaults.io_backend), io_backend)?,
         replication_factor: values.get("replication_factor").map_or(Ok(defaults.replication_factor), number)?,
         reads: values.get("reads").map_or(Ok(defaults.reads), reads)?,
         max_transfer_rate: values.get("max_transfer_rate").map_or(Ok(defaults.max_transfer_rate), size)?,
@@ -181,6 +182,17 @@ fn reads(value: &Value) -> Result<Reads> {
         "quorum" => Ok(Reads::Quorum),
         "lease" => Ok(Reads::Lease),
         _ => Err(value.refuse(format!("\"{}\" is not a read mode", value.text), "Write quorum or lease.")),
+    }
+}
+
+fn io_backend(value: &Value) -> Result<IoBackend> {
+    match value.text.trim().to_ascii_lowercase().as_str() {
+        "auto" => Ok(IoBackend::Auto),
+        "io-uring" | "io_uring" => Ok(IoBackend::IoUring),
+        "portable" => Ok(IoBackend::Portable),
+        _ => {
+            Err(value.refuse(format!("\"{}\" is not an I/O back end", value.text), "Write auto, io-uring or portable."))
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The only door to the outside: clock, randomness, tasks, files, sockets, threads.
 //!
-//! What it is: [`Env`], a closed enum with two inhabitants. [`glommio`] runs on io_uring with a pinned thread per core;
+//! What it is: [`Env`], a closed enum with two inhabitants. [`glommio`] runs a pinned thread per core, on io_uring or without ([`backend`]);
 //! [`sim`] runs any number of cores and nodes in one thread from a seed. Everything above takes an `Env` value and
 //! cannot tell which one it has, so the code that is tested is the code that runs.
 //!
@@ -15,6 +15,7 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "this is where they may be called"))]
 
+pub mod backend;
 pub mod cpu;
 mod file;
 pub mod folder;
@@ -37,6 +38,7 @@ pub(crate) mod tests;
 pub mod threads;
 
 pub use self::glommio::{LocalPart, parts as local_parts, path_is_free};
+pub use backend::IoBackend;
 pub use file::{Buffer, BufferWriter, File, OpenOptions};
 pub use net::{HeldPort, Listener, Socket, Transport, UdpSocket, hold_port, port_is_free};
 pub use peer::{FramePort, PeerSocket, QuicOptions};
@@ -141,7 +143,7 @@ pub fn process_id() -> u32 {
 /// One core's view of the outside. Cheap to clone; never leaves its thread.
 #[derive(Clone)]
 pub enum Env {
-    /// The real thing: io_uring, a pinned thread.
+    /// The real thing: a thread of its own, on either I/O back end.
     Glommio(glommio::Handle),
     /// The simulator: seeded, in one thread with all the others.
     Sim(sim::Handle),
@@ -163,6 +165,14 @@ impl Env {
         match self {
             Env::Glommio(handle) => handle.recently(),
             Env::Sim(handle) => handle.now(),
+        }
+    }
+
+    /// The name of the I/O back end that this core runs on.
+    pub fn io_backend(&self) -> &'static str {
+        match self {
+            Env::Glommio(handle) => handle.backend().name(),
+            Env::Sim(_) => "simulator",
         }
     }
 

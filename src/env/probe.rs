@@ -1,13 +1,14 @@
 //! What a node needs from its machine, checked before anything starts.
 //!
-//! io_uring, memory that may be locked, file descriptors, and folders that can be written to (`folder.rs`). What is missing
-//! is told as a [`Problem`]: what, why it is needed, and the command that mends it. Soft limits are raised to the hard ones
+//! File descriptors and folders that can be written to (`folder.rs`); for the io_uring back end also its system calls and memory
+//! that may be locked. What is missing is told as a [`Problem`]: what, why it is needed, and the command that mends it. Soft limits are raised to the hard ones
 //! on the way, which is all a process may do by itself.
 
 use super::{cpu, folder};
+use io_uring::{IoUring, Probe, opcode};
 use std::{fmt, fs, io, path::Path};
 
-/// Locked memory without which the runtime refuses to start.
+/// Locked memory without which glommio refuses to start.
 const LOCKED_BYTES_MIN: u64 = 512 << 10;
 /// Descriptors for tables, log segments, rings and some connections.
 const DESCRIPTORS_MIN: u64 = 1024;
@@ -18,8 +19,6 @@ const LOCK_MORE: &str = "sudo prlimit --pid $$ --memlock=unlimited   # then star
 /// The same for descriptors.
 const OPEN_MORE: &str = "sudo prlimit --pid $$ --nofile=65536   # then start again from this shell; \
      docker: --ulimit nofile=65536, systemd: LimitNOFILE=65536";
-/// The size of the kernel's `struct io_uring_params`.
-const RING_PARAMETERS_BYTES: usize = 120;
 
 /// Something the node cannot run without.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +40,7 @@ impl fmt::Display for Problem {
 /// Checks everything, and tells all problems at once. The folders are made where they are missing, but only if there is no
 /// problem at all. Who has data there already can do without room for more.
 pub fn check(folders: &[&Path], needs_room: bool) -> Result<(), Vec<Problem>> {
-    let machine = [io_uring(), locked_memory(), descriptors(), processors()];
+    let machine = [descriptors(), processors()];
     let mut problems: Vec<Problem> = machine.into_iter().flatten().collect();
     problems.extend(folder::problems(folders, problems.is_empty(), needs_room));
     if problems.is_empty() { Ok(()) } else { Err(problems) }
@@ -51,17 +50,23 @@ pub(super) fn problem(what: impl Into<String>, why: impl Into<String>, fix: impl
     Some(Problem { what: what.into(), why: why.into(), fix: fix.into() })
 }
 
-fn io_uring() -> Option<Problem> {
-    let mut parameters = [0u64; RING_PARAMETERS_BYTES / 8];
-    // SAFETY: the pointer is to writable memory of the size of `struct io_uring_params`, all zero as the call asks.
-    let result = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4u32, parameters.as_mut_ptr()) };
-    if result >= 0 {
-        // SAFETY: the descriptor was just opened and nothing else knows it.
-        unsafe { libc::close(result as i32) };
-        return None;
-    }
+/// What stands in the way of the io_uring back end.
+pub(super) fn io_uring() -> Option<Problem> {
+    locked_memory().or_else(|| explain(&try_io_uring().err()?))
+}
+
+/// Makes each of the three system calls, because a seccomp filter may forbid any one of them.
+fn try_io_uring() -> io::Result<()> {
+    let (ring, mut probe) = (IoUring::new(4)?, Probe::new());
+    ring.submit()?;
+    ring.submitter().register_probe(&mut probe)?;
+    // It came with Linux 5.8, which glommio needs.
+    if probe.is_supported(opcode::Tee::CODE) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ENOSYS)) }
+}
+
+fn explain(error: &io::Error) -> Option<Problem> {
     io_uring_problem(
-        &io::Error::last_os_error(),
+        error,
         fs::read_to_string("/proc/sys/kernel/io_uring_disabled").unwrap_or_default().trim(),
         &fs::read_to_string("/proc/self/status").unwrap_or_default(),
     )
@@ -77,11 +82,11 @@ fn io_uring_problem(error: &io::Error, disabled: &str, status: &str) -> Option<P
             format!("the kernel setting kernel.io_uring_disabled is {disabled}"),
             "sudo sysctl -w kernel.io_uring_disabled=0",
         ),
-        Some(libc::EPERM | libc::EACCES) if filtered => problem(
+        Some(libc::EPERM | libc::EACCES | libc::ENOSYS) if filtered => problem(
             what,
             "a seccomp filter forbids it, as the default profiles of Docker and Kubernetes do",
-            "docker run --security-opt seccomp=unconfined ... (or a profile that allows io_uring_setup, io_uring_enter \
-             and io_uring_register)",
+            "allow io_uring_setup, io_uring_enter and io_uring_register in the profile \
+             (docker run --security-opt seccomp=FILE, or seccomp=unconfined)",
         ),
         Some(libc::ENOSYS) => problem(
             what,
@@ -89,7 +94,11 @@ fn io_uring_problem(error: &io::Error, disabled: &str, status: &str) -> Option<P
             "uname -r   # then run on Linux 5.8 or newer, outside such a sandbox",
         ),
         Some(libc::ENOMEM) => problem(what, "the limit of locked memory is used up", LOCK_MORE),
-        _ => problem(what, "all files and sockets go through it", "uname -r   # Linux 5.8 or newer is needed"),
+        _ => problem(
+            what,
+            "the kernel is too old, or a security module refuses it",
+            "uname -r   # Linux 5.8 or newer is needed",
+        ),
     }
 }
 

@@ -14,13 +14,14 @@ use std::{
         atomic::{AtomicBool, AtomicI32, Ordering},
     },
     task::{Poll, Waker},
+    thread::{self, ThreadId},
     time::Duration,
 };
 
 static REQUESTED: AtomicBool = AtomicBool::new(false);
-static WAKERS: Mutex<Vec<Waker>> = Mutex::new(Vec::new());
+static WAKERS: Mutex<Vec<(Waker, ThreadId)>> = Mutex::new(Vec::new());
 
-fn wakers() -> MutexGuard<'static, Vec<Waker>> {
+fn wakers() -> MutexGuard<'static, Vec<(Waker, ThreadId)>> {
     WAKERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -28,7 +29,13 @@ fn wakers() -> MutexGuard<'static, Vec<Waker>> {
 pub fn request() {
     REQUESTED.store(true, Ordering::SeqCst);
     let waiting = std::mem::take(&mut *wakers());
-    waiting.into_iter().for_each(Waker::wake);
+    waiting.into_iter().for_each(|(waker, _)| waker.wake());
+}
+
+/// Drops the wakers of this thread's tasks, which have ended. A program may start and stop any number of nodes.
+pub(super) fn forget_thread() {
+    let this = thread::current().id();
+    wakers().retain(|(_, thread)| *thread != this);
 }
 
 /// Whether a stop was asked for.
@@ -43,8 +50,8 @@ pub(super) async fn requested() {
             return Poll::Ready(());
         }
         let mut waiting = wakers();
-        if !waiting.iter().any(|waker| waker.will_wake(context.waker())) {
-            waiting.push(context.waker().clone());
+        if !waiting.iter().any(|(waker, _)| waker.will_wake(context.waker())) {
+            waiting.push((context.waker().clone(), thread::current().id()));
         }
         drop(waiting);
         // A request between the check and the push would have woken nobody.
@@ -60,7 +67,7 @@ pub fn wait() {
 
 /// Lets some time pass, for a thread that is no core. Tells whether a stop was asked for by then.
 pub fn pause(time: Duration) -> bool {
-    std::thread::sleep(time);
+    thread::sleep(time);
     is_requested()
 }
 
@@ -72,7 +79,7 @@ pub fn install() -> io::Result<()> {
     let (reader, writer) = io::pipe()?;
     // Stays open for the life of the process: the handler may run at any moment.
     SIGNAL_PIPE.store(writer.into_raw_fd(), Ordering::SeqCst);
-    std::thread::Builder::new().name("signals".into()).spawn(move || wait_for_signals(reader))?;
+    thread::Builder::new().name("signals".into()).spawn(move || wait_for_signals(reader))?;
     for signal in [libc::SIGINT, libc::SIGTERM] {
         // SAFETY: an all-zero sigaction is valid (no flags but those set below, an empty mask); the handler does
         // nothing but an atomic load and a write, which are safe in handlers. Covered by

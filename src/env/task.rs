@@ -1,6 +1,6 @@
 //! The handle of a spawned task.
 
-use super::{glommio::CountOnCancel, sim};
+use super::{glommio::CancelOnDrop, signal::OneshotReceiver, sim};
 use std::{
     future::Future,
     pin::Pin,
@@ -13,13 +13,13 @@ use std::{
 pub struct Task<T>(Inner<T>);
 
 enum Inner<T> {
-    Glommio(glommio::Task<Option<T>>, CountOnCancel),
+    Glommio(OneshotReceiver<T>, CancelOnDrop),
     Sim(sim::Task<T>),
 }
 
 impl<T: 'static> Task<T> {
-    pub(super) fn from_glommio(task: glommio::Task<Option<T>>, on_cancel: CountOnCancel) -> Task<T> {
-        Task(Inner::Glommio(task, on_cancel))
+    pub(super) fn from_glommio(output: OneshotReceiver<T>, cancel: CancelOnDrop) -> Task<T> {
+        Task(Inner::Glommio(output, cancel))
     }
 
     pub(super) fn from_sim(task: sim::Task<T>) -> Task<T> {
@@ -29,10 +29,7 @@ impl<T: 'static> Task<T> {
     /// Lets the task run on by itself.
     pub fn detach(self) {
         match self.0 {
-            Inner::Glommio(task, on_cancel) => {
-                on_cancel.detach();
-                drop(task.detach());
-            }
+            Inner::Glommio(_, cancel) => cancel.detach(),
             Inner::Sim(task) => task.detach(),
         }
     }
@@ -41,9 +38,9 @@ impl<T: 'static> Task<T> {
     /// already ended.
     pub async fn cancel(self) -> Option<T> {
         match self.0 {
-            Inner::Glommio(task, on_cancel) => {
-                drop(on_cancel);
-                task.cancel().await.flatten()
+            Inner::Glommio(output, cancel) => {
+                drop(cancel);
+                output.await
             }
             Inner::Sim(task) => {
                 task.request_cancel();
@@ -58,7 +55,7 @@ impl<T> Future for Task<T> {
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<T>> {
         match &mut self.0 {
-            Inner::Glommio(task, _) => Pin::new(task).poll(context),
+            Inner::Glommio(output, _) => Pin::new(output).poll(context),
             Inner::Sim(task) => Pin::new(task).poll(context),
         }
     }

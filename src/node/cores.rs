@@ -19,7 +19,7 @@ use crate::{
     config::NodeConfig,
     control::topology_file,
     coordinator::Coordinator,
-    env::Env,
+    env::{self, Env},
     error::{Error, Result},
 };
 use std::{
@@ -33,6 +33,19 @@ const RETRY: Duration = Duration::from_secs(1);
 /// Levels of directories in a shard's: its own, that of the replicas, and that of one replica.
 const DEPTH_MAX: usize = 3;
 
+/// Gives settings without a chosen number of cores that of their data folder, so that a node restarts under another CPU quota.
+pub fn of_folder(config: NodeConfig) -> NodeConfig {
+    // What is wrong with the folder is reported when it is opened.
+    if config.has_chosen_cores() || folder::is_new(&config).unwrap_or(true) {
+        return config;
+    }
+    let folder = config.data_dir.clone();
+    match env::glommio::block_on(move |env| async move { Identity::read(&env, &folder).await }) {
+        Ok(identity) => config.with_stored_cores(identity.cores().into()),
+        Err(_) => config,
+    }
+}
+
 /// Whether this start changes the number of cores, or continues such a change.
 pub fn is_due(config: &NodeConfig, identity: &Identity) -> bool {
     identity.target_cores.is_some() || config.cores != usize::from(identity.shards)
@@ -44,19 +57,12 @@ pub fn shards_to_open(config: &NodeConfig, identity: &Identity) -> u16 {
     in_use.max(config.cores as u16)
 }
 
-/// Refuses a number of cores that the node cannot change to, or that nobody has asked for.
+/// Refuses a number of cores that the node cannot change to.
 pub async fn check(env: &Env, config: &NodeConfig, identity: &Identity) -> Result<()> {
     let (folder, before, wanted) = (config.data_dir.display(), identity.cores(), config.cores);
     let refused = |message: String| Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message);
     if wanted == usize::from(before) {
         return Ok(());
-    }
-    if !config.has_chosen_cores() {
-        return Err(refused(format!("the data directory {folder} is spread over {before} shards, not {wanted}"))
-            .with_hint(format!(
-                "Start with --cores {before}; shards share cores where there are fewer. \
-                 Or give --cores {wanted} to have the rows spread anew."
-            )));
     }
     // The other nodes may already count on the number that this one has told them.
     if identity.is_member && identity.growth.is_none() && topology_file::read(env, &config.data_dir).await?.is_none() {

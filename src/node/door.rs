@@ -217,7 +217,7 @@ fn facts(env: &Env, config: &NodeConfig, certificate_until: Option<String>) -> i
             "process_id": process_id(),
             "version": env!("CARGO_PKG_VERSION"),
             "shards": shards,
-            "io_backend": "io_uring",
+            "io_backend": env.io_backend(),
             "uptime_seconds": env.now().saturating_sub(began).as_secs(),
         });
         if let Some(day) = &certificate_until {

@@ -91,7 +91,7 @@ pub use transaction::{LockStrategy, Transaction, TransactionOptions};
 
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
-    config::NodeConfig,
+    config::{Machine, NodeConfig},
     coordinator::{Coordinator, TransactionRegistry},
     env::{
         self,
@@ -140,6 +140,8 @@ impl Node {
     /// `launched` gets the queues of the cores before they serve, through which another thread can stop the start.
     fn start_observed(config: NodeConfig, launched: &dyn Fn(&[Sender<Command>])) -> Result<Node> {
         // All that can be told without changing anything comes first.
+        let _backend = config.select_io_backend()?;
+        let config = cores::of_folder(config);
         config.check()?;
         let _until_it_serves = ports::claim(&config)?;
         folder::check(&config)?;
@@ -198,6 +200,7 @@ impl Node {
         let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
         let is_crowded = config.cores > cores
             || cluster.as_ref().is_some_and(|cluster| cluster.cores_of_machine(config.host) > cpus.len());
+        let is_pinned = !Machine::read().has_quota_below(cpus.len());
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
@@ -217,7 +220,7 @@ impl Node {
                 local: clients.next(),
             };
             let cpu = cpus[(others + usize::from(number) % cores) % cpus.len()];
-            node.spawn(cpu, is_crowded, start, mailbox)?;
+            node.spawn(is_pinned.then_some(cpu), is_crowded, start, mailbox)?;
         }
         drop(reports);
         launched(&node.commands);
@@ -233,9 +236,9 @@ impl Node {
         Ok(node)
     }
 
-    fn spawn(&mut self, cpu: usize, is_crowded: bool, start: serve::Start, mailbox: Mailbox) -> Result<()> {
+    fn spawn(&mut self, cpu: Option<usize>, is_crowded: bool, start: serve::Start, mailbox: Mailbox) -> Result<()> {
         let name = format!("shard-{}", start.id);
-        let thread = env::glommio::start_shard(Some(cpu), &name, move |env| {
+        let thread = env::glommio::start_shard(cpu, &name, move |env| {
             if is_crowded {
                 env.take_turns();
             }
@@ -354,6 +357,7 @@ impl Drop for Node {
 /// Runs a node until SIGINT or SIGTERM.
 pub fn run(config: NodeConfig) -> Result<()> {
     env::shutdown::install().map_err(|error| Error::io("cannot wait for signals", error))?;
+    let _glommio = env::backend::select_glommio();
     let mut node = match Node::start(config) {
         Err(error) if error.state() == SqlState::ADMIN_SHUTDOWN => {
             tracing::info!("{error}");

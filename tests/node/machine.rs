@@ -31,7 +31,7 @@ fn too_few_descriptors_and_too_little_locked_memory_are_told_with_the_command_th
     let folder = Folder::new();
     let few = told(&start_under("ulimit -n 200;", &folder.path().join("data"), &[]));
     assert!(few.contains("only 200 files may be open") && few.contains("prlimit --pid $$ --nofile=65536"), "{few}");
-    let little = told(&start_under("ulimit -l 64;", &folder.path().join("data"), &[]));
+    let little = told(&start_under("ulimit -l 64;", &folder.path().join("data"), &["--io-backend", "io-uring"]));
     assert!(
         little.contains("64 KiB of memory may be locked") && little.contains("prlimit --pid $$ --memlock=unlimited"),
         "{little}"
@@ -81,6 +81,7 @@ fn settings_that_cannot_be_are_told() {
         (["--memory", "lots"], "memory"),
         (["--cores", "0"], "cores"),
         (["--cores", "100000"], "cores"),
+        (["--io-backend", "epoll"], "auto, io-uring or portable"),
         (["--node-id", ""], "node"),
         (["--config", "/nowhere/distdb.toml"], "/nowhere/distdb.toml"),
     ] {

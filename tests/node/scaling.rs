@@ -222,8 +222,8 @@ fn the_number_of_processors_alone_does_not_change_the_cores() {
     let default = distdb::Config::embedded(folder.path());
     let cores = if default.cores == 1 { 2 } else { 1 };
     distdb::Node::start(distdb::Config { cores, ..default.clone() }).unwrap().stop().unwrap();
-    let error = distdb::Node::start(default).err().expect("it is refused");
-    assert!(error.hint().is_some_and(|hint| hint.contains(&format!("Start with --cores {cores};"))), "{error:?}");
+    let node = distdb::Node::start(default).unwrap();
+    assert_eq!((usize::from(node.shards()), node.config().cores), (cores, cores));
 }
 
 #[test]

@@ -20,14 +20,13 @@ use std::{
 struct State {
     wakers: Vec<Waker>,
     sleeps: bool,
-    ended: bool,
+    /// Ends a sleep. `None` once the core has ended: wakers may outlive it, and must not keep a descriptor open.
+    bell: Option<Arc<mio::Waker>>,
 }
 
 /// Shared between a core and all that send to it.
 pub(super) struct Doorbell {
     state: Mutex<State>,
-    /// Ends a sleep.
-    bell: mio::Waker,
     /// Whether there are wakers, for a look without the lock.
     rung: AtomicBool,
 }
@@ -40,7 +39,8 @@ thread_local! {
 impl Doorbell {
     /// The doorbell of this thread's core from now on.
     pub(super) fn install(bell: mio::Waker) -> Arc<Doorbell> {
-        let doorbell = Arc::new(Doorbell { state: Mutex::default(), bell, rung: AtomicBool::new(false) });
+        let state = Mutex::new(State { bell: Some(Arc::new(bell)), ..State::default() });
+        let doorbell = Arc::new(Doorbell { state, rung: AtomicBool::new(false) });
         CURRENT.set(Arc::as_ptr(&doorbell));
         doorbell
     }
@@ -55,16 +55,16 @@ impl Doorbell {
 
     /// Wakes a task of the core, from any thread.
     pub(super) fn wake(&self, waker: Waker) {
-        let sleeps = {
+        let bell = {
             let mut state = self.lock();
-            if state.ended {
+            if state.bell.is_none() {
                 return;
             }
             state.wakers.push(waker);
             self.rung.store(true, Ordering::Release);
-            std::mem::take(&mut state.sleeps)
+            if std::mem::take(&mut state.sleeps) { state.bell.clone() } else { None }
         };
-        if sleeps && let Err(error) = self.bell.wake() {
+        if let Some(Err(error)) = bell.map(|bell| bell.wake()) {
             tracing::error!("cannot ring at a core, which hears of it when something else wakes it: {error}");
         }
     }
@@ -92,7 +92,7 @@ impl Doorbell {
 
     /// The core ends: wakers are kept no more, for they keep the doorbell in turn.
     pub(super) fn end(&self) {
-        *self.lock() = State { ended: true, ..State::default() };
+        *self.lock() = State::default();
     }
 
     /// On the core: nobody needs to ring any more.

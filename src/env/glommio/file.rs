@@ -1,10 +1,11 @@
-//! Files with O_DIRECT: reads, writes and syncs on the core's own ring, the rest on the executor's helper thread.
+//! Files with O_DIRECT: reads, writes and syncs on the core's ring or its pool of threads, the rest on its helper thread.
 
 use super::{
     super::{Buffer, OpenOptions, memory::Memory},
     Handle,
     network::Network,
-    ring::Request,
+    pool::Pool,
+    ring::{Request, Ring},
 };
 use std::{
     io,
@@ -17,12 +18,50 @@ use std::{
     sync::Arc,
 };
 
+/// What does a core's reads, writes and syncs.
+pub(super) enum FileIo {
+    Ring(Box<Ring>),
+    /// It needs nothing of the pump: operations start at once, and their ends come by the doorbell.
+    Pool(Pool),
+}
+
+impl FileIo {
+    async fn perform(
+        &self,
+        file: &Arc<std::fs::File>,
+        request: Request,
+        memory: Option<Memory>,
+    ) -> (io::Result<usize>, Option<Memory>) {
+        match self {
+            FileIo::Ring(ring) => ring.perform(file, request, memory).await,
+            // Boxed, or every future that may read a file would grow by its size.
+            FileIo::Pool(pool) => Box::pin(pool.perform(file, request, memory)).await,
+        }
+    }
+
+    /// Whether there are operations to submit.
+    pub(super) fn is_wanted(&self) -> bool {
+        matches!(self, FileIo::Ring(ring) if ring.is_wanted())
+    }
+
+    pub(super) fn submit(&self) {
+        if let FileIo::Ring(ring) = self {
+            ring.submit();
+        }
+    }
+
+    /// Wakes the tasks whose operations have completed; whether there were any.
+    pub(super) fn collect(&self) -> bool {
+        matches!(self, FileIo::Ring(ring) if ring.collect())
+    }
+}
+
 /// An open file.
 #[derive(Clone)]
 pub struct File {
-    file: Rc<std::fs::File>,
-    /// The same, if writes are to be on the device when they return.
-    through: Option<Arc<std::fs::File>>,
+    file: Arc<std::fs::File>,
+    /// Writes are on the device when they return.
+    sync_writes: bool,
     network: Rc<Network>,
 }
 
@@ -70,7 +109,7 @@ impl File {
 
     pub(in crate::env) async fn sync(&self) -> io::Result<()> {
         loop {
-            match self.network.ring.perform(&self.file, Request::Sync, None).await.0 {
+            match self.network.files.perform(&self.file, Request::Sync, None).await.0 {
                 Err(error) if may_repeat(&error) => {}
                 result => return result.map(drop),
             }
@@ -78,11 +117,11 @@ impl File {
     }
 
     async fn write_part(&self, offset: u64, mut memory: Memory, done: usize) -> io::Result<(usize, Memory)> {
-        let Some(file) = &self.through else {
+        if !self.sync_writes {
             return self.perform(Request::Write { offset, done }, memory).await;
-        };
+        }
         loop {
-            let (result, given_back) = self.network.write_through(file, offset, memory, done).await;
+            let (result, given_back) = self.network.write_through(&self.file, offset, memory, done).await;
             memory = given_back;
             match result {
                 Err(error) if may_repeat(&error) => {}
@@ -94,7 +133,7 @@ impl File {
     /// Repeats what was interrupted before it did anything.
     async fn perform(&self, request: Request, mut memory: Memory) -> io::Result<(usize, Memory)> {
         loop {
-            let (result, given_back) = self.network.ring.perform(&self.file, request, Some(memory)).await;
+            let (result, given_back) = self.network.files.perform(&self.file, request, Some(memory)).await;
             let Some(given_back) = given_back else { return Err(io::Error::other("a buffer was not given back")) };
             memory = given_back;
             match result {
@@ -115,7 +154,7 @@ impl File {
     }
 
     pub(in crate::env) async fn close(self) -> io::Result<()> {
-        let Ok(file) = Rc::try_unwrap(self.file) else { return Ok(()) };
+        let Ok(file) = Arc::try_unwrap(self.file) else { return Ok(()) };
         self.network.helper.run(move || close(file)).await
     }
 }
@@ -146,8 +185,7 @@ impl Handle {
             .custom_flags(libc::O_DIRECT | if options.sync_writes { libc::O_DSYNC } else { 0 });
         let (network, path) = (self.0.network.clone(), path.to_owned());
         let file = network.helper.run(move || open.open(path)).await?;
-        let through = if options.sync_writes { Some(Arc::new(file.try_clone()?)) } else { None };
-        Ok(File { file: Rc::new(file), through, network })
+        Ok(File { file: Arc::new(file), sync_writes: options.sync_writes, network })
     }
 }
 

@@ -135,7 +135,7 @@ impl Pulse {
 
 #[cfg(test)]
 mod tests {
-    use crate::env::{OpenOptions, glommio::block_on, tests::scratch};
+    use crate::env::{OpenOptions, backend::select_glommio, glommio::block_on, tests::scratch};
 
     /// A core that fell asleep before it ran anything, as far as its kicker can tell.
     #[test]
@@ -157,6 +157,7 @@ mod tests {
 
     #[test]
     fn a_core_that_has_ended_is_kicked_no_more() {
+        let _glommio = select_glommio();
         // SAFETY: the call has no preconditions and cannot fail.
         let thread = block_on(|_| async { unsafe { libc::gettid() } });
         let kicker = super::lock(&super::KICKER);
@@ -165,6 +166,7 @@ mod tests {
 
     #[test]
     fn a_core_never_sleeps_with_work_to_do() {
+        let _glommio = select_glommio();
         let folder = scratch();
         let path = folder.path().join("file");
         block_on(move |env| async move {

@@ -1,28 +1,34 @@
-//! The real inhabitant: glommio, a thread-per-core runtime on io_uring.
+//! The real runtime: a thread per core, on one of two I/O back ends ([`super::backend`]).
 //!
-//! What it is: the [`Handle`] behind `Env::Glommio`, and [`start_shard`], which starts a pinned thread with one. The
-//! released glommio has sharp edges; each is worked around in the one place that meets it, and says so there:
-//! sockets, files, timers and slow system calls that cost a round of the executor (`network.rs`, `timers.rs`, `helper.rs`),
-//! answers and datagrams that each wake their receiver (`outbox.rs`, `datagrams.rs`), writes that wait for the device
-//! (`through.rs`), sleep that costs more than a request (`pump.rs`), no word of which tasks could run (`runnable.rs`), sleeping
-//! with work to do (`kick.rs`), panics that would take the core with them ([`Handle::spawn`]). QUIC runs on the same tasks and
-//! sockets (`quic.rs`). What is left to glommio: tasks, their classes and shares. Start at `pump.rs`.
+//! | | io_uring | Portable |
+//! | --- | --- | --- |
+//! | Tasks (`scheduler.rs`) | glommio in `distdb start`, else `executor.rs` | `executor.rs` |
+//! | File operations (`file.rs`) | `ring.rs` | `pool.rs` |
+//! | Short writes to sockets (`outbox.rs`) | One system call for all | One for each socket |
+//!
+//! The rest is common: the [`Handle`] behind `Env::Glommio`, [`start_shard`], which starts a pinned thread with one, sockets in an
+//! epoll set (`network.rs`), timers, QUIC (`quic.rs`), synchronous log writes (`through.rs`) and slow system calls (`helper.rs`).
+//! glommio only runs tasks by their classes and shares. Its other parts cost a round of its executor for each operation, and its
+//! faults are worked around where they are met (`runnable.rs`, `kick.rs`). Start at `pump.rs`.
 //!
 //! Invariant: a handle is used only on the thread that made it; it is `Rc` inside, so the compiler sees to that.
 
 mod clock;
 mod datagrams;
 mod doorbell;
+mod executor;
 mod file;
 mod helper;
 mod kick;
 mod local;
 mod network;
 mod outbox;
+mod pool;
 mod pump;
 mod quic;
 mod ring;
 mod runnable;
+mod scheduler;
 mod socket;
 mod start;
 mod through;
@@ -30,16 +36,14 @@ mod timers;
 
 pub use file::File;
 pub use local::{LocalListener, LocalPart, parts, path_is_free};
-pub(super) use runnable::CountOnCancel;
+pub(super) use runnable::CancelOnDrop;
 pub use socket::{Listener, Stream, Udp, bound};
 pub use start::{ShardThread, block_on, start_shard};
 
-use super::{Stage, Task, TaskClass};
+use super::{IoBackend, Stage, Task, TaskClass, backend::Choice, signal::oneshot};
 use futures_lite::{FutureExt, future::BoxedLocal};
-use glommio::{Latency, Shares, SharesManager, TaskQueueHandle, executor};
 use network::Network;
 use std::{
-    cell::Cell,
     io,
     panic::AssertUnwindSafe,
     path::Path,
@@ -52,38 +56,18 @@ use std::{
 pub struct Handle(Rc<Core>);
 
 struct Core {
-    queues: [TaskQueueHandle; TaskClass::ALL.len()],
-    shares: [Rc<AdjustableShares>; TaskClass::ALL.len()],
+    backend: IoBackend,
     network: Rc<Network>,
 }
 
-/// Shares that can be changed while the queue lives.
-struct AdjustableShares(Cell<usize>);
-
-impl SharesManager for AdjustableShares {
-    fn shares(&self) -> usize {
-        self.0.get()
-    }
-
-    fn adjustment_period(&self) -> Duration {
-        Duration::from_millis(50)
-    }
-}
-
 impl Handle {
-    /// Must be called inside a running executor, once; gives also the task that looks at what the core waits for. Fails when
-    /// there are no descriptors or threads left.
-    fn new() -> io::Result<(Handle, glommio::Task<()>)> {
-        let network = Network::new()?;
-        let shares = TaskClass::ALL.map(|class| Rc::new(AdjustableShares(Cell::new(class.default_shares()))));
-        let queues = TaskClass::ALL.map(|class| {
-            let manager: Rc<dyn SharesManager> = shares[class.index()].clone();
-            executor().create_task_queue(Shares::Dynamic(manager), Latency::NotImportant, class.name())
-        });
-        let core = Core { queues, shares, network: network.clone() };
-        // Not by `spawn`: it is not among the tasks that it waits for.
-        let pump = executor().spawn_local_into(network.run(), queues[TaskClass::Query.index()])?;
-        Ok((Handle(Rc::new(core)), pump))
+    /// Must be called inside the chosen executor, once. Fails when there are no descriptors or threads left.
+    fn new(choice: Choice) -> io::Result<Handle> {
+        Ok(Handle(Rc::new(Core { backend: choice.backend, network: Network::new(choice)? })))
+    }
+
+    pub(super) fn backend(&self) -> IoBackend {
+        self.0.backend
     }
 
     pub(super) fn now(&self) -> Duration {
@@ -118,26 +102,23 @@ impl Handle {
 
     /// A panic in any task, even a detached one, would unwind the whole executor, so it is caught here.
     pub(super) fn spawn<T: 'static>(&self, class: TaskClass, future: BoxedLocal<T>) -> Task<T> {
-        let counted = self.0.network.runnable.count(class, AssertUnwindSafe(future).catch_unwind());
-        let on_cancel = counted.on_cancel();
-        let guarded = async move {
-            match counted.await {
-                Ok(value) => Some(value),
+        let runnable = &self.0.network.runnable;
+        let counted = runnable.count(class, future);
+        let ((sender, output), cancel) = (oneshot(), counted.cancel_on_drop());
+        runnable.scheduler.spawn(class, async move {
+            match AssertUnwindSafe(counted).catch_unwind().await {
+                Ok(Some(value)) => sender.send(value),
+                Ok(None) => {}
                 Err(panic) => {
                     tracing::error!(task = class.name(), "a task panicked: {}", super::task::panic_text(&*panic));
-                    None
                 }
             }
-        };
-        match executor().spawn_local_into(guarded, self.0.queues[class.index()]) {
-            Ok(task) => Task::from_glommio(task, on_cancel),
-            // The queues live as long as the executor; glommio's signature does not know that.
-            Err(error) => self.fatal(&format!("the task queue {} is gone: {error}", class.name())),
-        }
+        });
+        Task::from_glommio(output, cancel)
     }
 
     pub(super) fn set_shares(&self, class: TaskClass, shares: usize) {
-        self.0.shares[class.index()].0.set(shares.clamp(1, 1000));
+        self.0.network.runnable.scheduler.set_shares(class, shares);
     }
 
     pub(super) async fn yield_if_needed(&self) {

@@ -16,21 +16,23 @@ use super::{
     clock::Clock,
     datagrams::Port,
     doorbell::Doorbell,
+    file::FileIo,
     helper::Helper,
     outbox::{Outbox, Outgoing},
+    pool::Pool,
     ring::Ring,
     runnable::Runnable,
+    scheduler::Scheduler,
     through::Alone,
     timers::Timers,
 };
-use crate::env::Stage;
+use crate::env::{IoBackend, Stage, backend::Choice};
 use mio::{Events, Interest, Poll, Registry, Token, event::Source, unix::SourceFd};
 use quinn::udp::UdpSocketState;
 use std::{
     cell::{Cell, OnceCell, RefCell},
     io,
     net::UdpSocket,
-    os::fd::RawFd,
     rc::{Rc, Weak},
     sync::Arc,
     task::Waker,
@@ -90,7 +92,7 @@ pub(super) struct Network {
     events: RefCell<Events>,
     entries: RefCell<Entries>,
     pub(super) doorbell: Arc<Doorbell>,
-    pub(super) ring: Ring,
+    pub(super) files: FileIo,
     pub(super) outbox: Outbox,
     /// Who waits for the end of the turn, by stages.
     pub(super) late: [RefCell<Vec<Waker>>; Stage::COUNT],
@@ -135,21 +137,26 @@ impl Drop for Registration {
 }
 
 impl Network {
-    pub(super) fn new() -> io::Result<Rc<Network>> {
+    pub(super) fn new(choice: Choice) -> io::Result<Rc<Network>> {
         let poll = Poll::new()?;
         let registry = Rc::new(poll.registry().try_clone()?);
-        let ring = Ring::new()?;
-        registry.register(&mut SourceFd(&ring.descriptor()), RING, Interest::READABLE)?;
+        let (files, outbox) = if choice.backend == IoBackend::Portable {
+            (FileIo::Pool(Pool::start()?), Outbox::default())
+        } else {
+            let ring = Ring::new()?;
+            registry.register(&mut SourceFd(&ring.descriptor()), RING, Interest::READABLE)?;
+            (FileIo::Ring(Box::new(ring)), Outbox::with_ring()?)
+        };
         let doorbell = Doorbell::install(mio::Waker::new(&registry, DOORBELL)?);
         Ok(Rc::new(Network {
             poll: RefCell::new(poll),
             registry,
             events: RefCell::new(Events::with_capacity(EVENTS_PER_LOOK)),
             entries: RefCell::default(),
-            runnable: Runnable::new(&doorbell),
+            runnable: Runnable::new(Scheduler::new(choice.uses_glommio), &doorbell),
             doorbell,
-            ring,
-            outbox: Outbox::new()?,
+            files,
+            outbox,
             late: Default::default(),
             turns: Cell::new(0),
             ended: Cell::new(false),
@@ -187,7 +194,7 @@ impl Network {
         Ok((registration, port))
     }
 
-    /// Closes the UDP sockets. Tasks that wait for each other when the core ends are never dropped, and would keep them.
+    /// Closes the UDP sockets, whatever still refers to them.
     pub(super) fn close_ports(&self) {
         let entries = self.entries.borrow();
         entries
@@ -209,12 +216,6 @@ impl Network {
         let readiness = Rc::new(Readiness::default());
         self.entries.borrow_mut().slots[slot] = Some(readiness.clone());
         Registration { readiness, network: self.clone(), slot }
-    }
-
-    /// Has bytes sent as [`Network::post`] does.
-    pub(super) fn post_bytes(&self, descriptor: RawFd, socket: &Rc<Readiness>, bytes: &[u8]) {
-        socket.outgoing.keep(descriptor, bytes);
-        self.post(socket);
     }
 
     /// Has what a socket keeps sent when the tasks at hand have had their turn.
@@ -252,7 +253,7 @@ impl Network {
     /// Wakes those who wait for what was found; whether there was anything.
     pub(super) fn wake_ready(&self) -> bool {
         let rung = self.doorbell.answer();
-        let collected = self.ring.collect();
+        let collected = self.files.collect();
         let entries = self.entries.borrow();
         let mut ready = false;
         for event in self.events.borrow().iter() {

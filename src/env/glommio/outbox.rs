@@ -3,16 +3,18 @@
 //! A client on the same machine is woken by the first answer, and takes the processor when the call that sent it returns. Were
 //! answers sent one by one, those that are ready together would wait meanwhile, and core and client would take turns for every
 //! request. So a short write is copied and done at once, and the pump ([`super::pump`]) sends for all sockets together.
+//! The portable back end has no ring for that, and makes one call after the other.
 //!
 //! Invariants: bytes leave in the order in which they were written, and before the connection is ended from our side; a
 //! socket keeps at most [`KEPT_BYTES_MAX`]; the kernel has no pointer to them when [`Outbox::send`] returns.
 
 use super::network::Readiness;
 use io_uring::{IoUring, opcode, types};
+use mio::net::TcpStream;
 use std::{
-    cell::{Cell, RefCell},
-    io,
-    os::fd::RawFd,
+    cell::{Cell, OnceCell, RefCell},
+    io::{self, Write},
+    os::fd::AsRawFd,
     rc::{Rc, Weak},
 };
 
@@ -26,8 +28,8 @@ const BUFFER_BYTES_MAX: usize = 4 << 10;
 /// What one socket is to send.
 #[derive(Default)]
 pub(super) struct Outgoing {
-    /// The socket's; it is open as long as there are bytes.
-    descriptor: Cell<RawFd>,
+    /// It is open as long as there are bytes.
+    socket: OnceCell<Weak<TcpStream>>,
     bytes: RefCell<Vec<u8>>,
     /// How many of `bytes` are sent.
     sent: Cell<usize>,
@@ -48,8 +50,8 @@ impl Outgoing {
     }
 
     /// Keeps bytes, for which there must be room.
-    pub(super) fn keep(&self, descriptor: RawFd, bytes: &[u8]) {
-        self.descriptor.set(descriptor);
+    pub(super) fn keep(&self, socket: &Rc<TcpStream>, bytes: &[u8]) {
+        self.socket.get_or_init(|| Rc::downgrade(socket));
         self.bytes.borrow_mut().extend_from_slice(bytes);
     }
 
@@ -72,7 +74,15 @@ impl Outgoing {
         self.sent.set(0);
     }
 
-    /// Takes the result of a send; whether more can be sent at once.
+    /// Calls `send` with the socket and the bytes that are left, if there are any. Nothing is left of a socket that was closed.
+    fn with_rest<T>(&self, send: impl FnOnce(&TcpStream, &[u8]) -> T) -> Option<T> {
+        let bytes = self.bytes.borrow();
+        let rest = bytes.get(self.sent.get()..).filter(|rest| !rest.is_empty())?;
+        let socket = self.socket.get()?.upgrade()?;
+        Some(send(&socket, rest))
+    }
+
+    /// Takes the result of a send, a count or a negated error number; whether more can be sent at once.
     fn note(&self, result: i32) -> bool {
         match result {
             0.. => self.sent.set(self.sent.get() + result as usize),
@@ -93,23 +103,22 @@ impl Outgoing {
 }
 
 /// The sockets of a core that have something to send.
+#[derive(Default)]
 pub(super) struct Outbox {
-    ring: RefCell<IoUring>,
+    /// `None` on the portable back end.
+    ring: Option<RefCell<IoUring>>,
     listed: RefCell<Vec<Rc<Readiness>>>,
     /// The other list's memory, between two sends.
     spare: RefCell<Vec<Rc<Readiness>>>,
 }
 
 impl Outbox {
-    pub(super) fn new() -> io::Result<Outbox> {
+    pub(super) fn with_ring() -> io::Result<Outbox> {
         let builder = IoUring::builder();
         // Only this thread uses it, which saves the kernel some locks. Kernels before 6.1 don't know it.
         let alone = builder.clone().setup_single_issuer().setup_defer_taskrun().build(SENDS_MAX as u32);
-        Ok(Outbox {
-            ring: RefCell::new(alone.or_else(|_| builder.build(SENDS_MAX as u32))?),
-            listed: RefCell::default(),
-            spare: RefCell::default(),
-        })
+        let ring = alone.or_else(|_| builder.build(SENDS_MAX as u32))?;
+        Ok(Outbox { ring: Some(RefCell::new(ring)), ..Outbox::default() })
     }
 
     /// Whether there is something to send.
@@ -128,32 +137,37 @@ impl Outbox {
     pub(super) fn send(&self) {
         while self.is_wanted() {
             let mut sockets = self.listed.replace(self.spare.take());
-            sockets.chunks(SENDS_MAX).for_each(|sockets| self.send_together(sockets));
+            match &self.ring {
+                Some(ring) => {
+                    sockets.chunks(SENDS_MAX).for_each(|some| self.send_together(&mut ring.borrow_mut(), some))
+                }
+                None => sockets.iter().for_each(|socket| self.send_one(socket)),
+            }
             sockets.clear();
             self.spare.replace(sockets);
         }
     }
 
-    fn send_together(&self, sockets: &[Rc<Readiness>]) {
-        let mut ring = self.ring.borrow_mut();
+    fn send_one(&self, socket: &Rc<Readiness>) {
+        unlist(socket);
+        let result = socket.outgoing.with_rest(|mut stream, rest| match stream.write(rest) {
+            Ok(count) => count as i32,
+            Err(error) => -error.raw_os_error().unwrap_or(libc::EIO),
+        });
+        if result.is_some_and(|result| socket.outgoing.note(result)) {
+            self.list(socket);
+        }
+    }
+
+    fn send_together(&self, ring: &mut IoUring, sockets: &[Rc<Readiness>]) {
         let mut under_way = 0;
         for (index, socket) in sockets.iter().enumerate() {
-            socket.outgoing.listed.set(false);
-            if let Some(port) = socket.port.get().and_then(Weak::upgrade) {
-                port.send();
-                // The set may not tell them: it is asked no more.
-                if port.is_empty()
-                    && let Some(waker) = socket.writer.take()
-                {
-                    waker.wake();
-                }
-            }
-            let bytes = socket.outgoing.bytes.borrow();
-            // Nothing is left of a socket that was closed.
-            let Some(rest) = bytes.get(socket.outgoing.sent.get()..).filter(|rest| !rest.is_empty()) else { continue };
-            let descriptor = types::Fd(socket.outgoing.descriptor.get());
-            let send = opcode::Send::new(descriptor, rest.as_ptr(), rest.len() as u32)
-                .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
+            unlist(socket);
+            let send = socket.outgoing.with_rest(|stream, rest| {
+                opcode::Send::new(types::Fd(stream.as_raw_fd()), rest.as_ptr(), rest.len() as u32)
+                    .flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL)
+            });
+            let Some(send) = send else { continue };
             // SAFETY: nobody touches the bytes before the loop below has seen the end of each send. Covered by
             // `what_is_written_arrives_in_order`.
             match unsafe { ring.submission().push(&send.build().user_data(index as u64)) } {
@@ -183,6 +197,20 @@ impl Outbox {
                 return;
             }
             handed_over = ring.submit_and_wait(under_way);
+        }
+    }
+}
+
+/// Notes that a socket has left the outbox, and sends its datagrams if it has any.
+fn unlist(socket: &Readiness) {
+    socket.outgoing.listed.set(false);
+    if let Some(port) = socket.port.get().and_then(Weak::upgrade) {
+        port.send();
+        // The set may not tell them: it is asked no more.
+        if port.is_empty()
+            && let Some(waker) = socket.writer.take()
+        {
+            waker.wake();
         }
     }
 }

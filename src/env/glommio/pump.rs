@@ -14,11 +14,9 @@
 
 use super::network::Network;
 use crate::env::Stage;
-use glommio::executor;
 use std::{
     future::poll_fn,
     mem,
-    rc::Rc,
     task::{Poll, Waker},
     time::{Duration, Instant},
 };
@@ -33,15 +31,15 @@ const LONG_WITH_STAGES: Duration = Duration::from_millis(1);
 const EMPTY_TURN: Duration = Duration::from_micros(5);
 
 impl Network {
-    /// The pump; runs as long as the core.
-    pub(super) async fn run(self: Rc<Network>) {
-        loop {
+    /// The pump; runs until the core's last task is gone.
+    pub(super) async fn run(&self) {
+        while !self.runnable.has_ended() {
             if self.runnable.any() || self.has_output() {
                 self.look();
             } else {
                 self.sleep();
-                // glommio takes the sleep for work of this class: those woken before it has counted that would come first for long.
-                executor().yield_task_queue_now().await;
+                // The scheduler takes the sleep for work of this class: those woken before it has counted that would come first for long.
+                self.runnable.scheduler.yield_now().await;
                 self.wake_ready();
             }
             let began = self.clock.read();
@@ -56,7 +54,7 @@ impl Network {
 
     /// Whether anything waits for the end of a turn.
     pub(super) fn has_output(&self) -> bool {
-        self.ring.is_wanted() || self.outbox.is_wanted() || self.has_stages()
+        self.files.is_wanted() || self.outbox.is_wanted() || self.has_stages()
     }
 
     fn has_stages(&self) -> bool {
@@ -71,12 +69,12 @@ impl Network {
         while self.run_urgent(began).await && has_room(looks) && self.has_output() && self.look() {
             looks += 1;
         }
-        self.ring.submit();
+        self.files.submit();
         for late in stages.iter().filter(|late| !late.borrow().is_empty()) {
             late.borrow_mut().drain(..).for_each(Waker::wake);
             self.run_urgent(Instant::now() + LONG_WITH_STAGES).await;
         }
-        self.ring.submit();
+        self.files.submit();
         self.outbox.send();
         self.turns.update(|turns| turns + 1);
         next.borrow_mut().drain(..).for_each(Waker::wake);

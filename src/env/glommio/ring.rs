@@ -19,7 +19,7 @@ use std::{
     future::poll_fn,
     io,
     os::fd::{AsRawFd, RawFd},
-    rc::Rc,
+    sync::Arc,
     task::{Context, Poll, Waker},
 };
 
@@ -48,7 +48,7 @@ struct Operation {
     state: State,
     memory: Option<Memory>,
     /// Keeps the descriptor open.
-    _file: Rc<File>,
+    _file: Arc<File>,
 }
 
 /// One core's ring.
@@ -85,7 +85,7 @@ impl Ring {
     /// Does `request` and gives the count or the error, and the memory back. Reads and writes need memory.
     pub(super) async fn perform(
         &self,
-        file: &Rc<File>,
+        file: &Arc<File>,
         request: Request,
         memory: Option<Memory>,
     ) -> (io::Result<usize>, Option<Memory>) {
@@ -106,7 +106,7 @@ impl Ring {
         Poll::Pending
     }
 
-    fn begin(&self, file: &Rc<File>, request: Request, mut memory: Option<Memory>) -> usize {
+    fn begin(&self, file: &Arc<File>, request: Request, mut memory: Option<Memory>) -> usize {
         let descriptor = types::Fd(file.as_raw_fd());
         let entry = match (request, &mut memory) {
             (Request::Read { offset, done }, Some(memory)) => {

@@ -45,14 +45,15 @@ pub(super) fn attempt<T>(
 
 /// A connection: over TCP, or by a Unix socket, which is read, written and ended by the same calls.
 pub struct Stream {
-    socket: mio::net::TcpStream,
+    /// The outbox has a weak reference.
+    socket: Rc<mio::net::TcpStream>,
     registration: Registration,
 }
 
 impl Stream {
     pub(super) fn new(mut socket: mio::net::TcpStream, network: &Rc<Network>) -> io::Result<Stream> {
         let registration = network.register(&mut socket, Interest::READABLE | Interest::WRITABLE)?;
-        Ok(Stream { socket, registration })
+        Ok(Stream { socket: Rc::new(socket), registration })
     }
 
     pub(in crate::env) fn peer_addr(&self) -> io::Result<SocketAddr> {
@@ -95,7 +96,7 @@ impl Drop for Stream {
 impl AsyncRead for Stream {
     /// Waits for a socket that is full: whoever reads what the other side asks next, or that it asks no more, has answered.
     fn poll_read(self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut [u8]) -> Poll<io::Result<usize>> {
-        let (mut socket, readiness) = (&self.socket, &self.registration.readiness);
+        let (mut socket, readiness) = (&*self.socket, &self.registration.readiness);
         if readiness.outgoing.is_stuck() || readiness.hung_up.get() {
             ready!(self.poll_room(context, usize::MAX))?;
         }
@@ -126,10 +127,11 @@ impl AsyncWrite for Stream {
         ready!(self.poll_room(context, bytes.len()))?;
         let Registration { readiness, network, .. } = &self.registration;
         if bytes.len() <= KEPT_BYTES_MAX {
-            network.post_bytes(self.socket.as_raw_fd(), readiness, bytes);
+            readiness.outgoing.keep(&self.socket, bytes);
+            network.post(readiness);
             return Poll::Ready(Ok(bytes.len()));
         }
-        let mut socket = &self.socket;
+        let mut socket = &*self.socket;
         attempt(context, &readiness.writer, || socket.write(bytes))
     }
 

@@ -1,8 +1,13 @@
 //! Starting a core.
 
 use super::{
-    super::{Env, TaskClass},
-    Handle, fatal,
+    super::{
+        Env, TaskClass,
+        backend::{self, Choice},
+        shutdown,
+        signal::oneshot,
+    },
+    Handle, executor, fatal, kick,
 };
 use glommio::{LocalExecutorBuilder, Placement};
 use std::{future::Future, io, pin::pin, thread, time::Duration};
@@ -28,7 +33,7 @@ impl<T: Send + 'static> ShardThread<T> {
 }
 
 /// Starts a thread on `cpu` (anywhere when `None`) with a runtime, and runs there the future that `body` makes. The
-/// thread ends with that future; tasks left over are dropped.
+/// thread ends with that future; tasks left over are cancelled. The back end is the one that the calling thread has selected.
 pub fn start_shard<F, T>(
     cpu: Option<usize>,
     name: &str,
@@ -38,31 +43,36 @@ where
     F: Future<Output = T> + 'static,
     T: Send + 'static,
 {
+    let choice = backend::current();
     let start = move || {
-        // Before the runtime runs anything: its first sleep may come before its first task.
-        let watched = super::kick::expect();
-        let runtime = LocalExecutorBuilder::new(Placement::Unbound)
-            .preempt_timer(PREEMPT_TIMER)
-            .io_memory(RING_MEMORY_BYTES)
-            .make()
-            .map_err(io::Error::from)?;
-        Ok(runtime.run(run(&watched, cpu, body)))
+        let _selection = backend::inherit(choice);
+        let main = run(choice, cpu, body);
+        let output = if choice.uses_glommio { run_on_glommio(main)? } else { executor::run(main).flatten() };
+        output.ok_or_else(|| io::Error::other("the core's main task did not complete"))
     };
     Ok(ShardThread(thread::Builder::new().name(name.into()).stack_size(STACK_BYTES).spawn(start)?))
 }
 
+fn run_on_glommio<T>(main: impl Future<Output = T>) -> io::Result<T> {
+    // Before the runtime runs anything: its first sleep may come before its first task.
+    let watched = kick::expect().inspect_err(|error| {
+        tracing::warn!("the shard may pause at times: cannot start the kicker thread: {error}");
+    });
+    let runtime = LocalExecutorBuilder::new(Placement::Unbound)
+        .preempt_timer(PREEMPT_TIMER)
+        .io_memory(RING_MEMORY_BYTES)
+        .make()
+        .map_err(io::Error::from)?;
+    Ok(runtime.run(async {
+        watched.iter().for_each(kick::watch);
+        main.await
+    }))
+}
+
 /// What a core does, from its first task on.
-async fn run<F: Future>(
-    watched: &io::Result<super::kick::EndGuard>,
-    cpu: Option<usize>,
-    body: impl FnOnce(Env) -> F,
-) -> F::Output {
-    match watched {
-        Ok(guard) => super::kick::watch(guard),
-        Err(error) => tracing::warn!("the shard may pause at times: cannot start the kicker thread: {error}"),
-    }
+async fn run<F: Future>(choice: Choice, cpu: Option<usize>, body: impl FnOnce(Env) -> F) -> Option<F::Output> {
     // Before this thread is bound to a CPU, which those it starts would be, too.
-    let (handle, pump) = Handle::new().unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
+    let handle = Handle::new(choice).unwrap_or_else(|error| fatal(&format!("cannot start a core: {error}")));
     // glommio reads the CPUs from sysfs and so ignores cgroups; the list in `cpu.rs` does not.
     if let Some(cpu) = cpu
         && let Err(error) = super::super::cpu::pin(cpu)
@@ -70,10 +80,17 @@ async fn run<F: Future>(
         tracing::warn!(cpu, "the shard runs unpinned: {error}");
     }
     let network = handle.0.network.clone();
+    let (pump, (ended, pump_end)) = (network.clone(), oneshot());
+    // Not counted: it is not among the tasks that it waits for.
+    network.runnable.scheduler.spawn(TaskClass::Query, async move {
+        pump.run().await;
+        ended.send(());
+    });
     let output = network.runnable.count(TaskClass::Query, pin!(body(Env::Glommio(handle)))).await;
-    // It holds descriptors and the helper threads, and would keep them: somebody may still have its waker.
-    pump.cancel().await;
+    network.runnable.cancel_all();
+    pump_end.await;
     network.end();
+    shutdown::forget_thread();
     output
 }
 

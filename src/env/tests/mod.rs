@@ -1,5 +1,7 @@
 //! What both inhabitants must do alike, and what only the real one can show.
 
+mod quic;
+
 use super::*;
 use crate::base::limits;
 use futures_lite::{AsyncReadExt, AsyncWriteExt};
@@ -87,6 +89,66 @@ pub(crate) async fn queue_story(env: Env) {
     while receiver.recv_many(&mut got).await {}
     assert_eq!(got, (0..100).collect::<Vec<_>>());
     assert_eq!(producer.await, Some(()));
+}
+
+#[test]
+fn the_portable_back_end_keeps_the_same_contract() {
+    let _portable = backend::select(IoBackend::Portable).unwrap();
+    assert_eq!(glommio::block_on(|env| async move { env.io_backend() }), "portable");
+    contract();
+}
+
+#[test]
+fn glommio_keeps_the_same_contract() {
+    let _glommio = backend::select_glommio();
+    contract();
+}
+
+/// The tests of this file. By themselves they run on our own executor, with io_uring where the machine has it.
+fn contract() {
+    files_keep_what_is_written();
+    tasks_run_sleep_and_end();
+    tasks_are_dropped_when_they_are_cancelled_and_when_their_core_ends();
+    queues_pass_everything_in_order();
+    a_panicking_task_leaves_the_core_alone();
+    cores_wake_each_other();
+    a_core_that_is_about_to_sleep_hears_its_doorbell();
+    more_file_operations_than_may_be_under_way_all_end();
+    file_operations_are_abandoned_without_harm();
+    a_stream_waits_at_both_ends();
+    what_is_written_arrives_in_order();
+    what_was_written_is_sent_before_a_stream_is_dropped();
+    clients_of_a_file_are_dealt_out();
+    tcp_and_udp_carry_bytes();
+    a_core_does_not_sleep_while_long_work_gives_way();
+    stages_come_in_their_order_beside_tasks_that_never_wait();
+    who_has_slept_is_in_a_later_turn_and_knows_how_late_it_is();
+    an_idle_core_sleeps();
+    quic::quic_carries_bytes_between_cores();
+}
+
+#[test]
+fn tasks_are_dropped_when_they_are_cancelled_and_when_their_core_ends() {
+    let token = std::sync::Arc::new(());
+    let own = token.clone();
+    glommio::block_on(|env| async move {
+        let waiting = |class| {
+            let token = own.clone();
+            env.spawn(class, async move {
+                // The signal keeps the task's waker, and the task keeps the signal.
+                signal::Signal::new().wait().await;
+                drop(token);
+            })
+        };
+        let holders = || std::sync::Arc::strong_count(&own) - 2;
+        assert_eq!((waiting(TaskClass::Query).cancel().await, holders()), (None, 0), "before its first poll");
+        let (cancelled, ended) = (waiting(TaskClass::Query), env.spawn(TaskClass::Query, async { 7 }));
+        TaskClass::ALL.map(waiting).into_iter().for_each(Task::detach);
+        assert_eq!(env.spawn(TaskClass::Query, async {}).await, Some(()));
+        assert_eq!((cancelled.cancel().await, ended.cancel().await), (None, Some(7)));
+        assert_eq!(holders(), TaskClass::ALL.len());
+    });
+    assert_eq!(std::sync::Arc::strong_count(&token), 1);
 }
 
 #[test]
@@ -505,70 +567,4 @@ fn a_signal_asks_for_a_stop() {
     assert_eq!(unsafe { libc::kill(child.id() as i32, libc::SIGTERM) }, 0);
     assert!(lines.any(|line| line.unwrap().contains("asked to stop")));
     assert!(child.wait().unwrap().success());
-}
-
-fn quic_options(certificate: &rcgen::CertifiedKey<rcgen::KeyPair>, mtu: u16) -> QuicOptions {
-    let mut transport = quinn::TransportConfig::default();
-    transport.initial_mtu(mtu).min_mtu(mtu.min(1200)).mtu_discovery_config(None);
-    let key = rustls::pki_types::PrivatePkcs8KeyDer::from(certificate.signing_key.serialize_der());
-    let mut server = quinn::ServerConfig::with_single_cert(vec![certificate.cert.der().clone()], key.into()).unwrap();
-    server.transport_config(std::sync::Arc::new(transport));
-    let mut endpoint = quinn::EndpointConfig::default();
-    endpoint.max_udp_payload_size(mtu.max(1472)).unwrap();
-    QuicOptions { endpoint, server: Some(server), mtu_max: mtu }
-}
-
-async fn quic_endpoint(env: &Env, options: QuicOptions) -> quinn::Endpoint {
-    match env.bind_peers("127.0.0.1:0".parse().unwrap(), Some(options)).await.unwrap() {
-        PeerSocket::Quic(endpoint) => endpoint,
-        PeerSocket::Frames(_) => panic!("not the simulator"),
-    }
-}
-
-/// Echoes everything of one stream.
-async fn quic_echo(endpoint: quinn::Endpoint) {
-    let connection = endpoint.accept().await.unwrap().await.unwrap();
-    let (mut send, mut receive) = connection.accept_bi().await.unwrap();
-    while let Some(chunk) = receive.read_chunk(64 << 10, true).await.unwrap() {
-        send.write_chunk(chunk.bytes).await.unwrap();
-    }
-    send.finish().unwrap();
-    connection.closed().await;
-}
-
-/// Two cores, a few megabytes there and back, with small datagrams and with ones that would make a send too large.
-#[test]
-fn quic_carries_bytes_between_cores() {
-    for mtu in [1452, 8952] {
-        let certificate = rcgen::generate_simple_self_signed(vec!["node".to_owned()]).unwrap();
-        let mut roots = rustls::RootCertStore::empty();
-        roots.add(certificate.cert.der().clone()).unwrap();
-        let (client, server) = (quic_options(&certificate, mtu), quic_options(&certificate, mtu));
-        let transport = server.server.as_ref().unwrap().transport.clone();
-        let (tell, address) = std::sync::mpsc::channel();
-        let core = glommio::start_shard(None, "quic", move |env| async move {
-            let endpoint = quic_endpoint(&env, server).await;
-            tell.send(endpoint.local_addr().unwrap()).unwrap();
-            quic_echo(endpoint).await;
-        });
-        let address = address.recv().unwrap();
-        glommio::block_on(move |env| async move {
-            let endpoint = quic_endpoint(&env, client).await;
-            let mut config = quinn::ClientConfig::with_root_certificates(std::sync::Arc::new(roots)).unwrap();
-            config.transport_config(transport);
-            let connection = endpoint.connect_with(config, address, "node").unwrap().await.unwrap();
-            let (mut send, mut receive) = connection.open_bi().await.unwrap();
-            let bytes: Vec<u8> = (0..4_000_000u32).map(|number| (number % 251) as u8).collect();
-            let sent = bytes.clone();
-            let sending = env.spawn(TaskClass::Query, async move {
-                send.write_all(&sent).await.unwrap();
-                send.finish().unwrap();
-            });
-            assert!(receive.read_to_end(bytes.len()).await.unwrap() == bytes);
-            sending.await.unwrap();
-            connection.close(0u32.into(), b"");
-            endpoint.wait_idle().await;
-        });
-        core.unwrap().join().unwrap();
-    }
 }
