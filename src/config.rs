@@ -13,6 +13,7 @@
 
 #![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "reads files, the environment and the machine"))]
 
+pub mod access;
 pub mod certificates;
 mod check;
 pub mod client_tls;
@@ -28,11 +29,12 @@ use crate::{Error, Result, base::sqlstate::SqlState, cluster::Reads};
 use std::{
     collections::BTreeMap,
     fs::{File, OpenOptions},
-    net::{IpAddr, Ipv4Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
     time::Duration,
 };
 
+pub use crate::base::password::Password;
 pub use crate::env::IoBackend;
 pub use machine::{MEMORY_PER_CORE_BYTES_MIN, Machine};
 pub(crate) use parse::bytes as parse_bytes;
@@ -54,6 +56,9 @@ pub struct Setting {
 /// The variable behind [`NodeConfig::encode_all`].
 const ENCODE_ALL: &str = "DISTDB_ENCODE_ALL";
 
+/// The variable behind [`NodeConfig::password`]. It is no setting, because others can read a command line.
+const PASSWORD: &str = "DISTDB_PASSWORD";
+
 /// Every setting of a node.
 pub const SETTINGS: &[Setting] = &[
     Setting {
@@ -67,7 +72,7 @@ pub const SETTINGS: &[Setting] = &[
         key: "host",
         flag: "host",
         value: "ADDRESS",
-        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes and drivers only; other clients use 127.0.0.1",
+        help: "Address to listen on. A non-loopback address needs --certs-dir and serves other nodes and drivers only; see --listen for other clients",
         default: "127.0.0.1",
     },
     Setting {
@@ -97,6 +102,41 @@ pub const SETTINGS: &[Setting] = &[
         value: "PORT",
         help: "TCP port for HTTP: /health, /ready, /metrics, /cluster",
         default: "8000",
+    },
+    Setting {
+        key: "listen",
+        flag: "listen",
+        value: "ADDRESS",
+        help: "Address of the PostgreSQL and HTTP ports, such as 0.0.0.0 to serve other machines. Needs a password",
+        default: "loopback",
+    },
+    Setting {
+        key: "password_file",
+        flag: "password-file",
+        value: "FILE",
+        help: "File with the first password of the administrator distdb; or set DISTDB_PASSWORD. From then on every client authenticates",
+        default: "none",
+    },
+    Setting {
+        key: "tls_cert",
+        flag: "tls-cert",
+        value: "FILE",
+        help: "Certificate chain (PEM) of the PostgreSQL and HTTP ports; reloaded when it changes",
+        default: "self-signed, once a password is set",
+    },
+    Setting {
+        key: "tls_key",
+        flag: "tls-key",
+        value: "FILE",
+        help: "Private key (PEM) of --tls-cert",
+        default: "none",
+    },
+    Setting {
+        key: "tls_names",
+        flag: "tls-names",
+        value: "NAMES",
+        help: "Comma-separated further host names and addresses for the self-signed certificate",
+        default: "none",
     },
     Setting { key: "data_dir", flag: "data-dir", value: "DIR", help: "Data directory", default: "./data" },
     Setting {
@@ -242,6 +282,16 @@ pub struct NodeConfig {
     pub socket_dir: Option<PathBuf>,
     /// TCP port of HTTP; 0 as above.
     pub http_port: u16,
+    /// Where the PostgreSQL and HTTP ports listen, if not on loopback. It needs credentials.
+    pub listen: Option<IpAddr>,
+    /// Becomes the password of the administrator `distdb`, unless that has one.
+    pub password: Option<Password>,
+    /// The certificate chain of both ports, in place of a self-signed one.
+    pub tls_cert: Option<PathBuf>,
+    /// Its private key.
+    pub tls_key: Option<PathBuf>,
+    /// Further names and addresses for the self-signed certificate.
+    pub tls_names: Vec<String>,
     /// Where everything is stored.
     pub data_dir: PathBuf,
     /// Where the logs lie, if not in the folder `wal` of `data_dir`.
@@ -395,10 +445,18 @@ impl NodeConfig {
         self.cluster_nodes.len() > 1 || !self.join.is_empty()
     }
 
-    /// Where PostgreSQL and HTTP are served. Nodes show each other certificates; clients have nothing to show, so they must be of
-    /// this machine.
+    /// Where the PostgreSQL and HTTP ports listen.
+    pub fn listen_host(&self) -> IpAddr {
+        self.listen.unwrap_or(if self.host.is_loopback() { self.host } else { Ipv4Addr::LOCALHOST.into() })
+    }
+
+    /// Where a client on this machine reaches these ports.
     pub fn client_host(&self) -> IpAddr {
-        if self.host.is_loopback() { self.host } else { Ipv4Addr::LOCALHOST.into() }
+        match self.listen_host() {
+            IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+            IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+            host => host,
+        }
     }
 
     /// The folder of the logs.
@@ -436,6 +494,11 @@ impl Default for NodeConfig {
             pg_port: 5433,
             socket_dir: None,
             http_port: 8000,
+            listen: None,
+            password: None,
+            tls_cert: None,
+            tls_key: None,
+            tls_names: Vec::new(),
             data_dir: "./data".into(),
             wal_dir: None,
             cores: machine.default_cores(),
@@ -462,6 +525,9 @@ impl Default for NodeConfig {
 /// `flags` holds what the command line gave, by key. Also returns notes: things that look like mistakes but are none for
 /// certain, as a `DISTDB_*` variable that means nothing.
 pub fn load(flags: BTreeMap<&'static str, String>, file: Option<PathBuf>) -> Result<(NodeConfig, Vec<String>)> {
+    if std::env::var_os(PASSWORD).is_some_and(|password| password.to_str().is_none()) {
+        return Err(invalid(format!("{PASSWORD} is not UTF-8")).with_hint("Choose a password that is."));
+    }
     let variables = variables();
     let file = text_of(file, &variables)?;
     resolve(flags, &variables, file, Machine::read())
@@ -513,6 +579,11 @@ fn resolve(
     let (values, mut notes) = layers(flags, variables, file)?;
     let mut config = parse::validate(&values, &machine)?;
     config.encode_all = variables.iter().any(|(name, _)| name == ENCODE_ALL);
+    if let Some((_, password)) = variables.iter().find(|(name, text)| name == PASSWORD && !text.is_empty())
+        && config.password.replace(password.as_str().into()).is_some()
+    {
+        return Err(invalid(format!("both {PASSWORD} and a password file are given")).with_hint("Leave one out."));
+    }
     if config.cores > machine.cores {
         notes.push(format!("{} shards share {} processors: expect lower throughput", config.cores, machine.cores));
     }
@@ -529,7 +600,7 @@ fn layers(
         parse::file(&name, &text, &mut values)?;
     }
     let mut notes = Vec::new();
-    let no_settings = ["DISTDB_CONFIG", ENCODE_ALL];
+    let no_settings = ["DISTDB_CONFIG", PASSWORD, ENCODE_ALL];
     for (name, text) in variables.iter().filter(|(name, _)| !no_settings.contains(&name.as_str())) {
         match SETTINGS.iter().find(|setting| variable(setting.key) == *name) {
             Some(Setting { key, .. }) => {

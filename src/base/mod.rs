@@ -22,6 +22,7 @@ pub mod merge;
 pub mod modes;
 pub mod numeric;
 pub mod pack;
+pub mod password;
 pub mod position;
 pub mod random;
 pub mod row;

@@ -97,9 +97,14 @@ impl Dispatcher {
             self.ask_any(&request, deadline, || directory.all(&[])).await?
         };
         if !directory.is_behind_routers() {
-            self.keep_current(&request.namespace, response.map_version);
+            self.keep_current(&request, response.map_version);
         }
         Ok(response)
+    }
+
+    /// Has a node answer, whatever is cached here.
+    pub async fn ask_node(&self, request: &Request, delivery: &Delivery) -> Result<Response> {
+        self.ask_any(request, self.env.recently().saturating_add(delivery.timeout), || self.directory.all(&[])).await
     }
 
     /// The answer to the calls that ask for a map.
@@ -109,7 +114,7 @@ impl Dispatcher {
             Some(Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_)) => u64::MAX,
             _ => return Ok(None),
         };
-        let (map, map_version) = &*self.map(&request.namespace, version_min, &[], deadline).await?;
+        let (map, map_version) = &*self.map(request, version_min, &[], deadline).await?;
         let result = Some(Outcome::Map(map.message.clone()));
         Ok(Some(Response { session: String::new(), map_version: *map_version, result }))
     }
@@ -126,7 +131,7 @@ impl Dispatcher {
         // It may have joined a moment ago, so that some nodes do not know it yet.
         for seat in if find().is_none() { self.directory.all(&[]) } else { Vec::new() } {
             if find().is_none() && self.env.now() < deadline {
-                drop(self.ask(seat, &ping(), deadline).await);
+                drop(self.ask(seat, &on_behalf_of(request, Call::Ping(Empty {})), deadline).await);
             }
         }
         find().ok_or_else(|| {
@@ -139,7 +144,7 @@ impl Dispatcher {
     }
 
     async fn ask_owner(&self, request: &mut Request, key: &kv::Key, deadline: Duration) -> Result<Response> {
-        let (mut cached, mut failed) = (self.map(&request.namespace, 0, &[], deadline).await?, Vec::new());
+        let (mut cached, mut failed) = (self.map(request, 0, &[], deadline).await?, Vec::new());
         request.direct = true;
         for _ in 0..DIRECT_ATTEMPTS_MAX {
             let (map, version) = &*cached.clone();
@@ -149,7 +154,7 @@ impl Dispatcher {
             match self.ask(seat, request, deadline).await {
                 Ok(Response { result: Some(Outcome::NotOwner(not_owner)), map_version, .. }) => {
                     if map_version > *version {
-                        cached = self.map(&request.namespace, map_version, &[seat], deadline).await?;
+                        cached = self.map(request, map_version, &[seat], deadline).await?;
                     }
                     match not_owner.leader {
                         Some(leader) => self.directory.note_leader(cached.0.tablet_of(key).0, decode_seat(&leader)),
@@ -229,14 +234,16 @@ impl Dispatcher {
         Ok(response)
     }
 
-    /// The cached map if it has at least this version. Otherwise one call at a time fetches it, from `first` if they answer.
-    async fn map(&self, namespace: &str, version_min: u64, first: &[Seat], deadline: Duration) -> Result<CachedMap> {
+    /// The cached map of a request's namespace if it has at least this version. Otherwise one call at a time fetches it, from
+    /// `first` if they answer.
+    async fn map(&self, request: &Request, version_min: u64, first: &[Seat], deadline: Duration) -> Result<CachedMap> {
+        let namespace = request.namespace.as_str();
         loop {
             if let Some(cached) = self.maps.borrow().get(namespace).filter(|cached| cached.1 >= version_min) {
                 return Ok(cached.clone());
             }
             if !self.fetching.borrow().contains(namespace) {
-                return Box::pin(self.fetch_map(namespace, version_min == u64::MAX, first, deadline)).await;
+                return Box::pin(self.fetch_map(request, version_min == u64::MAX, first, deadline)).await;
             }
             let time = deadline.saturating_sub(self.env.now());
             if Box::pin(self.env.timeout(time, self.fetched.wait())).await.is_none() {
@@ -248,13 +255,13 @@ impl Dispatcher {
     /// The future must be run to its end.
     async fn fetch_map(
         &self,
-        namespace: &str,
+        cause: &Request,
         is_forced: bool,
         first: &[Seat],
         deadline: Duration,
     ) -> Result<CachedMap> {
         let call = if is_forced { Call::UpdatePartitionMap(Empty {}) } else { Call::GetPartitionMap(Empty {}) };
-        let request = Request { namespace: namespace.into(), call: Some(call), ..Request::default() };
+        let (request, namespace) = (on_behalf_of(cause, call), cause.namespace.as_str());
         self.fetching.borrow_mut().insert(namespace.into());
         let fetched = self.ask_any(&request, deadline, || self.directory.all(first)).await;
         self.fetching.borrow_mut().remove(namespace);
@@ -278,18 +285,19 @@ impl Dispatcher {
     }
 
     /// Fetches a namespace's map, or just the members, in the background once a node has shown a newer version.
-    fn keep_current(self: &Rc<Self>, namespace: &str, seen: u64) {
-        let cached = self.maps.borrow().get(namespace).map(|cached| cached.1);
+    fn keep_current(self: &Rc<Self>, cause: &Request, seen: u64) {
+        let cached = self.maps.borrow().get(&cause.namespace).map(|cached| cached.1);
         if seen <= cached.unwrap_or(self.directory.version()) || self.env.recently() < self.next_refresh.get() {
             return;
         }
-        let (this, namespace, deadline) = (self.clone(), namespace.to_owned(), self.env.recently() + REFRESH_MAX);
+        let (this, ping, deadline) =
+            (self.clone(), on_behalf_of(cause, Call::Ping(Empty {})), self.env.recently() + REFRESH_MAX);
         self.next_refresh.set(deadline);
         let refresh = async move {
             // After a failure the next response starts another attempt.
             match cached {
-                Some(_) => drop(this.map(&namespace, seen, &[], deadline).await),
-                None => drop(this.ask_any(&ping(), deadline, || this.directory.all(&[])).await),
+                Some(_) => drop(this.map(&ping, seen, &[], deadline).await),
+                None => drop(this.ask_any(&ping, deadline, || this.directory.all(&[])).await),
             }
             this.next_refresh.set(this.env.now() + REFRESH_PAUSE);
         };
@@ -299,6 +307,11 @@ impl Dispatcher {
 
 pub(super) fn ping() -> Request {
     Request { call: Some(Call::Ping(Empty {})), ..Request::default() }
+}
+
+/// A call that a request has made necessary. It has that one's login, because a router has none of its own.
+fn on_behalf_of(cause: &Request, call: Call) -> Request {
+    Request { namespace: cause.namespace.clone(), login: cause.login.clone(), call: Some(call), ..Request::default() }
 }
 
 /// Whether a request had no effect, and another server may be able to do it.

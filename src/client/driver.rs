@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 /// A connection to a cluster, for any number of users and threads. Cheap to clone; it closes with its last handle.
 ///
 /// Each user reads their own writes, and never older data than they have read. A user is any string, and has nothing to do with
-/// permissions.
+/// permissions: those are of the role in [`DriverOptions::with_password`].
 #[derive(Clone)]
 pub struct Driver(AsyncKvClient);
 

@@ -1,7 +1,7 @@
 //! How a driver finds its cluster, and the named consistency levels.
 
 use crate::{
-    base::ids::ShardId,
+    base::{ids::ShardId, password::Password},
     error::Result,
     observe::metrics::Registry,
     transport::{self, ANYBODY, Credentials, Role},
@@ -41,13 +41,27 @@ pub struct DriverOptions {
     pub load_balance_reads: bool,
     /// How long a call may take with all its retries: 30 seconds by default. A transaction's lock timeout is added.
     pub timeout: Duration,
+    /// The role and its password; see [`DriverOptions::with_password`].
+    pub login: Option<(String, Password)>,
 }
 
 impl DriverOptions {
     /// The defaults.
     pub fn new(contacts: impl IntoIterator<Item = impl Into<Contact>>, credentials: Credentials) -> DriverOptions {
         let contacts = contacts.into_iter().map(Into::into).collect();
-        DriverOptions { contacts, credentials, load_balance_reads: false, timeout: Duration::from_secs(30) }
+        DriverOptions {
+            contacts,
+            credentials,
+            load_balance_reads: false,
+            timeout: Duration::from_secs(30),
+            login: None,
+        }
+    }
+
+    /// Has all calls made as this role. A cluster with credentials requires it, besides the certificate; others ignore it. A
+    /// router needs none, because it passes on that of each client.
+    pub fn with_password(self, role: &str, password: &str) -> DriverOptions {
+        DriverOptions { login: Some((role.into(), password.into())), ..self }
     }
 
     /// Those of an endpoint with this client's certificate, which must be valid at `now`.

@@ -1,6 +1,6 @@
 //! The routing tier: serves the key-value protocol, and delivers each request as a driver does.
 //!
-//! Session tokens and contexts pass through unchanged, and a transaction's id names its node. So a router keeps only caches, and a
+//! Logins, session tokens and contexts pass through unchanged, and a transaction's id names its node. So a router keeps only caches, and a
 //! client may change routers between any two calls.
 
 use super::{
@@ -8,6 +8,7 @@ use super::{
     dispatch::{Delivery, Dispatcher, ping},
 };
 use crate::{
+    base::sqlstate::SqlState,
     env::{
         self, Env, TaskClass,
         queue::{self, Receiver, Sender},
@@ -16,7 +17,7 @@ use crate::{
     error::{Error, Result},
     transport::{
         self, Admission, ClientHandler, Reply, Role, Transport,
-        kv::{Outcome, PartitionMap, Request},
+        kv::{Call, Outcome, PartitionMap, Request},
     },
 };
 use bytes::Bytes;
@@ -38,6 +39,10 @@ impl Router {
     /// `distdb cert client --host`. `options.load_balance_reads` spreads the reads of all clients; `options.timeout` is not used,
     /// since each request has its client's.
     pub fn start(address: SocketAddr, options: DriverOptions) -> Result<Router> {
+        if options.login.is_some() {
+            return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "a router has no password of its own")
+                .with_hint("Give it to the drivers. The router passes on the login of each."));
+        }
         let ((stop, stopped), (report, reported)) = (queue::bounded(1), flume::bounded(1));
         let thread = threads::start_runtime("router", move |env| run(env, address, options, report, stopped));
         let thread = thread.map_err(|cause| Error::io("cannot start the router's thread", cause))?;
@@ -78,7 +83,11 @@ async fn run(
         Err(error) => return drop(report.send(Err(error))),
     };
     let listening = async {
-        dispatcher.send(ping(), &Delivery { node: None, timeout: options.timeout }).await?;
+        match dispatcher.send(ping(), &Delivery { node: None, timeout: options.timeout }).await {
+            // A node that asks for a login is there. The clients will bring theirs.
+            Err(error) if error.state() != SqlState::INVALID_AUTHORIZATION_SPECIFICATION => return Err(error),
+            _ => {}
+        }
         Transport::open_without_peers(env.clone(), options.transport(Role::Router, address, env::wall_seconds())?).await
     };
     match listening.await {
@@ -107,6 +116,10 @@ impl Relay {
         let (_admitted, mut request) = (self.admission.admit(body.len())?, Request::parse(body)?);
         request.read_from_any |= self.spreads_reads;
         let delivery = Delivery { node: None, timeout: deadline.saturating_sub(self.env.recently()) };
+        if matches!(request.call, Some(Call::GetPartitionMap(_))) {
+            // Only a node knows whether this client may see what another one has brought into the cache.
+            self.dispatcher.ask_node(&request, &delivery).await?;
+        }
         let mut response = self.dispatcher.send(request, &delivery).await?;
         if let Some(Outcome::Members(members) | Outcome::Map(PartitionMap { members: Some(members), .. })) =
             &mut response.result

@@ -13,7 +13,7 @@ use crate::{
         threads,
     },
     error::{Effect, Error, Result},
-    transport::kv::{Request, Response},
+    transport::kv::{Login, Request, Response},
 };
 use std::{cell::Cell, rc::Rc};
 
@@ -54,9 +54,15 @@ impl Worker {
 
 async fn run(env: Env, options: DriverOptions, mut jobs: Receiver<Job>) {
     let opened = Dispatcher::open(&env, &options).await;
+    let login = options.login.map(|(user, password)| Login {
+        user: user.into(),
+        password: password.expose().to_owned().into(),
+        driver: env.random_u64(),
+    });
     let (in_flight, finished, mut batch) = (Rc::new(Cell::new(0)), Signal::new(), Vec::new());
     while jobs.recv_many(&mut batch).await {
-        for Job { request, delivery, answer } in batch.drain(..) {
+        for Job { mut request, delivery, answer } in batch.drain(..) {
+            request.login.clone_from(&login);
             while in_flight.get() >= IN_FLIGHT_MAX {
                 finished.wait().await;
             }

@@ -81,7 +81,7 @@ fn exists(path: &Path) -> Error {
         .with_hint("Use another directory, or move the file away if it is no longer needed.")
 }
 
-fn write_new(path: &Path, text: &str, mode: u32) -> Result<()> {
+pub(super) fn write_new(path: &Path, text: &str, mode: u32) -> Result<()> {
     let written = OpenOptions::new().write(true).create_new(true).mode(mode).open(path).and_then(|mut file| {
         file.write_all(text.as_bytes())?;
         file.sync_all()
@@ -92,7 +92,7 @@ fn write_new(path: &Path, text: &str, mode: u32) -> Result<()> {
     })
 }
 
-fn read(path: &Path) -> Result<String> {
+pub(super) fn read(path: &Path) -> Result<String> {
     let len = fs::metadata(path).map(|metadata| metadata.len());
     let text = match len {
         Ok(len) if len > FILE_BYTES_MAX => Err(io::Error::new(io::ErrorKind::InvalidData, "it is too long")),
@@ -106,7 +106,7 @@ fn read(path: &Path) -> Result<String> {
     })
 }
 
-fn read_key(path: &Path) -> Result<String> {
+pub(super) fn read_key(path: &Path) -> Result<String> {
     let others = fs::metadata(path).map(|metadata| metadata.permissions().mode() & 0o077);
     if others.is_ok_and(|others| others != 0) {
         let message = format!("{} can be read by others than its owner", path.display());
@@ -115,7 +115,7 @@ fn read_key(path: &Path) -> Result<String> {
     read(path)
 }
 
-fn create_folder(folder: &Path) -> Result<()> {
+pub(super) fn create_folder(folder: &Path) -> Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     created.map_err(|cause| Error::io(format!("cannot create the directory {}", folder.display()), cause))
 }

@@ -28,6 +28,7 @@ fn rule(key: &'static str, is_kept: bool, complaint: impl Into<String>, hint: im
 /// Refuses what a node cannot run with. `named` says how whoever set it calls a setting.
 pub fn check(config: &NodeConfig, machine: &Machine, named: &dyn Fn(&str) -> String) -> Result<()> {
     check_each(config, machine, named, |_| true)?;
+    check_tls(config)?;
     check_together(config)
 }
 
@@ -131,6 +132,22 @@ fn amounts(config: &NodeConfig, machine: &Machine) -> [Rule; 8] {
     ]
 }
 
+fn check_tls(config: &NodeConfig) -> Result<()> {
+    if config.tls_cert.is_some() != config.tls_key.is_some() {
+        return Err(invalid("only one of --tls-cert and --tls-key is given")
+            .with_hint("Give both, or neither for a self-signed certificate."));
+    }
+    if config.tls_cert.is_some() && !config.tls_names.is_empty() {
+        return Err(invalid("--tls-names is given with --tls-cert")
+            .with_hint("The names are for a self-signed certificate. Leave one out."));
+    }
+    match config.tls_names.iter().find(|name| !crate::transport::authority::is_host(name)) {
+        Some(name) => Err(invalid(format!("--tls-names: \"{name}\" is no host name or address"))
+            .with_hint("Write them as db1.example,10.0.0.1.")),
+        None => Ok(()),
+    }
+}
+
 /// What no single value can tell.
 fn check_together(config: &NodeConfig) -> Result<()> {
     if config.pg_port == config.http_port && config.pg_port != 0 {
@@ -145,7 +162,7 @@ fn check_together(config: &NodeConfig) -> Result<()> {
     if !config.host.is_loopback() && config.certs_dir.is_none() {
         let message = format!("host {} can be reached by others, and there are no credentials yet", config.host);
         return Err(invalid(message).with_hint(
-            "Listen on 127.0.0.1 or ::1; remote clients can use a tunnel (ssh -L 5433:127.0.0.1:5433). \
+            "Listen on 127.0.0.1 or ::1. To serve clients on other machines, use --listen with DISTDB_PASSWORD. \
              With --certs-dir, a node can listen there for the other nodes of its cluster.",
         ));
     }

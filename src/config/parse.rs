@@ -1,7 +1,7 @@
 //! From text to values: the file's keys, then each setting. What values are good for a node is asked in `check.rs`.
 
 use super::{
-    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Reads, SETTINGS, Value,
+    ClusterNode, IoBackend, Machine, NodeAddress, NodeConfig, Origin, Password, Reads, SETTINGS, Value,
     check::{check, check_each},
     invalid,
 };
@@ -109,6 +109,16 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
         pg_port: port("pg_port", defaults.pg_port)?,
         socket_dir: folder("socket_dir")?,
         http_port: port("http_port", defaults.http_port)?,
+        listen: values.get("listen").map(listen).transpose()?,
+        password: values.get("password_file").filter(|value| !value.text.is_empty()).map(password).transpose()?,
+        tls_cert: folder("tls_cert")?,
+        tls_key: folder("tls_key")?,
+        tls_names: values
+            .get("tls_names")
+            .into_iter()
+            .flat_map(entries)
+            .map(|name| without_brackets(name).into())
+            .collect(),
         data_dir: folder("data_dir")?.unwrap_or(defaults.data_dir),
         wal_dir: folder("wal_dir")?,
         cores,
@@ -157,6 +167,20 @@ fn host(value: &Value) -> Result<IpAddr> {
     let text = without_brackets(value.text.trim());
     let hint = "Give an address of this machine, such as 127.0.0.1 or localhost.";
     look_up(text).ok_or_else(|| value.refuse(format!("no address found for \"{text}\""), hint))
+}
+
+fn listen(value: &Value) -> Result<IpAddr> {
+    let text = value.text.trim();
+    if without_brackets(text).parse::<IpAddr>().is_err() && text.contains(':') {
+        let hint = "Give only an address, such as 0.0.0.0. The ports are --pg-port and --http-port.";
+        return Err(value.refuse(format!("\"{text}\" is not an address"), hint));
+    }
+    host(value)
+}
+
+fn password(value: &Value) -> Result<Password> {
+    let read = super::access::read_password(&directory(value)?);
+    read.map_err(|error| value.refuse(error.message(), error.hint().unwrap_or_default()))
 }
 
 fn without_brackets(host: &str) -> &str {

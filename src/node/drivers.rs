@@ -6,7 +6,7 @@ use crate::{
     coordinator::Coordinator,
     error::Result,
     observe::metrics::Registry,
-    server::kv,
+    server::{Security, kv},
     transport::{self, Role, Transport},
 };
 use std::{net::SocketAddr, path::Path, rc::Rc, time::Duration};
@@ -29,11 +29,13 @@ impl DriverListener {
         cores: u16,
         registry: &Registry,
         watch: &CertificateWatch,
+        security: Security,
     ) -> DriverListener {
         let (shard, network) = (coordinator.shard(), coordinator.shard().router().network());
         let options = kv::Options {
             request_bytes_max: config.memory_bytes as usize / config.cores / 8,
             single_node: network.is_none().then_some((SocketAddr::new(config.host, config.port), cores)),
+            security,
         };
         let mut listener = DriverListener { server: kv::Server::new(coordinator.clone(), options), own_endpoint: None };
         if let Some(network) = network {

@@ -74,6 +74,7 @@ mod ports;
 mod progress;
 mod routes;
 mod row;
+mod security;
 pub(crate) mod serve;
 mod tables;
 mod transaction;
@@ -145,6 +146,7 @@ impl Node {
         config.check()?;
         let _until_it_serves = ports::claim(&config)?;
         folder::check(&config)?;
+        security::check(&config)?;
         probe(&config)?;
         crate::config::time_zones::load();
         let (lock, identity) = folder::open(&config)?;
@@ -177,6 +179,7 @@ impl Node {
         let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
         let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
         let (registry, certificates) = (Registry::new(), certificate_watch::CertificateWatch::default());
+        let security = security::open(&config, &certificates)?;
         let cluster = cluster::Cluster::of(&config, folder)?.map(Arc::new);
         let sequencer = Arc::new(match &cluster {
             None => Sequencer::new(shards),
@@ -211,6 +214,7 @@ impl Node {
                 cluster: cluster.clone(),
                 registry: registry.clone(),
                 certificates: certificates.clone(),
+                security: security.clone(),
                 commands: node.commands.clone(),
                 receiver,
                 reports: reports.clone(),
@@ -365,10 +369,7 @@ pub fn run(config: NodeConfig) -> Result<()> {
         }
         started => started?,
     };
-    tracing::warn!("no client authentication: every user is a superuser, and clients are served on loopback only");
-    let (host, port) = (node.config.client_host(), node.config.pg_port);
-    tracing::info!("the console is at http://{}/", std::net::SocketAddr::new(host, node.config.http_port));
-    tracing::info!(shards = node.shards(), "serving: psql -h {host} -p {port} distdb");
+    security::announce(&node.config, node.shards());
     if let Some(folder) = &node.config.socket_dir {
         tracing::info!("serving on a Unix socket: psql -h {} -p {} distdb", folder.display(), node.config.pg_port);
     }

@@ -27,7 +27,7 @@ pub fn claim(config: &NodeConfig) -> Result<Vec<HeldPort>> {
     let mut held = Vec::new();
     for (name, flag, port) in [("PostgreSQL", "--pg-port", config.pg_port), ("HTTP", "--http-port", config.http_port)] {
         if port != 0 {
-            let address = SocketAddr::new(config.client_host(), port);
+            let address = SocketAddr::new(config.listen_host(), port);
             held.push(hold_port(address).map_err(|cause| taken(address, name, flag, Transport::Tcp, cause))?);
         }
     }
@@ -81,6 +81,9 @@ fn taken(address: SocketAddr, name: &str, flag: &str, transport: Transport, caus
                 )
             }
         },
+        ErrorKind::AddrNotAvailable if transport == Transport::Tcp => {
+            "This machine has no such address; choose another with --listen or --host.".to_string()
+        }
         ErrorKind::AddrNotAvailable => "This machine has no such address; choose another with --host.".to_string(),
         ErrorKind::PermissionDenied => {
             format!("Ports below 1024 are for the superuser; choose a higher one with {flag}.")

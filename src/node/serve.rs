@@ -9,7 +9,7 @@ use super::{
     cores::Resizer,
     door::{self, Stage},
     drivers::DriverListener,
-    folder, ports,
+    folder, ports, security,
 };
 use crate::{
     base::{ids::ShardId, limits},
@@ -24,7 +24,7 @@ use crate::{
     error::{Error, Result},
     observe::metrics::Registry,
     rpc::Mailbox,
-    server::{http, pg},
+    server::{Security, http, pg},
     shard::{self, Shard},
     storage::log,
     txn::{self, Sequencer},
@@ -54,6 +54,7 @@ pub struct Start {
     pub cluster: Option<Arc<Cluster>>,
     pub registry: Registry,
     pub certificates: CertificateWatch,
+    pub security: Security,
     /// Of all cores, by number.
     pub commands: Vec<Sender<Command>>,
     pub receiver: Receiver<Command>,
@@ -99,22 +100,22 @@ impl Orders {
 
 /// The life of a core. What goes wrong while starting is reported, later failures are the result.
 pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> {
-    let Start { id, config, cores, cluster, registry, commands, receiver, reports, at_work, local, .. } = start;
+    let Start { id, config, cores, cluster, registry, commands, receiver, reports, at_work, security, .. } = start;
     let mut orders = Orders { receiver, waiting: VecDeque::new() };
     let stage = Rc::new(RefCell::new(Stage::default()));
     let identity = cluster.as_ref().map(|cluster| &cluster.identity);
     let answers = http_answers(&env, &config, identity, &registry, &stage, &commands);
     let answers = start.certificates.attach(&env, id, &registry, answers);
     let (http, answers) = match id {
-        ShardId(0) => (listen_http(&env, &config, answers).await, None),
+        ShardId(0) => (listen_http(&env, &config, &security, answers).await, None),
         _ => (Ok(None), (id.0 < cores).then(|| door::forward_commands(answers, commands[0].clone()))),
     };
     let http = match http {
         Ok(http) => http,
         Err(error) => return report_failure(&reports, error),
     };
-    let waits_for_cluster = id == ShardId(0) && cluster.is_some();
-    let refusing = match if waits_for_cluster { refuse_clients(&env, &config, &stage).await } else { Ok(None) } {
+    let waits = id == ShardId(0) && cluster.is_some();
+    let refusing = match if waits { refuse_with(&env, &config, &security, &stage).await } else { Ok(None) } {
         Ok(refusing) => refusing,
         Err(error) => return report_failure(&reports, error),
     };
@@ -136,7 +137,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     coordinator.share_transactions(start.transactions);
     coordinator.share_access(start.access);
     stage.replace(Stage::Waiting(shard.clone()));
-    let mut core = Core { env, config, shard, coordinator, stage, http };
+    let mut core = Core { env, config, shard, coordinator, security, stage, http };
     if id == ShardId(0)
         && let Some(Err(error)) = orders.unless_stopped(core.lead_start(&commands)).await
     {
@@ -152,14 +153,14 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     if id == ShardId(0) {
         core.resize(cores, start.is_resizing);
     }
-    let pg = match if id.0 < cores { core.open_pg(local).await } else { Ok(None) } {
+    let pg = match if id.0 < cores { core.open_pg(start.local).await } else { Ok(None) } {
         Ok(pg) => pg,
         Err(error) => {
             report_failure(&reports, error)?;
             return core.shard.close().await;
         }
     };
-    let drivers = DriverListener::open(&core.coordinator, &core.config, cores, &registry, &start.certificates).await;
+    let drivers = core.open_drivers(cores, &registry, &start.certificates).await;
     stop_refusing(refusing).await;
     core.announce_serving(&commands).await;
     // The starter may have given up meanwhile; then a stop command follows.
@@ -242,7 +243,8 @@ pub(super) async fn open_http(
     registry: &Registry,
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<http::Server>> {
-    listen_http(env, config, http_answers(env, config, identity, registry, stage, &[])).await
+    let security = security::open(config, &CertificateWatch::default())?;
+    listen_http(env, config, &security, http_answers(env, config, identity, registry, stage, &[])).await
 }
 
 fn http_answers(
@@ -258,15 +260,21 @@ fn http_answers(
 }
 
 /// Opens nothing if the port is 0: a node inside another program needs no listener.
-async fn listen_http(env: &Env, config: &NodeConfig, answers: http::Answers) -> Result<Option<http::Server>> {
+async fn listen_http(
+    env: &Env,
+    config: &NodeConfig,
+    security: &Security,
+    answers: http::Answers,
+) -> Result<Option<http::Server>> {
     if config.http_port == 0 {
         return Ok(None);
     }
-    let defaults = http::Options::at(SocketAddr::new(config.client_host(), config.http_port));
+    let defaults = http::Options::at(SocketAddr::new(config.listen_host(), config.http_port));
     let descriptors = crate::env::probe::open_files_max() as usize / 8 / config.cores;
     let options = http::Options {
         connections_max: descriptors.clamp(64, 1024),
         body_bytes_max: config.memory_bytes as usize / config.cores / 8,
+        security: security.clone(),
         ..defaults
     };
     http::Server::open(env, answers, options).await.map(Some)
@@ -279,12 +287,23 @@ pub(super) async fn refuse_clients(
     config: &NodeConfig,
     stage: &Rc<RefCell<Stage>>,
 ) -> Result<Option<pg::Server>> {
+    refuse_with(env, config, &security::open(config, &CertificateWatch::default())?, stage).await
+}
+
+async fn refuse_with(
+    env: &Env,
+    config: &NodeConfig,
+    security: &Security,
+    stage: &Rc<RefCell<Stage>>,
+) -> Result<Option<pg::Server>> {
     if config.pg_port == 0 {
         return Ok(None);
     }
-    let (address, stage) = (SocketAddr::new(config.client_host(), config.pg_port), stage.clone());
+    let (address, stage) = (SocketAddr::new(config.listen_host(), config.pg_port), stage.clone());
     let reason = Box::new(move || stage.borrow().describe());
-    pg::Server::open_refusing(env, reason, pg::Options::at(address)).await.map(Some)
+    pg::Server::open_refusing(env, reason, pg::Options { security: security.clone(), ..pg::Options::at(address) })
+        .await
+        .map(Some)
 }
 
 /// Closes the listener of [`refuse_clients`].
@@ -299,6 +318,7 @@ struct Core {
     config: NodeConfig,
     shard: Shard,
     coordinator: Coordinator,
+    security: Security,
     /// How far it has come.
     stage: Rc<RefCell<Stage>>,
     http: Option<http::Server>,
@@ -309,6 +329,7 @@ impl Core {
     async fn lead_start(&self, commands: &[Sender<Command>]) -> Result<()> {
         self.shard.control().start_node().await?;
         Box::pin(super::migrate::run(&self.shard)).await?;
+        Box::pin(security::settle(&self.security, &self.config, &self.coordinator)).await?;
         for core in commands {
             // A core that failed has reported it; its queue is closed.
             let _ = core.send(Command::Serve).await;
@@ -334,13 +355,18 @@ impl Core {
         self.shard.tasks().spawn(TaskClass::Background, Resizer { coordinator, folder, cores, is_pending }.run());
     }
 
+    async fn open_drivers(&self, cores: u16, registry: &Registry, certificates: &CertificateWatch) -> DriverListener {
+        DriverListener::open(&self.coordinator, &self.config, cores, registry, certificates, self.security.clone())
+            .await
+    }
+
     async fn open_pg(&self, local: Option<LocalPart>) -> Result<Option<pg::Server>> {
         if self.config.pg_port == 0 {
             return Ok(None);
         }
-        let address = SocketAddr::new(self.config.client_host(), self.config.pg_port);
+        let address = SocketAddr::new(self.config.listen_host(), self.config.pg_port);
         let message_bytes_max = self.config.memory_bytes as usize / self.config.cores / 8;
-        let defaults = pg::Options::at(address);
+        let defaults = pg::Options { security: self.security.clone(), ..pg::Options::at(address) };
         // Half of the descriptors are for files; a few connections beyond the sessions are told that there are too many.
         let descriptors = crate::env::probe::open_files_max() as usize / 2 / self.config.cores;
         let connections_max = defaults.connections_max.min(descriptors);
@@ -371,7 +397,7 @@ impl Core {
                 }
                 Some(Command::ListenHttp) => {
                     let Some(answers) = answers.take() else { continue };
-                    match listen_http(&self.env, &self.config, answers).await {
+                    match listen_http(&self.env, &self.config, &self.security, answers).await {
                         Ok(http) => self.http = http,
                         Err(error) => tracing::error!(%error, "this core serves no HTTP"),
                     }
@@ -389,6 +415,7 @@ impl Core {
 
     /// The reverse of the start.
     async fn close(self, pg: Option<pg::Server>, drivers: DriverListener, at_work: AtWork) -> Result<()> {
+        self.http.iter().for_each(|http| http.keep_logins(self.coordinator.clone()));
         let (until, control) = (self.env.now() + GRACE, self.shard.control());
         let clients = async {
             pg.iter().for_each(pg::Server::end_idle_sessions);

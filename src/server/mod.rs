@@ -1,5 +1,5 @@
 //! Row 10: the listeners of a node. [`pg`] speaks PostgreSQL's wire protocol, [`http`] answers health, readiness and metrics,
-//! and [`kv`] serves drivers.
+//! and [`kv`] serves drivers. [`auth`] and [`tls`] are common to them.
 //!
 //! A door turns bytes into calls of a session and results into bytes. It decides nothing about data: transactions,
 //! settings, names of statements and portals live in the coordinator. Everything that comes in is outside bytes: it is
@@ -10,6 +10,11 @@
 //!
 //! Start reading at [`pg::Server`] (connections) and then `pg/session.rs` (the life of one).
 
+mod auth;
 pub mod http;
 pub mod kv;
 pub mod pg;
+mod tls;
+
+pub use auth::Security;
+pub use tls::Tls;

@@ -12,11 +12,14 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     SanType,
 };
-use rustls::pki_types::{CertificateDer, DnsName, UnixTime, pem::PemObject};
+use rustls::pki_types::{CertificateDer, DnsName, ServerName, UnixTime, pem::PemObject};
 use std::{collections::BTreeSet, net::IpAddr, time::Duration};
 
 /// Clocks of machines differ: a certificate holds from this much before it was made.
 const EARLIER: Duration = Duration::from_secs(3600);
+
+/// How the name of a self-signed server certificate begins.
+const SELF_SIGNED: &str = "distdb self-signed";
 
 /// A certificate and its private key, as PEM.
 pub struct Pair {
@@ -134,23 +137,54 @@ fn sign(
     if here.iter().any(|name| hosts.contains(name)) {
         hosts.extend(here);
     }
-    for host in hosts {
-        params.subject_alt_names.push(match host.parse::<IpAddr>() {
-            Ok(address) => SanType::IpAddress(address),
-            Err(_) if DnsName::try_from(host).is_err() => {
-                let message = format!("\"{host}\" is no name or address of a machine");
-                return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
-                    .with_hint("Write it as db1.example or 10.0.0.1."));
-            }
-            Err(_) => SanType::DnsName(host.try_into().map_err(failed)?),
-        });
-    }
+    params.subject_alt_names.extend(hosts.into_iter().map(alternative_name).collect::<Result<Vec<_>>>()?);
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     validity.apply(&mut params);
     let key = KeyPair::generate().map_err(failed)?;
     let certificate = params.signed_by(&key, &issuer).map_err(failed)?;
     Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+}
+
+fn alternative_name(host: &str) -> Result<SanType> {
+    match host.parse::<IpAddr>() {
+        Ok(address) => Ok(SanType::IpAddress(address)),
+        Err(_) if is_host(host) => Ok(SanType::DnsName(host.try_into().map_err(failed)?)),
+        Err(_) => {
+            let message = format!("\"{host}\" is no name or address of a machine");
+            Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+                .with_hint("Write it as db1.example or 10.0.0.1."))
+        }
+    }
+}
+
+/// Whether a certificate can be for this name or address.
+pub fn is_host(host: &str) -> bool {
+    host.parse::<IpAddr>().is_ok() || DnsName::try_from(host).is_ok()
+}
+
+/// A server certificate that is its own root, and can sign no other. Each needs its own `label`, or a client that trusts several
+/// takes one for the other.
+pub fn self_signed(label: &str, hosts: &BTreeSet<String>, validity: Validity) -> Result<Pair> {
+    let mut params = CertificateParams::default();
+    params.distinguished_name.push(DnType::CommonName, format!("{SELF_SIGNED} {label}"));
+    params.subject_alt_names = hosts.iter().map(|host| alternative_name(host)).collect::<Result<_>>()?;
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
+    params.is_ca = IsCa::ExplicitNoCa;
+    validity.apply(&mut params);
+    let key = KeyPair::generate().map_err(failed)?;
+    Ok(Pair { certificate: params.self_signed(&key).map_err(failed)?.pem(), key: key.serialize_pem() })
+}
+
+/// Whether a certificate (PEM) is from [`self_signed`], and has expired or is not for all these hosts.
+pub fn is_outdated_self_signed(certificate: &str, hosts: &BTreeSet<String>, now: u64) -> bool {
+    let Ok(der) = CertificateDer::from_pem_slice(certificate.as_bytes()) else { return false };
+    let Ok(parsed) = webpki::EndEntityCert::try_from(&der) else { return false };
+    let is_for = |host: &String| {
+        ServerName::try_from(host.as_str()).is_ok_and(|name| parsed.verify_is_valid_for_subject_name(&name).is_ok())
+    };
+    memchr::memmem::find(parsed.issuer(), SELF_SIGNED.as_bytes()).is_some()
+        && (!hosts.iter().all(is_for) || Validity::of_der(&der).is_some_and(|validity| validity.until < now))
 }
 
 /// The cluster whose authority a certificate (PEM) is.

@@ -308,6 +308,11 @@ impl Tls {
         shown_on(connection).map(|shown| nodes_of(&shown, &self.cluster)).unwrap_or_default()
     }
 
+    /// The client that the certificate shown on a connection is for.
+    pub fn client_of(&self, connection: &quinn::Connection) -> Option<String> {
+        client_of(&shown_on(connection)?, &self.cluster)
+    }
+
     /// Whether the certificate shown on a connection is that of a client, and of no node.
     pub fn is_client(&self, connection: &quinn::Connection) -> bool {
         shown_on(connection).is_some_and(|shown| {

@@ -15,6 +15,7 @@ static DOCUMENT: OnceLock<Value> = OnceLock::new();
 /// One keep-alive connection, opened again after the node has closed it.
 pub struct Api {
     port: u16,
+    authorization: Option<String>,
     connection: Option<BufReader<TcpStream>>,
 }
 
@@ -37,7 +38,12 @@ impl Reply {
 
 impl Api {
     pub fn new(http_port: u16) -> Api {
-        Api { port: http_port, connection: None }
+        Api { port: http_port, authorization: None, connection: None }
+    }
+
+    /// Sends this `Authorization` header with every request.
+    pub fn with_authorization(self, header: String) -> Api {
+        Api { authorization: Some(header), ..self }
     }
 
     pub fn document(&mut self) -> &'static Value {
@@ -75,6 +81,7 @@ impl Api {
         let (host, length) = (format!("127.0.0.1:{}", self.port), body.len().to_string());
         let has = |name: &str| headers.iter().any(|(given, _)| given.eq_ignore_ascii_case(name));
         let mut all = headers.to_vec();
+        all.extend(self.authorization.as_deref().map(|header| ("Authorization", header)));
         all.extend((!has("Host")).then_some(("Host", host.as_str())));
         all.extend(
             (!has("Content-Length") && !has("Transfer-Encoding")).then_some(("Content-Length", length.as_str())),

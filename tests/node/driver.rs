@@ -176,10 +176,10 @@ fn check_siblings(driver: &Driver, key: &str) {
 }
 
 /// `distdb router` as a child process.
-struct Router(Child, u16);
+pub struct Router(Child, pub u16);
 
 impl Router {
-    fn start(node_port: u16, certs: &Path) -> Router {
+    pub fn start(node_port: u16, certs: &Path) -> Router {
         let port = free_port();
         let mut command = Router::command(node_port, certs);
         let mut child = command.args(["--port", &port.to_string()]).stderr(Stdio::piped()).spawn().unwrap();
@@ -204,13 +204,13 @@ impl Drop for Router {
     }
 }
 
-fn make_client_certificates(certs: &Path) {
+pub fn make_client_certificates(certs: &Path) {
     cert(&["client", "--name", "app"], certs);
     cert(&["client", "--name", "router", "--host", "127.0.0.1"], certs);
 }
 
 /// Sends bodies with the certificate `app`, claiming to be the first node of the cluster.
-fn send_raw(port: u16, certs: &Path, bodies: Vec<(Class, Vec<u8>)>) -> Vec<Result<kv::Response>> {
+pub fn send_raw(port: u16, certs: &Path, bodies: Vec<(Class, Vec<u8>)>) -> Vec<Result<kv::Response>> {
     let credentials = Some(certificates::load_client(certs, "app").unwrap());
     block_on(move |env| async move {
         let (own, metrics) = (SocketAddr::from(([127, 0, 0, 1], 0)), Registry::new().shard(0));

@@ -2,6 +2,7 @@
 //! on the wire, and `kill -9` under load.
 
 mod api;
+mod authorization;
 mod backup;
 mod bad_input;
 mod certificates;

@@ -158,6 +158,12 @@ impl Records<'_> {
         change.check(&*self.namespace(namespace).await?)
     }
 
+    /// Whether the receipts of a namespace's changes have the record's counter, set or siblings.
+    pub async fn shows_merged_state(self, namespace: &str) -> Result<bool> {
+        let namespace = self.namespace(namespace).await?;
+        Ok(namespace.table.multi.as_ref().is_some_and(|multi| multi.conflict != crate::base::modes::Conflict::Lww))
+    }
+
     /// Whether a namespace is a multi-leader table. Fails unless it takes the options.
     pub async fn is_multi(self, namespace: &str, options: &RecordOptions) -> Result<bool> {
         let namespace = self.namespace(namespace).await?;

@@ -1,7 +1,8 @@
 //! Which requests a route accepts, judged by their headers.
 //!
-//! There are no credentials, so the listener must keep out the web pages that run in a browser on the same machine. A page of
-//! another origin is known by `Origin`, and one that points its own name at this machine (DNS rebinding) by `Host`.
+//! Without credentials, the listener must keep out the web pages that run in a browser on the same machine. A page of
+//! another origin is known by `Origin`, and one that points its own name at this machine (DNS rebinding) by `Host`. With
+//! credentials such a page has none, so any host name is accepted.
 
 use crate::{
     base::sqlstate::SqlState,
@@ -16,12 +17,12 @@ use std::net::IpAddr;
 /// The header that the `distdb` command sends. A web page cannot add it to a request for another origin.
 const COMMAND_HEADER: &str = "x-distdb-command";
 
-/// Who may call a route.
+/// Where a route may be called from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     /// Any request: probes and scrapers use host names of their own.
     Anyone,
-    /// `Host` is `localhost` or an IP address, and `Origin` is absent or this listener.
+    /// `Origin` is absent or this listener. Without credentials, `Host` is `localhost` or an IP address.
     Local,
     /// As `Local`, with the command header.
     Command,
@@ -29,14 +30,14 @@ pub(super) enum Access {
 
 impl Access {
     /// Fails with 42501 if the request is not accepted.
-    pub fn check(self, headers: &HeaderMap) -> Result<()> {
+    pub fn check(self, headers: &HeaderMap, has_credentials: bool, is_tls: bool) -> Result<()> {
         let refuse =
             |message: &str, hint: &str| Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint(hint));
         if self == Access::Anyone {
             Ok(())
-        } else if !has_local_host(headers) {
+        } else if !has_credentials && !has_local_host(headers) {
             refuse("this route is not served under this host name", "Use localhost or an IP address in the URL.")
-        } else if is_cross_origin(headers) {
+        } else if is_cross_origin(headers, is_tls) {
             refuse(
                 "this route is not served to web pages of other origins",
                 "Send the request without an Origin header.",
@@ -58,9 +59,12 @@ fn has_local_host(headers: &HeaderMap) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
 }
 
-fn is_cross_origin(headers: &HeaderMap) -> bool {
-    let host = headers.get(HOST).map(HeaderValue::as_bytes);
-    headers.get_all(ORIGIN).iter().any(|origin| origin.as_bytes().strip_prefix(b"http://") != host)
+fn is_cross_origin(headers: &HeaderMap, is_tls: bool) -> bool {
+    let (host, scheme) = (headers.get(HOST).map(HeaderValue::as_bytes), if is_tls { "https://" } else { "http://" });
+    headers
+        .get_all(ORIGIN)
+        .iter()
+        .any(|origin| host.is_none() || origin.as_bytes().strip_prefix(scheme.as_bytes()) != host)
 }
 
 #[cfg(test)]
@@ -74,7 +78,7 @@ mod tests {
             for (name, value) in pairs {
                 headers.insert(*name, value.parse().unwrap());
             }
-            [Access::Anyone, Access::Local, Access::Command].map(|access| access.check(&headers).is_ok())
+            [Access::Anyone, Access::Local, Access::Command].map(|access| access.check(&headers, false, false).is_ok())
         };
         let command = (COMMAND_HEADER, "1");
         for host in ["127.0.0.1:8000", "localhost", "localhost:1", "[::1]:8000"] {

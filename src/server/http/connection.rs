@@ -8,12 +8,21 @@
 use super::{
     budget::Reservation,
     context::{Context, LocalFuture},
+    guard::Guard,
     request::{Disconnect, Request},
     response::{Payload, Response},
     serve::Options,
-    stream::Stream,
+    stream::{Peekable, Stream},
 };
-use crate::{base::sqlstate::SqlState, env::Socket, error::Error};
+use crate::{
+    base::sqlstate::SqlState,
+    env::Socket,
+    error::Error,
+    server::{
+        auth::{Remote, Stranger},
+        tls,
+    },
+};
 use bytes::Bytes;
 use futures_lite::{AsyncReadExt, future::or};
 use http_body_util::BodyExt;
@@ -37,6 +46,10 @@ use std::{
 const HEAD_BYTES_MAX: usize = 80 << 10;
 const HEADERS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 64 << 20;
+/// The body of a request without credentials, on a node that has some.
+const OPEN_BODY_BYTES_MAX: usize = 16 << 10;
+/// The first byte of a TLS handshake. No HTTP method begins with it.
+const TLS_HANDSHAKE: u8 = 22;
 /// A body gets one more second for so many bytes.
 const BYTES_PER_SECOND_MIN: usize = 1 << 20;
 /// How long the rest of a refused body is read and discarded. Closing at once would reset the connection, and a client that is
@@ -46,6 +59,7 @@ const LINGER_MAX: Duration = Duration::from_secs(5);
 struct Connection<'a> {
     context: &'a Rc<Context>,
     options: &'a Options,
+    guard: Rc<Guard>,
     /// When the client is given up. `None` while the client waits for the node.
     deadline: Cell<Option<Duration>>,
     handler: RefCell<Option<LocalFuture<crate::Result<Response>>>>,
@@ -54,12 +68,21 @@ struct Connection<'a> {
 }
 
 /// Serves a connection until it ends.
-pub(super) async fn serve(context: &Rc<Context>, options: &Options, mut socket: Socket) {
+pub(super) async fn serve(
+    context: &Rc<Context>,
+    options: &Options,
+    socket: Socket,
+    (remote, stranger): (Remote, Stranger),
+) {
     if let Err(error) = socket.set_nodelay(true) {
         tracing::debug!(%error, "cannot set TCP_NODELAY");
     }
+    let Some(Ok(mut socket)) = context.env.timeout(options.idle_time_max, negotiate(context, socket)).await else {
+        return;
+    };
+    let guard = Rc::new(Guard::new(remote, socket.is_tls(), stranger));
     let (deadline, handler, disconnect, has_unread_body) = Default::default();
-    let connection = &Connection { context, options, deadline, handler, disconnect, has_unread_body };
+    let connection = &Connection { context, options, guard, deadline, handler, disconnect, has_unread_body };
     connection.allow(options.idle_time_max, 0);
     let service = service_fn(|request| async move { Ok::<_, Infallible>(connection.exchange(request).await) });
     let mut builder = http1::Builder::new();
@@ -85,6 +108,19 @@ pub(super) async fn serve(context: &Rc<Context>, options: &Options, mut socket: 
     }
 }
 
+/// Runs the TLS handshake if the node has a certificate and the client begins one.
+async fn negotiate(context: &Context, socket: Socket) -> std::io::Result<tls::Stream<Peekable<Socket>>> {
+    let (security, mut socket) = (&context.authenticator.security, Peekable::new(socket));
+    // A password that was just set brings a certificate with it.
+    security.is_required(context.coordinator_for_logins().as_ref().ok());
+    let Some(certificate) = security.tls() else { return Ok(tls::Stream::Plain(socket)) };
+    let (first, mut stream) = (socket.peek().await?, tls::Stream::Plain(socket));
+    if first == TLS_HANDSHAKE {
+        stream.start_tls(&certificate).await?;
+    }
+    Ok(stream)
+}
+
 impl Connection<'_> {
     async fn exchange(&self, request: hyper::Request<Incoming>) -> hyper::Response<Payload> {
         self.has_unread_body.set(!request.body().is_end_stream());
@@ -94,7 +130,8 @@ impl Connection<'_> {
         }
         // A response that holds memory must be read sooner than the next request must come.
         let is_large = response.body_bytes() > BYTES_PER_SECOND_MIN;
-        let time = if is_large { self.options.idle_time_max } else { self.options.keep_alive_max };
+        let is_stranger = self.guard.is_stranger() && self.context.authenticator.security.is_required(None);
+        let time = if is_large || is_stranger { self.options.idle_time_max } else { self.options.keep_alive_max };
         self.allow(time, response.body_bytes());
         response.into_hyper()
     }
@@ -103,10 +140,19 @@ impl Connection<'_> {
     async fn respond(&self, request: hyper::Request<Incoming>) -> Result<Response, Response> {
         let (head, body) = request.into_parts();
         let route = self.context.table.find(&head)?;
-        let (body, memory) = self.read_body(body).await?;
+        let principal = self.guard.admit(self.context, route, &head).await?;
+        let (body, memory) =
+            self.read_body(body, if principal.is_some() { BODY_BYTES_MAX } else { OPEN_BODY_BYTES_MAX }).await?;
         self.has_unread_body.set(false);
         self.deadline.set(None);
-        let request = Request::new(self.context, route.path, head, (body, memory), self.disconnect.clone());
+        let request = Request::new(
+            self.context,
+            route.path,
+            head,
+            (body, memory),
+            (self.guard.clone(), principal),
+            self.disconnect.clone(),
+        );
         self.handler.replace(Some(route.start(request, self.context.enter())));
         let outcome = poll_fn(|task| match self.handler.borrow_mut().as_mut() {
             Some(handler) => handler.as_mut().poll(task),
@@ -117,17 +163,17 @@ impl Connection<'_> {
         Ok(outcome?)
     }
 
-    async fn read_body(&self, mut body: Incoming) -> Result<(Bytes, Reservation), Response> {
+    async fn read_body(&self, mut body: Incoming, bytes_max: usize) -> Result<(Bytes, Reservation), Response> {
         let Context { env, budget, .. } = &**self.context;
         if body.is_end_stream() {
             return Ok((Bytes::new(), budget.reservation()));
         }
         let announced = body.size_hint().exact().map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
-        check_size(announced.unwrap_or(0))?;
+        check_size(announced.unwrap_or(0), bytes_max)?;
         self.deadline.set(None);
         // A handler makes one copy of what it parses.
         let mut memory = budget.reserve(env, 2 * announced.unwrap_or(0)).await?;
-        self.allow(self.options.idle_time_max, announced.unwrap_or(BODY_BYTES_MAX));
+        self.allow(self.options.idle_time_max, announced.unwrap_or(bytes_max));
         let mut bytes = Vec::new();
         while let Some(frame) = body.frame().await {
             let frame = frame.map_err(|cause| {
@@ -138,7 +184,7 @@ impl Connection<'_> {
             if Some(data.len()) == announced {
                 return Ok((data, memory));
             }
-            check_size(bytes.len() + data.len())?;
+            check_size(bytes.len() + data.len(), bytes_max)?;
             memory.grow_to(2 * (bytes.len() + data.len()))?;
             bytes.reserve(announced.unwrap_or(0).saturating_sub(bytes.len()));
             bytes.extend_from_slice(&data);
@@ -166,11 +212,15 @@ impl Connection<'_> {
     }
 }
 
-fn check_size(body_bytes: usize) -> Result<(), Response> {
-    if body_bytes <= BODY_BYTES_MAX {
+fn check_size(body_bytes: usize, bytes_max: usize) -> Result<(), Response> {
+    if body_bytes <= bytes_max {
         return Ok(());
     }
-    let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the body of the request is too large")
-        .with_hint(format!("Send at most {} MiB.", BODY_BYTES_MAX >> 20));
+    let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the body of the request is too large").with_hint(
+        match bytes_max >> 20 {
+            0 => format!("Send at most {} KiB without credentials.", bytes_max >> 10),
+            mib => format!("Send at most {mib} MiB."),
+        },
+    );
     Err(Response::error(StatusCode::PAYLOAD_TOO_LARGE, &error))
 }

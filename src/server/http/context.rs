@@ -5,6 +5,7 @@ use crate::{
     coordinator::Coordinator,
     env::{Env, signal::Signal},
     error::Result,
+    server::auth::Authenticator,
 };
 use serde_json::Value;
 use std::{
@@ -41,6 +42,9 @@ pub(super) struct Context {
     pub answers: Answers,
     pub table: Table,
     pub budget: Budget,
+    pub authenticator: Authenticator,
+    /// The coordinator of a node that stops, which takes no more statements.
+    pub stopping: RefCell<Option<Coordinator>>,
     /// What handlers keep between requests, one value of each type.
     states: RefCell<Vec<Rc<dyn Any>>>,
     /// The number of handlers that are running.
@@ -49,9 +53,14 @@ pub(super) struct Context {
 }
 
 impl Context {
-    pub fn new(env: &Env, answers: Answers, table: Table, budget: Budget) -> Context {
-        let (states, running, idle) = Default::default();
-        Context { env: env.clone(), answers, table, budget, states, running, idle }
+    pub fn new(env: &Env, answers: Answers, table: Table, budget: Budget, authenticator: Authenticator) -> Context {
+        let (stopping, states, running, idle) = Default::default();
+        Context { env: env.clone(), answers, table, budget, authenticator, stopping, states, running, idle }
+    }
+
+    /// The coordinator whose catalog has the roles; 57P03 while the node starts.
+    pub fn coordinator_for_logins(&self) -> Result<Coordinator> {
+        (self.answers.coordinator)().or_else(|error| self.stopping.borrow().clone().ok_or(error))
     }
 
     /// This core's value of type `T`, created at its first use.

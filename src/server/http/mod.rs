@@ -1,10 +1,11 @@
 //! The HTTP/1.1 listener: the JSON API, the console's files, and health, readiness and metrics.
 //!
-//! [`serve`] accepts connections and [`connection`] drives hyper on each. [`table`] finds the route of a request and [`access`]
-//! checks where it comes from. A handler in [`routes`] then turns a [`request::Request`] into a [`response::Response`]. What only
+//! [`serve`] accepts connections and [`connection`] drives hyper on each. [`table`] finds the route of a request, [`access`]
+//! checks where it comes from and [`guard`] who makes it.
+//! A handler in [`routes`] then turns a [`request::Request`] into a [`response::Response`]. What only
 //! the node knows comes from the closures in [`Answers`].
 //!
-//! There are neither TLS nor credentials yet, so it listens on loopback only and refuses the requests of foreign web pages.
+//! HTTP and HTTPS share the port. Without credentials it listens on loopback only.
 //!
 //! Invariants: a request is bounded in bytes, headers and time; a handler runs to its end even if its client disconnects; every
 //! error has a JSON body with a SQLSTATE.
@@ -15,6 +16,7 @@ mod budget;
 mod command;
 mod connection;
 mod context;
+mod guard;
 mod parameters;
 mod request;
 mod response;

@@ -3,13 +3,15 @@
 use super::{
     budget::Reservation,
     context::{Answers, Context},
+    guard::{Guard, no_credentials},
     parameters::{Parameters, invalid, percent_decode, shorten, utf8},
 };
 use crate::{
     base::sqlstate::SqlState,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, Principal, Privileges, TableName},
     env::{Env, signal::Signal},
     error::{Error, Result},
+    server::auth::Authenticator,
 };
 use bytes::Bytes;
 use hyper::{HeaderMap, Uri, http::request::Parts};
@@ -34,6 +36,8 @@ pub(super) struct Request {
     headers: HeaderMap,
     body: Bytes,
     memory: RefCell<Reservation>,
+    guard: Rc<Guard>,
+    principal: Option<Principal>,
     disconnect: Disconnect,
 }
 
@@ -43,10 +47,11 @@ impl Request {
         template: &'static str,
         head: Parts,
         (body, memory): (Bytes, Reservation),
+        (guard, principal): (Rc<Guard>, Option<Principal>),
         disconnect: Disconnect,
     ) -> Request {
         let (context, memory) = (context.clone(), RefCell::new(memory));
-        Request { context, template, uri: head.uri, headers: head.headers, body, memory, disconnect }
+        Request { context, template, uri: head.uri, headers: head.headers, body, memory, guard, principal, disconnect }
     }
 
     pub fn env(&self) -> &Env {
@@ -60,6 +65,31 @@ impl Request {
     /// The coordinator of this core; 57P03 while the node starts or stops.
     pub fn coordinator(&self) -> Result<Coordinator> {
         (self.context.answers.coordinator)()
+    }
+
+    /// Who makes the request; 28000 if it has reached an open route without the credentials that the node requires.
+    pub fn principal(&self) -> Result<&Principal> {
+        self.principal.as_ref().ok_or_else(no_credentials)
+    }
+
+    /// The coordinator, if the principal may read a table; otherwise 42501.
+    pub async fn reader_of(&self, table: &TableName) -> Result<Coordinator> {
+        let coordinator = self.coordinator()?;
+        coordinator.access().check_table(self.principal()?, table, Privileges::SELECT).await?;
+        Ok(coordinator)
+    }
+
+    /// As [`Request::coordinator`], but also while the node stops.
+    pub fn coordinator_for_logins(&self) -> Result<Coordinator> {
+        self.context.coordinator_for_logins()
+    }
+
+    pub fn authenticator(&self) -> &Authenticator {
+        &self.context.authenticator
+    }
+
+    pub fn guard(&self) -> &Guard {
+        &self.guard
     }
 
     /// This core's value of type `T`, which lasts until the node stops.

@@ -120,6 +120,8 @@ fn error_object(status: StatusCode, error: &Error) -> Value {
 
 fn status_of(state: SqlState) -> StatusCode {
     match (state.as_str(), state.as_str().get(..2).unwrap_or_default()) {
+        (_, "28") => StatusCode::UNAUTHORIZED,
+        ("42501", _) => StatusCode::FORBIDDEN,
         ("02000" | "42P01" | "42704", _) => StatusCode::NOT_FOUND,
         ("40001" | "40P01" | "42P07", _) | (_, "23" | "25" | "55") => StatusCode::CONFLICT,
         ("57P01" | "57P03", _) | (_, "53") => StatusCode::SERVICE_UNAVAILABLE,

@@ -9,9 +9,13 @@ use super::{
     table::Table,
 };
 use crate::{
-    base::sqlstate::SqlState,
+    coordinator::Coordinator,
     env::{Env, Socket, Task, TaskClass},
     error::{Error, Result},
+    server::{
+        Security,
+        auth::{Authenticator, Remote, Strangers},
+    },
 };
 use serde_json::Value;
 use std::{
@@ -28,7 +32,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 const FINISH_MAX: Duration = Duration::from_secs(2);
 
 /// The settings of one core's listener.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Options {
     pub address: SocketAddr,
     /// How long a client may take to send its first request. Bodies get this time too, and more if they are large.
@@ -39,6 +43,7 @@ pub struct Options {
     pub connections_max: usize,
     /// Memory for large bodies.
     pub body_bytes_max: usize,
+    pub security: Security,
 }
 
 impl Options {
@@ -50,6 +55,7 @@ impl Options {
             keep_alive_max: Duration::from_secs(120),
             connections_max: 256,
             body_bytes_max: 128 << 20,
+            security: Security::default(),
         }
     }
 }
@@ -65,6 +71,7 @@ pub struct Server {
 struct Connections {
     context: Rc<Context>,
     options: Options,
+    strangers: Strangers,
     next: Cell<u64>,
     tasks: RefCell<BTreeMap<u64, Task<()>>>,
 }
@@ -72,16 +79,15 @@ struct Connections {
 impl Server {
     /// Starts to listen.
     pub async fn open(env: &Env, answers: Answers, options: Options) -> Result<Server> {
-        if !options.address.ip().is_loopback() {
-            let message = format!("cannot listen on {}: there are no credentials yet", options.address);
-            return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message).with_hint("Use --host 127.0.0.1."));
-        }
+        options.security.check_address(options.address)?;
         let doing = format!("cannot listen for HTTP on {}", options.address);
         let listener = env.listen(options.address).await.map_err(|cause| Error::io(&doing, cause))?;
         let address = listener.local_addr().map_err(|cause| Error::io(&doing, cause))?;
         let (table, budget) = (Table::new(routes::groups())?, Budget::new(options.body_bytes_max));
-        let context = Rc::new(Context::new(env, answers, table, budget));
-        let connections = Rc::new(Connections { context, options, next: Cell::new(0), tasks: RefCell::default() });
+        let context =
+            Rc::new(Context::new(env, answers, table, budget, Authenticator::new(env, options.security.clone())));
+        let (strangers, next, tasks) = Default::default();
+        let connections = Rc::new(Connections { context, options, strangers, next, tasks });
         let accepting = {
             let (env, connections) = (env.clone(), connections.clone());
             env.clone().spawn(TaskClass::Query, async move {
@@ -109,6 +115,11 @@ impl Server {
         (self.connections.context.answers.run)(command)
     }
 
+    /// Keeps checking passwords while the node stops, so that its users can watch it.
+    pub fn keep_logins(&self, coordinator: Coordinator) {
+        self.connections.context.stopping.replace(Some(coordinator));
+    }
+
     /// Waits until no handler is running, for `grace` at most.
     pub async fn drain(&self, grace: Duration) {
         let context = &self.connections.context;
@@ -128,6 +139,7 @@ impl Server {
         for (_, task) in self.connections.tasks.take() {
             task.cancel().await;
         }
+        self.connections.context.stopping.take();
         self.connections.context.clear_states();
     }
 }
@@ -137,10 +149,14 @@ impl Connections {
         if self.tasks.borrow().len() >= self.options.connections_max {
             return;
         }
+        let Ok(remote) = socket.peer_addr().map(|address| Remote::at(address, socket.local_addr().ok())) else {
+            return;
+        };
+        let Some(stranger) = self.strangers.admit(&remote, self.options.connections_max / 2) else { return };
         let number = self.next.replace(self.next.get() + 1);
         let place = Place { connections: self.clone(), number };
         let task = self.context.env.spawn(TaskClass::Query, async move {
-            connection::serve(&place.connections.context, &place.connections.options, socket).await;
+            connection::serve(&place.connections.context, &place.connections.options, socket, (remote, stranger)).await;
             drop(place);
         });
         self.tasks.borrow_mut().insert(number, task);

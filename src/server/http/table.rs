@@ -25,12 +25,26 @@ pub(super) struct Group {
     pub openapi: &'static str,
 }
 
+/// Who may call a route of a node that has credentials.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Level {
+    /// Anybody. The handler shows no details unless the request has a principal.
+    Open,
+    /// Every role that can log in.
+    User,
+    /// As `User`, and the handler checks a privilege on the table or namespace.
+    Table,
+    Administrator,
+}
+
 /// A method and a path with their handler.
 pub(super) struct Route {
     pub method: Method,
     /// As OpenAPI writes it: `{name}` stands for one segment.
     pub path: &'static str,
-    access: Access,
+    pub access: Access,
+    pub level: Level,
     handler: Box<dyn Fn(Request, Running) -> LocalFuture<Result<Response>>>,
 }
 
@@ -45,7 +59,7 @@ impl Route {
                 handler(request).await
             })
         };
-        Route { method, path, access: Access::Local, handler: Box::new(handler) }
+        Route { method, path, access: Access::Local, level: Level::Administrator, handler: Box::new(handler) }
     }
 
     /// A route for GET, which also answers HEAD.
@@ -66,6 +80,11 @@ impl Route {
     /// Replaces the default, [`Access::Local`].
     pub fn with_access(self, access: Access) -> Route {
         Route { access, ..self }
+    }
+
+    /// Replaces the default, [`Level::Administrator`].
+    pub fn with_level(self, level: Level) -> Route {
+        Route { level, ..self }
     }
 
     pub fn start(&self, request: Request, running: Running) -> LocalFuture<Result<Response>> {
@@ -94,7 +113,7 @@ impl Table {
         Ok(Table(router))
     }
 
-    /// The route of a request, or its refusal: 404, 405 or 403.
+    /// The route of a request, or its refusal: 404 or 405.
     pub fn find(&self, head: &Parts) -> Result<&Route, Response> {
         let path = head.uri.path();
         let Some(routes) = self.routes_at(path).or_else(|| self.routes_at(&with_empty_segments_filled(path))) else {
@@ -102,9 +121,7 @@ impl Table {
             return Err(error.with_hint("/openapi.json lists all routes; the console is at /.").into());
         };
         let method = if head.method == Method::HEAD { &Method::GET } else { &head.method };
-        let route = routes.iter().find(|route| route.method == *method).ok_or_else(|| wrong_method(head, routes))?;
-        route.access.check(&head.headers).map_err(|error| Response::error(StatusCode::FORBIDDEN, &error))?;
-        Ok(route)
+        routes.iter().find(|route| route.method == *method).ok_or_else(|| wrong_method(head, routes))
     }
 
     fn routes_at(&self, path: &str) -> Option<&[Route]> {

@@ -1,14 +1,16 @@
 //! The key-value protocol (`proto/kv.proto`), which drivers and routers speak over QUIC.
 //!
-//! Each request is a task on the core that received it. [`records`] turns calls into those of `coordinator::Records`, as the HTTP
-//! routes do, and [`sql`] runs statements.
+//! Each request is a task on the core that received it. [`guard`] authenticates it, [`records`] turns calls into those of
+//! `coordinator::Records`, as the HTTP routes do, and [`sql`] runs statements.
 //!
 //! Invariant: a write runs to its end even if its client has gone.
 
+mod guard;
 mod records;
 mod sql;
 
-use self::records::Target;
+use self::{guard::Guard, records::Target};
+use super::{Security, auth::Authenticator};
 use crate::{
     base::sqlstate::SqlState,
     coordinator::{Coordinator, DEFAULT_NAMESPACE},
@@ -24,25 +26,28 @@ use prost::Message;
 use std::{net::SocketAddr, rc::Rc, time::Duration};
 
 /// The settings of one core's server.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Options {
     /// Memory for the requests in flight.
     pub request_bytes_max: usize,
     /// On a single node, whose topology has neither: the address of its first core, and how many cores take clients.
     pub single_node: Option<(SocketAddr, u16)>,
+    pub security: Security,
 }
 
 /// Serves the clients of one core.
 pub struct Server {
     coordinator: Coordinator,
     admission: Rc<Admission>,
+    guard: Guard,
     options: Options,
 }
 
 impl Server {
     /// A server for [`Transport::serve_clients`](transport::Transport::serve_clients).
     pub fn new(coordinator: Coordinator, options: Options) -> Rc<Server> {
-        Rc::new(Server { coordinator, admission: Admission::new(options.request_bytes_max), options })
+        let guard = Guard::new(Authenticator::new(coordinator.shard().env(), options.security.clone()));
+        Rc::new(Server { coordinator, admission: Admission::new(options.request_bytes_max), guard, options })
     }
 
     /// Refuses further requests with 57P01, so that drivers turn to other nodes. Waits for those in flight, for `grace` at most.
@@ -51,9 +56,13 @@ impl Server {
         self.coordinator.shard().env().timeout(grace, self.admission.until_idle()).await;
     }
 
-    async fn answer(&self, request: Request, reply: &Reply) -> Result<Bytes> {
+    async fn answer(&self, certificate: &str, request: Request, reply: &Reply) -> Result<Bytes> {
         let (coordinator, routes) = (&self.coordinator, self.coordinator.routes());
         let namespace = if request.namespace.is_empty() { DEFAULT_NAMESPACE } else { &request.namespace };
+        let principal = self.guard.authenticate(coordinator, certificate, request.login.as_ref()).await?;
+        if let Some(call) = &request.call {
+            guard::authorize(coordinator, &principal, namespace, call).await?;
+        }
         let mut map_version = routes.version();
         let (outcome, session) = match &request.call {
             None => {
@@ -73,11 +82,11 @@ impl Server {
                 (Outcome::Map(map), String::new())
             }
             Some(Call::Execute(call) | Call::ExecuteDdl(call)) => {
-                let (rows, session) = Box::pin(sql::execute(coordinator, &request, call, reply)).await?;
+                let (rows, session) = Box::pin(sql::execute(coordinator, &principal, &request, call, reply)).await?;
                 (Outcome::Rows(rows), session)
             }
             Some(call) => {
-                let target = Target::of(coordinator, namespace, &request)?;
+                let target = Target::of(coordinator, &principal, namespace, &request)?;
                 let outcome = match target.redirect(&request).await? {
                     Some(not_owner) => Outcome::NotOwner(not_owner),
                     None => coordinator.count_kv_request(target.run(call)).await?,
@@ -99,6 +108,7 @@ impl Server {
 
 impl ClientHandler for Server {
     fn request(self: Rc<Self>, request: transport::Request, reply: Reply) {
+        let certificate = request.from.name;
         let parsed = self.admission.admit(request.body.len()).and_then(|it| Ok((it, Request::parse(request.body)?)));
         let (admitted, request) = match parsed {
             Ok(parsed) => parsed,
@@ -106,7 +116,7 @@ impl ClientHandler for Server {
         };
         let env = self.coordinator.shard().env().clone();
         let work = async move {
-            let answer = self.answer(request, &reply).await;
+            let answer = self.answer(&certificate, request, &reply).await;
             reply.send(answer);
             drop(admitted);
         };

@@ -3,10 +3,11 @@
 use crate::{
     base::{modes::Quorum, session::SessionToken, sqlstate::SqlState, text::shorten},
     coordinator::{
-        Consistency, Coordinator, Listing, LockStrategy, MergeState, Record, RecordChange, RecordKey, RecordOptions,
-        Sibling, TransactionHandle, TransactionOptions, WriteReceipt,
+        Consistency, Coordinator, Listing, LockStrategy, MergeState, Principal, Record, RecordChange, RecordKey,
+        RecordOptions, Sibling, TransactionHandle, TransactionOptions, WriteReceipt,
     },
     error::{Error, Result},
+    server::auth::check_change,
     transport::kv::{self, Call, CrdtOp, MergeKind, Outcome},
 };
 use bytes::Bytes;
@@ -15,6 +16,7 @@ use std::{cell::RefCell, time::Duration};
 /// What all these calls take.
 pub(super) struct Target<'a> {
     coordinator: &'a Coordinator,
+    principal: &'a Principal,
     namespace: &'a str,
     transaction: Option<TransactionHandle>,
     options: RecordOptions,
@@ -22,7 +24,12 @@ pub(super) struct Target<'a> {
 }
 
 impl<'a> Target<'a> {
-    pub fn of(coordinator: &'a Coordinator, namespace: &'a str, request: &kv::Request) -> Result<Target<'a>> {
+    pub fn of(
+        coordinator: &'a Coordinator,
+        principal: &'a Principal,
+        namespace: &'a str,
+        request: &kv::Request,
+    ) -> Result<Target<'a>> {
         let (write, read) =
             (quorum("write_quorum", &request.write_quorum)?, quorum("read_quorum", &request.read_quorum)?);
         let received: SessionToken =
@@ -36,7 +43,7 @@ impl<'a> Target<'a> {
             "" => None,
             id => Some(coordinator.records().transaction(kv::split_transaction_id(id)?.1)?),
         };
-        Ok(Target { coordinator, namespace, transaction, options, received })
+        Ok(Target { coordinator, principal, namespace, transaction, options, received })
     }
 
     /// The token for the response; empty if it is the request's.
@@ -98,6 +105,7 @@ impl<'a> Target<'a> {
 
     async fn change(&self, call: &Call) -> Result<Outcome> {
         let ((key, change), records) = (decode_change(call)?, self.coordinator.records());
+        check_change(self.coordinator, self.principal, self.namespace, change).await?;
         if let Some(transaction) = &self.transaction {
             Box::pin(records.change_in(transaction, self.namespace, key, change, &self.options)).await?;
             return Ok(Outcome::Receipt(kv::Receipt::default()));

@@ -3,7 +3,7 @@
 use super::records::invalid;
 use crate::{
     base::{batch::Batch, sqlstate::SqlState, text, types::DataType, value::Value},
-    coordinator::{Coordinator, Fetch, Field, Memory, Session, Started, Startup},
+    coordinator::{Coordinator, Fetch, Field, Memory, Principal, Session, Started, Startup},
     error::{Effect, Error, Result},
     transport::{
         Reply,
@@ -12,7 +12,7 @@ use crate::{
 };
 use futures_lite::future;
 
-/// The user, and the database.
+/// The database, and the user of a cluster without credentials.
 const DEFAULT_NAME: &str = "distdb";
 const PARAMS_BYTES_MAX: usize = 4 << 20;
 const RESULT_BYTES_MAX: usize = 16 << 20;
@@ -20,6 +20,7 @@ const RESULT_BYTES_MAX: usize = 16 << 20;
 /// The result of the last statement, and the session token.
 pub(super) async fn execute(
     coordinator: &Coordinator,
+    principal: &Principal,
     request: &Request,
     call: &SqlRequest,
     reply: &Reply,
@@ -36,7 +37,7 @@ pub(super) async fn execute(
         )
         .with_hint("Text cannot hold it; use bytea."));
     }
-    let mut session = coordinator.open_session(startup(request))?;
+    let mut session = coordinator.open_session_as(principal, startup(request))?;
     // A PostgreSQL client only gets a warning for some bad settings.
     if let Some(warning) = session.take_notices().pop() {
         return Err(warning.error);

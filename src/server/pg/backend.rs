@@ -9,9 +9,11 @@
 
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
+    coordinator::{Coordinator, Principal},
     error::{Error, Result},
+    server::{Tls, auth::Authenticator},
 };
-use std::{rc::Rc, time::Duration};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
 pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Notice, Started, Startup};
 
@@ -27,7 +29,15 @@ pub(super) trait Sessions {
     type Session: Backend;
     /// Bytes of the longest statement that there can ever be memory for.
     fn text_bytes_max(&self) -> usize;
-    fn open_session(&self, startup: Startup) -> Result<Self::Session>;
+    /// The certificate for a client that asks for TLS.
+    fn tls(&self) -> Option<Arc<Tls>> {
+        None
+    }
+    /// What checks passwords, if clients must have one.
+    fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
+        None
+    }
+    fn open_session(&self, principal: &Principal, startup: Startup) -> Result<Self::Session>;
     /// Cancels what a session of any core is doing, if the secret is right. Says nothing about whether it was.
     async fn cancel(&self, process_id: i32, secret: i32);
 }

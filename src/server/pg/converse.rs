@@ -6,6 +6,7 @@ use super::{
     handshake::greet,
     session::Session,
 };
+use crate::server::{auth::Remote, tls::Stream};
 use futures_lite::{AsyncRead, AsyncWrite, future::or};
 use std::{future::Future, rc::Rc};
 
@@ -15,15 +16,15 @@ pub(super) async fn converse<S, C, G>(
     stream: S,
     shared: Rc<Shared>,
     sessions: &C,
-    remote: &str,
+    remote: &Remote,
     deadline: impl Future<Output = ()>,
     greeting: G,
-) -> (Connection<S>, Failure)
+) -> (Connection<Stream<S>>, Failure)
 where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    let mut connection = Connection::new(stream, shared);
+    let mut connection = Connection::new(Stream::Plain(stream), shared);
     let late = async {
         deadline.await;
         Err(Failure::Gone)

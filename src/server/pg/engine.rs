@@ -6,24 +6,42 @@
 use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Watcher};
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{self, Coordinator, Memory, Parsed, Prepared, Script, Session},
+    coordinator::{self, Coordinator, Memory, Parsed, Prepared, Principal, Script, Session},
     error::{Error, Result},
+    server::{Tls, auth::Authenticator},
 };
-use std::{rc::Rc, time::Duration};
+use std::{rc::Rc, sync::Arc, time::Duration};
 
-impl Sessions for Coordinator {
+/// The sessions of a core that serves.
+pub(super) struct Engine {
+    pub coordinator: Coordinator,
+    pub authenticator: Authenticator,
+}
+
+impl Sessions for Engine {
     type Session = Session;
 
     fn text_bytes_max(&self) -> usize {
-        Coordinator::text_bytes_max(self)
+        self.coordinator.text_bytes_max()
     }
 
-    fn open_session(&self, startup: Startup) -> Result<Session> {
-        Coordinator::open_session(self, startup)
+    fn tls(&self) -> Option<Arc<Tls>> {
+        // A password that was just set brings a certificate with it.
+        self.authentication();
+        self.authenticator.security.tls()
+    }
+
+    fn authentication(&self) -> Option<(&Authenticator, &Coordinator)> {
+        let Engine { coordinator, authenticator } = self;
+        authenticator.security.is_required(Some(coordinator)).then_some((authenticator, coordinator))
+    }
+
+    fn open_session(&self, principal: &Principal, startup: Startup) -> Result<Session> {
+        self.coordinator.open_session_as(principal, startup)
     }
 
     async fn cancel(&self, process_id: i32, secret: i32) {
-        Coordinator::cancel(self, process_id, secret).await;
+        self.coordinator.cancel(process_id, secret).await;
     }
 }
 

@@ -1,13 +1,19 @@
 //! From the first byte of a connection to its first ReadyForQuery.
 
 use super::{
-    backend::{Backend, Sessions},
+    backend::{Backend, Sessions, Startup},
     connection::{Admission, Connection, Failure},
     message::violation,
+    sasl,
     startup::{self, Encryption, First, Opening},
 };
-use crate::{base::sqlstate::SqlState, error::Error};
+use crate::{
+    coordinator::Principal,
+    error::Error,
+    server::{Tls, auth::Remote, tls::Stream},
+};
 use futures_lite::{AsyncRead, AsyncWrite, future::pending};
+use std::sync::Arc;
 
 /// A session that was let in.
 pub(super) struct Opened<B> {
@@ -17,67 +23,90 @@ pub(super) struct Opened<B> {
 
 /// Greets a client. `None`: it wanted something else (to cancel a query) and was served.
 pub(super) async fn greet<S, C>(
-    connection: &mut Connection<S>,
+    connection: &mut Connection<Stream<S>>,
     sessions: &C,
-    remote: &str,
+    remote: &Remote,
 ) -> Result<Option<Opened<C::Session>>, Failure>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    let mut declined = Vec::new();
-    loop {
+    let (mut asked, mut tls) = (Vec::new(), None);
+    let Opening { negotiate, unknown_options, startup } = loop {
         let first = loop {
             match connection.input.take_startup().map_err(Failure::Fatal)? {
-                Some(body) => break startup::first(body, remote).map_err(Failure::Fatal)?,
+                Some(body) => break startup::first(body, &remote.name).map_err(Failure::Fatal)?,
                 None => connection.read(true, pending()).await?,
             }
         };
         match first {
-            First::Encryption(kind) => decline(connection, kind, &mut declined).await?,
+            First::Encryption(kind) => tls = encrypt(connection, sessions, kind, &mut asked).await?,
             First::Cancel { process_id, secret } => {
+                if let Some((authenticator, _)) = sessions.authentication()
+                    && !authenticator.may_cancel(remote).await
+                {
+                    return Ok(None);
+                }
                 sessions.cancel(process_id, secret).await;
                 return Ok(None);
             }
-            First::Startup(opening) => return open(connection, sessions, opening).map(Some).map_err(Failure::Fatal),
+            First::Startup(opening) => break opening,
         }
+    };
+    if let Some(version) = negotiate {
+        connection.output.negotiate_protocol_version(version, &unknown_options);
     }
+    let principal = match sessions.authentication() {
+        Some(authentication) => {
+            let end_point = tls.as_deref().and_then(Tls::end_point);
+            Box::pin(sasl::authenticate(connection, authentication, (remote, &startup.user), end_point)).await?
+        }
+        None => Principal::trusted(),
+    };
+    open(connection, sessions, &principal, startup).map(Some).map_err(Failure::Fatal)
 }
 
-/// Answers N, so that the client goes on in plain text or leaves.
-async fn decline<S>(
-    connection: &mut Connection<S>,
+/// Switches to TLS and gives the certificate; or answers N, so that the client goes on in plain text or leaves.
+async fn encrypt<S: AsyncRead + AsyncWrite + Unpin>(
+    connection: &mut Connection<Stream<S>>,
+    sessions: &impl Sessions,
     kind: Encryption,
-    declined: &mut Vec<Encryption>,
-) -> Result<(), Failure>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    if declined.contains(&kind) {
-        let message = "encryption was asked for again after it was declined";
-        return Err(Failure::Fatal(Error::new(SqlState::PROTOCOL_VIOLATION, message)));
+    asked: &mut Vec<Encryption>,
+) -> Result<Option<Arc<Tls>>, Failure> {
+    if connection.stream.is_tls() {
+        return Err(Failure::Fatal(violation("encryption was asked for on an encrypted connection")));
     }
-    declined.push(kind);
+    if asked.contains(&kind) {
+        return Err(Failure::Fatal(violation("encryption was asked for again after it was declined")));
+    }
+    asked.push(kind);
     if !connection.input.is_empty() {
         let error = violation("received unencrypted data after encryption request")
             .with_detail("This could be a client bug, or somebody between the client and the node.");
         return Err(Failure::Fatal(error));
     }
-    connection.output.raw(b'N');
-    connection.flush().await
+    let tls = sessions.tls().filter(|_| kind == Encryption::Tls);
+    connection.output.raw(if tls.is_some() { b'S' } else { b'N' });
+    connection.flush().await?;
+    if let Some(tls) = &tls {
+        connection.stream.start_tls(tls).await?;
+    }
+    Ok(tls)
 }
 
 /// Opens the session and writes all that a client is told before its first statement.
-fn open<S, C>(connection: &mut Connection<S>, sessions: &C, opening: Opening) -> Result<Opened<C::Session>, Error>
+fn open<S, C>(
+    connection: &mut Connection<S>,
+    sessions: &C,
+    principal: &Principal,
+    startup: Startup,
+) -> Result<Opened<C::Session>, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     C: Sessions,
 {
-    if let Some(version) = opening.negotiate {
-        connection.output.negotiate_protocol_version(version, &opening.unknown_options);
-    }
     let admission = connection.shared.admit()?;
-    let mut backend = sessions.open_session(opening.startup)?;
+    let mut backend = sessions.open_session(principal, startup)?;
     let output = &mut connection.output;
     output.authentication_ok();
     for (name, value) in backend.parameter_statuses() {

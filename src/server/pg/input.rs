@@ -29,6 +29,8 @@ const SMALL_BYTES: usize = 8 << 10;
 const FREE_BYTES: usize = 64 << 10;
 /// Longest message of the kinds that carry only a name or nothing, as in PostgreSQL.
 const SHORT_MESSAGE_BYTES_MAX: usize = 10_000;
+/// Longest SASL message. Those of SCRAM have about 150 bytes.
+const SASL_BYTES_MAX: usize = 1024;
 /// Bytes of a frame's tag and length.
 const HEADER_BYTES: usize = 5;
 
@@ -262,6 +264,23 @@ impl Input {
         let body = self.start + 4..self.start + bytes;
         self.start += bytes;
         Ok(Some(&self.buffer[body]))
+    }
+
+    /// Takes a SASL response's body if all of it is here. Any other message is a fatal error.
+    pub fn take_sasl(&mut self) -> Result<Option<Vec<u8>>> {
+        let Some((&[tag, length @ ..], rest)) = self.pending().split_first_chunk::<HEADER_BYTES>() else {
+            return Ok(None);
+        };
+        if tag != b'p' {
+            return Err(violation(format!("expected SASL response, got message type {tag}")));
+        }
+        let length = i32::from_be_bytes(length);
+        let Ok(bytes @ 4..=SASL_BYTES_MAX) = usize::try_from(length) else {
+            return Err(violation(format!("invalid length of SASL response: {length}")));
+        };
+        let body = rest.get(..bytes - 4).map(<[u8]>::to_vec);
+        self.start += if body.is_some() { bytes + 1 } else { 0 };
+        Ok(body)
     }
 
     /// Room that is there anyway, perhaps none. What was taken before is gone.

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Absent: meaning. Names of statements and portals, transactions, settings and cancellation belong to the session that
-//! [`backend`] describes. Credentials and TLS are absent too: until they come the node listens on loopback only.
+//! [`backend`] describes.
 //!
 //! Invariants: no outside byte can cause a panic, an unbounded buffer or a wait that others notice; after a framing error
 //! the connection closes; nothing that follows an error is carried out before Sync.
@@ -21,6 +21,7 @@ mod handshake;
 pub(crate) mod input;
 pub(crate) mod message;
 mod output;
+mod sasl;
 mod serve;
 mod session;
 pub(crate) mod startup;

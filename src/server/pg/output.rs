@@ -125,7 +125,15 @@ impl Output {
     }
 
     pub fn authentication_ok(&mut self) {
-        self.message(b'R', |bytes| bytes.extend_from_slice(&0i32.to_be_bytes()));
+        self.authentication(0, &[]);
+    }
+
+    /// An Authentication message of any kind.
+    pub fn authentication(&mut self, kind: i32, data: &[u8]) {
+        self.message(b'R', |bytes| {
+            bytes.extend_from_slice(&kind.to_be_bytes());
+            bytes.extend_from_slice(data);
+        });
     }
 
     /// The newest minor version that is spoken, and the protocol options that are not understood.

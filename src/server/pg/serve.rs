@@ -1,6 +1,6 @@
 //! Accepts connections on one core and runs each in a task of its own.
 //!
-//! Invariants: an address that is not loopback is refused, since nobody is asked for credentials; a connection has a few
+//! Invariants: an address that is not loopback is refused unless clients must authenticate; a connection has a few
 //! seconds and few bytes until it is logged in, and there are at most [`GREETING_MAX`] of those, however many log-ins
 //! there are already, so that a cancel request and an honest refusal get through; further ones wait in the kernel's queue;
 //! a panic in a session ends that
@@ -13,11 +13,18 @@ use super::{
     backend::{Sessions, Startup},
     connection::{Connection, Shared, Stopping},
     converse::converse,
+    engine::Engine,
 };
 use crate::{
     base::sqlstate::SqlState,
+    coordinator::{Coordinator, Principal},
     env::{Env, Listener, Socket, Task, TaskClass, signal::Signal},
     error::{Error, Result},
+    server::{
+        Security, Tls,
+        auth::{Authenticator, Remote, Stranger, Strangers},
+        tls::Stream,
+    },
 };
 use futures_lite::{AsyncReadExt, AsyncWriteExt, future::or};
 use std::{
@@ -25,6 +32,7 @@ use std::{
     io,
     net::SocketAddr,
     rc::Rc,
+    sync::Arc,
     time::Duration,
 };
 
@@ -46,8 +54,9 @@ pub struct Options {
     pub connections_max: usize,
     /// Memory of one core for large messages that are being received.
     pub message_bytes_max: usize,
-    /// Time a client has to log in.
+    /// Time a client has to log in. One that must authenticate has twice as much.
     pub login_time_max: Duration,
+    pub security: Security,
 }
 
 impl Options {
@@ -59,6 +68,7 @@ impl Options {
             connections_max: 1000 + GREETING_MAX,
             message_bytes_max: 256 << 20,
             login_time_max: Duration::from_secs(5),
+            security: Security::default(),
         }
     }
 }
@@ -80,6 +90,7 @@ struct Connections {
     next: Cell<u64>,
     tasks: RefCell<std::collections::BTreeMap<u64, Task<()>>>,
     greeting: Cell<usize>,
+    strangers: Strangers,
     /// Set when a client has logged in or has not.
     greeted: Signal,
     /// Set when a connection ends.
@@ -90,17 +101,18 @@ impl Server {
     /// Opens the door to a coordinator. `local`: where clients of this machine come in beside the address.
     pub async fn open(
         env: &Env,
-        coordinator: crate::coordinator::Coordinator,
+        coordinator: Coordinator,
         options: Options,
         local: Option<Listener>,
     ) -> Result<Server> {
         coordinator.set_sessions_max(options.sessions_max);
-        Server::open_with(env, coordinator, options, local).await
+        let authenticator = Authenticator::new(env, options.security.clone());
+        Server::open_with(env, Engine { coordinator, authenticator }, options, local).await
     }
 
     /// Listens for a node that does not serve yet: every client is refused with 57P03 and the text of `reason`.
     pub(crate) async fn open_refusing(env: &Env, reason: Box<dyn Fn() -> String>, options: Options) -> Result<Server> {
-        Server::open_with(env, NotServing(reason), options, None).await
+        Server::open_with(env, NotServing(reason, options.security.clone()), options, None).await
     }
 
     /// Opens the door to any sessions.
@@ -110,7 +122,7 @@ impl Server {
         options: Options,
         local: Option<Listener>,
     ) -> Result<Server> {
-        check_loopback(options.address)?;
+        options.security.check_address(options.address)?;
         let doing = format!("cannot listen for PostgreSQL clients on {}", options.address);
         let listener = env.listen(options.address).await.map_err(|cause| Error::io(&doing, cause))?;
         let address = listener.local_addr().map_err(|cause| Error::io(&doing, cause))?;
@@ -169,7 +181,7 @@ impl Server {
 }
 
 /// Stands in for the coordinator while the node starts.
-struct NotServing(Box<dyn Fn() -> String>);
+struct NotServing(Box<dyn Fn() -> String>, Security);
 
 impl Sessions for NotServing {
     type Session = crate::coordinator::Session;
@@ -178,8 +190,14 @@ impl Sessions for NotServing {
         0
     }
 
-    fn open_session(&self, _: Startup) -> Result<Self::Session> {
-        let message = format!("the database system is starting up: {}", (self.0)());
+    fn tls(&self) -> Option<Arc<Tls>> {
+        self.1.tls()
+    }
+
+    fn open_session(&self, _: &Principal, _: Startup) -> Result<Self::Session> {
+        // The reason names the other nodes, and this client has not authenticated.
+        let reason = if self.1.is_required(None) { String::new() } else { format!(": {}", (self.0)()) };
+        let message = format!("the database system is starting up{reason}");
         Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
             .with_hint("Start the other nodes of the cluster and connect again. `distdb status` shows the progress."))
     }
@@ -216,15 +234,17 @@ impl Connections {
 
     /// Starts a task for a connection.
     fn start<C: Sessions + 'static>(self: &Rc<Self>, env: &Env, stream: Socket, shared: &Rc<Shared>, sessions: &Rc<C>) {
+        let remote = remote_of(&stream);
+        let Some(stranger) = self.strangers.admit(&remote, GREETING_MAX.min(self.connections_max) / 2) else { return };
         let number = self.next.get();
         self.next.set(number + 1);
         let place = Place { connections: self.clone(), number };
-        let greeting = Greeting::new(self);
+        let greeting = Greeting::new(self, stranger);
         let task = {
             let (env, shared, sessions) = (env.clone(), shared.clone(), sessions.clone());
             env.clone().spawn(TaskClass::Query, async move {
                 let _place = place;
-                run(&env, stream, shared, &*sessions, greeting).await;
+                run(&env, (stream, remote), shared, &*sessions, greeting).await;
             })
         };
         self.tasks.borrow_mut().insert(number, task);
@@ -238,19 +258,22 @@ impl Connections {
 }
 
 /// Counts a connection that is not logged in, until it is or ends.
-struct Greeting(Rc<Connections>);
+struct Greeting {
+    connections: Rc<Connections>,
+    _stranger: Stranger,
+}
 
 impl Greeting {
-    fn new(connections: &Rc<Connections>) -> Greeting {
+    fn new(connections: &Rc<Connections>, stranger: Stranger) -> Greeting {
         connections.greeting.set(connections.greeting.get() + 1);
-        Greeting(connections.clone())
+        Greeting { connections: connections.clone(), _stranger: stranger }
     }
 }
 
 impl Drop for Greeting {
     fn drop(&mut self) {
-        self.0.greeting.set(self.0.greeting.get() - 1);
-        self.0.greeted.set();
+        self.connections.greeting.set(self.connections.greeting.get() - 1);
+        self.connections.greeted.set();
     }
 }
 
@@ -272,26 +295,32 @@ impl Drop for Place {
     }
 }
 
-async fn run<C: Sessions>(env: &Env, stream: Socket, shared: Rc<Shared>, sessions: &C, greeting: Greeting) {
-    let remote = match stream.peer_addr() {
-        Ok(address) => {
-            if let Err(error) = stream.set_nodelay(true) {
-                tracing::debug!(%error, "cannot set TCP_NODELAY");
-            }
-            address.to_string()
-        }
-        // A Unix socket.
-        Err(_) => "local".to_string(),
-    };
-    let deadline = env.sleep(greeting.0.login_time_max);
+fn remote_of(stream: &Socket) -> Remote {
+    // A Unix socket has no address.
+    let Ok(address) = stream.peer_addr() else { return Remote::local() };
+    if let Err(error) = stream.set_nodelay(true) {
+        tracing::debug!(%error, "cannot set TCP_NODELAY");
+    }
+    Remote::at(address, stream.local_addr().ok())
+}
+
+async fn run<C: Sessions>(
+    env: &Env,
+    (stream, remote): (Socket, Remote),
+    shared: Rc<Shared>,
+    sessions: &C,
+    greeting: Greeting,
+) {
+    let deadline =
+        env.sleep(greeting.connections.login_time_max * if sessions.authentication().is_some() { 2 } else { 1 });
     let (connection, failure) = converse(stream, shared, sessions, &remote, deadline, greeting).await;
-    tracing::debug!(%remote, ?failure, "a PostgreSQL client's connection is over");
+    tracing::debug!(remote = remote.name, ?failure, "a PostgreSQL client's connection is over");
     linger(env, connection).await;
 }
 
 /// Says the last words, ends our half and reads what the client still sends: to close with bytes unread would reset the connection, and the
 /// client would lose the error that was just sent.
-async fn linger(env: &Env, mut connection: Connection<Socket>) {
+async fn linger(env: &Env, mut connection: Connection<Stream<Socket>>) {
     let rest = async {
         let stream = &mut connection.stream;
         connection.output.flush(stream).await?;
@@ -313,14 +342,4 @@ async fn linger(env: &Env, mut connection: Connection<Socket>) {
     if let Err(error) = or(rest, late).await {
         tracing::trace!(%error, "closing a connection");
     }
-}
-
-/// Nobody is asked for credentials yet, so nobody beyond this machine may knock.
-fn check_loopback(address: SocketAddr) -> Result<()> {
-    if address.ip().is_loopback() {
-        return Ok(());
-    }
-    let message =
-        format!("cannot listen on {address}: there are no credentials yet, so only loopback addresses are allowed");
-    Err(Error::new(SqlState::CONFIG_FILE_ERROR, message).with_hint("Use --host 127.0.0.1."))
 }

@@ -1,9 +1,9 @@
-//! The beginning of a connection: encryption is declined, a cancel request is carried out, a startup packet is read.
+//! The beginning of a connection: a request for encryption, a cancel request or a startup packet is read.
 //!
 //! ```text
 //! +------------+-----------------+-----------------------------+---+
 //! | length i32 | major u16 minor | name NUL value NUL …        | 0 |   startup
-//! |     8      | 1234.5679/5680  |                                     SSLRequest, GSSENCRequest: answered with N
+//! |     8      | 1234.5679/5680  |                                     SSLRequest, GSSENCRequest: answered with S or N
 //! |    16      | 1234.5678       | process id i32 · secret i32 |       CancelRequest: no answer, the connection closes
 //! +------------+-----------------+-----------------------------+---+
 //! ```
@@ -11,8 +11,6 @@
 //! Invariants: nobody is logged in yet, so little is held and nothing waits for long (the caller has a clock, the input
 //! buffer a bound); bytes that come in the same packet as a request for encryption are refused, because somebody
 //! between could have put them there.
-//!
-//! Absent: credentials. Until there are some, the node listens on loopback only, and every user name is let in.
 
 use super::{
     backend::Startup,
@@ -94,7 +92,7 @@ fn opening(body: &[u8], minor: u16, remote: &str) -> Result<Opening> {
     let user = given.user.filter(|user| !user.is_empty()).ok_or_else(|| {
         let state = SqlState::INVALID_AUTHORIZATION_SPECIFICATION;
         Error::new(state, "no PostgreSQL user name specified in startup packet")
-            .with_hint("Give a user name, any will do.")
+            .with_hint("Give a user name, such as distdb.")
     })?;
     let database = given.database.filter(|database| !database.is_empty()).unwrap_or_else(|| user.clone());
     let mut parameters = given.options;

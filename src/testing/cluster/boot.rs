@@ -137,6 +137,7 @@ impl Boot {
                 sequencer: sequencer.clone(),
                 cluster: cluster.clone(),
                 registry: Registry::new(),
+                security: Default::default(),
                 commands: commands.clone(),
                 receiver,
                 reports: reports.clone(),

@@ -25,6 +25,9 @@ pub struct Request {
     /// A node that would have to forward a call with a key answers NotOwner instead.
     #[prost(bool, tag = "8")]
     pub direct: bool,
+    /// Ignored by a cluster without credentials. A router passes it on.
+    #[prost(message, optional, tag = "25")]
+    pub login: ::core::option::Option<Login>,
     #[prost(oneof = "request::Call", tags = "9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22, 23, 24")]
     pub call: ::core::option::Option<request::Call>,
 }
@@ -65,6 +68,17 @@ pub mod request {
         #[prost(message, tag = "24")]
         UpdateHashRing(super::Empty),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Login {
+    /// UTF-8, as is the password.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub user: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "2")]
+    pub password: ::prost::bytes::Bytes,
+    /// A random number that a driver draws once. With it, the failed logins of others do not delay its requests.
+    #[prost(fixed64, tag = "3")]
+    pub driver: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Response {

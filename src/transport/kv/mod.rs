@@ -7,9 +7,9 @@
 mod generated;
 
 pub use generated::{
-    BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest, IndexRequest, Key, KeyList, Lookup,
-    Member, Members, MergeState, NotOwner, Page, Partition, PartitionMap, PutRequest, RangeRequest, Receipt, Record,
-    Request, Response, Row, Rows, Seat, Siblings, SqlRequest, Stamp, Tablet, Transaction, Version,
+    BeginRequest, Cell, CrdtRequest, DeleteRequest, Elements, Empty, GetRequest, IndexRequest, Key, KeyList, Login,
+    Lookup, Member, Members, MergeState, NotOwner, Page, Partition, PartitionMap, PutRequest, RangeRequest, Receipt,
+    Record, Request, Response, Row, Rows, Seat, Siblings, SqlRequest, Stamp, Tablet, Transaction, Version,
     crdt_request::Op as CrdtOp, merge_state::Kind as MergeKind, request::Call, response::Result as Outcome,
 };
 

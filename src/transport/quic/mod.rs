@@ -231,9 +231,11 @@ impl Quic {
         } else {
             self.check_node(local, connection, &hello.name)?
         }
-        let (peer, version) = handshake::check(&local.options, &local.affiliation.borrow(), &hello)?;
-        if !is_client {
-            local.check_known(&peer)?;
+        let (mut peer, version) = handshake::check(&local.options, &local.affiliation.borrow(), &hello)?;
+        match self.tls.client_of(connection).filter(|_| is_client) {
+            // The audit log and the limits on failed logins go by this name, so a client must not choose it.
+            Some(name) => peer.name = name.into(),
+            None => local.check_known(&peer)?,
         }
         let answer = handshake::answer(&local.options, local.boot, &local.affiliation.borrow(), &peer, version);
         let written = control.send.write_chunk(frame::encode(Body::Hello(answer))).await;

@@ -7,7 +7,7 @@ use crate::{
         parameters::shorten,
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use hyper::{
@@ -35,7 +35,10 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
     img-src 'self' data:; font-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'";
 
 pub(super) fn group() -> Group {
-    let routes = vec![Route::get("/", serve), Route::get("/assets/{file}", serve)];
+    let routes = vec![
+        Route::get("/", serve).with_level(Level::Open),
+        Route::get("/assets/{file}", serve).with_level(Level::Open),
+    ];
     Group { routes, openapi: include_str!("console.json") }
 }
 

@@ -8,7 +8,7 @@ use crate::{
         parameters::Parameters,
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use serde_json::json;
@@ -20,8 +20,8 @@ const THRESHOLD_MAX: f64 = 1e9;
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::get("/cluster/hot_partitions", hot_partitions),
-        Route::get("/cluster/hot_keys", hot_keys),
+        Route::get("/cluster/hot_partitions", hot_partitions).with_level(Level::Table),
+        Route::get("/cluster/hot_keys", hot_keys).with_level(Level::Table),
         Route::post("/cluster/actions/check_hot_partitions", check_hot),
         Route::post("/cluster/actions/check_cold_partitions", check_cold),
         Route::post("/cluster/actions/reset_metrics", reset),
@@ -34,7 +34,9 @@ async fn hot_partitions(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let (table, threshold) = (table_name(&mut parameters)?, threshold(&mut parameters, HotRule::default().threshold)?);
     parameters.finish()?;
-    Response::json(&json!({ "partitions": request.coordinator()?.hot_spots().partitions(&table, threshold).await? }))
+    Response::json(
+        &json!({ "partitions": request.reader_of(&table).await?.hot_spots().partitions(&table, threshold).await? }),
+    )
 }
 
 async fn hot_keys(request: Request) -> Result<Response> {
@@ -42,7 +44,7 @@ async fn hot_keys(request: Request) -> Result<Response> {
     let table = table_name(&mut parameters)?;
     let count = parameters.within("top_n", 1..=TOP_N_MAX)?.unwrap_or(DEFAULT_TOP_N);
     parameters.finish()?;
-    Response::json(&json!({ "keys": request.coordinator()?.hot_spots().keys(&table, count).await? }))
+    Response::json(&json!({ "keys": request.reader_of(&table).await?.hot_spots().keys(&table, count).await? }))
 }
 
 async fn check_hot(request: Request) -> Result<Response> {

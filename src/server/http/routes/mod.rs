@@ -3,6 +3,7 @@
 mod commands;
 mod console;
 mod hot_spots;
+mod login;
 mod namespaces;
 mod nodes;
 mod openapi;
@@ -21,6 +22,7 @@ pub(super) fn groups() -> Vec<Group> {
     vec![
         // The node.
         status::group(),
+        login::group(),
         commands::group(),
         console::group(),
         sql::group(),

@@ -7,7 +7,7 @@ use crate::{
         parameters::{invalid, missing, shorten},
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use hyper::{Method, StatusCode};
@@ -15,11 +15,11 @@ use serde_json::{Map, Value, json};
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::get("/namespaces", list),
-        Route::post("/namespaces", create),
-        Route::get("/namespaces/{name}", get),
-        Route::new(Method::PATCH, "/namespaces/{name}", update),
-        Route::new(Method::DELETE, "/namespaces/{name}", remove),
+        Route::get("/namespaces", list).with_level(Level::User),
+        Route::post("/namespaces", create).with_level(Level::Table),
+        Route::get("/namespaces/{name}", get).with_level(Level::User),
+        Route::new(Method::PATCH, "/namespaces/{name}", update).with_level(Level::Table),
+        Route::new(Method::DELETE, "/namespaces/{name}", remove).with_level(Level::Table),
     ];
     Group { routes, openapi: include_str!("namespaces.json") }
 }
@@ -36,7 +36,12 @@ async fn get(request: Request) -> Result<Response> {
 
 async fn create(request: Request) -> Result<Response> {
     let (name, options) = read_body(&request)?;
-    let created = request.coordinator()?.namespaces().create(&name.ok_or_else(|| missing("name"))?, &options).await?;
+    let created = request
+        .coordinator()?
+        .namespaces()
+        .acting_as(request.principal()?)
+        .create(&name.ok_or_else(|| missing("name"))?, &options)
+        .await?;
     Ok(Response::json(&created)?.with_status(StatusCode::CREATED))
 }
 
@@ -45,12 +50,12 @@ async fn update(request: Request) -> Result<Response> {
     if new_name.is_some_and(|new_name| new_name != name) {
         return Err(Error::unsupported("renaming a namespace with PATCH").with_hint("Use ALTER TABLE … RENAME TO."));
     }
-    Response::json(&request.coordinator()?.namespaces().update(&name, &options).await?)
+    Response::json(&request.coordinator()?.namespaces().acting_as(request.principal()?).update(&name, &options).await?)
 }
 
 async fn remove(request: Request) -> Result<Response> {
     request.parameters()?.finish()?;
-    request.coordinator()?.namespaces().remove(&request.path_text("name")?).await?;
+    request.coordinator()?.namespaces().acting_as(request.principal()?).remove(&request.path_text("name")?).await?;
     Response::json(&json!({}))
 }
 

@@ -6,7 +6,7 @@ use crate::{
     server::http::{
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use serde_json::json;
@@ -16,11 +16,11 @@ const LIMIT_MAX: usize = 10_000;
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::get("/nodes", list),
+        Route::get("/nodes", list).with_level(Level::User),
         Route::get("/nodes/{id}/wal", |request| storage(request, StorageListing::Wal)),
         Route::get("/nodes/{id}/memtable", |request| storage(request, StorageListing::Memtable)),
         Route::get("/nodes/{id}/sstables", |request| storage(request, StorageListing::Sstables)),
-        Route::get("/cluster/metrics", metrics),
+        Route::get("/cluster/metrics", metrics).with_level(Level::User),
     ];
     Group { routes, openapi: include_str!("nodes.json") }
 }

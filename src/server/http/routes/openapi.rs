@@ -5,13 +5,16 @@ use crate::{
     server::http::{
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use serde_json::{Value, json};
 
 pub(super) fn group() -> Group {
-    Group { routes: vec![Route::get("/openapi.json", serve)], openapi: include_str!("openapi.json") }
+    Group {
+        routes: vec![Route::get("/openapi.json", serve).with_level(Level::User)],
+        openapi: include_str!("openapi.json"),
+    }
 }
 
 async fn serve(request: Request) -> Result<Response> {
@@ -19,13 +22,21 @@ async fn serve(request: Request) -> Result<Response> {
     Response::json(&document(&super::groups())?)
 }
 
-/// The whole document. Every operation without a `default` response gets the common error.
+/// The whole document. Every operation without a `default` response gets the common error, and each one the
+/// level of its route.
 fn document(groups: &[Group]) -> Result<Value> {
     let mut document = json!({ "info": { "version": env!("CARGO_PKG_VERSION") } });
     for group in groups {
         let fragment = serde_json::from_str(group.openapi)
             .map_err(|cause| Error::internal(format!("an OpenAPI fragment is not JSON: {cause}")))?;
         merge(&mut document, fragment, "")?;
+    }
+    for route in groups.iter().flat_map(|group| &group.routes) {
+        let operation = &mut document["paths"][route.path][route.method.as_str().to_lowercase()];
+        let anonymous = (route.level == Level::Open).then(|| json!({}));
+        operation["security"] =
+            [json!({ "basic": [] }), json!({ "bearer": [] })].into_iter().chain(anonymous).collect();
+        operation["x-distdb-level"] = json!(route.level);
     }
     let paths = document["paths"].as_object_mut().into_iter().flat_map(|paths| paths.values_mut());
     for operation in paths.filter_map(Value::as_object_mut).flat_map(|path| path.values_mut()) {

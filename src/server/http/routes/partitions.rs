@@ -7,16 +7,16 @@ use crate::{
         parameters::{Parameters, invalid},
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use serde_json::json;
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::get("/cluster/partitions", list),
-        Route::get("/cluster/locate", locate),
-        Route::get("/cluster/jobs", jobs),
+        Route::get("/cluster/partitions", list).with_level(Level::Table),
+        Route::get("/cluster/locate", locate).with_level(Level::Table),
+        Route::get("/cluster/jobs", jobs).with_level(Level::Table),
         Route::post("/cluster/actions/split_partition", |request| act(request, split)),
         Route::post("/cluster/actions/merge_partitions", |request| act(request, merge)),
         Route::post("/cluster/actions/transfer_partition", |request| act(request, transfer)),
@@ -29,7 +29,7 @@ pub(super) fn group() -> Group {
 
 async fn list(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
-    let (version, list) = request.coordinator()?.partitions().list(&table).await?;
+    let (version, list) = request.reader_of(&table).await?.partitions().list(&table).await?;
     Response::json(&json!({ "version": version, "partitions": list }))
 }
 
@@ -37,12 +37,12 @@ async fn locate(request: Request) -> Result<Response> {
     let mut parameters = request.parameters()?;
     let (table, key) = (table_name(&mut parameters)?, parameters.required("key")?);
     parameters.finish()?;
-    Response::json(&request.coordinator()?.partitions().locate(&table, &key).await?)
+    Response::json(&request.reader_of(&table).await?.partitions().locate(&table, &key).await?)
 }
 
 async fn jobs(request: Request) -> Result<Response> {
     let table = only_table_name(&request)?;
-    Response::json(&json!({ "jobs": request.coordinator()?.partitions().jobs(&table).await? }))
+    Response::json(&json!({ "jobs": request.reader_of(&table).await?.partitions().jobs(&table).await? }))
 }
 
 async fn failover(request: Request) -> Result<Response> {

@@ -4,16 +4,17 @@ use super::record_bodies::{self, Encoding, RecordBody};
 use crate::{
     base::{modes::Quorum, sqlstate::SqlState},
     coordinator::{
-        Consistency, Coordinator, DEFAULT_NAMESPACE, Listing, Record, RecordChange, RecordKey, RecordOptions,
-        TransactionHandle,
+        Consistency, Coordinator, DEFAULT_NAMESPACE, Listing, NamespaceUse, Principal, Record, RecordChange, RecordKey,
+        RecordOptions, TransactionHandle,
     },
     error::{Error, Result},
+    server::auth::{check_change, check_use},
     server::http::{
         bounded,
         parameters::{Parameters, invalid, missing, shorten, utf8},
         request::Request,
         response::{JSON_TYPE, Response},
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use base64::{Engine, engine::general_purpose};
@@ -40,6 +41,7 @@ pub(super) fn group() -> Group {
     for path in ["/data/crdt/{partition_key}", "/data/crdt/{partition_key}/{clustering_key}"] {
         routes.push(Route::post(path, |request| counted(request, update_crdt)));
     }
+    let routes = routes.into_iter().map(|route| route.with_level(Level::Table)).collect();
     Group { routes, openapi: include_str!("records.json") }
 }
 
@@ -49,17 +51,18 @@ async fn counted(request: Request, handler: impl AsyncFnOnce(Request) -> Result<
 }
 
 /// What all routes of `/data` take.
-struct Target {
+struct Target<'a> {
     coordinator: Coordinator,
+    principal: &'a Principal,
     namespace: Cow<'static, str>,
     transaction: Option<TransactionHandle>,
     encoding: Encoding,
     options: RecordOptions,
 }
 
-impl Target {
+impl<'a> Target<'a> {
     /// Takes the parameters that the route has left, and refuses unknown ones.
-    fn of(request: &Request, mut parameters: Parameters) -> Result<Target> {
+    fn of(request: &'a Request, mut parameters: Parameters) -> Result<Target<'a>> {
         let namespace = parameters.text("namespace")?.map_or(Cow::Borrowed(DEFAULT_NAMESPACE), Cow::Owned);
         let encoding = match parameters.text("encoding")?.as_deref() {
             None | Some("utf8") => Encoding::Utf8,
@@ -84,7 +87,7 @@ impl Target {
         let coordinator = request.coordinator()?;
         let transaction = id.map(|id| coordinator.records().transaction(&id)).transpose()?;
         let options = RecordOptions { consistency, read_from_any, session: RefCell::new(session) };
-        Ok(Target { coordinator, namespace, transaction, encoding, options })
+        Ok(Target { coordinator, principal: request.principal()?, namespace, transaction, encoding, options })
     }
 
     /// The token for the response.
@@ -92,8 +95,11 @@ impl Target {
         self.options.session.borrow().to_string()
     }
 
-    /// The transaction that a read is part of. Even a mixed one reads a multi-leader namespace from outside.
-    async fn reading_transaction(&self, for_update: bool) -> Result<Option<&TransactionHandle>> {
+    /// Checks the privileges of a read, and gives the transaction that it is part of. Even a mixed one reads a multi-leader
+    /// namespace from outside.
+    async fn begin_read(&self, for_update: bool) -> Result<Option<&TransactionHandle>> {
+        let uses: &[_] = if for_update { &[NamespaceUse::Read, NamespaceUse::Write] } else { &[NamespaceUse::Read] };
+        check_use(&self.coordinator, self.principal, &self.namespace, uses).await?;
         let Some(transaction) = &self.transaction else { return Ok(None) };
         if !Box::pin(self.coordinator.records().is_multi(&self.namespace, &self.options)).await? {
             return Ok(Some(transaction));
@@ -103,6 +109,7 @@ impl Target {
 
     /// Changes a record, and answers with the receipt.
     async fn change(&self, [partition, clustering]: &[Cow<'_, [u8]>; 2], change: RecordChange<'_>) -> Result<Response> {
+        check_change(&self.coordinator, self.principal, &self.namespace, change).await?;
         let (key, records) = (RecordKey { partition, clustering }, self.coordinator.records());
         if let Some(transaction) = &self.transaction {
             Box::pin(records.change_in(transaction, &self.namespace, key, change, &self.options)).await?;
@@ -146,7 +153,7 @@ async fn get(request: Request) -> Result<Response> {
     if for_update && target.transaction.is_none() {
         return Err(invalid("for_update needs a tx_id", "Begin a transaction with POST /transactions."));
     }
-    let transaction = target.reading_transaction(for_update).await?;
+    let transaction = target.begin_read(for_update).await?;
     bounded::respond(&request, async |memory| {
         let record = match transaction {
             Some(transaction) => Box::pin(transaction.get(namespace, key, for_update)).await?,
@@ -248,7 +255,7 @@ async fn list(request: Request) -> Result<Response> {
             return Err(invalid("from and to need a partition_key", "They bound the clustering keys of one."));
         }
     };
-    let transaction = target.reading_transaction(false).await?;
+    let transaction = target.begin_read(false).await?;
     bounded::respond(&request, async |memory| {
         let page = match transaction {
             Some(transaction) => transaction.list(namespace, listing.clone()).await?,
@@ -275,7 +282,7 @@ async fn query_index(request: Request) -> Result<Response> {
     let value = utf8("value", encoding.decode("value", value.ok_or_else(|| missing("value"))?)?.into_owned())?;
     let part =
         |bytes: &[u8]| Ok::<_, Error>(encoding.encode("a key", bytes)?.replace('\\', "\\\\").replace('|', "\\|"));
-    let transaction = target.reading_transaction(false).await?;
+    let transaction = target.begin_read(false).await?;
     bounded::respond(&request, async |memory| {
         let found = match transaction {
             Some(transaction) => transaction.query_index(namespace, &field, &value).await?,

@@ -6,35 +6,37 @@ use crate::{
     server::http::{
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use serde_json::json;
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::post("/actions/analyze/{table}", analyze),
-        Route::get("/stats/table/{table}", row_count),
-        Route::get("/stats/table/{table}/columns", columns),
+        Route::post("/actions/analyze/{table}", analyze).with_level(Level::Table),
+        Route::get("/stats/table/{table}", row_count).with_level(Level::Table),
+        Route::get("/stats/table/{table}/columns", columns).with_level(Level::Table),
     ];
     Group { routes, openapi: include_str!("statistics.json") }
 }
 
 async fn analyze(request: Request) -> Result<Response> {
     let (_, table) = table_of(&request)?;
-    request.coordinator()?.statistics().analyze(&table).await?;
+    let coordinator = request.coordinator()?;
+    coordinator.access().check_table_owner(request.principal()?, &table).await?;
+    coordinator.statistics().analyze(&table).await?;
     row_count(request).await
 }
 
 async fn row_count(request: Request) -> Result<Response> {
     let (name, table) = table_of(&request)?;
-    let rows = request.coordinator()?.statistics().row_count(&table).await?;
+    let rows = request.reader_of(&table).await?.statistics().row_count(&table).await?;
     Response::json(&json!({ "table": name, "row_count": rows }))
 }
 
 async fn columns(request: Request) -> Result<Response> {
     let (name, table) = table_of(&request)?;
-    let mut shown = request.coordinator()?.statistics().columns(&table).await?;
+    let mut shown = request.reader_of(&table).await?.statistics().columns(&table).await?;
     shown["table"] = name.into();
     Response::json(&shown)
 }

@@ -8,7 +8,7 @@ use crate::{
         access::Access,
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use hyper::{
@@ -23,10 +23,10 @@ const PROMETHEUS_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::get("/health", health).with_access(Access::Anyone),
-        Route::get("/ready", ready).with_access(Access::Anyone),
-        Route::get("/metrics", metrics).with_access(Access::Anyone),
-        Route::get("/cluster", cluster),
+        Route::get("/health", health).with_access(Access::Anyone).with_level(Level::Open),
+        Route::get("/ready", ready).with_access(Access::Anyone).with_level(Level::Open),
+        Route::get("/metrics", metrics).with_access(Access::Anyone).with_level(Level::User),
+        Route::get("/cluster", cluster).with_level(Level::User),
     ];
     Group { routes, openapi: include_str!("status.json") }
 }
@@ -34,7 +34,8 @@ pub(super) fn group() -> Group {
 async fn health(request: Request) -> Result<Response> {
     let mut facts = json!({ "status": "ok" });
     if let (Value::Object(facts), Value::Object(more)) = (&mut facts, (request.answers().health)().await) {
-        facts.extend(more);
+        let shows_details = request.principal().is_ok();
+        facts.extend(more.into_iter().filter(|(name, _)| shows_details || name == "status"));
     }
     Response::json(&facts)
 }
@@ -42,9 +43,15 @@ async fn health(request: Request) -> Result<Response> {
 async fn ready(request: Request) -> Result<Response> {
     match (request.answers().ready)().await {
         Ok(()) => Response::json(&json!({ "ready": true })),
-        Err(reason) => Ok(Response::json(&json!({ "ready": false, "reason": reason }))?
-            .with_status(StatusCode::SERVICE_UNAVAILABLE)
-            .with_header(RETRY_AFTER, HeaderValue::from_static("1"))),
+        Err(reason) => {
+            let body = match request.principal() {
+                Ok(_) => json!({ "ready": false, "reason": reason }),
+                Err(_) => json!({ "ready": false }),
+            };
+            Ok(Response::json(&body)?
+                .with_status(StatusCode::SERVICE_UNAVAILABLE)
+                .with_header(RETRY_AFTER, HeaderValue::from_static("1")))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use crate::{
         parameters::{invalid, shorten},
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use hyper::StatusCode;
@@ -16,9 +16,9 @@ use std::time::Duration;
 
 pub(super) fn group() -> Group {
     let routes = vec![
-        Route::post("/transactions", begin),
-        Route::post("/transactions/{tx_id}/commit", commit),
-        Route::post("/transactions/{tx_id}/abort", abort),
+        Route::post("/transactions", begin).with_level(Level::User),
+        Route::post("/transactions/{tx_id}/commit", commit).with_level(Level::User),
+        Route::post("/transactions/{tx_id}/abort", abort).with_level(Level::User),
     ];
     Group { routes, openapi: include_str!("transactions.json") }
 }

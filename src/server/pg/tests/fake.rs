@@ -129,7 +129,7 @@ impl Sessions for Database {
         usize::MAX
     }
 
-    fn open_session(&self, startup: Startup) -> Result<FakeSession> {
+    fn open_session(&self, _: &crate::coordinator::Principal, startup: Startup) -> Result<FakeSession> {
         self.log.borrow_mut().push(format!("open {} {} {:?}", startup.user, startup.database, startup.parameters));
         if startup.database == "nowhere" {
             return Err(Error::new(SqlState::INVALID_CATALOG_NAME, "database \"nowhere\" does not exist"));

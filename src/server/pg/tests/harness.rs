@@ -113,8 +113,15 @@ impl Bench {
         let server = {
             let (pipe, database, shared) = (pipe.clone(), database.clone(), shared.clone());
             async move {
-                let (mut connection, failure) =
-                    converse(pipe, shared, &*database, "memory", std::future::pending(), ()).await;
+                let (mut connection, failure) = converse(
+                    pipe,
+                    shared,
+                    &*database,
+                    &crate::server::auth::Remote::local(),
+                    std::future::pending(),
+                    (),
+                )
+                .await;
                 let _ = connection.flush().await;
                 failure
             }

@@ -11,7 +11,7 @@ use crate::{
         parameters::{invalid, shorten},
         request::Request,
         response::Response,
-        table::{Group, Route},
+        table::{Group, Level, Route},
     },
 };
 use futures_lite::future::or;
@@ -20,7 +20,7 @@ use serde::Deserialize;
 use serde_json::{Value, value::RawValue};
 use std::{collections::BTreeMap, future::pending};
 
-/// The user, and the default database.
+/// The default database, and the user of a node without credentials.
 const DEFAULT_NAME: &str = "distdb";
 
 #[derive(Deserialize)]
@@ -37,14 +37,14 @@ struct Body<'a> {
 
 pub(super) fn group() -> Group {
     let handler = |request| async move { Ok(answer(&request).await.unwrap_or_else(Response::sql_error)) };
-    Group { routes: vec![Route::post("/sql", handler)], openapi: include_str!("../sql.json") }
+    Group { routes: vec![Route::post("/sql", handler).with_level(Level::User)], openapi: include_str!("../sql.json") }
 }
 
 async fn answer(request: &Request) -> Result<Response> {
     request.query()?.finish()?;
     let body: Body = request.json()?;
     refuse_nul("sql", &body.sql)?;
-    let mut session = request.coordinator()?.open_session(startup(&body)?)?;
+    let mut session = request.coordinator()?.open_session_as(request.principal()?, startup(&body)?)?;
     // A PostgreSQL client only gets a warning for some bad settings.
     if let Some(warning) = session.take_notices().pop() {
         return Err(warning.error);

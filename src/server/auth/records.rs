@@ -1,0 +1,46 @@
+//! The privileges that calls on records need, over HTTP and from drivers alike.
+
+use crate::{
+    base::sqlstate::SqlState,
+    coordinator::{Coordinator, NamespaceUse, Principal, RecordChange},
+    error::Result,
+};
+
+/// Fails with 42501 unless the principal may use the namespace in all these ways.
+#[inline]
+pub(in crate::server) async fn check_use(
+    coordinator: &Coordinator,
+    principal: &Principal,
+    namespace: &str,
+    uses: &[NamespaceUse],
+) -> Result<()> {
+    let access = coordinator.access();
+    let check = || uses.iter().try_for_each(|wanted| access.check_namespace(principal, namespace, *wanted));
+    match check() {
+        // Another node may just have created it.
+        Err(error) if error.state() == SqlState::UNDEFINED_TABLE => {}
+        outcome => return outcome,
+    }
+    Box::pin(access.refresh()).await;
+    check()
+}
+
+/// The same for a change. One that is answered with the record's counter, set or siblings is also a read.
+#[inline]
+pub(in crate::server) async fn check_change(
+    coordinator: &Coordinator,
+    principal: &Principal,
+    namespace: &str,
+    change: RecordChange<'_>,
+) -> Result<()> {
+    if !coordinator.access().is_enabled() {
+        return Ok(());
+    }
+    let is_delete = matches!(change, RecordChange::Write { value: None, .. });
+    check_use(coordinator, principal, namespace, &[if is_delete { NamespaceUse::Delete } else { NamespaceUse::Write }])
+        .await?;
+    match coordinator.records().shows_merged_state(namespace).await? {
+        true => coordinator.access().check_namespace(principal, namespace, NamespaceUse::Read),
+        false => Ok(()),
+    }
+}

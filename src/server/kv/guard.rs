@@ -1,0 +1,99 @@
+//! Authenticates the requests of drivers, and checks the privileges of those that run no SQL and change no record.
+
+use crate::{
+    base::sqlstate::SqlState,
+    coordinator::{Coordinator, NamespaceUse, Principal},
+    error::{Error, Result},
+    server::auth::{Authenticator, Login, Proof, Remote, check_use},
+    transport::kv::{self, Call},
+};
+use std::{cell::RefCell, collections::BTreeMap};
+use subtle::ConstantTimeEq;
+
+/// Drivers whose logins are remembered.
+const DRIVERS_MAX: usize = 4096;
+
+/// A user and password that a driver has proven.
+struct Proven {
+    user: Vec<u8>,
+    password: Vec<u8>,
+    login: Login,
+}
+
+pub(super) struct Guard {
+    authenticator: Authenticator,
+    /// By [`kv::Login::driver`]. Showing the same password again needs no turn of the throttle.
+    proven: RefCell<BTreeMap<u64, Proven>>,
+}
+
+impl Guard {
+    pub fn new(authenticator: Authenticator) -> Guard {
+        Guard { authenticator, proven: RefCell::default() }
+    }
+
+    /// Who makes a request. `certificate` is the name of the driver or router that has sent it.
+    pub async fn authenticate(
+        &self,
+        coordinator: &Coordinator,
+        certificate: &str,
+        shown: Option<&kv::Login>,
+    ) -> Result<Principal> {
+        if !self.authenticator.security.is_required(Some(coordinator)) {
+            return Ok(Principal::trusted());
+        }
+        let shown = shown.ok_or_else(|| {
+            Error::new(SqlState::INVALID_AUTHORIZATION_SPECIFICATION, "this cluster requires a user and a password")
+                .with_hint("Give them to the driver with DriverOptions::with_password.")
+        })?;
+        if let Some(proven) = self.proven.borrow().get(&shown.driver)
+            && bool::from(proven.user.ct_eq(&shown.user) & proven.password.ct_eq(&shown.password))
+            && self.authenticator.is_current(coordinator, &proven.login)
+        {
+            return Ok(proven.login.principal.clone());
+        }
+        Box::pin(self.log_in(coordinator, certificate, shown)).await
+    }
+
+    async fn log_in(&self, coordinator: &Coordinator, certificate: &str, shown: &kv::Login) -> Result<Principal> {
+        let (Ok(user), Ok(password)) = (str::from_utf8(&shown.user), str::from_utf8(&shown.password)) else {
+            return Err(Error::new(SqlState::INVALID_PASSWORD, "the user name or the password is not UTF-8"));
+        };
+        let login = self
+            .authenticator
+            .log_in(coordinator, &Remote::driver(certificate), Proof::Password { user, password })
+            .await?;
+        if shown.driver != 0 {
+            let mut proven = self.proven.borrow_mut();
+            if proven.len() >= DRIVERS_MAX {
+                proven.pop_first();
+            }
+            proven.insert(shown.driver, Proven { user: user.into(), password: password.into(), login: login.clone() });
+        }
+        Ok(login.principal)
+    }
+}
+
+/// Fails with 42501 unless the principal may make the call. The match has no default, so that a new call must be decided here.
+pub(super) async fn authorize(
+    coordinator: &Coordinator,
+    principal: &Principal,
+    namespace: &str,
+    call: &Call,
+) -> Result<()> {
+    let check = |uses: &'static [NamespaceUse]| check_use(coordinator, principal, namespace, uses);
+    match call {
+        Call::Get(_) | Call::ScanRange(_) | Call::ListByIndex(_) => check(&[NamespaceUse::Read]).await,
+        Call::GetForUpdate(_) => check(&[NamespaceUse::Read, NamespaceUse::Write]).await,
+        // A map's bounds are keys, but whoever may use a namespace at all needs them to find its nodes.
+        Call::GetPartitionMap(_) | Call::UpdatePartitionMap(_) | Call::UpdateHashRing(_) => {
+            let may = |wanted| coordinator.access().check_namespace(principal, namespace, wanted).is_ok();
+            let outcome = check(&[NamespaceUse::Read]).await;
+            if outcome.is_err() && (may(NamespaceUse::Write) || may(NamespaceUse::Delete)) { Ok(()) } else { outcome }
+        }
+        // Checked by `check_change` once the change is decoded.
+        Call::Put(_) | Call::Delete(_) | Call::ApplyCrdt(_) => Ok(()),
+        // The session checks each statement.
+        Call::Execute(_) | Call::ExecuteDdl(_) => Ok(()),
+        Call::Ping(_) | Call::BeginTransaction(_) | Call::CommitTransaction(_) | Call::AbortTransaction(_) => Ok(()),
+    }
+}

@@ -1,0 +1,5 @@
+//! Who may do what: every statement, route and call as each kind of user; and how users prove who they are.
+
+mod callers;
+mod logins;
+mod routes;
