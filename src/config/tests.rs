@@ -1,6 +1,6 @@
 //! A configuration goes in as flags, variables and a file; the values or the complaint come out.
 
-use super::*;
+use super::{sources::resolve, *};
 
 const MACHINE: Machine = Machine { cores: 4, memory_bytes: 8 << 30 };
 
@@ -237,4 +237,26 @@ fn sizes() {
     for (text, bytes) in cases {
         assert_eq!(parse::bytes(text), bytes, "{text}");
     }
+}
+
+#[test]
+fn a_password_comes_from_a_variable_or_a_file() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("password").display().to_string();
+    let password = |flags: &[(&'static str, &str)], variable| {
+        let (config, notes) = with(flags, &[("DISTDB_PASSWORD", variable)], "").map_err(|error| error.to_string())?;
+        assert!(notes.is_empty() && !format!("{config:?}").contains("secret"));
+        Ok::<_, String>(config.password.map(|password| password.expose().to_owned()))
+    };
+    assert_eq!([password(&[], "secret"), password(&[], "")], [Ok(Some("secret".into())), Ok(None)]);
+    assert!(password(&[("password_file", &file)], "").unwrap_err().contains("cannot read"));
+    for (text, why) in [("\n", "is empty"), ("secret\nmore\n", "not one line")] {
+        std::fs::write(&file, text).unwrap();
+        assert!(password(&[("password_file", &file)], "").is_err_and(|it| it.contains(why) && !it.contains("secret")));
+    }
+    std::fs::write(&file, " secret \r\n").unwrap();
+    assert_eq!(password(&[("password_file", &file)], ""), Ok(Some(" secret ".into())));
+    assert!(password(&[("password_file", &file)], "other").unwrap_err().contains("both"));
+    assert!(password(&[("listen", "0.0.0.0:8000")], "secret").unwrap_err().contains("not an address"));
+    assert_eq!(with(&[("listen", "[::]")], &[], "").unwrap().0.client_host().to_string(), "::1");
 }
