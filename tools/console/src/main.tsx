@@ -1,5 +1,6 @@
 import { render } from "preact";
-import { Shell } from "./app/Shell";
+import { startSession } from "./api/login";
+import { App } from "./app/App";
 import { startMonitor } from "./app/monitor";
 import { startRouter } from "./app/router";
 import { startTheme } from "./app/theme";
@@ -8,5 +9,6 @@ import "./styles/index.css";
 startTheme();
 startRouter();
 startMonitor();
+void startSession();
 const root = document.getElementById("app");
-if (root) render(<Shell />, root);
+if (root) render(<App />, root);

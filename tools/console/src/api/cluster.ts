@@ -1,4 +1,4 @@
-import { request } from "./http";
+import { ApiError, request } from "./http";
 
 export interface Job {
   job: string;
@@ -80,8 +80,11 @@ export interface Metrics {
 
 export const isLive = (core: Core): core is LiveCore => core.state !== "unreachable";
 
-export function loadHealth(signal: AbortSignal): Promise<Health> {
-  return request("GET", "/health", { signal });
+export async function loadHealth(signal: AbortSignal): Promise<Health> {
+  const health = await request<Health | Pick<Health, "status">>("GET", "/health", { signal });
+  // A node that cannot check the login, as while it starts, gives no details.
+  if (!("node_id" in health)) throw new ApiError({ message: "The node is starting or stopping" });
+  return health;
 }
 
 export function loadMetrics(signal: AbortSignal): Promise<Metrics> {

@@ -1,4 +1,5 @@
 import { parseJson, printJson } from "../lib/json";
+import { currentToken, endSession } from "./session";
 
 interface ErrorBody {
   message: string;
@@ -41,11 +42,15 @@ export function queryString(query: Query): string {
 export async function request<T>(method: string, path: string, options: Options = {}): Promise<T> {
   const { query = {}, body, signal, exact } = options;
   const url = path + queryString(query);
-  const content = body === undefined ? {} : { body: printJson(body), headers: { "Content-Type": "application/json" } };
+  const token = currentToken();
+  const headers = {
+    ...(body !== undefined && { "Content-Type": "application/json" }),
+    ...(token !== null && { Authorization: `Bearer ${token}` }),
+  };
   let response: Response;
   let text: string;
   try {
-    response = await fetch(url, { method, signal, ...content });
+    response = await fetch(url, { method, signal, headers, body: body === undefined ? undefined : printJson(body) });
     text = await response.text();
   } catch {
     const effect = method === "GET" ? "not_done" : "unknown";
@@ -55,6 +60,7 @@ export async function request<T>(method: string, path: string, options: Options 
       effect,
     });
   }
+  if (response.status === 401) endSession(token);
   if (!response.ok)
     throw new ApiError(errorBody(text) ?? { message: `The node answered with HTTP status ${response.status}` });
   return (exact ? parseJson(text) : JSON.parse(text)) as T;

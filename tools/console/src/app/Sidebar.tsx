@@ -1,3 +1,5 @@
+import { signOut } from "../api/login";
+import { session } from "../api/session";
 import { groupBy } from "../lib/numbers";
 import { useStore } from "../lib/store";
 import { Icon } from "../ui/Icon";
@@ -42,8 +44,29 @@ export function Sidebar({ current }: { current?: View }) {
         <Icon name="keyboard" />
         <span>Shortcuts</span>
       </button>
+      <Account />
       <ServingNode />
     </aside>
+  );
+}
+
+function Account() {
+  const current = useStore(session);
+  if (current.state !== "signedIn") return null;
+  return (
+    <>
+      <div class="nav-item account" role="group" aria-label="Account" title={`Signed in as ${current.user}`}>
+        <Icon name="user" />
+        <span>
+          <strong>{current.user}</strong>
+          {current.admin && <small>Administrator</small>}
+        </span>
+      </div>
+      <button class="nav-item" title="Sign out" onClick={() => void signOut()}>
+        <Icon name="exit" />
+        <span>Sign out</span>
+      </button>
+    </>
   );
 }
 

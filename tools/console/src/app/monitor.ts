@@ -1,6 +1,7 @@
-// Polls the cluster's health and metrics for as long as the page is open. The server keeps no time series.
+// Polls the cluster's health and metrics while the views are shown. The server keeps no time series.
 import { type Health, type Metrics, loadHealth, loadMetrics } from "../api/cluster";
 import { asError } from "../api/http";
+import { session } from "../api/session";
 import { type Sample, sampleBetween } from "../lib/samples";
 import { Store } from "../lib/store";
 
@@ -46,6 +47,17 @@ async function poll(): Promise<void> {
   );
 }
 
+let isPolling = false;
+
+function keepPolling(): void {
+  isPolling = session.value.state === "open" || session.value.state === "signedIn";
+  if (isPolling) void poll().finally(() => setTimeout(keepPolling, POLL_MS));
+  // The errors of an ended session must not greet the next one.
+  else monitor.set({ samples: [] });
+}
+
 export function startMonitor(): void {
-  void poll().finally(() => setTimeout(startMonitor, POLL_MS));
+  session.subscribe(() => {
+    if (!isPolling) keepPolling();
+  });
 }

@@ -18,6 +18,8 @@ export function showDialog(title: string, body: ComponentChildren): void {
 
 export function DialogHost() {
   const content = useStore(shown);
+  // A dialog that was open when a session ended does not come back with the next one.
+  useLayoutEffect(() => () => shown.set(null), []);
   return content && <Dialog key={content.id} {...content} />;
 }
 

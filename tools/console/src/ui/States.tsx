@@ -1,5 +1,6 @@
 import type { ComponentChildren } from "preact";
 import { ApiError } from "../api/http";
+import { restrictedUser, session } from "../api/session";
 import type { Resource } from "../lib/resource";
 import { Button } from "./Button";
 import { Icon } from "./Icon";
@@ -46,6 +47,7 @@ export function ErrorNotice({
   children?: ComponentChildren;
 }) {
   const body = error instanceof ApiError ? error.body : undefined;
+  const denied = body?.code === "42501" ? restrictedUser(session.value) : undefined;
   return (
     <Notice tone="bad">
       <p>
@@ -55,6 +57,11 @@ export function ErrorNotice({
       {body?.hint && (
         <p>
           <Advice text={body.hint} />
+        </p>
+      )}
+      {denied !== undefined && (
+        <p>
+          You are signed in as <strong>{denied}</strong>. Ask an administrator for access, or sign in as another user.
         </p>
       )}
       {body?.effect === "unknown" && !onRetry && (

@@ -1,9 +1,10 @@
 import type { ComponentChildren } from "preact";
 import { useRef, useState } from "preact/hooks";
 import { asError } from "../api/http";
+import { restrictedUser, session } from "../api/session";
 import { Button } from "./Button";
 import { showDialog } from "./Dialog";
-import { ErrorNotice } from "./States";
+import { ErrorNotice, Notice } from "./States";
 import { toast } from "./Toasts";
 
 /** Something that changes the database, and so runs only after the user has confirmed it. */
@@ -15,6 +16,8 @@ export interface Action {
   /** The text of the confirming button. */
   verb: string;
   danger?: boolean;
+  /** Only administrators may run it. Others get an explanation instead of the form. */
+  admin?: boolean;
   /** Returns what to tell the user. If it throws, the dialog stays open and shows the error. */
   run: (form: FormData) => Promise<string | undefined>;
 }
@@ -28,6 +31,7 @@ function ActionForm({ action, onDone }: { action: Action; onDone?: () => void })
   const [isBusy, setBusy] = useState(false);
   const [error, setError] = useState<Error>();
   const close = () => element.current?.closest("dialog")?.close();
+  const denied = action.admin ? restrictedUser(session.value) : undefined;
 
   const submit = async (form: FormData) => {
     setBusy(true);
@@ -54,12 +58,17 @@ function ActionForm({ action, onDone }: { action: Action; onDone?: () => void })
       }}
     >
       {action.description && <p>{action.description}</p>}
-      {action.fields && <div class="dialog-fields">{action.fields}</div>}
+      {denied !== undefined && (
+        <Notice tone="warn">
+          Only administrators can do this. You are signed in as <strong>{denied}</strong>.
+        </Notice>
+      )}
+      {denied === undefined && action.fields && <div class="dialog-fields">{action.fields}</div>}
       {error && <ErrorNotice error={error} />}
       <footer>
         {isBusy && <span class="spinner" role="status" aria-label="Working" />}
         <Button onClick={close}>{isBusy ? "Hide" : "Cancel"}</Button>
-        <Button type="submit" kind={action.danger ? "danger" : "primary"} disabled={isBusy}>
+        <Button type="submit" kind={action.danger ? "danger" : "primary"} disabled={isBusy || denied !== undefined}>
           {action.verb}
         </Button>
       </footer>

@@ -21,6 +21,7 @@ export const rebalanceAction = (table?: TableName): Action => ({
   description:
     "Partitions are spread evenly over the tablets, and tablets that were moved by hand return to automatic balancing. Rows are copied in the background.",
   verb: "Rebalance",
+  admin: true,
   run: () => startJobs("rebalance", target(table)),
 });
 
@@ -29,6 +30,7 @@ export const compactAction = (): Action => ({
   description:
     "Every node flushes its memtables and rewrites its SSTables. This frees the space of deleted rows, and competes with statements for the disks until it is done.",
   verb: "Compact",
+  admin: true,
   run: () => runAction("compact").then(() => "Compaction finished"),
 });
 
@@ -37,6 +39,7 @@ export const resetMetricsAction = (table?: TableName): Action => ({
   description:
     "The operations counted for each partition and key start again from zero. Hot and cold partitions are found from these counts.",
   verb: "Reset",
+  admin: true,
   run: () => runAction("reset_metrics", target(table)).then(() => "Load counts reset"),
 });
 
@@ -49,6 +52,7 @@ export const splitAction = (table: TableName, pid: number, isRange: boolean): Ac
     </Field>
   ),
   verb: "Split",
+  admin: true,
   run: (form) => startJobs("split_partition", { ...target(table), pid, split_key: formText(form, "key") || undefined }),
 });
 
@@ -56,6 +60,7 @@ export const mergeAction = (table: TableName, pid: number, isRange: boolean): Ac
   title: `Merge partitions ${pid} and ${pid + 1} of ${dottedName(table)}?`,
   description: `The rows of partition ${pid + 1} move to the tablet of partition ${pid}, and later partitions are renumbered. ${isRange ? "" : SHARED}`,
   verb: "Merge",
+  admin: true,
   run: () => startJobs("merge_partitions", { ...target(table), pid1: pid, pid2: pid + 1 }),
 });
 
@@ -77,6 +82,7 @@ export const transferAction = (table: TableName, partition: Partition, destinati
     </>
   ),
   verb: "Move",
+  admin: true,
   run: (form) =>
     startJobs("transfer_partition", {
       ...target(table),
@@ -105,6 +111,7 @@ export const splitHotAction = (table: TableName): Action => ({
     "Each partition whose load is above the threshold is split, unless the load is on a single key. The load counts are then reset.",
   fields: <Threshold initial="2" />,
   verb: "Split",
+  admin: true,
   run: async (form) => {
     const { split } = await runAction<{ split: number[] }>("check_hot_partitions", withThreshold(table, form));
     return split.length > 0 ? `Splitting ${plural(split.length, "partition")}` : "No partition needs a split";
@@ -116,6 +123,7 @@ export const mergeColdAction = (table: TableName): Action => ({
   description: "Adjacent partitions whose load is below the threshold are merged in pairs.",
   fields: <Threshold initial="0.5" />,
   verb: "Merge",
+  admin: true,
   run: async (form) => {
     const { merged } = await runAction<{ merged: number[][] }>("check_cold_partitions", withThreshold(table, form));
     return merged.length > 0 ? `Merging ${plural(merged.length, "pair")} of partitions` : "No partitions can be merged";

@@ -1,4 +1,4 @@
-// The last file: it leaves the shared cluster with only its first node.
+// The last file that uses the shared cluster: it leaves it with only its first node.
 import { Deployment } from "../support/deployment";
 import { button, confirm, expect, link, rowsOf, runSql, test, watch } from "../support/fixtures";
 import { tour } from "../support/tour";

@@ -33,10 +33,14 @@ export class Deployment {
   private readonly processes: ChildProcess[] = [];
   private output = "";
 
-  private constructor(private readonly base: number) {}
+  private constructor(
+    private readonly base: number,
+    private readonly password?: string,
+  ) {}
 
-  static async start(nodes: 1 | 3): Promise<Deployment> {
-    const deployment = new Deployment(await freeBlock());
+  /** With a `password` for the administrator, the nodes need a login. */
+  static async start(nodes: 1 | 3, password?: string): Promise<Deployment> {
+    const deployment = new Deployment(await freeBlock(), password);
     try {
       await deployment.launch(nodes);
     } catch (error) {
@@ -75,7 +79,8 @@ export class Deployment {
   }
 
   private spawn(program: string, args: (string | number)[]): void {
-    const child = spawn(program, args.map(String), { cwd: CONSOLE, stdio: ["ignore", "pipe", "pipe"] });
+    const env = { ...process.env, DISTDB_PASSWORD: this.password };
+    const child = spawn(program, args.map(String), { cwd: CONSOLE, env, stdio: ["ignore", "pipe", "pipe"] });
     const keep = (chunk: Buffer | Error) => (this.output = (this.output + chunk.toString()).slice(-20_000));
     for (const stream of [child.stdout, child.stderr]) stream.on("data", keep);
     this.processes.push(child.on("error", keep));
@@ -103,7 +108,9 @@ export class Deployment {
 
   /** Calls a node directly, to arrange and check what the console shows. */
   async call<T>(method: string, path: string, body?: object, node = 1): Promise<T> {
-    const response = await fetch(this.nodeUrl(node) + path, { method, body: body && JSON.stringify(body) });
+    const basic = Buffer.from(`distdb:${this.password}`).toString("base64");
+    const headers = this.password === undefined ? undefined : { Authorization: `Basic ${basic}` };
+    const response = await fetch(this.nodeUrl(node) + path, { method, headers, body: body && JSON.stringify(body) });
     if (!response.ok) throw new Error(`${method} ${path}: ${await response.text()}`);
     return (await response.json()) as T;
   }

@@ -1,6 +1,7 @@
 import { loadNodes } from "../../api/cluster";
 import type { Replica } from "../../api/partitions";
 import { loadPaused } from "../../api/replication";
+import { restrictedUser, session } from "../../api/session";
 import { NONE, count } from "../../lib/format";
 import { type Resource, useResource } from "../../lib/resource";
 import { StateBadge } from "../../ui/Badge";
@@ -14,7 +15,7 @@ import { REFRESH_MS } from "./refresh";
 
 interface NodeState {
   node: string;
-  state: "running" | "paused" | "unreachable";
+  state: "running" | "paused" | "unreachable" | "not shown";
 }
 
 /** One node that does not answer must not hold up the list. */
@@ -22,6 +23,9 @@ const ANSWER_MS = 5000;
 
 async function loadStates(signal: AbortSignal): Promise<NodeState[]> {
   const nodes = await loadNodes(signal);
+  // Only administrators may ask whether a node has paused.
+  if (restrictedUser(session.value) !== undefined)
+    return nodes.map(({ node, state }) => ({ node, state: state === "not reached" ? "unreachable" : "not shown" }));
   const states = nodes.map(async ({ node }): Promise<NodeState> => {
     const isPaused = await loadPaused(node, AbortSignal.timeout(ANSWER_MS)).catch(() => undefined);
     return { node, state: isPaused === undefined ? "unreachable" : isPaused ? "paused" : "running" };

@@ -26,6 +26,7 @@ export const antiEntropyAction = (table: TableName | undefined, onResult: (resul
     </Field>
   ),
   verb: "Run",
+  admin: true,
   run: async (form) => {
     const repair = formText(form, "repair") === "true";
     const result = await runAction<Comparison>("anti_entropy", { ...(table && tableParameters(table)), repair });
@@ -46,6 +47,7 @@ export const failoverAction = (table: TableName, followers: string[]): Action =>
     </Field>
   ),
   verb: "Fail over",
+  admin: true,
   danger: true,
   run: async (form) => {
     const parameters = { ...tableParameters(table), node: formText(form, "node") || undefined };
@@ -59,6 +61,7 @@ export const pauseAction = (node: string): Action => ({
   description:
     "Until it is resumed or restarted, its replicas of all multi-leader and leader-follower tables neither send nor receive writes. A write that needs both this node and another one fails. Raft tables are not affected.",
   verb: "Pause",
+  admin: true,
   danger: true,
   run: () => setPaused(node, true).then(() => `Replication paused on ${node}`),
 });
@@ -67,6 +70,7 @@ export const resumeAction = (node: string): Action => ({
   title: `Resume replication on ${node}?`,
   description: "Its replicas and the others exchange the writes that they have missed.",
   verb: "Resume",
+  admin: true,
   run: () => setPaused(node, false).then(() => `Replication resumed on ${node}`),
 });
 

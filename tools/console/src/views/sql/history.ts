@@ -1,4 +1,5 @@
 import { loadSaved, save } from "../../lib/saved";
+import { mayHoldPassword } from "../../lib/secrets";
 import { Store } from "../../lib/store";
 
 export interface HistoryEntry {
@@ -34,7 +35,7 @@ function replaceHistory(entries: HistoryEntry[]): void {
 }
 
 export function remember(entry: HistoryEntry): void {
-  if (entry.sql.length > CHARACTERS_MAX) return;
+  if (entry.sql.length > CHARACTERS_MAX || mayHoldPassword(entry.sql)) return;
   // Another browser tab may have added entries.
   const known = loadSaved("history") === null ? history.value : loadHistory();
   const others = known.filter(({ sql, database }) => sql !== entry.sql || database !== entry.database);

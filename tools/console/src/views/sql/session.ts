@@ -4,6 +4,7 @@ import { DEFAULT_DATABASE, type SqlResult, execute } from "../../api/sql";
 import { address, navigate } from "../../app/router";
 import { type Json, parseJson } from "../../lib/json";
 import { loadSavedText, save } from "../../lib/saved";
+import { mayHoldPassword } from "../../lib/secrets";
 import { Store } from "../../lib/store";
 import { remember } from "./history";
 import { type Span, hasParameters, offsetOfPosition, tokenAt } from "./statements";
@@ -27,7 +28,7 @@ export const errorMark = new Store<(Span & { message: string; text: string }) | 
 /** Grows whenever a statement may have changed the schema. */
 export const catalogVersion = new Store(0);
 
-text.subscribe((sql) => save("sql", sql));
+text.subscribe((sql) => save("sql", mayHoldPassword(sql) ? null : sql));
 database.subscribe((name) => save("database", name));
 
 let running: AbortController | undefined;

@@ -1,5 +1,6 @@
 import { useMemo } from "preact/hooks";
 import { isLive, loadNodes } from "../../api/cluster";
+import { restrictedUser, session } from "../../api/session";
 import { type StoragePart, loadStorage } from "../../api/storage";
 import { monitor } from "../../app/monitor";
 import { addressWith, navigate, useRoute } from "../../app/router";
@@ -28,6 +29,7 @@ const LIMITS = ["100", "1000", "10000"];
 export function StorageView() {
   const { query } = useRoute();
   const nodes = useResource([], loadNodes);
+  const denied = restrictedUser(useStore(session));
   const names = nodes.data?.map(({ node }) => node) ?? [];
   const node = query.node ?? names[0];
   const picker = node !== undefined && (
@@ -45,7 +47,13 @@ export function StorageView() {
           node !== undefined && (
             <>
               <Summary node={node} />
-              <Listing node={node} />
+              {denied === undefined ? (
+                <Listing node={node} />
+              ) : (
+                <Empty title="Only administrators can see the log, memtables and SSTables">
+                  They hold the keys of all tables. You are signed in as {denied}.
+                </Empty>
+              )}
             </>
           )
         }
