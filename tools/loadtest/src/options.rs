@@ -21,6 +21,8 @@ Examples:
   loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
   loadtest insert postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb --replication multi --write-quorum 1
   loadtest kv-put 'distdb://127.0.0.1:5000?certs=demo/certs' --replication multi --write-quorum one
+  loadtest bank 'postgresql://distdb@db1.example:5433/distdb?sslrootcert=server.crt'
+  loadtest kv-get 'https://distdb@db1.example:8000?sslrootcert=server.crt'
   loadtest point-select embedded:/tmp/node
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --compare postgresql://postgres@127.0.0.1:5432/postgres
 
@@ -31,6 +33,9 @@ good in service latency and bad in response latency; the latter is what users fe
 
 Several URLs are the nodes of one cluster. Clients are spread over them; when a node fails, its clients go on at the next
 one and return as soon as it serves again. The report says when no client was answered, by each node and by any.
+
+A password comes from the URL (user:password@), PGPASSWORD, DISTDB_PASSWORD or DISTDB_PASSWORD_FILE, and is in no report.
+postgresql:// and https:// take sslmode and sslrootcert as libpq does; http:// and https:// also token_file=FILE.
 
 A write whose answer never came is counted as unknown, not as an error or success. At the end everything is read back,
 from every node: each acknowledged row must be there as written, refused ones must not, unknown ones may. Ctrl-C ends the
@@ -46,7 +51,7 @@ pub struct Options {
     #[arg(value_enum)]
     pub workload: Workload,
     /// postgresql://user@host:port/database, once for each node of a cluster; embedded:FOLDER; etcd://host:port (insert only);
-    /// http://host:port or, for the driver, distdb://host:port?certs=DIR&name=CLIENT (both kv-get and kv-put only)
+    /// http://host:port, https://host:port or, for the driver, distdb://host:port?certs=DIR&name=CLIENT (these kv-get and kv-put only)
     #[arg(required = true, value_name = "URL")]
     pub target: Vec<String>,
     /// Run the same on this target afterwards and print the ratios; once for each node

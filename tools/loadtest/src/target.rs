@@ -8,6 +8,7 @@ pub mod embedded;
 pub mod etcd;
 #[cfg(test)]
 pub mod fake;
+mod login;
 pub mod postgres;
 mod records;
 pub mod rest;
@@ -41,26 +42,35 @@ pub enum Session {
 }
 
 impl Target {
-    /// Understands `postgresql://…`, `http://…`, `distdb://…`, `etcd://…` and `embedded:FOLDER`.
+    /// Understands `postgresql://…`, `http://…`, `https://…`, `distdb://…`, `etcd://…` and `embedded:FOLDER`.
     pub fn parse(url: &str) -> Result<Target, String> {
         if let Some(folder) = url.strip_prefix("embedded:") {
             return embedded::Embedded::new(folder).map(Target::Embedded);
         }
-        if let Some(address) = url.strip_prefix("etcd://") {
-            return etcd::Etcd::new(address).map(Target::Etcd);
+        // No error repeats the URL, which may hold a password.
+        let (scheme, rest) = url.split_once("://").unwrap_or_default();
+        let (login, rest) = login::Login::split(rest)?;
+        let has_tls_options = login.sslmode.is_some();
+        match scheme {
+            "postgresql" | "postgres" if login.token.is_none() => {
+                postgres::Postgres::new(&rest, &login).map(Target::Postgres)
+            }
+            "http" | "https" => rest::Rest::new(scheme == "https", &rest, &login).map(Target::Rest),
+            "distdb" if login.token.is_none() && !has_tls_options => {
+                driver::Driver::new(&rest, &login).map(Target::Driver)
+            }
+            "etcd" if login.user.is_none() && login.password.is_none() && login.token.is_none() && !has_tls_options => {
+                etcd::Etcd::new(&rest).map(Target::Etcd)
+            }
+            "postgresql" | "postgres" => Err("token_file is for http:// and https:// targets".into()),
+            "distdb" => Err("a distdb:// target takes no sslmode, sslrootcert or token_file: it has certs=DIR".into()),
+            "etcd" => Err("an etcd:// target takes no credentials and no TLS".into()),
+            _ => Err(
+                "this is no target: give postgresql://user@host:port/database, http://host:port, https://host:port, \
+                      distdb://host:port?certs=DIR or embedded:FOLDER"
+                    .into(),
+            ),
         }
-        if let Some(address) = url.strip_prefix("http://") {
-            return rest::Rest::new(address).map(Target::Rest);
-        }
-        if let Some(rest) = url.strip_prefix("distdb://") {
-            return driver::Driver::new(rest).map(Target::Driver);
-        }
-        if url.starts_with("postgresql://") || url.starts_with("postgres://") {
-            return postgres::Postgres::new(url).map(Target::Postgres);
-        }
-        Err(format!(
-            "\"{url}\" is no target: give postgresql://user@host:port/database, http://host:port, distdb://host:port?certs=DIR or embedded:FOLDER"
-        ))
     }
 
     /// How it is called in reports, without its password.

@@ -3,7 +3,10 @@
 //! It measures `Get` and `Put`. Setting up, verifying and cleaning up go through `Execute`. The driver chooses the nodes, so one
 //! URL reaches the whole cluster.
 
-use super::records;
+use super::{
+    login::{DEFAULT_USER, Login},
+    records,
+};
 use crate::{
     operation::{Answer, Effect, Failure, Operation},
     workload::Plan,
@@ -29,7 +32,7 @@ pub struct Session {
 
 impl Driver {
     /// Takes `host:port?certs=DIR&name=CLIENT`; the name is `client` by default.
-    pub fn new(url: &str) -> Result<Driver, String> {
+    pub fn new(url: &str, login: &Login) -> Result<Driver, String> {
         let usage = || format!("distdb://{url}: give distdb://host:port?certs=DIR, optionally with &name=CLIENT");
         let (addresses, query) = url.split_once('?').ok_or_else(usage)?;
         let (mut certs, mut name) = (None, "client");
@@ -40,7 +43,11 @@ impl Driver {
                 _ => return Err(usage()),
             }
         }
-        let options = DriverOptions::load(addresses, certs.ok_or_else(usage)?, name).map_err(|it| it.to_string())?;
+        let mut options =
+            DriverOptions::load(addresses, certs.ok_or_else(usage)?, name).map_err(|it| it.to_string())?;
+        if let Some(password) = login.any_password()? {
+            options = options.with_password(login.user.as_deref().unwrap_or(DEFAULT_USER), password.as_str());
+        }
         Ok(Driver { addresses: addresses.into(), options, connected: OnceLock::new(), users: AtomicU64::new(0) })
     }
 

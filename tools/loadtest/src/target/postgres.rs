@@ -4,14 +4,23 @@ pub mod sql;
 
 pub use sql::creations;
 
-use super::records;
+use super::{
+    login::{self, Login},
+    records,
+};
 use crate::{
     operation::{Answer, Failure, Group, Operation, Row, Transfer},
     workload::{BALANCE_START, Plan, Tables},
 };
+use distdb::config::client_tls::SslMode;
 use futures_util::SinkExt;
-use std::{fmt::Write, pin::pin, str::FromStr, sync::Arc, time::Duration};
-use tokio_postgres::{Client, Config, NoTls, Statement, error::SqlState};
+use std::{error::Error as _, fmt::Write, pin::pin, str::FromStr, sync::Arc, time::Duration};
+use tokio_postgres::{
+    Client, Config, Statement,
+    config::{Host, SslMode as Negotiation},
+    error::SqlState,
+};
+use tokio_postgres_rustls::MakeRustlsConnect;
 
 /// Text collected before it is sent to a COPY.
 const COPY_CHUNK_BYTES: usize = 64 << 10;
@@ -23,6 +32,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Where to connect.
 pub struct Postgres {
     config: Config,
+    tls: MakeRustlsConnect,
 }
 
 /// A connection with what it has prepared.
@@ -33,29 +43,42 @@ pub struct Session {
 }
 
 impl Postgres {
-    pub fn new(url: &str) -> Result<Postgres, String> {
-        let mut config =
-            Config::from_str(url).map_err(|cause| format!("{}: {}", hide_password(url), reason(&cause)))?;
+    /// `rest` is the URL without its scheme and `login`. Without an `sslmode`, only loopback does not try TLS.
+    pub fn new(rest: &str, login: &Login) -> Result<Postgres, String> {
+        let url = format!("postgresql://{rest}");
+        let mut config = Config::from_str(&url).map_err(|cause| format!("{url}: {}", reason(&cause)))?;
         config.application_name("loadtest").connect_timeout(CONNECT_TIMEOUT);
-        if config.get_user().is_none() {
-            config.user("postgres");
+        config.user(login.user.as_deref().unwrap_or("postgres"));
+        if let Some(password) = login.any_password()? {
+            config.password(password);
         }
-        Ok(Postgres { config })
+        let is_remote =
+            config.get_hosts().iter().any(|host| matches!(host, Host::Tcp(name) if !login::is_loopback(name)));
+        let mode = login.sslmode.unwrap_or(if is_remote { SslMode::Prefer } else { SslMode::Disable });
+        config.ssl_mode(match mode {
+            SslMode::Disable => Negotiation::Disable,
+            SslMode::Prefer => Negotiation::Prefer,
+            SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => Negotiation::Require,
+        });
+        Ok(Postgres { config, tls: MakeRustlsConnect::new(login.tls(mode)?) })
     }
 
     pub fn name(&self) -> String {
         let host = self.config.get_hosts().first().map_or("localhost".into(), |host| match host {
-            tokio_postgres::config::Host::Tcp(name) => name.clone(),
-            tokio_postgres::config::Host::Unix(path) => path.display().to_string(),
+            Host::Tcp(name) => name.clone(),
+            Host::Unix(path) => path.display().to_string(),
         });
         let port = self.config.get_ports().first().copied().unwrap_or(5432);
         format!("{host}:{port}/{}", self.config.get_dbname().unwrap_or("postgres"))
     }
 
     async fn open(&self) -> Result<Client, Failure> {
-        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.config.connect(NoTls)).await;
+        let connecting = tokio::time::timeout(CONNECT_TIMEOUT, self.config.connect(self.tls.clone())).await;
         let connected = connecting.map_err(|_| Failure::new("connect", "no answer").reconnect())?;
-        let (client, connection) = connected.map_err(|cause| Failure::new("connect", reason(&cause)).reconnect())?;
+        let (client, connection) = connected.map_err(|cause| {
+            let why = login::explain(cause.source().and_then(|source| source.downcast_ref()), reason(&cause));
+            Failure::new("connect", why).reconnect()
+        })?;
         tokio::spawn(connection); // its error also reaches the client's next request
         Ok(client)
     }
@@ -363,26 +386,16 @@ fn reason(cause: &tokio_postgres::Error) -> String {
     }
 }
 
-/// `postgresql://user:…@host` for messages.
-fn hide_password(url: &str) -> String {
-    match (url.find("://"), url.rfind('@')) {
-        (Some(scheme), Some(at)) if scheme + 3 < at => {
-            let user = url[scheme + 3..at].split(':').next().unwrap_or_default();
-            format!("{}{user}{}", &url[..scheme + 3], &url[at..])
-        }
-        _ => url.to_string(),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn urls() {
-        let target = Postgres::new("postgresql://me:secret@10.0.0.1:5433/db").expect("valid");
+        let (login, rest) = Login::split("me:secret@10.0.0.1:5433/db").expect("valid");
+        let target = Postgres::new(&rest, &login).expect("valid");
         assert_eq!(target.name(), "10.0.0.1:5433/db");
-        assert_eq!(hide_password("postgresql://me:secret@h:1/db"), "postgresql://me@h:1/db");
-        assert!(Postgres::new("postgresql://me:secret@h:port/db").is_err_and(|error| !error.contains("secret")));
+        assert_eq!((target.config.get_user(), target.config.get_password()), (Some("me"), Some(&b"secret"[..])));
+        assert_eq!(target.config.get_ssl_mode(), Negotiation::Prefer);
     }
 }

@@ -2,20 +2,32 @@
 //!
 //! It measures `GET` and `PUT /data/records`. Setting up, verifying and cleaning up go through `POST /sql`.
 
-use super::records;
+use super::{
+    login::{self, DEFAULT_USER, Login},
+    records,
+};
 use crate::{
     operation::{Answer, Effect, Failure, Operation},
     workload::Plan,
 };
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
-use http::{HeaderValue, Method, Request, header::HOST};
+use distdb::config::client_tls::SslMode;
+use http::{
+    HeaderValue, Method, Request,
+    header::{AUTHORIZATION, HOST},
+};
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{fmt::Display, sync::Arc, time::Duration};
-use tokio::net::TcpStream;
+use tokio::{
+    io::{AsyncRead, AsyncWrite},
+    net::TcpStream,
+};
+use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The SQLSTATE of a record that does not exist.
@@ -24,6 +36,8 @@ const NO_RECORD: &str = "02000";
 /// A node's HTTP listener.
 pub struct Rest {
     address: String,
+    tls: Option<(TlsConnector, ServerName<'static>)>,
+    authorization: Option<HeaderValue>,
 }
 
 pub struct Session {
@@ -34,6 +48,7 @@ pub struct Session {
 struct Connection {
     requests: http1::SendRequest<Full<Bytes>>,
     host: HeaderValue,
+    authorization: Option<HeaderValue>,
 }
 
 #[derive(Deserialize)]
@@ -47,18 +62,34 @@ struct SqlResult<Row> {
 }
 
 impl Rest {
-    pub fn new(address: &str) -> Result<Rest, String> {
+    /// `address` is the URL without its scheme and `login`.
+    pub fn new(is_https: bool, address: &str, login: &Login) -> Result<Rest, String> {
         let address = address.trim_end_matches('/');
-        match address.rsplit_once(':') {
-            Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => {
-                Ok(Rest { address: address.into() })
+        let host = match address.rsplit_once(':') {
+            Some((host, port)) if !host.is_empty() && port.parse::<u16>().is_ok() => host.trim_matches(['[', ']']),
+            _ => return Err(format!("{address}: give http://host:port or https://host:port")),
+        };
+        let tls = match (is_https, login.sslmode) {
+            (false, None | Some(SslMode::Disable)) => None,
+            (false, Some(_)) => return Err(format!("{address}: TLS needs https://")),
+            (true, Some(SslMode::Disable | SslMode::Prefer)) => {
+                return Err(format!("{address}: with https://, sslmode is require, verify-ca or verify-full"));
             }
-            _ => Err(format!("http://{address}: give http://host:port")),
-        }
+            (true, mode) => {
+                let name = ServerName::try_from(host.to_owned()).map_err(|cause| format!("{address}: {cause}"))?;
+                Some((TlsConnector::from(Arc::new(login.tls(mode.unwrap_or(SslMode::VerifyFull))?)), name))
+            }
+        };
+        let authorization = match is_https || login::is_loopback(host) {
+            true => authorization(login)?,
+            false if login.password.is_none() && login.token.is_none() => None,
+            false => return Err(format!("{address}: credentials go to another machine only with https://")),
+        };
+        Ok(Rest { address: address.into(), tls, authorization })
     }
 
     pub fn name(&self) -> String {
-        format!("http://{}", self.address)
+        format!("{}://{}", if self.tls.is_some() { "https" } else { "http" }, self.address)
     }
 
     pub async fn version(&self) -> Result<String, Failure> {
@@ -101,10 +132,37 @@ impl Rest {
         let connecting = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&self.address));
         let stream = connecting.await.map_err(refused)?.map_err(refused)?;
         stream.set_nodelay(true).map_err(refused)?;
-        let (requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(refused)?;
-        tokio::spawn(connection); // its error also reaches the client's next request
-        Ok(Connection { requests, host: HeaderValue::try_from(&self.address).map_err(refused)? })
+        let requests = match &self.tls {
+            None => handshake(stream).await?,
+            Some((connector, name)) => {
+                let securing = tokio::time::timeout(CONNECT_TIMEOUT, connector.connect(name.clone(), stream));
+                let secured = securing.await.map_err(refused)?;
+                handshake(secured.map_err(|cause| refused(login::explain(Some(&cause), &cause)))?).await?
+            }
+        };
+        let host = HeaderValue::try_from(&self.address).map_err(refused)?;
+        Ok(Connection { requests, host, authorization: self.authorization.clone() })
     }
+}
+
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<http1::SendRequest<Full<Bytes>>, Failure> {
+    let (requests, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(refused)?;
+    tokio::spawn(connection); // its error also reaches the client's next request
+    Ok(requests)
+}
+
+/// The value of `Authorization`: a bearer token, or else Basic if there is a password.
+fn authorization(login: &Login) -> Result<Option<HeaderValue>, String> {
+    let user = login.user.as_deref().unwrap_or(DEFAULT_USER);
+    let text = match &login.token {
+        Some(token) => Some(format!("Bearer {token}")),
+        None => login
+            .any_password()?
+            .map(|password| format!("Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))),
+    };
+    text.map(HeaderValue::try_from).transpose().map_err(|_| "token_file holds more than a token".into())
 }
 
 impl Session {
@@ -141,7 +199,8 @@ impl Connection {
     async fn call(&mut self, method: Method, path: String, body: String) -> Result<Bytes, Failure> {
         let lost = |cause: hyper::Error| Failure::new("lost", cause.to_string()).reconnect();
         let request = Request::builder().method(method).uri(path).header(HOST, self.host.clone()).body(body.into());
-        let request = request.map_err(|cause| Failure::new("options", cause.to_string()))?;
+        let mut request = request.map_err(|cause| Failure::new("options", cause.to_string()))?;
+        request.headers_mut().extend(self.authorization.clone().map(|value| (AUTHORIZATION, value)));
         self.requests.ready().await.map_err(lost)?;
         let (head, body) =
             self.requests.send_request(request).await.map_err(|cause| lost(cause).unknown())?.into_parts();
