@@ -2,11 +2,12 @@
 //!
 //! There is no flag for the password itself, because other users of a machine can read command lines.
 
-use super::complain;
+use super::table::printable;
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
     config::{self, client_tls::SslMode},
+    env::{stderr, terminal},
 };
 use clap::Args;
 use std::{
@@ -86,6 +87,11 @@ pub struct PasswordSource {
 }
 
 impl PasswordSource {
+    /// For a user who has just typed a new password.
+    pub fn changed_to(text: String) -> PasswordSource {
+        PasswordSource { known: Password { text, origin: "\\password" }.into(), may_prompt: false }
+    }
+
     /// The password, if it can be had without asking.
     pub fn given(&self) -> Result<Option<&Password>> {
         if let Some(known) = self.known.get() {
@@ -104,14 +110,15 @@ impl PasswordSource {
 
     /// Asks at the terminal, without echo. `None` if there is no terminal, or nothing was typed.
     pub fn prompt(&self, user: &str) -> Option<&Password> {
-        let terminal = console::Term::stderr();
-        if !self.may_prompt || !terminal.is_term() {
-            return None;
-        }
-        complain(&format!("Password for user {}: ", super::table::printable(user)));
-        let text = terminal.read_secure_line().ok().filter(|text| !text.is_empty())?;
+        let text = self.may_prompt.then(|| ask(&format!("Password for user {}: ", printable(user))))??;
         Some(self.known.get_or_init(|| Password { text, origin: "the prompt" }))
     }
+}
+
+/// A line typed without echo. A command whose errors go elsewhere, as under a scheduler, must not wait for one.
+pub fn ask(prompt: &str) -> Option<String> {
+    let typed = stderr::is_terminal().then(|| terminal::read_secret(prompt))?;
+    typed.ok()?.filter(|text| !text.is_empty())
 }
 
 /// The error for a node that wants a password when there is none.

@@ -33,6 +33,7 @@ pub mod sim;
 pub(crate) mod stderr;
 mod task;
 mod tasks;
+pub(crate) mod terminal;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod threads;

@@ -9,10 +9,15 @@ use super::{
 use crate::{
     Error, Result,
     base::sqlstate::SqlState,
-    cli::{complain, pg::Target, table::printable},
+    cli::{
+        complain,
+        login::{self, PasswordSource},
+        pg::{Target, Transaction, identifier, literal},
+        table::printable,
+    },
 };
 use clap::ValueEnum;
-use std::{io::Write, path::PathBuf};
+use std::{io::Write, path::PathBuf, sync::Arc};
 
 /// Also the list that Tab completes commands from.
 pub const HELP: &str = "\
@@ -23,6 +28,7 @@ pub const HELP: &str = "\
 \\l                    list databases
 \\c DATABASE           connect to another database
 \\conninfo             show the connection
+\\password [ROLE]      change a password, without sending or showing it
 \\format FORMAT        print rows as table, expanded or csv
 \\x [on|off]           switch between table and expanded
 \\timing [on|off]      print the time that each statement takes
@@ -59,6 +65,7 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
             let (Target { database, user, .. }, address) = (&shell.target, shell.target.address());
             writeln!(shell.out, "{}", printable(&format!("Database {database} at {address}, as user {user}.")))?;
         }
+        ("password", role) => change_password(shell, role, script)?,
         ("format", format) => {
             shell.style.format = Format::from_str(format, true).map_err(|_| usage("\\format table|expanded|csv"))?;
         }
@@ -77,6 +84,22 @@ pub fn run(shell: &mut Shell, text: &str, script: &mut Script) -> Outcome {
         // pg_dump puts these around its output.
         ("restrict", key) if !key.is_empty() => shell.restriction = Some(key.into()),
         _ => return Err(invalid(&format!("invalid command \\{text}")).with_hint("\\? lists the commands.").into()),
+    }
+    Ok(())
+}
+
+/// Only a SCRAM verifier leaves this process.
+fn change_password(shell: &mut Shell, role: &str, script: &mut Script) -> Outcome {
+    let role = if role.is_empty() { shell.target.user.clone() } else { unquote(role) };
+    let ask = |prompt: &str| login::ask(prompt).ok_or_else(|| invalid("no password was typed at a terminal"));
+    let password = ask(&format!("New password for user {}: ", printable(&role)))?;
+    if ask("Type it again: ")? != password {
+        return Err(invalid("the passwords differ").into());
+    }
+    let verifier = postgres_protocol::password::scram_sha_256(password.as_bytes());
+    shell.execute(&format!("ALTER ROLE {} PASSWORD {}", identifier(&role), literal(&verifier)), script, None)?;
+    if role == shell.target.user && shell.connection.transaction() == Transaction::Idle {
+        shell.target.password = Arc::new(PasswordSource::changed_to(password));
     }
     Ok(())
 }
