@@ -1,5 +1,5 @@
 import { useCallback, useEffect, useRef, useState } from "preact/hooks";
-import { asError } from "../api/http";
+import { ApiError, asError } from "../api/http";
 
 /** Something loaded from the server. After a failed refresh it has both the old data and the error. */
 export interface Resource<T> {
@@ -32,6 +32,8 @@ export function useResource<T>(
         if (!controller.signal.aborted) setState({ id, data });
       } catch (error) {
         if (!controller.signal.aborted) setState((old) => ({ ...(old.id === id && old), id, error: asError(error) }));
+        // Each refusal is a line in the audit log, so only the user repeats it.
+        if (error instanceof ApiError && error.body.code === "42501") return;
       }
       if (!controller.signal.aborted) schedule();
     };

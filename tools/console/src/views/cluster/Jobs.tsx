@@ -1,4 +1,5 @@
 import { loadJobs } from "../../api/cluster";
+import { restrictedUser, session } from "../../api/session";
 import { POLL_MS } from "../../app/monitor";
 import { useResource } from "../../lib/resource";
 import { Card } from "../../ui/Layout";
@@ -6,6 +7,15 @@ import { Empty, Loaded } from "../../ui/States";
 import { Table } from "../../ui/Table";
 
 export function Jobs() {
+  if (restrictedUser(session.value) === undefined) return <AllJobs />;
+  return (
+    <Card title="Jobs" flush>
+      <Empty title="Only administrators can see the jobs of all tables" />
+    </Card>
+  );
+}
+
+function AllJobs() {
   const jobs = useResource([], loadJobs, POLL_MS);
   return (
     <Card title="Jobs" note={jobs.data?.length ? `${jobs.data.length} in progress` : undefined} flush>
