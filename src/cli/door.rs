@@ -43,7 +43,8 @@ impl Door {
     /// The same, for a command that adjusts it.
     pub fn endpoint(mut self) -> Result<Endpoint> {
         let of_scheme = self.split_url()?;
-        let settings = [("host", self.host.clone()), ("http_port", self.http_port), ("data_dir", None)];
+        let settings =
+            [("host", self.host.clone()), ("http_port", self.http_port), ("listen", None), ("data_dir", None)];
         let config = config::load_some(settings)?;
         // Variables and files are shared with the node, for which the host may be where other nodes find it.
         let ip = if self.host.is_some() { config.host } else { config.client_host() };
@@ -67,7 +68,7 @@ impl Door {
             password: self.login.password(None)?,
             user: self.login.user,
             token: self.token_file.as_deref().map(read_secret).transpose()?,
-            control_token: is_local.then(|| read_secret(&config.data_dir.join("control.token")).ok()).flatten(),
+            control_token: is_local.then(|| config::access::control_token(&config.data_dir)).flatten(),
             ..Login::default()
         };
         let host = self.host.map_or_else(|| ip.to_string(), |host| host.trim().trim_matches(['[', ']']).to_owned());

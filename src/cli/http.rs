@@ -101,7 +101,8 @@ fn exchange(address: &Endpoint, path: &str, body: Option<Vec<u8>>, timeout: Dura
     let authorization = address.identity(path)?.header();
     let answer = talk(address, authorization, path, body, timeout).map_err(|cause| failed(address, path, &cause))?;
     match answer.status {
-        401 => Err(address.refused(answer.error())),
+        // A command that goes on without credentials makes do with the routes that are open.
+        401 if !address.is_anonymous() => Err(address.refused(answer.error())),
         403 | 429 => Err(answer.error()),
         _ => Ok(answer),
     }

@@ -16,7 +16,8 @@ pub fn read_secret(prompt: &str) -> io::Result<Option<String>> {
     let mut quiet = usual.clone();
     // Ctrl-C ends the line instead of the process, so that the echo is always restored.
     quiet.local_flags.remove(LocalFlags::ECHO | LocalFlags::ISIG);
-    quiet.control_chars[SpecialCharacterIndices::VEOL as usize] = usual.control_chars[SpecialCharacterIndices::VINTR as usize];
+    quiet.control_chars[SpecialCharacterIndices::VEOL as usize] =
+        usual.control_chars[SpecialCharacterIndices::VINTR as usize];
     tcsetattr(&terminal, SetArg::TCSAFLUSH, &quiet)?;
     let mut line = [0; LINE_BYTES_MAX];
     let read = terminal.write_all(prompt.as_bytes()).and_then(|()| terminal.read(&mut line));

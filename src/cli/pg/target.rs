@@ -58,7 +58,7 @@ impl TargetArgs {
         let (host, port) = match (self.host.or(url.host), self.pg_port.or(url.port)) {
             (Some(host), Some(port)) => (host, port),
             (host, port) => {
-                let config = config::load_some([("host", None), ("pg_port", None)])?;
+                let config = config::load_some([("host", None), ("listen", None), ("pg_port", None)])?;
                 (host.unwrap_or_else(|| config.client_host().to_string()), port.unwrap_or(config.pg_port))
             }
         };
