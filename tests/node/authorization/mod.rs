@@ -2,4 +2,6 @@
 
 mod callers;
 mod logins;
+mod roles;
 mod routes;
+mod statements;
