@@ -22,6 +22,9 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     let work = || shared.with_scope(&catalog, |scope| access::apply(statement, &catalog, scope, Some(salt)));
     let applied = shared.preemptible().run(work).await?;
     *connection.catalog_mut()? = applied.catalog;
+    // Before the notices, which announce the change.
+    check_readable_by_all_nodes(execution)?;
+    let connection = &mut *execution.connection;
     applied.notices.into_iter().for_each(|notice| connection.notice(notice));
     applied.warnings.into_iter().for_each(|warning| connection.warning(warning));
     Ok(())
