@@ -129,8 +129,9 @@ impl Connection {
             let schema = catalog.resolve_schema(self.database, name);
             schema.is_some_and(|schema| catalog.allows(actor.role, Object::Schema(schema.id), Privileges::USAGE))
         };
-        let usable: Option<Vec<String>> =
-            (!catalog.roles().is_superuser(actor.role)).then(|| path.iter().filter(is_usable).cloned().collect());
+        // A session that has lost its role is to be told that, not that its tables are missing.
+        let is_limited = actor.role != RoleId::NOBODY && !catalog.roles().is_superuser(actor.role);
+        let usable: Option<Vec<String>> = is_limited.then(|| path.iter().filter(is_usable).cloned().collect());
         let search_path = usable.as_deref().unwrap_or(path);
         work(Scope { actor, database: self.database, search_path, style: self.settings.style() })
     }
