@@ -211,7 +211,7 @@ impl Handovers {
                 }
                 Err(error) => {
                     tracing::warn!(tablet = %tablet.id, %error, "a handover has failed");
-                    AFTER_FAILURE
+                    if self.is_stopping.get() { Duration::ZERO } else { AFTER_FAILURE }
                 }
             },
         };

@@ -20,6 +20,8 @@ use std::{rc::Rc, time::Duration};
 
 /// How long an elected replica waits for the current catalog before it serves without.
 const FETCH_MAX: Duration = Duration::from_millis(200);
+/// The same for further attempts, while it serves and admits no new writer. On a slow machine no short attempt might succeed.
+const LATE_FETCH_MAX: Duration = Duration::from_secs(5);
 /// The shortest interval between two background fetches of the catalog.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
 
@@ -63,7 +65,9 @@ impl Takeover {
         let by_system = async {
             self.epochs.catch_up().await?;
             // This node may have missed a schema change, but an undecided one may be waiting for this very tablet.
-            match env.timeout(FETCH_MAX, self.catalogs.fetch()).await {
+            let is_serving = self.tablets.peek(tablet).is_some();
+            let limit = if is_serving { LATE_FETCH_MAX } else { FETCH_MAX };
+            match env.timeout(limit, self.catalogs.refresh()).await {
                 Some(fetched) => fetched.map(|()| Tables::Known),
                 None => Ok(Tables::Changing),
             }

@@ -58,6 +58,11 @@ impl LeaderCache {
         self.0.borrow_mut().insert(tablet, route);
     }
 
+    /// Forgets the routes to a node and through it.
+    pub(super) fn forget_node(&self, node: NodeId) {
+        self.0.borrow_mut().retain(|_, route| route.core_on(node).is_none() && *route != Route::By(node));
+    }
+
     pub(super) fn forget(&self, tablet: TabletId, route: Route) {
         if self.get(tablet) == Some(route) {
             self.0.borrow_mut().remove(&tablet);

@@ -364,6 +364,7 @@ impl Router {
     /// Handles [`calls::AnnounceStop`]: no route leads to the node until its connections are closed.
     pub fn avoid(&self, node: NodeId) {
         let Some(network) = self.network().cloned() else { return };
+        network.leaders.forget_node(node);
         if !network.stopping.borrow_mut().insert(node) {
             return;
         }

@@ -5,7 +5,12 @@ use super::{
     tests::{led, plan, with_table_of},
     *,
 };
-use crate::{base::value::Value, cluster::Change, coordinator::Session, node::client::run_script};
+use crate::{
+    base::value::Value,
+    cluster::Change,
+    coordinator::{DEFAULT_NAMESPACE, RecordKey, Session, TransactionOptions},
+    node::client::run_script,
+};
 use std::cell::RefCell;
 
 const CLIENTS: u64 = 12;
@@ -251,5 +256,25 @@ fn a_schema_change_without_the_system_majority_is_refused_without_a_search() {
         let refused = ask(&mut session(&machines.all[0]), "CREATE TABLE other (k INT)").await.unwrap_err();
         // The PostgreSQL listener turns the end of a search for a leader into 40001.
         assert!(refused.state() == SqlState::CANNOT_CONNECT_NOW && !refused.has_lost_leader(), "{refused:?}");
+    });
+}
+
+#[test]
+fn a_stopping_node_lets_key_value_transactions_end_and_begins_none() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        let (machine, key) = (&machines.all[0], RecordKey { partition: b"key", clustering: b"" });
+        let coordinator = machine.door(0).expect("it serves").coordinator;
+        let begin = async || coordinator.records().begin(TransactionOptions::default()).await;
+        let (open, _idle) = (begin().await.unwrap(), begin().await.unwrap());
+        machine.ask_to_stop();
+        env.sleep(Duration::from_secs(2)).await;
+        assert_eq!(begin().await.err().map(|error| error.state()), Some(SqlState::ADMIN_SHUTDOWN));
+        open.write(DEFAULT_NAMESPACE, key, Some(b"value".to_vec())).await.unwrap();
+        open.commit().await.unwrap();
+        // The idle one does not hold the node for ever.
+        while !machine.has_ended() {
+            env.sleep(Duration::from_millis(10)).await;
+        }
+        assert_eq!(number(&mut session(&machines.all[1]), "SELECT count(*) FROM kv.records").await, 1);
     });
 }
