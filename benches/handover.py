@@ -198,11 +198,10 @@ def add(nodes: list[Node]) -> None:
 
 
 def remove(nodes: list[Node]) -> None:
-    nodes[0].takes_clients = False
     nodes[1].command("node", "remove", nodes[0].name, "--http-port", str(nodes[1].http_port))
     if nodes[0].process:
         nodes[0].process.wait(WAIT_MAX_S)
-    nodes[0].process = None
+    nodes[0].process, nodes[0].takes_clients = None, False
     await_rest(nodes[1])
 
 

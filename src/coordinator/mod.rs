@@ -172,7 +172,7 @@ impl Coordinator {
     /// The first step of a stop: refuses new key-value transactions with 57P01, and waits for the open ones, for `grace` at most.
     pub async fn drain_transactions(&self, grace: std::time::Duration) {
         const POLL: std::time::Duration = std::time::Duration::from_millis(10);
-        self.1.is_draining.set(true);
+        self.set_draining(true);
         let env = self.shard().env();
         let until = env.now() + grace;
         while !self.1.registry.borrow().is_empty() && env.now() < until {
@@ -180,7 +180,12 @@ impl Coordinator {
         }
     }
 
-    /// Whether [`Coordinator::drain_transactions`] was called.
+    /// Makes new key-value transactions fail with 57P01, or admits them again.
+    pub fn set_draining(&self, is_draining: bool) {
+        self.1.is_draining.set(is_draining);
+    }
+
+    /// See [`Coordinator::set_draining`].
     pub fn is_draining(&self) -> bool {
         self.1.is_draining.get()
     }

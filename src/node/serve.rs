@@ -29,6 +29,7 @@ use crate::{
     storage::log,
     txn::{self, Sequencer},
 };
+use futures_lite::future::{or, zip};
 use std::{
     cell::RefCell,
     collections::VecDeque,
@@ -94,7 +95,7 @@ impl Orders {
             while !self.waiting.iter().any(|command| matches!(command, Command::Stop)) && self.hear().await {}
             None
         };
-        futures_lite::future::or(async { Some(work.await) }, stopped).await
+        or(async { Some(work.await) }, stopped).await
     }
 }
 
@@ -166,7 +167,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     // The starter may have given up meanwhile; then a stop command follows.
     let _ = reports.send(Report::Serving);
     drop(reports);
-    core.serve(&mut orders, answers).await;
+    or(drain_before_removal(core.coordinator.clone(), pg.as_ref()), core.serve(&mut orders, answers)).await;
     core.close(pg, drivers, at_work).await
 }
 
@@ -227,6 +228,23 @@ async fn stop_when_removed(shard: Shard, commands: Vec<Sender<Command>>) {
     tracing::warn!("this node was removed from the cluster: it stops; its data directory cannot be used again");
     for core in commands {
         let _ = core.send(Command::Stop).await;
+    }
+}
+
+/// Refuses new transactions while the last replicas of a node that is being removed move away: once it is no member, it cannot
+/// commit. Never returns, because a move can be taken back.
+async fn drain_before_removal(coordinator: Coordinator, pg: Option<&pg::Server>) {
+    let router = coordinator.shard().router();
+    loop {
+        let (topology, node) = (router.topology(), router.node());
+        let mut wanted = topology.tablets.values().flat_map(|tablet| &tablet.wanted);
+        let is_leaving = router.has_other_nodes() && topology.members.get(&node).is_none_or(|member| member.is_leaving);
+        let is_draining = is_leaving && wanted.all(|place| place.seat.node != node);
+        if is_draining != coordinator.is_draining() {
+            coordinator.set_draining(is_draining);
+            pg.iter().for_each(|pg| pg.set_draining(is_draining));
+        }
+        router.topology_changed().await;
     }
 }
 
@@ -389,7 +407,7 @@ impl Core {
                 self.env.shutdown_requested().await;
                 None
             };
-            let command = futures_lite::future::or(orders.next(), stopped).await;
+            let command = or(orders.next(), stopped).await;
             match command {
                 Some(Command::Run(work)) => {
                     let future = work(self.coordinator.clone());
@@ -418,7 +436,7 @@ impl Core {
         self.http.iter().for_each(|http| http.keep_logins(self.coordinator.clone()));
         let (until, control) = (self.env.now() + GRACE, self.shard.control());
         let clients = async {
-            pg.iter().for_each(pg::Server::end_idle_sessions);
+            pg.iter().for_each(|pg| pg.set_draining(true));
             // Their further calls are requests of their own, which are refused from the next step on.
             self.coordinator.drain_transactions(GRACE).await;
             self.stage.replace(Stage::Stopping(self.shard.clone()));
@@ -431,7 +449,7 @@ impl Core {
                 None => self.coordinator.shut_down(),
             }
         };
-        futures_lite::future::zip(clients, control.hand_over_all(GRACE)).await;
+        zip(clients, control.hand_over_all(GRACE)).await;
         if let Some(http) = &self.http {
             http.finish().await;
         }

@@ -151,9 +151,9 @@ impl Server {
         self.shared.sessions()
     }
 
-    /// Ends each session as soon as it is outside a transaction.
-    pub fn end_idle_sessions(&self) {
-        self.shared.stop(Stopping::Idle);
+    /// Whether each session is ended as soon as it is outside a transaction.
+    pub fn set_draining(&self, is_draining: bool) {
+        self.shared.stop(if is_draining { Stopping::Idle } else { Stopping::No });
     }
 
     /// Takes no more connections and lets sessions finish their statements and transactions for `grace`. Then `give_up` is
