@@ -36,6 +36,7 @@ mod leaks;
 mod library;
 mod loads;
 mod locks;
+mod login;
 mod long_rows;
 mod long_texts;
 mod lost;

@@ -26,7 +26,7 @@ fn spawn(program: &str, arguments: &[&str]) -> Child {
     command.spawn().expect(program)
 }
 
-fn finish(child: Child) -> Output {
+pub fn finish(child: Child) -> Output {
     let output = child.wait_with_output().unwrap();
     let text = |bytes: Vec<u8>| String::from_utf8(bytes).unwrap();
     Output { status: output.status.code().unwrap(), out: text(output.stdout), err: text(output.stderr) }
@@ -49,13 +49,13 @@ fn sql(node: &Node, flags: &[&str], input: &str) -> Output {
 }
 
 /// What a child prints, for waiting on.
-struct Screen {
+pub struct Screen {
     chunks: Receiver<Vec<u8>>,
     unread: String,
 }
 
 impl Screen {
-    fn of(child: &mut Child) -> Screen {
+    pub fn of(child: &mut Child) -> Screen {
         let (mut out, (sender, chunks)) = (child.stdout.take().unwrap(), mpsc::channel());
         thread::spawn(move || {
             let mut chunk = [0; 4096];
@@ -66,7 +66,7 @@ impl Screen {
         Screen { chunks, unread: String::new() }
     }
 
-    fn wait_for(&mut self, text: &str) {
+    pub fn wait_for(&mut self, text: &str) {
         while !self.unread.contains(text) {
             let chunk =
                 self.chunks.recv_timeout(PATIENCE).unwrap_or_else(|_| panic!("no {text:?} in {:?}", self.unread));
