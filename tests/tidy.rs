@@ -94,9 +94,11 @@ pub const ONLY: &[(&str, &[&str], &str)] = &[
 pub const TOP: &[&str] = &[
     "Cargo.toml",
     "Cargo.lock",
+    "Dockerfile",
     "LICENSE",
     "README.md",
     "build.rs",
+    "compose.yaml",
     "src",
     "proto",
     "benches",

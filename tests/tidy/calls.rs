@@ -21,7 +21,7 @@ const CLOCK: &str = "ask env::Env::now or wall_micros, or take the time as an ar
 const RANDOM: &str = "ask env::Env::random_u64, or take a seed";
 const SOCKET: &str = "env::Env::listen and connect";
 const ORDER: &str = "its order is random: base::hash::HashMap, or a BTreeMap";
-const OTHER_RUNTIME: &str = "the one executor is glommio, behind env";
+const OTHER_RUNTIME: &str = "tasks run on the executors behind env";
 
 const BANS: &[Ban] = &[
     Ban { path: "std::time::Instant", allowed: &["env", "cli"], instead: CLOCK },
