@@ -1,6 +1,6 @@
 //! Row 11: the configuration of a node, from flags, environment, file and defaults.
 //!
-//! This is the only place that reads any of them. Each setting is text with an origin until [`resolve`] turns all of them
+//! This is the only place that reads any of them. Each setting is text with an origin until [`load`] turns all of them
 //! into a [`NodeConfig`], so that every value is checked once and every complaint says where the value came from and what
 //! to write instead. Later wins: default, file, `DISTDB_*`, flag. Folders further down never see this type: `node` hands
 //! each its own `Options`.
