@@ -210,8 +210,17 @@ pub const SETTINGS: &[Setting] = &[
         flag: "join",
         value: "ADDRESSES",
         help: "Comma-separated host:port list: all nodes of a new cluster, the same on each; or, with --token, some nodes \
-               of a running cluster. A single node that names only itself grows into a cluster. Ignored on a member",
+               of a running cluster. A single node that names only itself grows into a cluster. A member looks there for \
+               nodes that do not answer",
         default: "none",
+    },
+    Setting {
+        key: "advertise",
+        flag: "advertise",
+        value: "HOST",
+        help: "Host name or address at which other nodes reach this one; needed with --host 0.0.0.0. \
+               They resolve a name again when the node does not answer",
+        default: "--host",
     },
     Setting {
         key: "token",
@@ -275,6 +284,11 @@ pub struct NodeConfig {
     pub node_id: String,
     /// Where other nodes reach it, and clients, too, if it is loopback; see [`NodeConfig::client_host`].
     pub host: IpAddr,
+    /// The host name or address at which other nodes reach it, if that is not `host`.
+    pub advertise: Option<String>,
+    /// What `advertise` resolves to. The node fills it in when it starts.
+    #[doc(hidden)]
+    pub advertised_ip: Option<IpAddr>,
     /// First UDP port of peers and drivers; core n listens on `port + n`.
     pub port: u16,
     /// TCP port of the PostgreSQL protocol. In a program that embeds a node, 0 leaves this door shut.
@@ -350,9 +364,9 @@ pub struct NodeAddress {
 }
 
 impl NodeAddress {
-    /// Asks the machine's resolver, and waits for it. Only a node that is no member yet has to: the cluster keeps addresses.
+    /// Asks the machine's resolver, and waits for it.
     pub fn look_up(&self) -> Result<SocketAddr> {
-        let host = parse::look_up(&self.host).ok_or_else(|| {
+        let host = crate::env::resolver::look_up(&self.host).ok_or_else(|| {
             invalid(format!("no address found for \"{}\"", self.host))
                 .with_hint("Name other nodes by a host that this machine can look up, or by their IP addresses.")
         })?;
@@ -460,6 +474,11 @@ impl NodeConfig {
         }
     }
 
+    /// Where other nodes reach the first core of a node that has started.
+    pub(crate) fn peer_address(&self) -> SocketAddr {
+        SocketAddr::new(self.advertised_ip.unwrap_or(self.host), self.port)
+    }
+
     /// The folder of the logs.
     pub fn wal_dir(&self) -> PathBuf {
         self.wal_dir.clone().unwrap_or_else(|| self.data_dir.join("wal"))
@@ -491,6 +510,8 @@ impl Default for NodeConfig {
         NodeConfig {
             node_id: "node1".into(),
             host: IpAddr::from([127, 0, 0, 1]),
+            advertise: None,
+            advertised_ip: None,
             port: 5000,
             pg_port: 5433,
             socket_dir: None,

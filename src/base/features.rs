@@ -35,7 +35,7 @@ macro_rules! features {
 }
 
 features! {
-    /// A node that has lost its data directory is replaced under its name.
+    /// A node that has lost its data directory is replaced under its name, and an older copy of one is rebuilt.
     NodeReplacement = 0, "node_replacement";
     /// Roles, ownership and privileges.
     Roles = 1, "roles";

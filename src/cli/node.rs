@@ -1,4 +1,4 @@
-//! `distdb node`: lists the nodes of a cluster, and removes one.
+//! `distdb node`: lists the nodes of a cluster, and removes or replaces one.
 
 use super::{
     door::{Door, jobs},
@@ -15,6 +15,7 @@ Examples:
   distdb node list                            the nodes, and whether they are up
   distdb node remove node4                    its replicas move to the other nodes, then it stops
   distdb node remove node1 --http-port 8001   sent to another node: node1 may be down
+  distdb node replace node3                   node3 has lost its data: it may join again with an empty directory
   distdb status                               shows the progress
 
 To add a node, use `distdb start --join`; see `distdb token --help`.";
@@ -44,6 +45,13 @@ enum Command {
         #[command(flatten)]
         door: Door,
     },
+    /// Give up the data directory of a stopped node for good, and let it join again under its name with an empty one
+    Replace {
+        /// Name of the node
+        name: String,
+        #[command(flatten)]
+        door: Door,
+    },
 }
 
 impl Node {
@@ -53,6 +61,12 @@ impl Node {
             Command::List { json: true, door } => show(&format!("{}\n", Value::from(list(door)?))),
             Command::List { json: false, door } => show(&render(&list(door)?)),
             Command::Remove { name, door } => show(&jobs(&door.command("/cluster/remove", &[("node", &name)])?)),
+            Command::Replace { name, door } => {
+                let jobs = jobs(&door.command("/cluster/replace", &[("node", &name)])?);
+                show(&format!(
+                    "{jobs}Start {name} within 24 hours, with its usual flags and an empty data directory.\n"
+                ));
+            }
         }
         Ok(())
     }

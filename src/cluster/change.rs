@@ -1,7 +1,7 @@
 //! What can be done to a topology. Each change is checked against the picture as it is when it is made, and refused with the
 //! reason and a hint if it cannot be.
 
-use super::{Member, Pool, Seat, Tablet, Token, Topology, copies_of};
+use super::{Member, Place, Pool, Seat, Tablet, Token, Topology, copies_of};
 use crate::{
     base::{
         features::{Build, Features},
@@ -35,6 +35,12 @@ pub enum Change {
     Enable(Features),
     /// A member gives its replicas to others, and then is none any more.
     Leave { name: String },
+    /// A member has lost its data folder. Another node may join under its name until then, in seconds since the Unix epoch.
+    Replace { name: String, until: u64 },
+    /// These replicas have forgotten what they had acknowledged. Each gives way to an empty one on the same core.
+    Renew(Vec<(TabletId, Place)>),
+    /// The system tablet does without its replica on a dead node. Only the leader's own node asks for it.
+    ShrinkSystem { node: NodeId },
     /// A replica goes to another core, of the same node or of another.
     Move { tablet: TabletId, from: Seat, to: Seat },
     /// A tablet gets one more replica.
@@ -109,6 +115,9 @@ impl Topology {
                 next.tablets.entry(*id).and_modify(|tablet| tablet.change_leadership(*epoch, action));
             }),
             Change::Leave { name } => next.leave(name)?,
+            Change::Replace { name, until } => next.replace(name, *until, now)?,
+            Change::Renew(replicas) => replicas.iter().for_each(|(tablet, place)| next.renew(*tablet, *place)),
+            Change::ShrinkSystem { node } => next.tablet(TabletId::FIRST_REPLICATED)?.give_up_replica_on(*node),
             Change::Move { tablet, from, to } => next.move_replica(*tablet, *from, *to)?,
             Change::Copy { tablet, to } => next.add_replica(*tablet, *to)?,
             Change::Split { tablet, to } => next.split(*tablet, to)?,
@@ -172,7 +181,10 @@ impl Topology {
         if left < copies.max(1) {
             let message =
                 format!("\"{name}\" cannot leave: {left} nodes would be left for {copies} replicas of each partition");
-            return Err(refused(message, "Add a node first: distdb start --join."));
+            return Err(refused(
+                message,
+                "Add a node first: distdb start --join. If its data is lost, use `distdb node replace`.",
+            ));
         }
         Ok(())
     }
@@ -200,9 +212,31 @@ impl Topology {
                 return Ok(());
             }
             let message = format!("the cluster has a node \"{}\" already", member.name);
-            let hint = format!("Use another name, or remove the old one first: distdb node remove {}", member.name);
+            let hint = format!(
+                "If its data directory is lost, run `distdb node replace {}`. Else use another name.",
+                member.name
+            );
             return Err(refused(message, hint));
         }
+        if self.members.values().any(|known| known.is_lost && known.folder == member.folder) {
+            let message = format!("the data directory of node \"{}\" was declared lost", member.name);
+            return Err(refused(message, "Start it with an empty --data-dir."));
+        }
+        let is_replacement = self.replacements.remove(&member.name).is_some_and(|until| until >= now);
+        if !is_replacement {
+            self.use_token(token, now)?;
+        }
+        // Timestamps name their node by these bits.
+        let bits = |node: u32| u64::from(node) % Timestamp::NODES_MAX;
+        let is_free = |number: &u32| self.members.keys().all(|node| bits(node.0) != bits(*number));
+        let number = (self.next_node..).take(Timestamp::NODES_MAX as usize).find(is_free);
+        let number = number.ok_or_else(|| refused("the cluster has as many nodes as it can", "Remove one first."))?;
+        self.next_node = number + 1;
+        self.members.insert(NodeId(number), Member { is_replacement, ..member.clone() });
+        Ok(())
+    }
+
+    fn use_token(&mut self, token: &str, now: u64) -> Result<()> {
         let digest = digest(token);
         let shown = self.tokens.iter().position(|token| token.digest == digest && token.until >= now);
         let shown = shown.ok_or_else(|| {
@@ -211,13 +245,6 @@ impl Topology {
                 .with_hint("`distdb token create`, asked of a node of the cluster, gives a new one.")
         })?;
         self.tokens.remove(shown);
-        // Timestamps name their node by these bits.
-        let bits = |node: u32| u64::from(node) % Timestamp::NODES_MAX;
-        let is_free = |number: &u32| self.members.keys().all(|node| bits(node.0) != bits(*number));
-        let number = (self.next_node..).take(Timestamp::NODES_MAX as usize).find(is_free);
-        let number = number.ok_or_else(|| refused("the cluster has as many nodes as it can", "Remove one first."))?;
-        self.next_node = number + 1;
-        self.members.insert(NodeId(number), member.clone());
         Ok(())
     }
 
@@ -376,12 +403,21 @@ impl Topology {
 
 impl Tablet {
     /// Does without one more replica if that was to be on this node: it may be gone, and no other may have room for it.
-    fn stop_growing_on(&mut self, node: NodeId) {
+    pub(super) fn stop_growing_on(&mut self, node: NodeId) {
         let newest = self.wanted.iter().enumerate().max_by_key(|(_, place)| place.incarnation);
         if let Some((at, _)) = newest.filter(|(_, place)| self.is_growing && place.seat.node == node) {
             let gone = self.wanted.remove(at);
             self.going.push(gone);
             self.is_growing = false;
+        }
+    }
+
+    /// Removes a node's replica without making another.
+    fn give_up_replica_on(&mut self, node: NodeId) {
+        self.stop_growing_on(node);
+        if let Some(at) = self.wanted.iter().position(|place| place.seat.node == node) {
+            let gone = self.wanted.remove(at);
+            self.going.push(gone);
         }
     }
 }
@@ -391,6 +427,6 @@ fn has_one(id: TabletId) -> Error {
     refused(message, "Two replicas on one node would be lost together; choose another.")
 }
 
-fn no_member(who: &str) -> Error {
+pub(super) fn no_member(who: &str) -> Error {
     refused(format!("the cluster has no node {who}"), "`distdb status` shows the nodes.")
 }

@@ -225,7 +225,11 @@ impl Tablet {
 pub fn choose(tablet: &Tablet, answers: &[Candidate], is_leader_silent: bool) -> Option<Action> {
     let state = tablet.leadership.as_ref()?;
     let answer = |replica: ReplicaKey| answers.iter().find(|answer| answer.replica == replica);
-    let (previous, by_policy) = (answer(state.leader), best_follower(tablet, state, answers));
+    // A leader that lacks what its followers have committed was started on an older copy of its disk.
+    let in_sync = || answers.iter().filter(|follower| state.in_sync.contains(&follower.replica));
+    let previous =
+        answer(state.leader).filter(|leader| in_sync().all(|follower| follower.committed <= leader.last.rank()));
+    let by_policy = best_follower(tablet, state, answers);
     let safest = previous.or(by_policy);
     let has_all = |named: &&Candidate| safest.is_some_and(|safest| named.last.rank() >= safest.last.rank());
     let chosen = match state.vacancy? {

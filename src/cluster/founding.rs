@@ -122,10 +122,9 @@ impl Topology {
 /// A node is not the one that its cluster knows by this name.
 pub(super) fn other_folder(name: &str) -> Error {
     let message = format!("the cluster knows node \"{name}\" with a different data directory");
-    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
-        "Start it with the directory that it had. If that is lost, remove the node and join it again with an empty \
-         --data-dir: distdb node remove, then distdb start --join.",
-    )
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(format!(
+        "Start it with the directory that it had. If that is lost, run `distdb node replace {name}`, and start this node again."
+    ))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! What is under way, in words.
 
-use super::{Change, Place, Seat, Tablet, Topology};
+use super::{Change, Place, Seat, Tablet, Topology, replace::LOST_SUFFIX};
 use crate::base::ids::{NodeId, TabletId};
 use serde::Serialize;
 
@@ -40,6 +40,9 @@ impl Topology {
             Change::Enable(features) => format!("the cluster enables {features}"),
             Change::Join(newcomer) => format!("{} joins", newcomer.member.name),
             Change::Leave { name } => format!("{name} leaves"),
+            Change::Replace { name, .. } => format!("{name} is replaced"),
+            Change::Renew(replicas) => format!("{} replicas are rebuilt", replicas.len()),
+            Change::ShrinkSystem { node } => format!("{} leaves the system partition", self.name_of(*node)),
             Change::Name(id) => format!("the cluster gets the number {id}"),
             Change::Set { name, .. } => format!("{name} is set"),
             Change::ClaimPool(_) => "tablets are provided for a table".into(),
@@ -61,7 +64,13 @@ pub fn jobs(topology: &Topology) -> Vec<Job> {
         let places = topology.tablets.values().flat_map(|tablet| tablet.places());
         let left = places.filter(|place| place.seat.node == *node).count();
         let state = if left == 1 { "1 replica is".to_owned() } else { format!("{left} replicas are") };
-        Job { job: format!("remove node {}", member.name), state: format!("{state} still there") }
+        match member.name.strip_suffix(LOST_SUFFIX) {
+            None => Job { job: format!("remove node {}", member.name), state: format!("{state} still there") },
+            Some(name) => {
+                let waiting = if topology.member(name).is_none() { "; waiting for the new node" } else { "" };
+                Job { job: format!("replace node {name}"), state: format!("{state} not rebuilt yet{waiting}") }
+            }
+        }
     });
     let moving = topology.tablets.iter().filter(|(_, tablet)| tablet.is_moving()).map(|(id, tablet)| {
         let newest = tablet.wanted.iter().filter(|place| place.incarnation > 0).max_by_key(|place| place.incarnation);

@@ -10,7 +10,7 @@
 //!
 //! Invariants: a replica that was taken away never comes back under the same name, since its node may have forgotten what it
 //! promised; a node's number is not given to another; a tablet never has fewer replicas than before a change, but for that of
-//! the system when nodes leave.
+//! the system when nodes leave or are dead.
 //!
 //! Start with [`Topology`], then `founding.rs`, `change.rs`, `plan.rs`, `step.rs`.
 
@@ -22,6 +22,7 @@ mod jobs;
 mod plan;
 mod pool;
 pub mod proto;
+mod replace;
 mod resize;
 mod settings;
 mod single;
@@ -85,6 +86,9 @@ pub struct Topology {
     /// The enabled features; see `upgrade.rs`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub features: Features,
+    /// The names under which a node may join without a token, and until when; see `replace.rs`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    replacements: BTreeMap<String, u64>,
 }
 
 /// Replicas that a tablet shall have in a cluster of so many nodes. Without a majority of the system tablet no table can be
@@ -120,6 +124,12 @@ pub struct Member {
     /// The name that it advertises, which is resolved again when it does not answer at `host`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub hostname: Option<String>,
+    /// Its data folder is lost. It is never contacted again, and is listed only until its replicas are rebuilt.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_lost: bool,
+    /// It has taken the name of a lost member.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub is_replacement: bool,
 }
 
 impl Member {
@@ -135,6 +145,8 @@ impl Member {
             folder: 0,
             build: Build::current(),
             hostname: None,
+            is_lost: false,
+            is_replacement: false,
         }
     }
 
@@ -146,11 +158,6 @@ impl Member {
     /// Where its first core listens for other nodes.
     pub fn address(&self) -> SocketAddr {
         SocketAddr::new(self.host, self.port)
-    }
-
-    /// Where each of its cores does.
-    pub fn addresses(&self) -> Vec<SocketAddr> {
-        (0..self.cores).map(|core| SocketAddr::new(self.host, self.port + core)).collect()
     }
 }
 
@@ -319,6 +326,7 @@ impl Topology {
             settings: Settings::default(),
             claims: 0,
             features: Features::default(),
+            replacements: BTreeMap::new(),
         };
         Topology { features: first.common_features(), ..first }
     }
@@ -352,6 +360,11 @@ impl Topology {
                 let message = format!("node \"{name}\" was removed from the cluster");
                 Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     .with_hint("To add it back, join it again with an empty --data-dir: distdb start --join."))
+            }
+            Some((_, member)) if !member.has(folder) && member.is_replacement => {
+                let message = format!("node \"{name}\" was removed from the cluster and replaced");
+                Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("This data directory cannot be used again. Start the node with its new one."))
             }
             Some((_, member)) if !member.has(folder) => Err(founding::other_folder(name)),
             Some((node, _)) => Ok(node),

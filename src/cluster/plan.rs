@@ -1,7 +1,7 @@
 //! What moves next.
 //!
 //! First replicas leave the nodes that are to be empty: those that are leaving, and those that are gone for too long. One that was
-//! on its way there stays where it was if no other node can take it. Then
+//! on its way there stays where it was if no other node can take it, and the system tablet does without a dead member. Then
 //! tablets get the replicas that they lack because there were too few nodes. Then they are split while a cluster that has
 //! grown has too few for all its cores, and merged when one that has shrunk has far too many. Then the cores' loads are evened
 //! out, and then who leads. A replica moves only if that makes things better for good, so nothing moves for ever; a node that
@@ -29,7 +29,7 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
         topology.tablets.values().filter(|tablet| tablet.is_moving() && load.reaches_newest(tablet)).count();
     for (id, tablet) in &topology.tablets {
         // One that is under way already may wait for a node that is gone.
-        if !tablet.is_moving() && under_way >= MOVES_MAX {
+        if (!tablet.is_moving() && under_way >= MOVES_MAX) || topology.is_unrecoverable(tablet) {
             continue;
         }
         let Some(place) =
@@ -42,6 +42,9 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
             return Some(Change::Move { tablet: *id, from: place.seat, to });
         }
     }
+    if let Some(node) = dead_system_member(topology, gone, &load) {
+        return Some(Change::ShrinkSystem { node });
+    }
     if under_way >= MOVES_MAX {
         return None;
     }
@@ -50,6 +53,23 @@ pub fn plan(topology: &Topology, gone: &BTreeSet<NodeId>, silent: &BTreeSet<Node
         .or_else(|| load.reshape(topology))
         .or_else(|| load.even_out(topology))
         .or_else(|| spread_leaders(topology, &load))
+}
+
+/// A dead node whose replica of the system tablet no other node can take. Its vote would only raise the majority, so the tablet
+/// shrinks as far as a cluster of three has it. It grows again when there are nodes.
+fn dead_system_member(topology: &Topology, gone: &BTreeSet<NodeId>, load: &Load) -> Option<NodeId> {
+    let system = topology.tablets.get(&TabletId::FIRST_REPLICATED)?;
+    let has_replica = |node: NodeId| system.places().any(|place| place.seat.node == node);
+    if system.wanted.len() <= topology.copies.max(3)
+        || !system.going.is_empty()
+        || load.cores.keys().any(|seat| !has_replica(seat.node))
+    {
+        return None;
+    }
+    // A replica that is being added goes first, since the group waits for it.
+    let newest = system.wanted.iter().map(|place| place.incarnation).max();
+    let mut candidates = system.wanted.iter().filter(|place| !system.is_growing || Some(place.incarnation) == newest);
+    candidates.find(|place| gone.contains(&place.seat.node)).map(|place| place.seat.node)
 }
 
 /// Whether a replica can go there: no two are on one node, not even while one of them is on its way out.

@@ -32,7 +32,7 @@ impl Topology {
         if self.is_enabled(feature) {
             return Ok(());
         }
-        let outdated = self.members.iter().filter(|(node, member)| !supported(**node, member).contains(feature));
+        let outdated = self.live_members().filter(|(node, member)| !supported(*node, member).contains(feature));
         Err(not_enabled(feature, &outdated.map(|(_, member)| member.name.as_str()).collect::<Vec<_>>()))
     }
 
@@ -48,7 +48,7 @@ impl Topology {
 
     /// The features that all members have announced.
     pub fn common_features(&self) -> Features {
-        let supported = self.members.values().map(|member| member.build.features);
+        let supported = self.live_members().map(|(_, member)| member.build.features);
         supported.reduce(Features::intersection).unwrap_or_default()
     }
 

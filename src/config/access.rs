@@ -132,6 +132,7 @@ fn own_names(config: &NodeConfig) -> Vec<String> {
     let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
     let mut names =
         vec!["localhost".to_owned(), read("/proc/sys/kernel/hostname").trim().to_owned(), config.node_id.clone()];
+    names.extend(config.advertise.clone());
     let mut addresses = vec![IpAddr::from([127, 0, 0, 1]), Ipv6Addr::LOCALHOST.into(), config.host];
     if config.listen.is_some_and(|address| address.is_unspecified()) {
         addresses.extend(interface_addresses(&read("/proc/net/fib_trie"), &read("/proc/net/if_inet6")));

@@ -4,6 +4,7 @@ use super::{ClusterNode, Machine, NodeConfig, invalid, machine::MEMORY_PER_CORE_
 use crate::{
     Result,
     base::limits::{REPLACE_AFTER_SECONDS, SHARDS_MAX, TRANSFER_BYTES_PER_SECOND_MIN},
+    env::resolver::literal,
 };
 use std::{collections::BTreeSet, path::Path};
 
@@ -46,14 +47,23 @@ pub fn check_each(
     }
 }
 
+fn is_name_character(c: char) -> bool {
+    c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.')
+}
+
 fn names(config: &NodeConfig) -> Vec<Rule> {
     let name = |key, name: &str| {
-        let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-        let is_name = !name.is_empty() && name.len() <= NODE_ID_BYTES_MAX && name.chars().all(allowed);
+        let is_name = !name.is_empty() && name.len() <= NODE_ID_BYTES_MAX && name.chars().all(is_name_character);
         let hint = format!("Use 1 to {NODE_ID_BYTES_MAX} letters, digits, '-', '_' or '.', such as node1.");
         rule(key, is_name, format!("\"{name}\" is not a valid node name"), hint)
     };
     let mut rules = vec![name("node_id", &config.node_id)];
+    if let Some(host) = &config.advertise {
+        let is_name = (1..=253).contains(&host.len()) && host.chars().all(is_name_character);
+        let is_host = literal(host).map_or(is_name, |address| !address.is_unspecified());
+        let hint = "Give a host name or an address without a port, such as node1 or 10.0.0.1.";
+        rules.push(rule("advertise", is_host, format!("\"{host}\" is not a host that other nodes can reach"), hint));
+    }
     let mut known = BTreeSet::new();
     for node in &config.cluster_nodes {
         rules.push(name("cluster_nodes", &node.node_id));
@@ -166,9 +176,10 @@ fn check_together(config: &NodeConfig) -> Result<()> {
              With --certs-dir, a node can listen there for the other nodes of its cluster.",
         ));
     }
-    if config.host.is_unspecified() {
-        return Err(invalid(format!("host {} does not say where other nodes find this one", config.host))
-            .with_hint("Give the address of this machine that they reach, such as --host 10.0.0.1."));
+    if config.host.is_unspecified() && config.advertise.is_none() {
+        return Err(invalid(format!("host {} does not say where other nodes find this one", config.host)).with_hint(
+            "Give the address of this machine that they reach, such as --host 10.0.0.1, or add --advertise HOST.",
+        ));
     }
     if let Some(ClusterNode { node_id, address }) =
         config.cluster_nodes.iter().find(|node| !has_room(node.address.port))

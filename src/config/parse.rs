@@ -5,14 +5,11 @@ use super::{
     check::{check, check_each},
     invalid,
 };
-use crate::Result;
-use std::{
-    collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, ToSocketAddrs},
-    path::PathBuf,
-    str::FromStr,
-    time::Duration,
+use crate::{
+    Result,
+    env::resolver::{literal, look_up},
 };
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf, str::FromStr, time::Duration};
 
 /// The text of a file in UTF-8, or in UTF-16 as Windows tools write it.
 pub fn decode(name: &str, bytes: &[u8]) -> Result<String> {
@@ -105,6 +102,8 @@ fn read(values: &BTreeMap<&'static str, Value>, machine: &Machine) -> Result<Nod
     Ok(NodeConfig {
         node_id: text("node_id").unwrap_or(defaults.node_id),
         host: values.get("host").map_or(Ok(defaults.host), host)?,
+        advertise: advertised(values),
+        advertised_ip: None,
         port: port("port", defaults.port)?,
         pg_port: port("pg_port", defaults.pg_port)?,
         socket_dir: folder("socket_dir")?,
@@ -187,13 +186,10 @@ fn without_brackets(host: &str) -> &str {
     host.trim_start_matches('[').trim_end_matches(']')
 }
 
-/// `localhost` is 127.0.0.1: its other meaning, ::1, is a frequent reason why a client finds nobody. Of several addresses the
-/// lowest counts, IPv4 before IPv6, in whatever order a resolver gives them.
-pub fn look_up(host: &str) -> Option<IpAddr> {
-    if host.eq_ignore_ascii_case("localhost") {
-        return Some(Ipv4Addr::LOCALHOST.into());
-    }
-    (host, 0).to_socket_addrs().ok()?.map(|address| address.ip()).min()
+/// What `--advertise` says, or else `--host` if that is a name.
+fn advertised(values: &BTreeMap<&'static str, Value>) -> Option<String> {
+    let text = |key| values.get(key).map(|value| without_brackets(value.text.trim()));
+    text("advertise").or(text("host").filter(|host| literal(host).is_none())).map(str::to_owned)
 }
 
 fn number<T: FromStr>(value: &Value) -> Result<T> {

@@ -149,6 +149,8 @@ fn only_nodes_with_certificates_are_served_beyond_loopback() {
     assert_eq!(at([127, 0, 0, 2]).client_host(), IpAddr::from([127, 0, 0, 2]));
     let refused = at([0, 0, 0, 0]).check().expect_err("refused");
     assert_eq!(refused.message(), "host 0.0.0.0 does not say where other nodes find this one");
+    let advertising = |host: &str| NodeConfig { advertise: Some(host.into()), ..at([0, 0, 0, 0]) }.check().is_ok();
+    assert_eq!(["node1", "10.0.0.1", "node1:5000", "0.0.0.0", ""].map(advertising), [true, true, false, false, false]);
 }
 
 #[test]

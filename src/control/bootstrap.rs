@@ -134,14 +134,21 @@ async fn rejoin(router: Router, network: Network, epochs: Rc<Epochs>) {
 /// would reuse the ids of transactions that may still await their decision.
 async fn wait_for_catalog(router: &Router, network: &Network, epochs: &Rc<Epochs>) -> Result<Arc<Catalog>> {
     loop {
-        network.check_membership()?;
         // Fails if so many nodes belong to other clusters that there can be no majority.
         network.topology().check_company(&greetings(network, |_| true))?;
         let asking = async {
             epochs.catch_up().await?;
             router.call(CLUSTER_SYSTEM_TABLET, calls::LoadCatalog).await
         };
-        match asking.await {
+        let removed = async {
+            loop {
+                network.check_membership()?;
+                router.topology_changed().await;
+            }
+        };
+        let answer: Result<Arc<Catalog>> = future::or(asking, removed).await;
+        network.check_membership()?;
+        match answer {
             Ok(catalog) => return Ok(catalog),
             Err(error) => tracing::info!(%error, "waiting for other nodes of the cluster"),
         }

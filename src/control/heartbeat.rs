@@ -17,7 +17,7 @@ use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duratio
 /// How often a node sends a heartbeat.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has been silent for so long gets no replicas.
-const SILENT: Duration = Duration::from_secs(4);
+pub(super) const SILENT: Duration = Duration::from_secs(4);
 
 /// What the system tablet's leader has heard of each node.
 #[derive(Default)]
@@ -59,7 +59,7 @@ impl Heartbeats {
 
     /// The features that every member runs with right now. A node that is down may come back with an older program.
     pub fn common_features(&self, topology: &Topology, now: Duration) -> Features {
-        let each = topology.members.keys().map(|node| self.features_of(*node, now).unwrap_or_default());
+        let each = topology.live_members().map(|(node, _)| self.features_of(node, now).unwrap_or_default());
         each.fold(topology.common_features(), Features::intersection)
     }
 
@@ -79,7 +79,7 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network) {
     while !network.has_left() {
         let NodeOptions { own, host, port, identity, .. } = network.options;
         let (catalog, topology) = (router.catalog().version(), router.topology().version);
-        let (build, hostname) = (Box::new(network.options.build.clone()), None);
+        let (build, hostname) = (Box::new(network.options.build.clone()), network.options.hostname.clone());
         let heartbeat = Heartbeat { node: own, host, port, folder: identity, catalog, topology, build, hostname };
         if let Err(error) = async { store.install(send(router, heartbeat).await?).await }.await {
             tracing::debug!(%error, "the cluster does not say which nodes there are");

@@ -24,6 +24,8 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc, time::Duration};
 const ANSWER_MAX: Duration = Duration::from_secs(15);
 const JOIN_MAX: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(250);
+/// For how long a node without a token asks again. The cluster may have no majority until this node takes part as a founder.
+const ASK_AGAIN_MAX: Duration = Duration::from_secs(2);
 
 /// The way to whoever listens at an address.
 pub struct Contact {
@@ -36,6 +38,11 @@ impl Contact {
     pub fn new(transport: Transport, host: &str, address: SocketAddr) -> Contact {
         transport.set_peer(ANYBODY, PeerAddress { name: host.to_owned(), cores: vec![address] });
         Contact { address, transport }
+    }
+
+    /// Closes its transport.
+    pub async fn close(&self) {
+        self.transport.close().await;
     }
 
     /// Who is there now. Connects, if nobody is.
@@ -83,8 +90,16 @@ pub async fn join(env: &Env, contacts: &[Contact], newcomer: &Newcomer) -> Resul
     }
 }
 
-/// Waits until there is a node at each contact, and gives them. Fails if one is of a cluster that does not know `own`.
-pub async fn discover(env: &Env, contacts: &[Contact], own: &Member) -> Result<Vec<Member>> {
+/// What a node without a token finds at its contacts.
+pub enum Discovery {
+    /// The other nodes of a new cluster.
+    Founders(Vec<Member>),
+    /// A running cluster, which has taken it in as the replacement of a lost node.
+    Joined(Box<Topology>),
+}
+
+/// Waits until there is a node at each contact, or a cluster admits `own`. Fails if one is of a cluster that does not know it.
+pub async fn discover(env: &Env, contacts: &[Contact], own: &Member) -> Result<Discovery> {
     let newcomer = Newcomer { token: String::new(), member: own.clone() };
     let (mut asked, mut told) = (BTreeSet::new(), String::new());
     loop {
@@ -95,18 +110,25 @@ pub async fn discover(env: &Env, contacts: &[Contact], own: &Member) -> Result<V
                 continue;
             };
             // It may have begun with this node, which was stopped before it knew: then it says yes, or has no majority.
-            if peer.affiliation.cluster != ClusterId::default()
-                && asked.insert(address)
-                && let Err(refusal) = contact.ask(&newcomer).await
-                && !is_transient(&refusal)
-            {
-                return Err(refusal.with_detail(format!("The cluster of the node at {address} has begun.")));
+            let until = env.now() + ASK_AGAIN_MAX;
+            let is_due = peer.affiliation.cluster != ClusterId::default() && asked.insert(address);
+            while is_due && env.now() < until {
+                match contact.ask(&newcomer).await {
+                    Ok(topology) if topology.member(&own.name).is_some_and(|(_, member)| member.is_replacement) => {
+                        return Ok(Discovery::Joined(Box::new(topology)));
+                    }
+                    Ok(_) => break,
+                    Err(error) if is_transient(&error) => env.sleep(PAUSE).await,
+                    Err(refusal) => {
+                        return Err(refusal.with_detail(format!("The cluster of the node at {address} has begun.")));
+                    }
+                }
             }
             members.push(Member::new(&peer.name, address, peer.cores));
         }
         let awaited = awaited.join(", ");
         if awaited.is_empty() {
-            return Ok(members);
+            return Ok(Discovery::Founders(members));
         }
         if awaited != told {
             tracing::info!("waiting for other nodes of the new cluster: nobody was met at {awaited} yet");

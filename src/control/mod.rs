@@ -8,8 +8,10 @@
 //! | `promotion.rs` | the system tablet of a single node that grows into a cluster |
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
 //! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
+//! | `locator.rs` | finds members whose addresses have changed |
 //! | `placement.rs` | moves replicas to where the topology wants them |
 //! | `handover.rs` | planned changes of leaders, which keep the open transactions |
+//! | `renewal.rs` | rebuilds the replicas of an older copy of the data directory |
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
@@ -30,10 +32,12 @@ mod handover;
 mod heartbeat;
 mod horizon;
 pub mod join;
+mod locator;
 mod oracle;
 mod ping;
 mod placement;
 mod promotion;
+mod renewal;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -133,12 +137,14 @@ impl Control {
         router.attach(network.clone());
         takeover.register();
         tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone(), self.0.handovers.clone()));
+        tasks.spawn(TaskClass::Background, renewal::run(topology.clone()));
         failover::start(topology, tasks);
         if router.topology().settings.reads != Reads::Lease {
             tasks.spawn(TaskClass::Background, takeover.clone().stay_informed());
         }
         if router.core() == ShardId(0) {
             tasks.spawn(TaskClass::Background, heartbeat::run(topology.clone(), network.clone()));
+            tasks.spawn(TaskClass::Background, locator::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Background, catalog_file::run(router.clone(), network.clone()));
             tasks.spawn(TaskClass::Replication, self.0.horizon.clone().run());
             tasks.spawn(TaskClass::Replication, pings.clone().run(topology.clone(), network));

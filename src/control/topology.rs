@@ -33,6 +33,8 @@ use std::{
 
 /// How many concurrent changes a change may lose against.
 const TRIES_MAX: usize = 50;
+/// How many leaders are asked to replace a node.
+const REPLACE_TRIES_MAX: u32 = 3;
 
 pub(super) fn row_key() -> Vec<u8> {
     // The catalog's rows and the reservation of epochs have other index numbers.
@@ -95,7 +97,19 @@ impl TopologyStore {
             return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                 .with_hint("To grow it into one, restart it with --certs-dir and --join naming its own address."));
         }
-        self.router.call(topology.system_tablet(), calls::ChangeTopology { change }).await
+        if let Change::Replace { name, .. } = &change {
+            // An old leader could not decode it. The lost node itself need not have the feature.
+            topology.check_replaceable(name, |node, member| self.router.build_of(node, member).features)?;
+        }
+        // The leader waits before it replaces a node, and may hand over meanwhile. Asking again does no harm.
+        let mut tries_left = if matches!(change, Change::Replace { .. }) { REPLACE_TRIES_MAX } else { 1 };
+        loop {
+            tries_left -= 1;
+            match self.router.call(topology.system_tablet(), calls::ChangeTopology { change: change.clone() }).await {
+                Err(error) if tries_left > 0 && error.state() == SqlState::CANNOT_CONNECT_NOW => {}
+                outcome => return outcome,
+            }
+        }
     }
 
     /// Makes a change at the system tablet's leader, and publishes the result.
@@ -104,6 +118,9 @@ impl TopologyStore {
             return Err(Error::internal("a change of the nodes was sent to another tablet than the system's"));
         }
         system.read_barrier().await?;
+        if let Change::Replace { name, .. } = change {
+            self.check_stopped(system, name).await?;
+        }
         let (env, own) = (self.router.env(), self.router.node());
         let now = u64::try_from(env.wall_micros() / 1_000_000).unwrap_or(0);
         for _ in 0..TRIES_MAX {
@@ -135,12 +152,30 @@ impl TopologyStore {
         Err(Error::new(SqlState::OBJECT_IN_USE, message).with_hint("Nothing was done: try again."))
     }
 
+    /// Fails if a member still sends heartbeats. One that has just stopped is given the time to be missed.
+    async fn check_stopped(&self, system: &Tablet, name: &str) -> Result<()> {
+        let topology = self.stored(system, system.transactions.sequencer().last()).await?;
+        let Some((node, _)) = topology.member(name) else { return Ok(()) };
+        let env = self.router.env();
+        let silence = || self.heartbeats.silence_of(node, env.now());
+        if node != self.router.node() {
+            env.sleep(heartbeat::SILENT.saturating_sub(silence()) + heartbeat::INTERVAL / 10).await;
+            // Only the leader gets heartbeats.
+            system.read_barrier().await?;
+            if silence() >= heartbeat::SILENT {
+                return Ok(());
+            }
+        }
+        Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("\"{name}\" is running with its data"))
+            .with_hint("Only a node that is stopped can be replaced. To retire a working one: distdb node remove."))
+    }
+
     /// Records that a node is alive, and sends it what it has missed.
     pub async fn take_heartbeat(&self, system: &Tablet, heartbeat: Heartbeat) -> Result<Arc<Topology>> {
         system.read_barrier().await?;
         let Heartbeat { node, host, port, folder, catalog, build, hostname, .. } = heartbeat;
         let topology = self.stored(system, system.transactions.sequencer().last()).await?;
-        let known = topology.members.get(&node).filter(|member| member.has(folder));
+        let known = topology.members.get(&node).filter(|member| member.has(folder) && !member.is_lost);
         let Some(member) = known else { return Ok(topology) };
         topology.check_build(&member.name, &build)?;
         self.heartbeats.record(node, self.router.env().now(), build.features);

@@ -27,6 +27,7 @@ mod net;
 mod peer;
 pub mod probe;
 pub mod queue;
+pub mod resolver;
 pub mod shutdown;
 pub mod signal;
 pub mod sim;

@@ -34,7 +34,7 @@ impl DriverListener {
         let (shard, network) = (coordinator.shard(), coordinator.shard().router().network());
         let options = kv::Options {
             request_bytes_max: config.memory_bytes as usize / config.cores / 8,
-            single_node: network.is_none().then_some((SocketAddr::new(config.host, config.port), cores)),
+            single_node: network.is_none().then_some((config.peer_address(), cores)),
             security,
         };
         let mut listener = DriverListener { server: kv::Server::new(coordinator.clone(), options), own_endpoint: None };

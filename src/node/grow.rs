@@ -39,7 +39,7 @@ use crate::{
     txn::Follower,
 };
 use serde::{Deserialize, Serialize};
-use std::{net::SocketAddr, rc::Rc};
+use std::rc::Rc;
 
 /// The step of an unfinished conversion that is to be done next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,7 +59,7 @@ pub fn check(config: &NodeConfig, identity: &Identity) -> Result<()> {
     if identity.is_member || !config.names_a_cluster() {
         return Ok(());
     }
-    let own = SocketAddr::new(config.host, config.port);
+    let own = config.peer_address();
     let mut names_only_itself = config.token.is_empty() && !config.join.is_empty();
     for address in &config.join {
         names_only_itself = names_only_itself && entry::look_up(config, address)? == own;

@@ -75,7 +75,7 @@ pub fn unreachable_nodes(shard: &Shard, statuses: &[Status]) -> Option<Value> {
         Some(0) => "no further node may be lost".into(),
         Some(more) => format!("{more} more may be lost"),
     };
-    let remedy = "Start the node again, or add another and then run `distdb node remove`.";
+    let remedy = "Start the node again, or run `distdb node replace` if its data directory is lost.";
     Some(json!({ "core": null, "problem": format!("{subject} unreachable: {margin}"), "remedy": remedy }))
 }
 
@@ -186,16 +186,19 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
     let (shard, holds) = (shard.clone(), holds.clone());
     Box::pin(async move {
         let topology = replicated(&shard).unwrap_or_default();
+        let until = u64::try_from(shard.env().wall_micros() / 1_000_000).unwrap_or(0) + TOKEN_VALID.as_secs();
         match command {
             Command::CreateToken => {
                 let token = format!("{:016x}{:016x}", shard.env().random_u64(), shard.env().random_u64());
-                let now = u64::try_from(shard.env().wall_micros() / 1_000_000).unwrap_or(0);
-                let until = now + TOKEN_VALID.as_secs();
                 shard.control().change_topology(Change::Invite { token: token.clone(), until }).await?;
                 Ok(json!({ "token": token }))
             }
             Command::RemoveNode { node } => {
                 let after = shard.control().change_topology(Change::Leave { name: node }).await?;
+                Ok(json!({ "jobs": cluster::jobs(&after) }))
+            }
+            Command::ReplaceNode { node } => {
+                let after = shard.control().change_topology(Change::Replace { name: node, until }).await?;
                 Ok(json!({ "jobs": cluster::jobs(&after) }))
             }
             Command::MovePartition { partition, from, to } => {

@@ -148,6 +148,7 @@ impl Node {
         folder::check(&config)?;
         security::check(&config)?;
         probe(&config)?;
+        let config = cluster::names::resolve_own(config)?;
         crate::config::time_zones::load();
         let (lock, identity) = folder::open(&config)?;
         layout::check(&config, &identity)?;
@@ -165,7 +166,12 @@ impl Node {
                 layout::prepare(&node, &mut identity, cluster::entry::settings(&config)).await.map(|()| identity)
             })?;
         }
-        Node::launch(config, &identity, lock, launched)
+        match Node::launch(config.clone(), &identity, lock.clone(), launched) {
+            Err(refusal) if cluster::entry::join_as_replacement(&config, identity.folder, &refusal) => {
+                Node::launch(config, &identity, lock, launched)
+            }
+            started => started,
+        }
     }
 
     /// Starts the shards of a folder that is ready for them.
@@ -202,7 +208,9 @@ impl Node {
         // Several nodes of a cluster may share a machine, each with a part of its processors.
         let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
         let is_crowded = config.cores > cores
-            || cluster.as_ref().is_some_and(|cluster| cluster.cores_of_machine(config.host) > cpus.len());
+            || cluster
+                .as_ref()
+                .is_some_and(|cluster| cluster.cores_of_machine(config.peer_address().ip()) > cpus.len());
         let is_pinned = !Machine::read().has_quota_below(cpus.len());
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
             let start = serve::Start {

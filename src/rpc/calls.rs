@@ -40,7 +40,10 @@ use crate::{
     txn::WaitsFor,
 };
 use serde::{Deserialize, Serialize};
-use std::{net::IpAddr, sync::Arc};
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+};
 
 /// Declares a family with its encoding.
 macro_rules! family {
@@ -152,6 +155,8 @@ family! {
     44 ReportRowCounts -> (), once;
     /// Starts [`TabletSet::hold_files`](crate::tablet::TabletSet::hold_files).
     46 HoldFiles { orders: NodeLocal<Receiver<()>>, reports: NodeLocal<Sender<HoldReport>> } -> (), once;
+    /// Makes the core use another address for a member (`control/locator.rs`).
+    239 RedirectPeer { peer: NodeLocal<(NodeId, SocketAddr)> } -> (), idempotent;
     /// The state of the core's replicas, and its operations by partition.
     120 GetReport -> Proto<CoreReport>, idempotent;
     /// Delivers what a node knows of all nodes' snapshots to the first core, which replies with what it knows.

@@ -14,7 +14,17 @@ use crate::{
     transport::{Affiliation, Class, ClientHandler, LinkState, LinkStatus, Peer, PeerAddress, Transport},
 };
 use bytes::Bytes;
-use std::{net::IpAddr, ops::Deref, path::PathBuf, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    net::{IpAddr, SocketAddr},
+    ops::Deref,
+    path::PathBuf,
+    pin::Pin,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 /// How long a part of a tablet snapshot may take.
 const PART_MAX: Duration = Duration::from_secs(60);
@@ -36,6 +46,10 @@ pub struct NodeOptions {
     /// After so much silence the replicas of a node are made anew on others.
     pub replace_after: Duration,
     pub build: Build,
+    /// The name that it advertises, if that is no address.
+    pub hostname: Option<String>,
+    /// The hosts and ports of `--join`.
+    pub seeds: Vec<(String, u16)>,
 }
 
 /// The transport, kept in step with the topology. Cheap to clone.
@@ -49,8 +63,10 @@ pub struct Connections {
     pub(super) leaders: LeaderCache,
     pub(super) lock_waits: LockWaitBudget,
     /// The nodes that have just said that they stop.
-    pub(super) stopping: std::cell::RefCell<std::collections::BTreeSet<NodeId>>,
+    pub(super) stopping: RefCell<BTreeSet<NodeId>>,
     topology: Rc<TopologyCache>,
+    /// The members that were found at another address than the topology has.
+    redirects: RefCell<BTreeMap<NodeId, SocketAddr>>,
 }
 
 impl Deref for Network {
@@ -63,8 +79,8 @@ impl Deref for Network {
 
 impl Network {
     pub(super) fn new(transport: Transport, topology: Rc<TopologyCache>, options: NodeOptions) -> Network {
-        let (leaders, lock_waits, stopping) = Default::default();
-        Network(Rc::new(Connections { options, transport, leaders, lock_waits, stopping, topology }))
+        let (leaders, lock_waits, stopping, redirects) = Default::default();
+        Network(Rc::new(Connections { options, transport, leaders, lock_waits, stopping, topology, redirects }))
     }
 
     /// Has the core's endpoint take connections from clients, too.
@@ -93,13 +109,53 @@ impl Network {
         for node in before.members.keys().filter(|node| !topology.members.contains_key(node)) {
             transport.remove_peer(*node);
         }
-        let address = |member: &Member| PeerAddress { name: member.name.clone(), cores: member.addresses() };
         // This node is a peer of itself: a replica that leads sends all it has to the core of the same node that takes its place.
         for (node, member) in &topology.members {
-            if before.members.get(node).map(address) != Some(address(member)) {
-                transport.set_peer(*node, address(member));
+            let known = before.members.get(node);
+            let has_moved = known.is_none_or(|known| known.address() != member.address());
+            if has_moved {
+                self.redirects.borrow_mut().remove(node);
+            }
+            if has_moved || known.is_some_and(|known| (&known.name, known.cores) != (&member.name, member.cores)) {
+                self.update_peer(*node, member);
             }
         }
+        self.redirects.borrow_mut().retain(|node, _| topology.members.contains_key(node));
+    }
+
+    fn update_peer(&self, node: NodeId, member: &Member) {
+        if member.is_lost {
+            return self.transport.retire_peer(node, &member.name);
+        }
+        let first = self.address_of(node, member);
+        let cores = (0..member.cores).map(|core| SocketAddr::new(first.ip(), first.port().saturating_add(core)));
+        self.transport.set_peer(node, PeerAddress { name: member.name.clone(), cores: cores.collect() });
+    }
+
+    /// Where this core looks for the first core of a member.
+    pub fn address_of(&self, node: NodeId, member: &Member) -> SocketAddr {
+        match node == self.own() {
+            true => SocketAddr::new(self.options.host, self.options.port),
+            false => self.redirects.borrow().get(&node).copied().unwrap_or(member.address()),
+        }
+    }
+
+    /// Uses another address for a member, until the topology has a new one.
+    pub fn redirect(&self, node: NodeId, address: SocketAddr) {
+        if let Some(member) = self.topology().members.get(&node) {
+            self.redirects.borrow_mut().insert(node, address);
+            self.update_peer(node, member);
+        }
+    }
+
+    /// The address from which a member's first core last connected to this one.
+    pub fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.transport.source_of(node)
+    }
+
+    /// Whether a member's first core answers at an address.
+    pub async fn is_at(&self, node: NodeId, address: SocketAddr) -> bool {
+        self.transport.probe(node, address).await.is_some_and(|peer| self.is_member(&peer))
     }
 
     /// Fails with the reason if this node is no member any more.
@@ -149,7 +205,8 @@ impl Network {
 
     /// Whether this core tries to reach a node and fails. False for a node that it has nothing to send to.
     pub fn misses(&self, node: NodeId) -> bool {
-        !self.reaches(node) && self.links(node).iter().any(|link| link.state != LinkState::Idle)
+        let is_lost = self.topology.with(|topology| topology.members.get(&node).is_some_and(|member| member.is_lost));
+        is_lost || (!self.reaches(node) && self.links(node).iter().any(|link| link.state != LinkState::Idle))
     }
 
     /// Whether the connection to a node's first core is known to be broken.

@@ -264,6 +264,11 @@ impl Shard {
             CoreRequest::FetchLeaderState(call) => {
                 self.control().leader_state(&call.request.0).map(|part| CoreReply::FetchLeaderState(Proto(part)))
             }
+            CoreRequest::RedirectPeer(call) => {
+                let (node, address) = call.peer.0;
+                self.router().require_network()?.redirect(node, address);
+                Ok(CoreReply::RedirectPeer(()))
+            }
             CoreRequest::ReportRowCounts(_) => {
                 self.report_row_counts().await;
                 Ok(CoreReply::ReportRowCounts(()))

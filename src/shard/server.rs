@@ -23,7 +23,7 @@ use crate::{
     error::{Effect, Error, Result},
     rpc::{
         FragmentRequest, Origin, Request, Response, Summary,
-        calls::{self, ControlReply, ControlRequest},
+        calls::{self, ControlReply, ControlRequest, CoreReply, CoreRequest},
         codec, strip_forward_mark,
     },
     transport::{self, Chunks, Class, Handler, Peer, Reply},
@@ -129,6 +129,12 @@ async fn answer(shard: &Shard, asked: &transport::Request) -> Result<Response> {
             to_system(request).await
         }
         (Err(_), Request::Control(ControlRequest::Announce(_))) => to_system(request).await,
+        // So a node learns at once that it was removed, even if it knows no replica of the system tablet any more.
+        (Err(_), Request::Core(CoreRequest::Ping(call)))
+            if asked.from.affiliation.cluster == router.topology().id && call.topology < router.topology().version =>
+        {
+            Ok(Response::Core(CoreReply::Ping(Some(router.topology()))))
+        }
         (Err(stranger), _) => Err(stranger),
     }
 }

@@ -33,6 +33,8 @@ use std::{
 pub(super) const PATIENCE: u32 = 4;
 /// For how long it counts that a peer has tried to connect.
 const ALIVE: Duration = Duration::from_secs(15);
+/// How often a probe looks whether it is connected.
+const PROBE_POLL: Duration = Duration::from_millis(10);
 /// How often the log says that a peer still cannot be reached.
 pub(super) const REMIND: Duration = Duration::from_secs(60);
 
@@ -130,6 +132,18 @@ impl Link {
         let work = self.clone().live(caller.clone());
         self.local.env.spawn(TaskClass::Replication, work).detach();
         Ok(caller)
+    }
+
+    /// Connects once to see who is there, and closes the link. A failure is expected, so it is not logged.
+    pub async fn probe(self: Rc<Link>) -> Option<Peer> {
+        self.lamented.set(Some(self.local.env.now()));
+        self.caller().ok()?;
+        while self.status().0 == LinkState::Connecting {
+            self.local.env.sleep(PROBE_POLL).await;
+        }
+        let (state, _, _, peer) = self.status();
+        self.close(&failure::lost(&self.target.name, "the connection was only a probe"));
+        peer.filter(|_| state == LinkState::Connected)
     }
 
     /// The life of one connection.

@@ -61,6 +61,10 @@ struct Entry {
     address: PeerAddress,
     metrics: Rc<Metrics>,
     links: BTreeMap<ShardId, Rc<Link>>,
+    /// Where its first core last connected from.
+    source: Option<SocketAddr>,
+    /// It counts as unreachable, and is never connected to.
+    is_retired: bool,
 }
 
 impl Local {
@@ -106,7 +110,26 @@ impl Local {
                 link.close(&failure::lost(&link.target.name, "it has another address now"));
             }
         }
-        book.insert(node, Entry { address, metrics, links });
+        book.insert(node, Entry { address, metrics, links, source: None, is_retired: false });
+    }
+
+    pub fn retire_peer(&self, node: NodeId, name: &str) {
+        self.set_peer(node, PeerAddress { name: name.to_owned(), cores: Vec::new() });
+        self.book.borrow_mut().entry(node).and_modify(|entry| entry.is_retired = true);
+    }
+
+    pub fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.book.borrow().get(&node)?.source
+    }
+
+    pub async fn probe(self: &Rc<Local>, node: NodeId, address: SocketAddr) -> Option<Peer> {
+        let link = {
+            let book = self.book.borrow();
+            let entry = book.get(&node).filter(|entry| !entry.is_retired && !self.closing.get())?;
+            let target = Target { node, name: entry.address.name.as_str().into(), core: ShardId(0), address };
+            Rc::new(Link::new(self.clone(), target, entry.metrics.clone()))
+        };
+        link.probe().await
     }
 
     pub fn remove_peer(&self, node: NodeId) {
@@ -124,6 +147,9 @@ impl Local {
         }
         let mut book = self.book.borrow_mut();
         let entry = book.get_mut(&node).ok_or_else(|| failure::not_sent(node, "its address is not known"))?;
+        if entry.is_retired {
+            return Err(failure::not_sent(&entry.address.name, "it was replaced"));
+        }
         let cores = &entry.address.cores;
         if usize::from(core.0) >= cores.len() {
             return Err(failure::not_sent(node, format!("it has no core {core}, but {}", cores.len())));
@@ -145,7 +171,7 @@ impl Local {
         let book = self.book.borrow();
         let Some(entry) = book.get(&node) else { return false };
         let at = self.landing(core, entry.address.cores.len());
-        entry.links.get(&at).is_some_and(|link| link.is_lost())
+        entry.is_retired || entry.links.get(&at).is_some_and(|link| link.is_lost())
     }
 
     /// The core to connect to. A node serves a client on the core that the client has connected to.
@@ -169,7 +195,8 @@ impl Local {
     pub fn check_known(&self, peer: &Peer) -> Result<(), Refusal> {
         handshake::check_build(&self.options, &self.affiliation.borrow(), peer)?;
         match self.book.borrow().get(&peer.node) {
-            Some(entry) if entry.address.name != *peer.name => {
+            // A retired peer may connect, to learn that it was replaced.
+            Some(entry) if entry.address.name != *peer.name && !entry.is_retired => {
                 let message = format!("node {} is \"{}\", not \"{}\"", peer.node, entry.address.name, peer.name);
                 Err(Refusal(message))
             }
@@ -197,8 +224,9 @@ impl Local {
     }
 
     /// A peer has connected.
-    pub fn receive(&self, peer: Peer, version: u32) -> Conversation {
-        if let Some(entry) = self.book.borrow().get(&peer.node) {
+    pub fn receive(&self, peer: Peer, version: u32, from: SocketAddr) -> Conversation {
+        if let Some(entry) = self.book.borrow_mut().get_mut(&peer.node) {
+            entry.source = if peer.core == ShardId(0) { Some(from) } else { entry.source };
             entry.links.values().for_each(|link| link.peer_is_back());
         }
         let caller = Rc::new(Caller::new(self.env.clone(), peer.name.clone(), Rc::<Outboxes>::default()));

@@ -173,6 +173,21 @@ impl Transport {
         self.0.remove_peer(node);
     }
 
+    /// Closes the connections to a node and makes no new ones. Unlike a removed one, it counts as lost.
+    pub fn retire_peer(&self, node: NodeId, name: &str) {
+        self.0.retire_peer(node, name);
+    }
+
+    /// The address from which the first core of a node last connected. A core sends from where it listens.
+    pub fn source_of(&self, node: NodeId) -> Option<SocketAddr> {
+        self.0.source_of(node)
+    }
+
+    /// Whether the first core of a known node answers at an address, and what it says of itself. The address book stays as it is.
+    pub async fn probe(&self, node: NodeId, address: SocketAddr) -> Option<Peer> {
+        self.0.probe(node, address).await
+    }
+
     /// Asks a core of a node and waits for its answer, for so long at most. The error's
     /// [`effect`](crate::error::Error::effect) says whether the peer may have acted. Dropping the future cancels the request.
     pub async fn call(

@@ -205,17 +205,39 @@ fn what_is_set_at_one_node_holds_for_all_and_stays() {
 }
 
 /// With its data a node has forgotten what it had promised. If it came back as the one it was, it could help a majority to
-/// forget that, too.
+/// forget that, too. It comes back as a new member with the old name, and the old folder is refused.
 #[test]
-fn a_node_that_lost_its_data_is_not_the_one_it_was() {
-    let plan = Plan::new();
-    let mut nodes = start_all(&plan);
+fn nodes_move_and_one_that_lost_its_data_is_replaced_under_its_name() {
+    let mut plan = Plan::new();
+    drop(start_all(&plan));
+    plan.ports.iter_mut().for_each(|port| *port = free_ports(2));
+    let starting: Vec<_> = (0..3).map(|number| plan.start(number)).collect();
+    let mut nodes: Vec<Node> = starting.into_iter().map(|node| node.join().expect("it finds the others")).collect();
+
+    let refused = distdb(&nodes[0], &["node", "replace", "node2"]).unwrap_err();
+    assert!(refused.contains("\"node2\" is running with its data"), "{refused}");
     nodes.remove(2).kill();
-    plan.lose_data(2);
+    let (data, old_data) = (plan.folder.path().join("data2"), plan.folder.path().join("old"));
+    std::fs::rename(&data, &old_data).unwrap();
     let refused = refusal(&plan, 2);
+    assert!(refused.contains("distdb node replace node2"), "{refused}");
     assert!(refused.contains("the cluster knows node \"node2\" with a different data directory"), "{refused}");
     // Two of three are enough.
     ask(&mut nodes[1].connect(), |client| client.batch_execute("CREATE TABLE IF NOT EXISTS t (a INT PRIMARY KEY)"));
+
+    let begun = distdb(&nodes[0], &["node", "replace", "node2"]).unwrap();
+    assert!(begun.contains("replace node node2"), "{begun}");
+    nodes.push(plan.start(2).join().expect("the replacement joins"));
+    let is_whole = |health: &Value| is_at_rest(health) && health["nodes"].as_array().is_some_and(|all| all.len() == 3);
+    wait_until(&nodes[0], "the rebuild", is_whole);
+    nodes.remove(0).kill();
+    check(&mut nodes[1].connect(), &[]);
+
+    nodes.remove(1).kill();
+    plan.lose_data(2);
+    std::fs::rename(&old_data, &data).unwrap();
+    let refused = refusal(&plan, 2);
+    assert!(refused.contains("was removed from the cluster and replaced"), "{refused}");
 }
 
 /// What a node says that does not start.

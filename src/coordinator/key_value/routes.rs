@@ -30,7 +30,7 @@ impl Routes<'_> {
     /// All nodes. The topology of a single node has no address, so its port is 0.
     pub fn members(self) -> kv::Members {
         let topology = self.0.shard().router().topology();
-        let nodes = topology.members.iter().map(|(id, member)| kv::Member {
+        let nodes = topology.live_members().map(|(id, member)| kv::Member {
             id: id.0,
             name: member.name.clone(),
             host: member.host.to_string(),

@@ -58,6 +58,8 @@ struct World {
     network: net::Network,
     frames: frames::Frames,
     next_node: Cell<u32>,
+    /// What the resolver knows.
+    names: RefCell<Vec<(String, IpAddr)>>,
 }
 
 impl Simulation {
@@ -70,7 +72,15 @@ impl Simulation {
             network: net::Network::default(),
             frames: frames::Frames::new(Random::new(seed, 4)),
             next_node: Cell::new(0),
+            names: RefCell::default(),
         }))
+    }
+
+    /// Makes a host name resolve to an address from now on.
+    pub fn set_name(&self, host: &str, address: IpAddr) {
+        let mut names = self.0.names.borrow_mut();
+        names.retain(|(name, _)| name != host);
+        names.push((host.to_owned(), address));
     }
 
     /// A node with a disk: a new one, or what [`Node::crash`] left.
@@ -275,6 +285,10 @@ pub struct Handle {
 }
 
 impl Handle {
+    pub(super) fn resolve(&self, host: &str) -> Option<IpAddr> {
+        self.world.names.borrow().iter().find(|(name, _)| name == host).map(|(_, address)| *address)
+    }
+
     pub(super) fn now(&self) -> Duration {
         Duration::from_nanos_u128(self.world.scheduler.now().as_nanos() * self.node.pace.get() / MILLION)
     }

@@ -3,28 +3,30 @@
 //! ```text
 //! --join, no token   it begins one with the nodes at these addresses, once each has said who it is
 //! --cluster-nodes    the same, with their names known from the start, and as many cores as this one
+//! --join, no token   or, if they run a cluster that waits for a replacement under its name, it joins that
 //! --join, --token    it asks these nodes to take it into theirs
 //! ```
 //!
 //! The nodes of a new cluster are numbered in the order of their names. What comes of the first two is a plan: nothing is stored,
 //! and the cluster begins only when all of its nodes have met and mean the same (`cluster/founding.rs`).
 
-use super::Identity;
+use super::{Cluster, Identity, names};
 use crate::{
     base::{ids::ShardId, join::join_all, limits::SHARDS_MAX, sqlstate::SqlState},
     catalog::Catalog,
     cluster::{Member, Newcomer, Seat, Settings, Topology},
     config::{NodeAddress, NodeConfig},
     control::{
-        join::{self, Contact, Nobody},
-        topology_file,
+        join::{self, Contact, Discovery, Nobody},
+        topology_file, unless_shut_down,
     },
     env::{self, Env},
     error::{Error, Result},
     node::{door::Stage, ports, serve},
     observe::metrics::Registry,
-    transport::{self, ANYBODY, Transport},
+    transport::{self, ANYBODY, Transport, identity::node_name},
 };
+use futures_lite::future;
 use std::{cell::RefCell, collections::BTreeMap, net::SocketAddr, rc::Rc, time::Duration};
 
 /// How soon an address is tried again at the latest: the others may be started at any time, and nobody serves before.
@@ -33,17 +35,25 @@ const BACK_OFF_MAX: Duration = Duration::from_millis(200);
 /// The cluster that a node's settings lead to. It may have to wait for others; meanwhile it says so over HTTP, and can be stopped.
 pub(super) fn first_topology(config: &NodeConfig, identity: &Identity) -> Result<Topology> {
     let settings = settings(config);
-    if config.join.is_empty() {
+    if config.join.is_empty() && names::seeds(config).all(|node| node.look_up().is_ok()) {
         return listed(config, identity.folder, settings);
     }
     let (config, identity) = (config.clone(), identity.clone());
     env::glommio::block_on(move |env| async move {
-        let nodes: Vec<String> = config.join.iter().map(NodeAddress::to_string).collect();
+        let nodes: Vec<String> = names::seeds(&config).map(NodeAddress::to_string).collect();
         let stage = if config.token.is_empty() { Stage::Meeting } else { Stage::Joining };
         let stage = Rc::new(RefCell::new(stage(nodes.join(","))));
         let http = serve::open_http(&env, &config, Some(&identity), &Registry::new(), &stage).await?;
         let refusing = serve::refuse_clients(&env, &config, &stage).await?;
-        let topology = crate::control::unless_shut_down(&env, by_addresses(&env, &config, &identity, settings)).await?;
+        let finding = async {
+            if !config.join.is_empty() {
+                return by_addresses(&env, &config, &identity, settings).await;
+            }
+            let hosts: Vec<&str> = names::seeds(&config).map(|node| node.host.as_str()).collect();
+            names::wait_for(&env, &hosts, hosts.len()).await;
+            listed(&config, identity.folder, settings)
+        };
+        let topology = unless_shut_down(&env, finding).await?;
         ports::until_released(&env, &config).await;
         serve::stop_refusing(refusing).await;
         if let Some(http) = http {
@@ -75,26 +85,101 @@ pub fn listed(config: &NodeConfig, folder: u64, settings: Settings) -> Result<To
 
 /// The cluster of the nodes that `join` names: with a token the one that has taken this node in, which is kept; else a new one.
 pub async fn by_addresses(env: &Env, config: &NodeConfig, identity: &Identity, settings: Settings) -> Result<Topology> {
-    let (member, is_founder) = (own(config, identity.folder), config.token.is_empty());
-    let hosts = config.join.iter().map(|node| Ok((look_up(config, node)?, node.host.as_str())));
-    let mut hosts: BTreeMap<SocketAddr, &str> = hosts.collect::<Result<_>>()?;
-    hosts.remove(&member.address());
-    let (mut transports, mut contacts) = (Vec::new(), Vec::new());
-    for (address, host) in hosts {
-        let transport = open(env, config, identity, 0).await?;
-        contacts.push(Contact::new(transport.clone(), host, address));
-        transports.push(transport);
+    // The other nodes of a new cluster ask who is here.
+    let listener = if config.token.is_empty() { Some(open(env, config, identity, config.port).await?) } else { None };
+    let topology = meet_by_names(env, config, identity, settings).await;
+    if let Some(listener) = listener {
+        listener.close().await;
     }
-    let topology = if is_founder {
-        // The others ask who is here.
-        transports.push(open(env, config, identity, config.port).await?);
-        let others = join::discover(env, &contacts, &member).await;
-        others.and_then(|others| plan(config, [others, vec![member]].concat(), settings))
-    } else {
-        join(env, config, &contacts, member).await
-    };
-    join_all(transports.iter().map(|transport| Box::pin(transport.close())).collect()).await;
     topology
+}
+
+/// Starts over whenever a name gets another address.
+async fn meet_by_names(env: &Env, config: &NodeConfig, identity: &Identity, settings: Settings) -> Result<Topology> {
+    let hosts: Vec<&str> = config.join.iter().map(|node| node.host.as_str()).collect();
+    loop {
+        let found = names::wait_for(env, &hosts, if config.token.is_empty() { hosts.len() } else { 1 }).await;
+        let resolved = config.join.iter().zip(&found).filter_map(|(node, host)| Some((node, (*host)?)));
+        let addresses = resolved
+            .map(|(node, host)| Ok((names::reachable(config, SocketAddr::new(host, node.port))?, node.host.clone())));
+        let mut others: BTreeMap<SocketAddr, String> = addresses.collect::<Result<_>>()?;
+        others.remove(&config.peer_address());
+        let contacts = open_contacts(env, config, identity, &others).await?;
+        let meeting = async {
+            if contacts.is_empty() && found.contains(&None) {
+                // Only its own name is known so far.
+                return future::pending().await;
+            }
+            Some(meet(env, config, identity, settings, &contacts).await)
+        };
+        let moved = async {
+            names::until_moved(env, &hosts, &found).await;
+            None
+        };
+        let outcome = future::or(meeting, moved).await;
+        close(&contacts).await;
+        if let Some(topology) = outcome {
+            return topology;
+        }
+    }
+}
+
+async fn meet(
+    env: &Env,
+    config: &NodeConfig,
+    identity: &Identity,
+    settings: Settings,
+    contacts: &[Contact],
+) -> Result<Topology> {
+    let member = Member { build: identity.build.clone(), ..own(config, identity.folder) };
+    if !config.token.is_empty() {
+        return join(env, config, contacts, member).await;
+    }
+    match join::discover(env, contacts, &member).await? {
+        Discovery::Founders(others) => plan(config, [others, vec![member]].concat(), settings),
+        Discovery::Joined(topology) => topology_file::write(env, &config.data_dir, &topology).await.map(|()| *topology),
+    }
+}
+
+/// For a node with `--cluster-nodes` whose bootstrap was refused because the cluster runs already: asks to be taken in as a
+/// replacement. If it is, the node is to start again.
+pub fn join_as_replacement(config: &NodeConfig, folder: u64, refusal: &Error) -> bool {
+    if config.cluster_nodes.len() < 2 || refusal.state() != SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE {
+        return false;
+    }
+    let config = config.clone();
+    let joined: Result<bool> = env::glommio::block_on(move |env| async move {
+        if topology_file::read(&env, &config.data_dir).await?.is_some() {
+            return Ok(false);
+        }
+        let identity = Cluster::identity(&config, folder)?;
+        let others = config.cluster_nodes.iter().filter(|node| node.node_id != config.node_id);
+        let others =
+            others.map(|node| Ok((look_up(&config, &node.address)?, node_name(&node.node_id, &identity.cluster)?)));
+        let contacts = open_contacts(&env, &config, &identity, &others.collect::<Result<_>>()?).await?;
+        let joined = unless_shut_down(&env, join(&env, &config, &contacts, own(&config, folder))).await;
+        close(&contacts).await;
+        joined.map(|_| true)
+    });
+    joined.unwrap_or(false)
+}
+
+/// `others` has the name that the certificate at each address must be for.
+async fn open_contacts(
+    env: &Env,
+    config: &NodeConfig,
+    identity: &Identity,
+    others: &BTreeMap<SocketAddr, String>,
+) -> Result<Vec<Contact>> {
+    let mut contacts = Vec::new();
+    for (address, name) in others {
+        contacts.push(Contact::new(open(env, config, identity, 0).await?, name, *address));
+    }
+    Ok(contacts)
+}
+
+async fn close(contacts: &[Contact]) {
+    join_all(contacts.iter().map(|contact| Box::pin(contact.close())).collect()).await;
 }
 
 async fn join(env: &Env, config: &NodeConfig, contacts: &[Contact], member: Member) -> Result<Topology> {
@@ -117,22 +202,12 @@ async fn open(env: &Env, config: &NodeConfig, identity: &Identity, port: u16) ->
 
 /// This node as a member.
 pub fn own(config: &NodeConfig, folder: u64) -> Member {
-    Member { folder, ..Member::new(&config.node_id, SocketAddr::new(config.host, config.port), config.cores as u16) }
+    Member { folder, ..Member::new(&config.node_id, config.peer_address(), config.cores as u16) }
 }
 
 /// The address of a node, if it and this one can reach each other at all.
 pub fn look_up(config: &NodeConfig, node: &NodeAddress) -> Result<SocketAddr> {
-    let address = node.look_up()?;
-    // Debian gives a machine's own name a loopback address.
-    if address.ip().is_loopback() && !config.host.is_loopback() && address.port() == config.port {
-        return Ok(SocketAddr::new(config.host, config.port));
-    }
-    if config.host.is_loopback() != address.ip().is_loopback() || config.host.is_ipv4() != address.is_ipv4() {
-        let message = format!("this node listens on {}, where a node at {address} cannot reach it", config.host);
-        return Err(Error::new(SqlState::CONFIG_FILE_ERROR, message)
-            .with_hint("Give --host the address of this machine in the network of the other nodes."));
-    }
-    Ok(address)
+    names::reachable(config, node.look_up()?)
 }
 
 fn plan(config: &NodeConfig, mut members: Vec<Member>, settings: Settings) -> Result<Topology> {

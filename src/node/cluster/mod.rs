@@ -4,6 +4,7 @@
 //! joins one that runs (`entry.rs`).
 
 pub mod entry;
+pub mod names;
 
 use super::{
     certificate_watch::{CertificateWatch, seconds},
@@ -230,7 +231,9 @@ impl Cluster {
             own: self.own,
             name: config.node_id.clone(),
             identity: self.identity.folder,
-            host: config.host,
+            host: config.peer_address().ip(),
+            hostname: config.advertise.clone().filter(|host| env::resolver::literal(host).is_none()),
+            seeds: names::seeds(config).map(|seed| (seed.host.clone(), seed.port)).collect(),
             port: config.port,
             folder: config.data_dir.clone(),
             replace_after: config.replace_after,

@@ -65,6 +65,9 @@ pub enum Event {
     /// A leader's entries contradict what is committed here. That breaks Raft's promise (a disk that forgot what it had
     /// synced, or two replicas with one id): the driver must stop this replica and say so.
     Contradiction { index: Index },
+    /// It has acknowledged entries up to `index` and lacks some, as after a start on an older copy of its disk. It may also have
+    /// forgotten votes, so the driver must stop it.
+    LostEntries { index: Index },
 }
 
 /// What [`super::Group::take`] gives out, to be carried out in the order of the fields. Kept and cleared by the driver,

@@ -27,6 +27,10 @@ impl Core {
     }
 
     pub fn on_heartbeat(&mut self, from: ReplicaId, commit: Index, round: u64) {
+        // A heartbeat never names more than this replica has acknowledged.
+        if commit > self.log.last().index {
+            return self.out.events.push(Event::LostEntries { index: commit });
+        }
         self.hear_leader(from);
         self.log.commit_to(commit);
         self.send(from, Body::HeartbeatAnswer { round });

@@ -7,6 +7,8 @@ pub enum Command {
     CreateToken,
     /// `POST /cluster/remove?node=NAME`
     RemoveNode { node: String },
+    /// `POST /cluster/replace?node=NAME`
+    ReplaceNode { node: String },
     /// `POST /cluster/move?partition=NUMBER&from=NODE/CORE&to=NODE/CORE`
     MovePartition { partition: u32, from: String, to: String },
     /// `POST /cluster/split?partition=NUMBER`
@@ -36,6 +38,7 @@ impl Command {
             "/files/keep" => Some(Command::KeepFiles { hold: value("hold")? }),
             "/files/release" => Some(Command::ReleaseFiles { hold: value("hold")? }),
             "/cluster/remove" => Some(Command::RemoveNode { node: value("node")? }),
+            "/cluster/replace" => Some(Command::ReplaceNode { node: value("node")? }),
             "/cluster/move" => Some(Command::MovePartition {
                 partition: value("partition")?.parse().ok()?,
                 from: value("from")?,

@@ -183,6 +183,14 @@ impl Replicas {
                 self.0.hearsay.note_gap();
             }
             Event::Follows { .. } => {}
+            Event::LostEntries { index } => {
+                let message = format!(
+                    "entries up to {} were acknowledged and are gone: the data directory is an older copy",
+                    index.0
+                );
+                self.0.outdated.borrow_mut().insert(replica.tablet, replica.id.incarnation);
+                self.0.broken(replica, &crate::error::Error::corrupt(message));
+            }
             Event::Contradiction { index } => {
                 let message = format!("what is committed at {} contradicts the leader's log", index.0);
                 let error = crate::error::Error::corrupt(message);

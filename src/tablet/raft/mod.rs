@@ -193,6 +193,8 @@ struct Inner {
     hearsay: Hearsay,
     sending: Sending,
     out_of_service: RefCell<BTreeMap<TabletId, OutOfService>>,
+    /// The incarnations of those that stopped because they had lost acknowledged entries.
+    outdated: RefCell<BTreeMap<TabletId, u32>>,
     /// The core's own tree needs the log, too.
     home: Transactions,
     tasks: RefCell<Vec<Task<()>>>,
@@ -229,6 +231,7 @@ impl Replicas {
             hearsay: Hearsay::default(),
             sending: Sending::default(),
             out_of_service: RefCell::default(),
+            outdated: RefCell::default(),
             tasks: RefCell::default(),
         }));
         for (tablet, incarnation, kept) in recovered.into_kept() {
@@ -365,6 +368,11 @@ impl Replicas {
     /// and add another incarnation.
     pub fn out_of_service(&self) -> BTreeMap<TabletId, OutOfService> {
         self.0.out_of_service.borrow().clone()
+    }
+
+    /// The replicas that have turned out to be older copies since the last call, each with its incarnation.
+    pub fn take_outdated(&self) -> BTreeMap<TabletId, u32> {
+        self.0.outdated.take()
     }
 
     /// Has a tablet that is led here change its members.

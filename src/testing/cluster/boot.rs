@@ -23,7 +23,7 @@ use crate::{
         Report,
         at_work::AtWork,
         call::{Command, Work},
-        cluster::{Cluster, Identity, entry},
+        cluster::{Cluster, Identity, entry, names},
         folder, grow, layout,
         offline::Offline,
         serve::{self, Start},
@@ -81,7 +81,8 @@ impl Boot {
     }
 
     async fn start(&self) -> Result<()> {
-        let (env, config) = (self.node.env(), &self.config);
+        let env = self.node.env();
+        let config = &names::with_advertised_ip(&env, self.config.clone()).await?;
         folder::make_folders(&env, config).await?;
         let mut label = folder::identify(&env, config).await?;
         if self.grows_without_flush && config.names_a_cluster() && !label.is_member {

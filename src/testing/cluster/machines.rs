@@ -82,6 +82,8 @@ pub struct Machine {
     pub cores: Cell<u16>,
     /// What its next start announces.
     pub build: RefCell<Build>,
+    /// Changes the settings of its next starts.
+    pub configure: Cell<fn(&mut NodeConfig)>,
     /// It is started without `--join`, as a node outside any cluster.
     pub is_single: Cell<bool>,
     state: RefCell<State>,
@@ -128,6 +130,7 @@ impl Machines {
             address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, number as u8)),
             cores: Cell::new(plan.cores),
             build: RefCell::new(Build::current()),
+            configure: Cell::new(|_| {}),
             is_single: Cell::new(grows && number == 1),
             state: RefCell::new(State::Off(Disk::new())),
             clock: Cell::default(),
@@ -165,7 +168,7 @@ impl Machines {
             NodeId(1) if self.grows => &founders[..1],
             _ => founders,
         };
-        NodeConfig {
+        let mut config = NodeConfig {
             node_id: machine.name(),
             host: machine.address,
             port: PORT,
@@ -178,7 +181,9 @@ impl Machines {
             // Where there are more nodes than copies, those of one that is away for a moment are made anew.
             replace_after: Duration::from_secs(2),
             ..NodeConfig::embedded(FOLDER)
-        }
+        };
+        machine.configure.get()(&mut config);
+        config
     }
 
     /// Switches a machine on, and starts its node; nothing happens if it is on, or none of the cluster's.
@@ -353,6 +358,14 @@ impl Machine {
     pub fn set_disk_faults(&self, faults: Faults) {
         if let State::On(process) = &*self.state.borrow() {
             process.node.disk().set_faults(faults);
+        }
+    }
+
+    /// Exchanges the disk of a machine that is switched off.
+    #[cfg(test)]
+    pub fn swap_disk(&self, change: impl FnOnce(&Disk) -> Disk) {
+        if let State::Off(disk) = &mut *self.state.borrow_mut() {
+            *disk = change(disk);
         }
     }
 

@@ -26,6 +26,8 @@ mod linearizable;
 mod machines;
 mod members;
 #[cfg(test)]
+mod membership_tests;
+#[cfg(test)]
 mod multi_tests;
 mod outage;
 #[cfg(test)]

@@ -235,7 +235,7 @@ pub(super) fn with_machines_of<F: Future<Output = ()> + 'static>(
 }
 
 impl Scenario {
-    async fn begin_with_table(&self) {
+    pub(super) async fn begin_with_table(&self) {
         self.machines.all.iter().for_each(|machine| self.machines.start(machine).expect("it starts"));
         let statement = ["CREATE TABLE IF NOT EXISTS late (k INT PRIMARY KEY)".to_string()];
         assert!(self.within(START_MAX, &statement, "a new cluster").await, "{:#?}", self.trace.take());

@@ -312,7 +312,7 @@ impl Serving {
         };
         let (metrics, conversation, _counted) = match quic.tls.is_client(&connection) {
             true => (local.metrics(CLIENTS), local.receive_client(peer), Some(quic.clients.clone())),
-            false => (local.metrics(&peer.name), local.receive(peer, version), None),
+            false => (local.metrics(&peer.name), local.receive(peer, version, connection.remote_address()), None),
         };
         let streams = Streams::new(local, connection.clone(), conversation, metrics.clone());
         streams.start(Class::Control, control);

@@ -269,7 +269,7 @@ impl Simulated {
         let grant = handshake::answer(&local.options, local.boot, &own, &peer, version);
         let grant = Bytes::from(grant.encode_to_vec());
         let metrics = local.metrics(&peer.name);
-        let session = self.insert(local, key, local.receive(peer, version), metrics, grant.clone());
+        let session = self.insert(local, key, local.receive(peer, version, key.0), metrics, grant.clone());
         self.start_streams(&local.env, &session);
         self.send(key, Kind::Accept, grant);
         let (env, local, simulated) = (local.env.clone(), local.clone(), self.clone());

@@ -46,6 +46,7 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "POST /cluster/merge",
     "POST /cluster/move",
     "POST /cluster/remove",
+    "POST /cluster/replace",
     "POST /cluster/reset",
     "POST /cluster/set",
     "POST /cluster/split",

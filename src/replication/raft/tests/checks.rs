@@ -54,6 +54,7 @@ impl Checks {
                 self.is_complete(id, *term, group)
             }
             Event::Contradiction { index } => Err(format!("{id} was asked to cut off committed {}", index.0)),
+            Event::LostEntries { index } => Err(format!("{id} has lost acknowledged entries up to {}", index.0)),
             Event::MembershipChanged(_) => {
                 self.changes += 1;
                 Ok(())

@@ -223,6 +223,7 @@ fn show_event(event: &Event) -> String {
         Event::Follows { term, leader: Some(leader) } => format!("follows {leader} in term {}", term.0),
         Event::Follows { term, leader: None } => format!("knows no leader of term {}", term.0),
         Event::MembershipChanged(membership) => format!("members {membership}"),
+        Event::LostEntries { index } => format!("has lost entries up to {}", index.0),
         Event::Contradiction { index } => format!("contradiction at {}", index.0),
     }
 }

@@ -87,8 +87,12 @@ fn controls_fail() {
     let stormy = Plan { options: plain, crashes: 15, partitions: 10, lost: 100, ..Plan::new(3) };
     let controls = [
         (&stormy, Broken::VotesNotPersisted, &["election safety"][..]),
-        // Or what a follower has acknowledged and lost is never sent to it again.
-        (&stormy, Broken::AckBeforeDurable, &["completeness", "safety", "matching", "cut off", "not at rest"]),
+        // Or a follower finds that it has lost what it had acknowledged.
+        (
+            &stormy,
+            Broken::AckBeforeDurable,
+            &["completeness", "safety", "matching", "cut off", "not at rest", "has lost"],
+        ),
         (&stormy, Broken::ReadWithoutQuorum, &["a read saw"]),
     ];
     for (plan, broken, expected) in controls {

@@ -16,6 +16,7 @@ use hyper::StatusCode;
 const PATHS: &[&str] = &[
     "/cluster/token",
     "/cluster/remove",
+    "/cluster/replace",
     "/cluster/move",
     "/cluster/split",
     "/cluster/merge",

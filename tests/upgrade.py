@@ -1,0 +1,231 @@
+#!/usr/bin/env python3
+"""Upgrades a cluster of three nodes one by one under writes, and reads back every acknowledged row.
+
+    tests/upgrade.py OLD_DISTDB NEW_DISTDB [--first-port 14000] [--keep]
+
+The old build must have format 2 or later, and lack a feature of the new one. The script needs psql, and takes 30 ports on
+127.0.0.1. Exit status 0: the mixed cluster served writes at every step, one node could go back, the features were enabled
+only at the end, the old build was refused afterwards, and no row was lost.
+"""
+
+import argparse
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+import threading
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+# Far more than anything should take: a slow machine is no failure.
+TIMEOUT_S = 180
+TABLES = {"of_raft": "raft", "of_leader": "leader", "of_multi": "multi"}
+
+
+class Failure(Exception):
+    pass
+
+
+def wait_until(what: str, is_so: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_S
+    while not is_so():
+        if time.monotonic() > deadline:
+            raise Failure(f"{what} takes too long")
+        time.sleep(0.2)
+
+
+def check(is_so: object, what: str) -> None:
+    if not is_so:
+        raise Failure(what)
+
+
+class Node:
+    def __init__(self, folder: Path, number: int, first_port: int) -> None:
+        self.folder, self.number, self.name = folder, number, f"node{number + 1}"
+        self.port = first_port + 10 * number
+        self.pg_port, self.http_port = self.port + 8, self.port + 9
+        self.join = ",".join(f"127.0.0.1:{first_port + 10 * other}" for other in range(3))
+        self.log = folder / f"{self.name}.log"
+        self.process: subprocess.Popen[bytes] | None = None
+
+    def start(self, binary: str) -> None:
+        flags = {
+            "node-id": self.name,
+            "data-dir": self.folder / self.name,
+            "certs-dir": self.folder / "certs",
+            "port": self.port,
+            "pg-port": self.pg_port,
+            "http-port": self.http_port,
+            "join": self.join,
+            "cores": 1,
+            "memory": "512MiB",
+        }
+        command = [binary, "start", *(f"--{flag}={value}" for flag, value in flags.items())]
+        with self.log.open("ab") as log:
+            self.process = subprocess.Popen(command, stdout=log, stderr=log)
+
+    def stop(self) -> None:
+        if self.process is not None:
+            self.process.terminate()
+            try:
+                self.process.wait(TIMEOUT_S)
+            finally:
+                self.process.kill()
+            self.process = None
+
+    def get(self, path: str) -> Any:
+        """The JSON of a route, or None unless it answers 200."""
+        try:
+            with urllib.request.urlopen(f"http://127.0.0.1:{self.http_port}{path}", timeout=10) as response:
+                return json.load(response)
+        except OSError:
+            return None
+
+    def is_healthy(self) -> bool:
+        return self.get("/ready") is not None and (self.get("/health") or {}).get("status") == "ok"
+
+    def features(self) -> set[str]:
+        return set((self.get("/cluster") or {}).get("features", []))
+
+    def sql(self, statement: str) -> str | None:
+        """What the statement returns, or None if it fails."""
+        url = f"postgresql://distdb@127.0.0.1:{self.pg_port}/distdb"
+        command = ["psql", "-XAtq", "-v", "ON_ERROR_STOP=1", "-c", statement, url]
+        done = subprocess.run(command, capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        return done.stdout if done.returncode == 0 else None
+
+
+class Writer(threading.Thread):
+    """Inserts into each table in turn through one node."""
+
+    def __init__(self, node: Node) -> None:
+        super().__init__(daemon=True)
+        self.node, self.is_done = node, threading.Event()
+        self.acknowledged: dict[str, set[int]] = {table: set() for table in TABLES}
+
+    def run(self) -> None:
+        key = self.node.number * 10**9
+        while not self.is_done.wait(0.1):
+            for table, keys in self.acknowledged.items():
+                if self.node.sql(f"INSERT INTO {table} SELECT generate_series({key}, {key + 9})") is not None:
+                    keys.update(range(key, key + 10))
+            key += 10
+
+    def wait_for_more(self) -> None:
+        before = {table: len(keys) for table, keys in self.acknowledged.items()}
+        wait_until(
+            f"a write through {self.node.name}",
+            lambda: all(len(keys) > before[table] for table, keys in self.acknowledged.items()),
+        )
+
+
+class Cluster:
+    def __init__(self, folder: Path, first_port: int) -> None:
+        self.folder = folder
+        self.nodes = [Node(folder, number, first_port) for number in range(3)]
+        self.writers = [Writer(node) for node in self.nodes]
+        self.changes = 0
+
+    def bootstrap(self, binary: str) -> None:
+        commands = [["init"]] + [["node", "--node-id", node.name, "--host", "127.0.0.1"] for node in self.nodes]
+        for command in commands:
+            certs = ["--certs-dir", str(self.folder / "certs")]
+            subprocess.run([binary, "cert", *command, *certs], check=True, capture_output=True)
+        for node in self.nodes:
+            node.start(binary)
+        wait_until("the bootstrap", lambda: all(node.is_healthy() for node in self.nodes))
+        for table, mode in TABLES.items():
+            # Without a synchronous follower, a failover may lose acknowledged rows.
+            options = f"replication = '{mode}'" + (", sync_followers = 1" if mode == "leader" else "")
+            self.insist(self.nodes[0], f"CREATE TABLE IF NOT EXISTS {table} (k bigint PRIMARY KEY) WITH ({options})")
+        for writer in self.writers:
+            writer.start()
+
+    def insist(self, node: Node, statement: str) -> None:
+        wait_until(f"{statement} on {node.name}", lambda: node.sql(statement) is not None)
+
+    def restart(self, node: Node, binary: str) -> None:
+        """Restarts a node, then has every node write rows and change the catalog and the topology."""
+        print(f"{node.name} restarts with {binary}", flush=True)
+        node.stop()
+        node.start(binary)
+        wait_until(f"the restart of {node.name}", lambda: all(other.is_healthy() for other in self.nodes))
+        for writer in self.writers:
+            writer.wait_for_more()
+            self.changes += 1
+            self.insist(writer.node, f"CREATE TABLE IF NOT EXISTS other{self.changes} (k int PRIMARY KEY)")
+            setting = ["setting", "set", "replace-after", str(600 + self.changes)]
+            port = ["--http-port", str(writer.node.http_port)]
+            subprocess.run([binary, *setting, *port], check=True, capture_output=True)
+
+    def check_rows(self) -> None:
+        for writer in self.writers:
+            writer.is_done.set()
+            writer.join()
+        for table in TABLES:
+            expected = set().union(*(writer.acknowledged[table] for writer in self.writers))
+            for node in self.nodes:
+                self.wait_for_rows(node, table, expected)
+            print(f"{table}: all {len(expected)} acknowledged rows are there")
+
+    def wait_for_rows(self, node: Node, table: str, expected: set[int]) -> None:
+        wait_until(
+            f"finding all rows of {table} on {node.name}",
+            lambda: expected <= set(map(int, (node.sql(f"SELECT k FROM {table}") or "").split())),
+        )
+
+
+def upgrade(cluster: Cluster, old: str, new: str) -> None:
+    first, second, third = cluster.nodes
+    cluster.bootstrap(old)
+    before = first.features()
+    for node, binary in [(first, new), (second, new), (second, old), (third, new)]:
+        cluster.restart(node, binary)
+        check(first.features() == before, "a feature was enabled beside an old node")
+    subprocess.run([new, "node", "list", "--http-port", str(first.http_port)], check=True)
+    cluster.restart(second, new)
+    wait_until("enabling the features", lambda: all(node.features() > before for node in cluster.nodes))
+    print("enabled:", ", ".join(sorted(first.features() - before)))
+
+    third.stop()
+    third.start(old)
+    wait_until("refusing the old build", lambda: "is too old" in third.log.read_text())
+    for writer in cluster.writers[:2]:
+        writer.wait_for_more()
+    check(third.sql("SELECT count(*) FROM of_raft") is None, "the old build serves after the upgrade")
+    cluster.restart(third, new)
+    cluster.check_rows()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("old")
+    parser.add_argument("new")
+    parser.add_argument("--first-port", type=int, default=14000)
+    parser.add_argument("--keep", action="store_true", help="keep the data and the logs")
+    arguments = parser.parse_args()
+    cluster = Cluster(Path(tempfile.mkdtemp(prefix="distdb-upgrade-")), arguments.first_port)
+    try:
+        upgrade(cluster, arguments.old, arguments.new)
+    except (Failure, subprocess.SubprocessError) as failure:
+        print(f"FAILED: {failure}; the logs are in {cluster.folder}", file=sys.stderr)
+        return 1
+    finally:
+        for writer in cluster.writers:
+            writer.is_done.set()
+        for node in cluster.nodes:
+            node.stop()
+    if arguments.keep:
+        print(f"the data and the logs are in {cluster.folder}")
+    else:
+        shutil.rmtree(cluster.folder)
+    print("the upgrade succeeded")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
