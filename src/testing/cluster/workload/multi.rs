@@ -5,7 +5,8 @@
 //! - `multi_counts`: a counter and a set that every update changes together, so a lost or doubled increment shows.
 //! - `multi_carts`: siblings that clients merge. Every acknowledged item is in one of them.
 //! - `multi_sessions`: read from one replica, with the token of a session on another node.
-//! - `multi_loose`: written to one replica or, failing that, as a hint. It only has to converge, as all of them do.
+//! - `multi_loose`: written to one replica. It only has to converge, as all of them do.
+//! - `multi_hinted`: the same with a sloppy quorum. It has no deletes, because their tombstones would outlast the run.
 
 use super::{Tables, Told, number, read};
 use crate::{
@@ -48,12 +49,8 @@ pub fn setup(tables: Tables) -> Vec<String> {
         create("multi_counts", "n pncounter, items orset", "1", ", topology = 'star'"),
         create("multi_carts", "items TEXT", "1", ", conflict = 'vector'"),
         create("multi_sessions", "v INT", "200", ", read_quorum = 'one'"),
-        create(
-            "multi_loose",
-            "v INT",
-            "5",
-            ", write_quorum = 'one', read_quorum = 'one', topology = 'ring', sloppy = true",
-        ),
+        create("multi_loose", "v INT", "5", ", write_quorum = 'one', read_quorum = 'one', topology = 'ring'"),
+        create("multi_hinted", "v INT", "5", ", sloppy = true"),
     ];
     statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_counts (k) VALUES ({key})")));
     statements.extend((0..KEYS).map(|key| format!("INSERT INTO multi_carts VALUES ({key}, '')")));
@@ -111,7 +108,11 @@ impl Multi {
                     "INSERT INTO multi_loose VALUES ({key}, {item}) ON CONFLICT (k) DO UPDATE SET v = excluded.v"
                 );
                 let delete = format!("DELETE FROM multi_loose WHERE k = {key}");
-                let statement = if client.random.one_in(3) { delete } else { upsert };
+                let statement = match client.random.below(4) {
+                    0 => delete,
+                    1 => upsert.replace("multi_loose", "multi_hinted"),
+                    _ => upsert,
+                };
                 let _ = client.run(&statement).await;
             }
         }
