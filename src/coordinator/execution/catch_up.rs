@@ -54,7 +54,8 @@ pub async fn current_plan(
             execution.connection.refresh_catalog().await?;
         }
         if execution.state.planned_with == execution.connection.committed_catalog_version()
-            || execution.connection.has_same_tables(&statement) && execution.connection.authorize(&statement).is_ok()
+            || execution.connection.has_same_tables(&statement)
+                && Box::pin(execution.connection.authorize(&statement)).await.is_ok()
         {
             super::followers::admit(execution, &statement).await?;
             return Ok(statement);

@@ -119,10 +119,10 @@ impl CachedPlan {
             if let Some(told) = &self.fixed_fields {
                 check_types(&plan.statement.fields, told).map_err(Error::with_stale_catalog)?;
             }
-            if connection.authorize(&plan.statement).is_err() {
+            if connection.authorize(&plan.statement).await.is_err() {
                 // This node may not have received a grant yet.
                 connection.refresh_catalog().await?;
-                connection.authorize(&plan.statement)?;
+                connection.authorize(&plan.statement).await?;
             }
             // Planning yields, so others may have changed the catalog since it began. A change of other tables counts as coming
             // after this statement.

@@ -137,9 +137,11 @@ impl Connection {
     }
 
     /// Fails with 42501 unless the session may run the statement now.
-    pub fn authorize(&self, statement: &Statement) -> Result<()> {
+    pub async fn authorize(&self, statement: &Statement) -> Result<()> {
         let catalog = self.catalog();
-        self.with_scope(&catalog, |scope| sql::access::check(statement, &catalog, scope))
+        // A GRANT is tried out, which takes as long as its lists.
+        let check = || self.with_scope(&catalog, |scope| sql::access::check(statement, &catalog, scope));
+        self.preemptible().run(check).await
     }
 
     /// Changes a setting as [`Settings::set`] does, if the session may.

@@ -35,6 +35,8 @@ mod outage_tests;
 mod repartition;
 mod restarts;
 #[cfg(test)]
+mod roles_tests;
+#[cfg(test)]
 mod stale_catalog_tests;
 #[cfg(test)]
 mod statement_tests;
