@@ -9,6 +9,8 @@ use std::{fmt, sync::Arc};
 /// Every fallible call of the crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
+const DAMAGED_REPLICA: &str = "a replica of the partition is damaged";
+
 /// Whether the effect of the failed request took place.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
@@ -91,6 +93,18 @@ impl Error {
     /// Stored bytes that fail their checksum or cannot be decoded (XX001). Names the file and place in `message`.
     pub fn corrupt(message: impl Into<String>) -> Error {
         Error::new(SqlState::DATA_CORRUPTED, message)
+    }
+
+    /// The refusal (57P03) of a damaged replica in whose place another one can answer.
+    pub(crate) fn damaged_replica(damage: &Error) -> Error {
+        Error::new(SqlState::CANNOT_CONNECT_NOW, DAMAGED_REPLICA)
+            .with_detail(damage.message())
+            .with_hint("Run the transaction again: another replica takes over, and this one is rebuilt.")
+    }
+
+    /// Whether it is such a refusal. The message marks it, because the encoding between nodes is fixed.
+    pub(crate) fn is_damaged_replica(&self) -> bool {
+        self.0.state == SqlState::CANNOT_CONNECT_NOW && self.0.message == DAMAGED_REPLICA
     }
 
     /// A failed system call (58030, or 53100 when the disk is full).

@@ -237,6 +237,8 @@ pub const SPLIT_BYTES_MIN: u64 = 1 << 20;
 pub const OP_LOG_BYTES: u64 = 1 << 30;
 /// The default of the setting `anti-entropy-interval`.
 pub const ANTI_ENTROPY_SECONDS: u64 = 86_400;
+/// The default rate at which a node verifies its SSTables in the background.
+pub const SCRUB_BYTES_PER_SECOND: u64 = 16 << 20;
 /// Bytes, and keys passed by, of a page of a partition that goes to another tablet; a row may reach over the end.
 pub const PARTITION_PAGE_BYTES: usize = 256 << 10;
 pub const PARTITION_PAGE_KEYS_MAX: usize = 10_000;

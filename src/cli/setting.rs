@@ -4,7 +4,7 @@ use super::{door::Door, http, show, table};
 use crate::{
     Error, Result,
     base::{
-        limits::{ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, SPLIT_BYTES},
+        limits::{ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES},
         sqlstate::SqlState,
     },
     config,
@@ -66,6 +66,10 @@ enum Name {
     OpLogBytes,
     /// Seconds between comparisons of multi-leader replicas [default: 86400]
     AntiEntropyInterval,
+    /// Bytes per second at which a node verifies its files; 0 turns that off [default: 16MiB]
+    ScrubRate,
+    /// Seconds between two passes of the scrub [default: nine times the last pass, at least 20]
+    ScrubInterval,
 }
 
 impl Name {
@@ -77,6 +81,8 @@ impl Name {
             Name::HotSpotInterval => "hot_spot_interval",
             Name::OpLogBytes => "op_log_bytes",
             Name::AntiEntropyInterval => "anti_entropy_interval",
+            Name::ScrubRate => "scrub_rate",
+            Name::ScrubInterval => "scrub_interval",
         }
     }
 
@@ -91,9 +97,13 @@ impl Name {
                 let error = Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
                 error.with_hint("Give a size of at least 1MiB, for example 256MiB.")
             }),
-            Name::AntiEntropyInterval => text.parse().map_err(|_| {
-                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("anti-entropy-interval cannot be \"{text}\""))
-                    .with_hint("Give a number of seconds.")
+            Name::ScrubRate => config::parse_bytes(&text).ok_or_else(|| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("scrub-rate cannot be \"{text}\""))
+                    .with_hint("Give bytes per second, for example 16MiB, or 0 to turn the scrub off.")
+            }),
+            Name::AntiEntropyInterval | Name::ScrubInterval => text.parse().map_err(|_| {
+                let message = format!("{} cannot be \"{text}\"", self.key().replace('_', "-"));
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Give a number of seconds.")
             }),
             Name::HotSpotInterval => text.parse().map_err(|_| {
                 Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("hot-spot-interval cannot be \"{text}\""))
@@ -112,10 +122,12 @@ impl Name {
             (Name::AntiEntropyInterval, seconds) => {
                 format!("{} s", seconds.unwrap_or(ANTI_ENTROPY_SECONDS))
             }
-            (Name::HotSpotInterval, None) => "off".into(),
+            (Name::HotSpotInterval, None) | (Name::ScrubRate, Some(0)) => "off".into(),
+            (Name::ScrubRate, bytes) => format!("{}/s", HumanBytes(bytes.unwrap_or(SCRUB_BYTES_PER_SECOND))),
+            (Name::ScrubInterval, None) => "nine times the last pass, at least 20 s".into(),
             (_, None) => "not set: each node uses its startup option".into(),
             (Name::MaxTransferRate, Some(bytes)) => format!("{}/s", HumanBytes(bytes)),
-            (Name::ReplaceAfter | Name::HotSpotInterval, Some(seconds)) => format!("{seconds} s"),
+            (Name::ReplaceAfter | Name::HotSpotInterval | Name::ScrubInterval, Some(seconds)) => format!("{seconds} s"),
         };
         line(&self.key().replace('_', "-"), &value)
     }

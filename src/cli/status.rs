@@ -10,6 +10,7 @@ Examples:
   distdb status
   distdb status --http-port 18000
   distdb status --json
+  distdb status --safe-to-stop               fail unless this node may be stopped now
   distdb status --metrics                    all metrics, in the Prometheus text format
 
 Exit status: 0 if the node serves statements; 1 if it is starting, stopping, without a majority or out of disk
@@ -27,6 +28,9 @@ pub struct Status {
     /// Print the metrics instead
     #[arg(long)]
     metrics: bool,
+    /// Exit with 1 unless every partition stays available without this node
+    #[arg(long, conflicts_with = "metrics")]
+    safe_to_stop: bool,
 }
 
 impl Status {
@@ -42,7 +46,8 @@ impl Status {
         }
         let ready = http::get(address, "/ready")?;
         let health = http::get(address, "/health")?;
-        match serde_json::from_str::<Value>(&health.body) {
+        let check: Value = serde_json::from_str(&http::get(address, "/cluster/safe_to_stop")?.body).unwrap_or_default();
+        match serde_json::from_str::<Value>(&health.body).map(|health| with_stop_check(health, &check)) {
             Ok(value) if self.json => show(&format!("{value}\n")),
             Ok(value) => show(&render(&value, ready.status == 200)),
             Err(_) => show(&format!("{}\n", health.body.trim_end())),
@@ -56,8 +61,22 @@ impl Status {
             let message = format!("the node at {address} does not serve statements: {reason}");
             return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message).with_hint("See the node's log for details."));
         }
+        if self.safe_to_stop && check["safe_to_stop"] != true {
+            let reasons = check.get("reasons").map_or("the node does not say".into(), plain);
+            return Err(Error::new(SqlState::OBJECT_IN_USE, format!("the node may not be stopped now: {reasons}"))
+                .with_hint("Wait until the other nodes are up and have caught up."));
+        }
         Ok(())
     }
+}
+
+/// Adds the answer of `/cluster/safe_to_stop` to that of `/health`. A node that is starting, or of an older version, gives none.
+fn with_stop_check(mut health: Value, check: &Value) -> Value {
+    if let (Some(facts), Some(is_safe)) = (health.as_object_mut(), check.get("safe_to_stop")) {
+        facts.insert("safe_to_stop".into(), is_safe.clone());
+        facts.insert("stop_blockers".into(), check["reasons"].clone());
+    }
+    health
 }
 
 /// The plain members of an object as `name  value`, then each list of objects as a table of its own.
@@ -75,8 +94,14 @@ fn render(value: &Value, ready: bool) -> String {
         rows.push(vec!["status".into(), first_problem.map_or(status.into(), |problem| format!("{status}: {problem}"))]);
     }
     rows.push(vec!["serves statements".to_string(), if ready { "yes" } else { "no" }.to_string()]);
+    if let Some(is_safe) = value["safe_to_stop"].as_bool() {
+        let answer = if is_safe { "yes".into() } else { format!("no: {}", plain(&value["stop_blockers"])) };
+        rows.push(vec!["safe to stop".into(), answer]);
+    }
     let mut tables = String::new();
-    for (key, value) in members.iter().filter(|(key, _)| *key != "status") {
+    for (key, value) in
+        members.iter().filter(|(key, _)| !["status", "safe_to_stop", "stop_blockers"].contains(&key.as_str()))
+    {
         match value {
             Value::Array(items) if items.first().is_some_and(Value::is_object) => {
                 tables.push_str(&format!("\n{}\n{}", title(key), table::render(&objects(items), true)));

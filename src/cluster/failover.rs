@@ -93,7 +93,8 @@ pub enum Action {
         revision: u64,
         followers: Vec<ReplicaKey>,
     },
-    /// Replaces a diverged replica by an empty one on the same core.
+    /// Replaces a diverged replica by an empty one on the same core. It also replaces a damaged multi-leader replica, with the
+    /// tablet's newest incarnation in place of an epoch.
     Renew(ReplicaKey),
     /// Ends a move, if these are still the wanted replicas.
     Settle(Vec<ReplicaKey>),
@@ -174,6 +175,9 @@ impl Tablet {
 
     /// Applies an action that was planned in `epoch`, unless it is outdated.
     pub(super) fn change_leadership(&mut self, epoch: u64, action: &Action) {
+        if let (super::Mode::Multi, Action::Renew(replica)) = (self.mode, action) {
+            return self.renew_multi(epoch, *replica);
+        }
         let Some(mut state) = self.leadership.take_if(|state| state.epoch == epoch) else { return };
         match (action, state.vacancy) {
             (Action::Vacate(why), None) | (Action::Vacate(why @ Vacancy::Requested(_)), Some(_)) => {
@@ -212,6 +216,15 @@ impl Tablet {
         }
         state.in_sync.retain(|replica| self.places().any(|place| place.id() == *replica));
         self.leadership = Some(state);
+    }
+
+    /// Replaces a damaged multi-leader replica, unless the tablet has got a replica after the incarnation `newest`.
+    fn renew_multi(&mut self, newest: u64, replica: ReplicaKey) {
+        let is_current = !self.is_moving() && self.places().all(|place| u64::from(place.incarnation) <= newest);
+        if let Some(place) = self.wanted.iter_mut().find(|place| is_current && place.id() == replica) {
+            place.incarnation = self.next_incarnation;
+            self.next_incarnation += 1;
+        }
     }
 
     /// Makes a wanted replica the first, and keeps the cyclic order that sequential failover follows.

@@ -4,8 +4,8 @@
 use crate::{
     base::{
         limits::{
-            ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, REPLACE_AFTER_SECONDS, SPLIT_BYTES, SPLIT_BYTES_MIN, TABLETS_PER_CORE,
-            TRANSFER_BYTES_PER_SECOND_MIN,
+            ANTI_ENTROPY_SECONDS, OP_LOG_BYTES, REPLACE_AFTER_SECONDS, SCRUB_BYTES_PER_SECOND, SPLIT_BYTES,
+            SPLIT_BYTES_MIN, TABLETS_PER_CORE, TRANSFER_BYTES_PER_SECOND_MIN,
         },
         sqlstate::SqlState,
     },
@@ -47,6 +47,12 @@ pub struct Settings {
     /// Seconds between two comparisons of a multi-leader replica with each peer; `None` is a day.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub anti_entropy_interval: Option<u64>,
+    /// Bytes a second at which a node's scrub reads; 0 turns it off, and `None` is 16 MiB.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrub_rate: Option<u64>,
+    /// Seconds between two passes of the scrub; `None` depends on how long a pass takes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scrub_interval: Option<u64>,
     pub reads: Reads,
     /// Tablets are split until there are so many for each core. Only small simulated clusters have another number.
     pub tablets_per_core: usize,
@@ -61,6 +67,8 @@ impl Default for Settings {
             hot_spot_interval: None,
             op_log_bytes: None,
             anti_entropy_interval: None,
+            scrub_rate: None,
+            scrub_interval: None,
             reads: Reads::default(),
             tablets_per_core: TABLETS_PER_CORE,
         }
@@ -83,6 +91,11 @@ impl Settings {
         std::time::Duration::from_secs(self.anti_entropy_interval.unwrap_or(ANTI_ENTROPY_SECONDS))
     }
 
+    /// Bytes a second at which a node's scrub reads.
+    pub fn scrub_rate(&self) -> u64 {
+        self.scrub_rate.unwrap_or(SCRUB_BYTES_PER_SECOND)
+    }
+
     /// Changes one by its name; fails with 22023 if there is none that can be changed, or the value makes no sense.
     pub(super) fn set(&mut self, name: &str, value: Option<u64>) -> Result<()> {
         let refused = |message: String| Error::new(SqlState::INVALID_PARAMETER_VALUE, message);
@@ -93,11 +106,13 @@ impl Settings {
             "hot_spot_interval" => (&mut self.hot_spot_interval, HOT_SPOT_INTERVAL_SECONDS),
             "op_log_bytes" => (&mut self.op_log_bytes, 1 << 20..=u64::MAX),
             "anti_entropy_interval" => (&mut self.anti_entropy_interval, 1..=365 * 86_400),
+            "scrub_rate" => (&mut self.scrub_rate, 0..=u64::MAX),
+            "scrub_interval" => (&mut self.scrub_interval, 1..=365 * 86_400),
             _ => {
                 let error = refused(format!("\"{name}\" is no setting that can be changed"));
                 return Err(error.with_hint(
-                    "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes and \
-                     anti_entropy_interval.",
+                    "These are max_transfer_rate, replace_after, split_bytes, hot_spot_interval, op_log_bytes, \
+                     anti_entropy_interval, scrub_rate and scrub_interval.",
                 ));
             }
         };

@@ -18,7 +18,7 @@ use crate::{
     tablet::Tablet,
     txn::{ReadView, Whole},
 };
-use std::{collections::BTreeSet, ops::Bound, sync::Arc, time::Duration};
+use std::{cell::RefCell, collections::BTreeSet, ops::Bound, rc::Rc, sync::Arc, time::Duration};
 
 /// How long a statement waits for the current catalog before it goes on with the one it has. Rows are served without the system
 /// tablet, and tablets reject an outdated plan in any case.
@@ -30,11 +30,13 @@ const PUSH_PAUSE: Duration = Duration::from_millis(200);
 #[derive(Clone)]
 pub(super) struct CatalogSync {
     router: Router,
+    /// The nodes that have missed a change and not taken one since. Only the first miss is logged.
+    missed: Rc<RefCell<BTreeSet<NodeId>>>,
 }
 
 impl CatalogSync {
     pub fn new(router: Router) -> CatalogSync {
-        CatalogSync { router }
+        CatalogSync { router, missed: Rc::default() }
     }
 
     fn system_tablet(&self) -> TabletId {
@@ -106,7 +108,9 @@ impl CatalogSync {
             if !network.has_lost(node) && self.push(node, catalog).await.is_ok() {
                 continue;
             }
-            tracing::warn!(node = topology.name_of(node), "a node has not heard of a change of the catalog yet");
+            if self.missed.borrow_mut().insert(node) {
+                tracing::warn!(node = topology.name_of(node), "a node has not heard of a change of the catalog yet");
+            }
             all_have_it = false;
             let (sync, catalog) = (self.clone(), catalog.clone());
             let retrying = async move {
@@ -128,6 +132,7 @@ impl CatalogSync {
         for core in (0..cores).map(ShardId) {
             self.router.call_seat(Seat { node, core }, calls::InstallCatalog { catalog: catalog.clone() }).await?;
         }
+        self.missed.borrow_mut().remove(&node);
         Ok(())
     }
 }

@@ -15,6 +15,8 @@ use std::{
 
 /// After so long without an epoch, callers that can do without one go on.
 pub const OVERDUE: Duration = Duration::from_millis(100);
+/// As long as a search for the oracle's leader.
+const FULL_DISK_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// After so long without an epoch, a majority that this node does not reach is taken for lost. Other nodes may forward to it.
 const MAJORITY_OVERDUE: Duration = Duration::from_millis(600);
@@ -95,12 +97,24 @@ impl Epochs {
         self.missed_since.get().map_or(Duration::ZERO, |since| self.router.env().now().saturating_sub(since))
     }
 
+    /// An oracle that cannot store its reservation counts as absent, so that callers which can do without an epoch go on.
+    async fn request(&self) -> Result<calls::Epoch> {
+        let (router, env) = (&self.router, self.router.env());
+        let until = env.recently() + FULL_DISK_WAIT_MAX;
+        loop {
+            match router.call(catalog::system_tablet(&router.catalog()), calls::AllocateEpoch).await {
+                Err(error) if error.state() == SqlState::DISK_FULL && env.now() < until => env.sleep(OVERDUE).await,
+                outcome => return outcome,
+            }
+        }
+    }
+
     /// Requests one epoch after the other, as long as a caller waits for one.
     async fn send_requests(self: Rc<Self>) {
         let (router, env) = (&self.router, self.router.env());
         while let Some(request) = self.next.take() {
             self.missed_since.update(|since| since.or(Some(env.now())));
-            let epoch = router.call(catalog::system_tablet(&router.catalog()), calls::AllocateEpoch).await;
+            let epoch = self.request().await;
             *request.outcome.borrow_mut() = Some(epoch.map(|epoch| {
                 self.catalog.update(|known| known.max(epoch.catalog));
                 self.missed_since.set(None);

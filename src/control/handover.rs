@@ -155,7 +155,11 @@ impl Handovers {
         let wanted = topology.places(replica.tablet).map(|place| place.id());
         let wanted = wanted.map(|(node, incarnation)| ReplicaId { node, incarnation });
         let is_lost = |node| node != self.router.node() && self.router.network().is_some_and(|it| it.has_lost(node));
-        wanted.filter(|id| *id != replica.id && able.contains(id) && !is_lost(id.node)).collect()
+        wanted
+            .filter(|id| {
+                *id != replica.id && able.contains(id) && !is_lost(id.node) && replicas.may_succeed(replica, *id)
+            })
+            .collect()
     }
 
     /// Begins to hand a tablet to the first of some replicas that accepts it, unless that is under way or was just tried.
@@ -278,7 +282,8 @@ impl Handovers {
     /// Handles [`calls::OfferLeadership`].
     pub fn consider(&self, offer: &LeadershipOffer) -> bool {
         let tablet = TabletId(offer.tablet);
-        let replica = self.router.tablets().raft().and_then(|replicas| replicas.replica(tablet));
+        let replicas = self.router.tablets().raft().filter(|replicas| replicas.disk_failure().is_none());
+        let replica = replicas.and_then(|replicas| replicas.replica(tablet));
         let (Some(_), Ok(core)) = (replica.filter(|it| !self.must_yield(it)), u16::try_from(offer.core)) else {
             return false;
         };

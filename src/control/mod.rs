@@ -13,6 +13,7 @@
 //! | `handover.rs` | planned changes of leaders, which keep the open transactions |
 //! | `renewal.rs` | rebuilds the replicas of an older copy of the data directory |
 //! | `failover.rs` | epochs and leaders of leader-follower tablets |
+//! | `repair.rs` | gets damaged replicas a sound copy, and announces a full disk |
 //! | `oracle.rs`, `epochs.rs` | the timestamp oracle and its client |
 //! | `horizon.rs` | the oldest snapshot of any live node, below which old versions are removed |
 //! | `compaction.rs` | compaction on request, on all cores |
@@ -38,6 +39,7 @@ mod ping;
 mod placement;
 mod promotion;
 mod renewal;
+mod repair;
 mod takeover;
 #[cfg(test)]
 mod tests;
@@ -139,6 +141,7 @@ impl Control {
         tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone(), self.0.handovers.clone()));
         tasks.spawn(TaskClass::Background, renewal::run(topology.clone()));
         failover::start(topology, tasks);
+        repair::start(topology, tasks);
         if router.topology().settings.reads != Reads::Lease {
             tasks.spawn(TaskClass::Background, takeover.clone().stay_informed());
         }

@@ -47,13 +47,14 @@ pub(super) async fn run(store: Rc<TopologyStore>, network: Network, handovers: R
     let mut successions = Successions { handovers, going: BTreeMap::new() };
     let seat = Seat { node: network.own(), core: router.core() };
     // Replicas come and go by the topology alone.
-    let mut placed = None;
+    let (mut placed, mut failed) = (None, None);
     while !network.has_left() {
         let topology = network.topology();
         if placed != Some(topology.version) && !successions.handovers.delays_removal(&topology, seat) {
             let was_waiting = has_unsaved_rows(&replicas);
             match place(router, &replicas, &network, &topology, seat).await {
                 Ok(()) => placed = Some(topology.version).filter(|_| !was_waiting && !has_unsaved_rows(&replicas)),
+                Err(_) if failed.replace(topology.version) == Some(topology.version) => {}
                 Err(error) => tracing::warn!(%error, "replicas of this core are not where they shall be"),
             }
         }

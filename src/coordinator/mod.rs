@@ -35,7 +35,7 @@ pub use key_value::{
     Namespaces, Page, Record, RecordChange, RecordKey, RecordOptions, Records, Routes, Sibling, TransactionHandle,
     TransactionOptions, TransactionRegistry, WriteReceipt,
 };
-pub use monitor::{Monitor, NodeInfo, Statistics, StorageListing};
+pub use monitor::{Monitor, NodeInfo, Statistics, StopCheck, StorageListing};
 pub use partitions::{
     Convergence, Fingerprints, HotKey, HotSpots, PartitionAction, Partitions, TableName, TabletLeader,
 };

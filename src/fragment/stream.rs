@@ -1,7 +1,8 @@
 //! Streams of batches between a fragment and its reader.
 //!
-//! A fragment that only reads, and loses its leader before it has given anything, is run once more with the next one. An aggregate
-//! gives nothing until its end, and leaders move also when all is well.
+//! A fragment that only reads, and loses its leader before it has given anything, is run again with the next one. An aggregate
+//! gives nothing until its end, and leaders move also when all is well. A plain scan gives the same rows in the same order on
+//! every replica, so it is run again at any point, and the rows that the reader has are skipped.
 
 use super::{
     driver::Driver,
@@ -16,6 +17,7 @@ use crate::{
             FRAGMENT_BATCHES_MAX, FRAGMENT_WINDOW_BYTES, FRAGMENTS_PER_PEER_MAX, STATEMENT_FRAGMENTS_PER_PEER_MAX,
             WAITING_FRAGMENTS_PER_PEER_MAX,
         },
+        time::Timestamp,
     },
     env::{TaskClass, queue::TrySendError},
     error::{Error, Result},
@@ -24,7 +26,11 @@ use crate::{
         mailbox::{Answer, Ask},
         peer::stopping,
     },
-    sql::{self, execute::memory::Held},
+    sql::{
+        self,
+        execute::memory::Held,
+        plan::{Node, expressions::is_volatile},
+    },
 };
 use std::{
     collections::VecDeque,
@@ -35,12 +41,18 @@ use std::{
     time::Duration,
 };
 
+/// How often one fragment is run again after it has lost its leader.
+const RERUNS_MAX: u32 = 3;
+/// A damaged leader takes a moment to hand over, so a fragment that meets damage is run again more often, with a pause.
+const DAMAGE_RERUNS_MAX: u32 = 100;
+const RERUN_PAUSE: Duration = Duration::from_millis(100);
+
 /// The batches that a fragment puts out. Dropping it stops the fragment.
 pub struct FragmentStream {
     source: Source,
     context: Arc<sql::expr::Context>,
     summary: Summary,
-    /// As long as the fragment could be run again without the reader noticing.
+    /// Present if the fragment only reads, and its leader can change.
     rerun: Option<Box<Rerun>>,
 }
 
@@ -51,10 +63,55 @@ struct Rerun {
     request: FragmentRequest,
     max: usize,
     began: Duration,
+    reruns: u32,
+    /// The rows that the reader has got, and how many of them the current run has yet to repeat.
+    given: usize,
+    to_skip: usize,
+}
+
+/// Whether a plan's rows and their order depend on nothing but the snapshot.
+fn is_repeatable(mut plan: &Node) -> bool {
+    loop {
+        plan = match plan {
+            Node::Scan(scan) => return !scan.table.is_multi() && !scan.filter.iter().any(is_volatile),
+            Node::Filter { input, predicate } if !is_volatile(predicate) => input,
+            Node::Project { input, expressions } if !expressions.iter().any(is_volatile) => input,
+            Node::Limit { input, .. } => input,
+            _ => return false,
+        };
+    }
 }
 
 impl Rerun {
+    /// Whether the fragment can be run again after an error without the reader noticing.
+    fn may_follow(&self, error: &Error) -> bool {
+        let may_resume = || {
+            // A failover of a leader-follower tablet may lose rows; the handover of a damaged leader does not.
+            let is_lossless =
+                error.is_damaged_replica() || self.fragments.router().topology().leadership(self.tablet).is_none();
+            is_lossless && self.request.view.snapshot != Timestamp::MAX && is_repeatable(&self.request.plan)
+        };
+        // A follower is read on one particular core.
+        let awaits_successor = error.is_damaged_replica() && self.tablet.as_follower().is_none();
+        let reruns_max = if awaits_successor { DAMAGE_RERUNS_MAX } else { RERUNS_MAX };
+        is_elsewhere(error, false) && self.reruns < reruns_max && (self.given == 0 || may_resume())
+    }
+
+    /// The rows of a batch that the reader has not got yet.
+    fn new_rows(&mut self, batch: Batch) -> Option<Batch> {
+        let skipped = self.to_skip.min(batch.rows);
+        self.to_skip -= skipped;
+        self.given += batch.rows - skipped;
+        match skipped {
+            0 => Some(batch),
+            _ => (skipped < batch.rows).then(|| batch.slice(skipped, batch.rows - skipped)),
+        }
+    }
+
     async fn start(&self) -> Result<Source> {
+        if self.reruns > 1 {
+            self.fragments.env().sleep(RERUN_PAUSE).await;
+        }
         let passed = self.fragments.env().now().saturating_sub(self.began);
         let time_left = self.request.time_left.map(|left| left.saturating_sub(passed));
         let request = FragmentRequest { time_left, ..self.request.clone() };
@@ -69,7 +126,7 @@ enum Source {
     /// The rows are on another node.
     Distant(Distant),
     /// The next leader is looked for in the reader's task.
-    Lost(Box<Rerun>),
+    Lost,
     Ended,
 }
 
@@ -118,7 +175,8 @@ impl Fragments {
 
     async fn own_fragment(&self, tablet: TabletId, request: FragmentRequest, max: usize) -> Result<FragmentStream> {
         let rerun = (self.router().local_core(tablet).is_none() && request.modify.is_none()).then(|| {
-            Box::new(Rerun { fragments: self.clone(), tablet, request: request.clone(), max, began: self.env().now() })
+            let (fragments, request, began) = (self.clone(), request.clone(), self.env().now());
+            Box::new(Rerun { fragments, tablet, request, max, began, reruns: 0, given: 0, to_skip: 0 })
         });
         Ok(FragmentStream { rerun, ..self.fragment_within(tablet, Origin::ThisNode, request, max).await? })
     }
@@ -213,7 +271,9 @@ impl FragmentStream {
         loop {
             let next = match &mut self.source {
                 Source::Ended => return Ok(None),
-                Source::Lost(rerun) => {
+                Source::Lost => {
+                    let rerun =
+                        self.rerun.as_ref().ok_or_else(|| Error::internal("a lost fragment cannot be run again"))?;
                     self.source = Box::pin(rerun.start()).await?;
                     continue;
                 }
@@ -271,9 +331,9 @@ impl FragmentStream {
                     stream.end.as_ref()?.as_ref().err().filter(|_| stream.batches.is_empty()).cloned()
                 })?
             }
-            Source::Local(_) | Source::Lost(_) | Source::Ended => None,
+            Source::Local(_) | Source::Lost | Source::Ended => None,
         };
-        error.filter(|error| self.rerun.is_none() || !is_elsewhere(error, false))
+        error.filter(|error| !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
     }
 
     /// The next of any stream from another core; `None` when one has ended or is lost.
@@ -282,7 +342,7 @@ impl FragmentStream {
             let next = match &mut stream.source {
                 Source::Remote(remote) => remote.poll_next(context),
                 Source::Distant(distant) => distant.poll_next(context),
-                Source::Local(_) | Source::Lost(_) | Source::Ended => Poll::Pending,
+                Source::Local(_) | Source::Lost | Source::Ended => Poll::Pending,
             };
             if let Poll::Ready(next) = next {
                 return Poll::Ready(stream.take(next));
@@ -292,10 +352,12 @@ impl FragmentStream {
     }
 
     fn take(&mut self, next: Next) -> Result<Option<Batch>> {
-        match (next, self.rerun.take()) {
-            (Next::Batch(batch), _) => Ok(Some(batch)),
-            (Next::End(Err(error)), Some(rerun)) if is_elsewhere(&error, false) => {
-                self.source = Source::Lost(rerun);
+        match (next, &mut self.rerun) {
+            (Next::Batch(batch), None) => Ok(Some(batch)),
+            (Next::Batch(batch), Some(rerun)) => Ok(rerun.new_rows(batch)),
+            (Next::End(Err(error)), Some(rerun)) if rerun.may_follow(&error) => {
+                (rerun.reruns, rerun.to_skip) = (rerun.reruns + 1, rerun.given);
+                self.source = Source::Lost;
                 Ok(None)
             }
             (Next::End(end), _) => {
@@ -309,7 +371,7 @@ impl FragmentStream {
 
     /// Whether the work is this core's, which does it only while `next` is awaited.
     pub fn is_local(&self) -> bool {
-        matches!(self.source, Source::Local(_) | Source::Lost(_))
+        matches!(self.source, Source::Local(_) | Source::Lost)
     }
 
     /// Whether something from another core is here already.
@@ -331,7 +393,7 @@ impl FragmentStream {
                 let peer = remote.fragments.peer(remote.target).ok();
                 peer.and_then(|peer| peer.streams.with(remote.number, held)?).unwrap_or(0)
             }
-            Source::Local(_) | Source::Lost(_) | Source::Ended => 0,
+            Source::Local(_) | Source::Lost | Source::Ended => 0,
         }
     }
 

@@ -57,6 +57,14 @@ impl Stage {
         }
     }
 
+    async fn metrics(&self, registry: &Registry) -> String {
+        let statuses = self.statuses().await;
+        if let Some(shard) = self.shard() {
+            super::repair::update_metrics(registry, shard, &statuses).await;
+        }
+        metrics::text(registry, &statuses)
+    }
+
     /// What the node is doing, as the end of a sentence.
     pub fn describe(&self) -> String {
         match self {
@@ -155,6 +163,7 @@ pub fn answers(
                     let troubles = troubles(shard, &statuses);
                     facts["status"] = if is_well && troubles.is_empty() { "ok" } else { "degraded" }.into();
                     facts["troubles"] = troubles.into();
+                    super::repair::add_health(&mut facts, shard, &statuses).await;
                     if let (Value::Object(facts), Value::Object(more)) = (&mut facts, manage::summary(shard, &statuses))
                     {
                         facts.extend(more);
@@ -169,7 +178,7 @@ pub fn answers(
         }),
         metrics: Box::new(move || {
             let (stage, registry) = (of_metrics(), registry.clone());
-            Box::pin(async move { metrics::text(&registry, &stage.statuses().await) })
+            Box::pin(async move { stage.metrics(&registry).await })
         }),
     }
 }

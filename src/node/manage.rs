@@ -47,7 +47,9 @@ pub fn summary(shard: &Shard, statuses: &[Status]) -> Value {
 
 /// How many more nodes may fail, whichever they are, before a partition loses its majority. `None` if one has lost it.
 fn tolerated_failures(topology: &Topology, statuses: &[Status], is_up: impl Fn(NodeId) -> bool) -> Option<usize> {
-    let out = out_of_service(statuses);
+    let ailing = statuses.iter().flat_map(|status| &status.ailing);
+    let unfit = ailing.filter(|one| !matches!(one.ailment, Ailment::Behind | Ailment::Leaderless));
+    let out: BTreeSet<_> = unfit.map(|one| (one.node, one.tablet)).collect();
     let spare = topology.tablets.iter().map(|(id, tablet)| {
         let works = |place: &&Place| is_up(place.seat.node) && !out.contains(&(place.seat.node, *id));
         tablet.wanted.iter().filter(works).count().checked_sub(tablet.wanted.len() / 2 + 1)
@@ -89,6 +91,8 @@ fn ailing(topology: &Topology, statuses: &[Status]) -> Vec<Value> {
         let state = match ailment {
             Ailment::Damaged => "damaged: takes part in nothing",
             Ailment::Stopped => "out of service until the node restarts",
+            Ailment::Repairing => "damaged: waits for a sound copy",
+            Ailment::DiskFull => "disk full",
             Ailment::Behind => "behind",
             Ailment::Leaderless => "without a leader",
         };
@@ -98,7 +102,7 @@ fn ailing(topology: &Topology, statuses: &[Status]) -> Vec<Value> {
 }
 
 /// Why statements would fail here, for `/ready`: partitions of which this node does not reach a majority that works, or no
-/// leader. `statuses` are those of its cores.
+/// leader. Rows are served without the system tablet, so that does not count. `statuses` are those of the node's cores.
 pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result::Result<(), String> {
     let Some(topology) = replicated(shard) else { return Ok(()) };
     if shard.control().is_provisional() {
@@ -109,8 +113,18 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
     let has_majority = |(id, tablet): &(&TabletId, &cluster::Tablet)| {
         let works =
             |place: &&Place| !shard.control().misses(place.seat.node) && !out.contains(&(place.seat.node, **id));
-        let needed = if topology.is_multi(**id) { 1 } else { tablet.wanted.len() / 2 + 1 };
-        tablet.wanted.iter().filter(works).count() >= needed
+        let mut working = tablet.wanted.iter().filter(works);
+        match &tablet.leadership {
+            _ if **id == topology.system_tablet() => true,
+            Some(state) => {
+                tablet.places().filter(works).any(|place| place.id() == state.leader) || {
+                    // A failover is in flight.
+                    working.count() > tablet.wanted.len() / 2
+                }
+            }
+            None if topology.is_multi(**id) => working.next().is_some(),
+            None => working.count() > tablet.wanted.len() / 2,
+        }
     };
     let all = topology.tablets.len();
     let lost = topology.tablets.iter().filter(|tablet| !has_majority(tablet)).count();
@@ -126,7 +140,8 @@ pub async fn check_majorities(shard: &Shard, statuses: &[Status]) -> std::result
         return Err(format!("{lost} of {all} partitions have no majority: {}", why.join(", ")));
     }
     // What a replica here does not hear of may be there, and be found by way of others.
-    let leaderless = ailing().filter(|one| one.ailment == Ailment::Leaderless);
+    let leaderless =
+        ailing().filter(|one| one.ailment == Ailment::Leaderless && one.tablet != topology.system_tablet());
     let confirm = |one: &Ailing| shard.env().timeout(CONFIRM_MAX, shard.router().call(one.tablet, calls::ReadBarrier));
     let confirmed = join_all(leaderless.map(|one| Box::pin(confirm(one))).collect()).await;
     match confirmed.iter().filter(|answer| !matches!(answer, Some(Ok(_)))).count() {

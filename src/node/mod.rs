@@ -72,6 +72,7 @@ pub(crate) mod migrate;
 pub(crate) mod offline;
 mod ports;
 mod progress;
+mod repair;
 mod routes;
 mod row;
 mod security;

@@ -28,9 +28,9 @@ use crate::{
     cluster::{
         Change, Topology,
         proto::{
-            CompactionRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys, LeaderStatePart, LeaderStateRequest,
-            LeadershipOffer, LoadReport, LogListing, LogReport, LogReportRequest, MemtableListing, NodeLinks,
-            OpsFilter, Proto, RowCounts, SnapshotReports, SstableListing,
+            CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint, HintCounts, HotKeys,
+            LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LogListing, LogReport, LogReportRequest,
+            MemtableListing, NodeLinks, OpsFilter, Proto, RepairStatus, RowCounts, SnapshotReports, SstableListing,
         },
     },
     env::queue::{Receiver, Sender},
@@ -187,6 +187,12 @@ family! {
     200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
     /// The snapshot at which the core's follower of a tablet may be read, if it may.
     202 PinFollower { tablet: crate::base::ids::TabletId } -> Option<Timestamp>, idempotent;
+    /// Has a leader send a damaged follower a copy of its tree. It is repeated until the reply has an index.
+    229 RequestCopy { request: Proto<CopyRequest> } -> Proto<CopyProgress>, idempotent;
+    /// Says that the disk of a node is full. It is repeated as long as that lasts.
+    230 ReportFullDisk { node: NodeId } -> (), idempotent;
+    /// The state of the core's scrub, repairs and disk.
+    231 GetRepairStatus -> Proto<RepairStatus>, idempotent;
     /// Asks whether the core's replica will take a tablet over. If so, it fetches the leader's transactions once it is elected.
     234 OfferLeadership { offer: Proto<LeadershipOffer> } -> bool, idempotent;
     /// A part of the transactions that were open when a leader on the core stepped down.

@@ -204,6 +204,11 @@ impl Shard {
                 self.router().avoid(call.node);
                 CoreReply::AnnounceStop(())
             }
+            CoreRequest::ReportFullDisk(call) => {
+                self.tablets().raft().iter().for_each(|replicas| replicas.note_full_disk(call.node));
+                CoreReply::ReportFullDisk(())
+            }
+            CoreRequest::GetRepairStatus(_) => CoreReply::GetRepairStatus(Proto(self.tablets().repair_status())),
             CoreRequest::GetWaits(_) => CoreReply::GetWaits(self.sequencer().shared().waits().oldest()),
             CoreRequest::FindEnded(call) => CoreReply::FindEnded(self.kv().find_ended(call.transactions)),
             CoreRequest::Ping(call) => {
@@ -246,8 +251,7 @@ impl Shard {
                 self.control().install_topology(call.topology).await.map(CoreReply::InstallTopology)
             }
             CoreRequest::InstallSnapshotPart(call) => {
-                let replicas =
-                    self.tablets().raft().ok_or_else(|| Error::internal("a single node was sent a tablet snapshot"))?;
+                let replicas = self.require_replicas()?;
                 replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
             }
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
@@ -257,6 +261,9 @@ impl Shard {
                 }
                 self.tablets().multi().set_paused(call.is_paused).await;
                 Ok(CoreReply::SetPaused(()))
+            }
+            CoreRequest::RequestCopy(call) => {
+                Ok(CoreReply::RequestCopy(Proto(self.require_replicas()?.send_copy(call.request.0)?)))
             }
             CoreRequest::ReportLog(call) => {
                 Ok(CoreReply::ReportLog(Proto(self.control().report_log(call.request.0).await?)))
@@ -293,6 +300,10 @@ impl Shard {
             }
             _ => Err(Error::internal("a core call has no handler")),
         }
+    }
+
+    fn require_replicas(&self) -> Result<&crate::tablet::raft::Replicas> {
+        self.tablets().raft().ok_or_else(|| Error::internal("a single node was sent a call for replicas"))
     }
 
     /// Tells all cores what was written on this one since the last report.

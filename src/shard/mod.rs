@@ -157,6 +157,9 @@ impl Shard {
         shard.recover().await?;
         shard.tasks().spawn(TaskClass::Background, shard.clone().tick());
         shard.tasks().spawn(TaskClass::Background, shard.tablets().clone().collect_dropped_data());
+        let router = shard.router().clone();
+        let scrubbing = shard.tablets().clone().scrub(move || router.topology().settings, shard.count());
+        shard.tasks().spawn(TaskClass::Background, scrubbing);
         Ok(shard)
     }
 

@@ -123,7 +123,8 @@ impl Tablet {
             }
             Started::Loading(writer, pack, tables, step) => {
                 self.read_barrier_for(writer.transaction).await?;
-                Box::pin(self.transactions.load(&writer, pack, &tables, step)).await.map(TabletReply::Load)
+                let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
+                loaded.map(TabletReply::Load).map_err(|failure| self.load_error(failure).into())
             }
             Started::LockingTable(waiting) => {
                 let holders = self.transactions.fence(waiting).await;

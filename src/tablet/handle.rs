@@ -6,7 +6,10 @@
 
 use super::{Replication, leader::Appointee};
 use crate::{
-    base::ids::{TabletId, TransactionId},
+    base::{
+        ids::{TabletId, TransactionId},
+        sqlstate::SqlState,
+    },
     catalog,
     env::Env,
     error::{Error, Result},
@@ -88,9 +91,23 @@ impl Tablet {
         self.replication.recheck_lease(self.id).await
     }
 
+    /// The error of a bulk load. A leader that is damaged or out of space may have taken a part of the pack and still lead, so the
+    /// pack must not be sent again.
+    pub(super) fn load_error(&self, failure: Failure) -> Error {
+        let error = self.error(failure);
+        let is_full = matches!(&self.replication, Replication::Raft(replicas) if replicas.disk_failure().is_some());
+        if is_full || error.is_damaged_replica() { crate::txn::interrupted(error) } else { error }
+    }
+
     /// Converts a failure of its transactions to the error that clients see.
     pub fn error(&self, failure: Failure) -> Error {
-        client_error(&self.transactions, failure)
+        let error = client_error(&self.transactions, failure);
+        match &self.replication {
+            Replication::Raft(replicas) if error.state() == SqlState::DISK_FULL => {
+                replicas.explain_full_disk(self.id, error)
+            }
+            _ => error,
+        }
     }
 }
 

@@ -28,6 +28,7 @@ pub mod raft;
 mod recovery;
 mod replication;
 mod report;
+mod scrub;
 mod set;
 mod upkeep;
 

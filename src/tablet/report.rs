@@ -31,7 +31,8 @@ impl TabletSet {
                 commit_index: if replica.appointment.is_some() { replica.applied() } else { status.commit.0 },
                 log_entries: status.last.index.0.saturating_sub(status.base.index.0),
                 tombstones: replica.lsm().map_or(0, |lsm| lsm.statistics().tombstones),
-                is_out_of_service: replica.appointment.as_ref().is_some_and(|appointment| appointment.has_diverged()),
+                is_out_of_service: replica.integrity.is_damaged()
+                    || replica.appointment.as_ref().is_some_and(|appointment| appointment.has_diverged()),
             }
         });
         let out = self.raft().into_iter().flat_map(|replicas| replicas.out_of_service().into_keys());

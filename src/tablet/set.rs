@@ -7,6 +7,7 @@ use super::{
     multi::{IndexKey, Multi},
     raft::{self, Replicas, Turn},
     recovery,
+    scrub::Scrub,
 };
 use crate::{
     base::{
@@ -54,6 +55,7 @@ struct Inner {
     own: Transactions,
     modes: Vec<Replication>,
     multi: Multi,
+    scrub: Scrub,
 }
 
 impl TabletSet {
@@ -67,7 +69,7 @@ impl TabletSet {
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
         let multi = Multi::new(storage, clock.sequencer.clone(), index_key, controls);
-        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi })))
+        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub: Scrub::default() })))
     }
 
     /// Closes the trees and the log. The next start rolls back what is still open.
@@ -147,6 +149,10 @@ impl TabletSet {
     /// The core's replicas of multi-leader tablets.
     pub fn multi(&self) -> &Multi {
         &self.0.multi
+    }
+
+    pub(super) fn scrub_state(&self) -> &Scrub {
+        &self.0.scrub
     }
 
     pub(super) fn modes(&self) -> &[Replication] {

@@ -10,6 +10,9 @@ use crate::{
     txn::Transactions,
 };
 
+const REBUILD_HINT: &str = "The replica is rebuilt from a sound one by itself. If this stays, start the nodes that have the other \
+    replicas; without a sound one, restore a backup.";
+
 /// The state of a core's periodic maintenance.
 #[derive(Default)]
 pub struct Upkeep {
@@ -52,7 +55,15 @@ impl TabletSet {
         let trees = self.trees();
         // Trees are on one disk, so one that is full speaks for all.
         let full = self.log().failure().into_iter().chain(trees.iter().find_map(Lsm::failure));
-        let mut troubles: Vec<Error> = full.chain(trees.iter().flat_map(Lsm::damage)).collect();
+        let mut troubles: Vec<Error> = full.collect();
+        if troubles.is_empty() {
+            troubles.extend(self.raft().and_then(Replicas::disk_failure));
+        }
+        troubles.extend(self.own().lsm().damage());
+        for replica in self.raft().map(Replicas::damaged).unwrap_or_default() {
+            let damage = replica.lsm().map_or_else(|| Vec::from_iter(replica.integrity.damage()), |lsm| lsm.damage());
+            troubles.extend(damage.into_iter().map(|error| error.with_hint(REBUILD_HINT)));
+        }
         if troubles.is_empty() {
             troubles.extend(trees.iter().find_map(Lsm::compaction_failure).map(|failure| stuck(&failure)));
         }

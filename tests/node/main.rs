@@ -55,6 +55,7 @@ mod preemption;
 mod protocol;
 mod pruning;
 mod records_api;
+mod repair;
 mod scaling;
 mod scripts;
 mod seeds;

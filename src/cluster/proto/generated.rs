@@ -457,3 +457,47 @@ pub struct AbortedStatements {
     #[prost(uint32, tag = "2")]
     pub last_statement: u32,
 }
+/// Asks a leader to send a damaged follower a copy of its tree, or how far that has come (src/tablet/raft/rebuild.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyRequest {
+    #[prost(uint32, tag = "1")]
+    pub tablet: u32,
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    #[prost(uint32, tag = "3")]
+    pub incarnation: u32,
+    #[prost(uint64, tag = "4")]
+    pub term: u64,
+    /// Names the copy. The same in each repetition.
+    #[prost(fixed64, tag = "5")]
+    pub handle: u64,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CopyProgress {
+    /// The last log entry in the copy. Absent until all of it has arrived.
+    #[prost(uint64, optional, tag = "1")]
+    pub index: ::core::option::Option<u64>,
+}
+/// A core's scrub, repairs and disk since the node started (src/tablet/scrub.rs).
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RepairStatus {
+    #[prost(uint64, tag = "1")]
+    pub scrub_passes: u64,
+    #[prost(uint64, tag = "2")]
+    pub scrub_read_bytes: u64,
+    #[prost(uint64, tag = "3")]
+    pub scrub_remaining_bytes: u64,
+    #[prost(uint64, tag = "4")]
+    pub scrub_damaged_files: u64,
+    /// In seconds since the Unix epoch.
+    #[prost(uint64, tag = "5")]
+    pub scrub_ended_at: u64,
+    #[prost(uint64, tag = "6")]
+    pub damaged_files: u64,
+    #[prost(uint64, tag = "7")]
+    pub damaged_replicas: u64,
+    #[prost(uint64, tag = "8")]
+    pub repairs: u64,
+    #[prost(bool, tag = "9")]
+    pub is_disk_full: bool,
+}

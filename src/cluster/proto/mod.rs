@@ -8,12 +8,12 @@
 mod generated;
 
 pub use generated::{
-    AbortedStatements, BufferedWrite, CompactionRequest, CoreMetrics, CoreReport, Hint, HintCount, HintCounts, HotKey,
-    HotKeys, Latency, LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer, LoadReport, LockedKey,
-    LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry, MemtableListing, Metric,
-    NodeLink, NodeLinks, OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, ReplicaReport, RowCounts,
-    SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion, SstableEntry, SstableListing, StorageRowCounts,
-    WrittenTable,
+    AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint,
+    HintCount, HintCounts, HotKey, HotKeys, Latency, LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer,
+    LoadReport, LockedKey, LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry,
+    MemtableListing, Metric, NodeLink, NodeLinks, OpenTransaction, OpsFilter, PartitionLoad, PartitionOps,
+    RepairStatus, ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion,
+    SstableEntry, SstableListing, StorageRowCounts, WrittenTable,
 };
 
 /// A protobuf message as a field or the reply of a call. It is encoded only when it leaves the node.

@@ -2,9 +2,11 @@
 //! ANALYZE finds out about tables. The values are those of the HTTP API.
 
 mod statistics;
+mod stop;
 mod storage;
 
 pub use statistics::Statistics;
+pub use stop::StopCheck;
 pub use storage::StorageListing;
 
 use super::state::{report::ask_all_cores, shared::Core};
@@ -109,6 +111,11 @@ impl Monitor {
             "latency_bounds_us": Vec::from_iter((0..DURATION_BUCKETS).map(|power| 1u64 << power)),
             "nodes": Vec::from_iter(nodes),
         })
+    }
+
+    /// Whether every partition stays available if this node stops now, and if not, why.
+    pub async fn safe_to_stop(&self) -> StopCheck {
+        stop::check(&self.0).await
     }
 
     /// The first `limit` entries of a listing of any node. 42704 if there is no such node, 57P03 if one of its cores does not answer.

@@ -21,6 +21,8 @@ const CONFLICT_TRIES_MAX: u32 = 100;
 /// For how long a statement is tried again because a partition's leader was lost, and how soon.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
+/// The pause for a change that is interrupted again and again.
+const INTERRUPTED_PAUSE: Duration = Duration::from_millis(100);
 
 /// The retry state of one statement.
 pub(super) struct Retry {
@@ -63,9 +65,14 @@ impl Retry {
         if !self.is_possible() || !self.may_help(session, &error) {
             return Err(error);
         }
-        self.tries_left -= 1;
+        // Each damaged replica is met once, and a statement may read many. `LEADERLESS_MAX` bounds these tries.
+        self.tries_left -= u32::from(!error.is_damaged_replica());
         let connection = &mut session.connection;
         connection.cancel.check()?;
+        // A damaged leader interrupts every try until it has handed over.
+        if is_interrupted(&error) && self.tries_left < CONFLICT_TRIES_MAX - 3 {
+            connection.core.shard.env().sleep(INTERRUPTED_PAUSE).await;
+        }
         if error.is_stale_catalog() {
             connection.refresh_catalog().await?;
         }
@@ -92,7 +99,7 @@ impl Retry {
         let portal = session.running_portal.take();
         session.abandon_statement().await;
         // A read waits for the new leader by itself.
-        if !self.is_read && error.has_lost_leader() {
+        if !self.is_read && error.has_lost_leader() || error.is_damaged_replica() {
             session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
         }
         (session.state.last_in_batch, session.running_portal) = (true, portal);
@@ -101,7 +108,7 @@ impl Retry {
 
     fn may_help(&self, session: &Session, error: &Error) -> bool {
         let running_for = session.connection.core.shard.env().now().saturating_sub(session.began);
-        let awaits_leader = error.has_lost_leader() && running_for < LEADERLESS_MAX;
+        let awaits_leader = (error.has_lost_leader() || error.is_damaged_replica()) && running_for < LEADERLESS_MAX;
         match self.is_read {
             true => error.is_stale_catalog() || self.is_autocommit && (error.is_retryable() || awaits_leader),
             false => error.is_retryable() || awaits_leader && error.effect() == Effect::NotDone,

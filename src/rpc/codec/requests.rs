@@ -116,6 +116,8 @@ choice!(Ailment, "ailment of a replica":
     2 Stopped,
     3 Behind,
     4 Leaderless,
+    5 Repairing,
+    6 DiskFull,
 );
 
 record!(ScratchStatistics { files, bytes, written_bytes, memory_bytes, memory_bytes_max });

@@ -393,6 +393,22 @@ impl Log {
         (is_full && !inner.may_get_room()).then(|| inner.no_space())
     }
 
+    /// Whether the device has no room for the next segment. The current one still takes records.
+    #[inline]
+    pub fn is_full(&self) -> bool {
+        self.0.inner.full_since.get().is_some()
+    }
+
+    /// Whether a record fits and leaves room for a number of short ones.
+    pub fn leaves_reserve(&self, bytes: usize) -> bool {
+        !self.is_full() || self.0.inner.has_room(bytes + (self.0.inner.options.segment_bytes / 16) as usize)
+    }
+
+    /// The error for a record that a full device has no room for.
+    pub fn no_space(&self) -> Error {
+        self.0.inner.no_space()
+    }
+
     /// What is appended meanwhile is needed for a start: a full device is to be no reason against it.
     pub fn set_starting(&self, is_starting: bool) {
         self.0.inner.is_starting.set(is_starting);

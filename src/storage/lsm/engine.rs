@@ -547,8 +547,9 @@ impl Engine {
 
     /// Notes that background work failed; it will be tried again.
     pub fn fail(&self, error: &Error) {
-        tracing::error!("storage: {error:?}");
-        self.failure.replace(Some(error.clone()));
+        if self.failure.replace(Some(error.clone())).is_none() {
+            tracing::error!("storage: {error:?}");
+        }
         self.changed.set();
     }
 }

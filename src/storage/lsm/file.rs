@@ -27,6 +27,9 @@ use std::rc::Rc;
 /// The end of a file that is read when it is opened; nearly always all that is needed.
 const TAIL_BYTES: u64 = 16 << 10;
 
+/// Hears of damage each time a reader meets it, and returns the error for that reader.
+pub type OnDamage = Rc<dyn Fn(Error) -> Error>;
+
 /// What all tables of a tree share.
 pub struct Store {
     pub env: Env,
@@ -42,6 +45,9 @@ pub struct Store {
     leaving: Cell<usize>,
     /// By number, the first error of each table that could not be read as it should. A restart tries anew.
     pub damage: RefCell<BTreeMap<u64, Error>>,
+    pub on_damage: RefCell<Option<OnDamage>>,
+    /// Damage is not logged: the files are no tree's yet, or the caller reports it.
+    is_silent: Cell<bool>,
     pub bytes_read: Cell<u64>,
     pub bytes_written: Cell<u64>,
     pub metadata_bytes: Cell<usize>,
@@ -60,10 +66,19 @@ impl Store {
             garbage: RefCell::default(),
             leaving: Cell::new(0),
             damage: RefCell::default(),
+            on_damage: RefCell::default(),
+            is_silent: Cell::new(false),
             bytes_read: Cell::new(0),
             bytes_written: Cell::new(0),
             metadata_bytes: Cell::new(0),
         })
+    }
+
+    /// One that logs no damage.
+    pub fn silent(env: &Env, options: &Options) -> Rc<Store> {
+        let store = Store::new(env, options);
+        store.is_silent.set(true);
+        store
     }
 
     /// Other tables are read from now on, in which nothing is later than `newest`.
@@ -83,15 +98,21 @@ impl Store {
     }
 
     /// Notes an error about a table's bytes, and says what can be done about it.
-    fn note_damage(&self, number: u64, error: Error) -> Error {
+    pub(super) fn note_damage(&self, number: u64, error: Error) -> Error {
         let error = error.with_hint(
             "Nothing was served from the damaged place. Restore the file from a copy, or the node from a replica.",
         );
         self.damage.borrow_mut().entry(number).or_insert_with(|| {
-            tracing::error!("{error}");
+            if !self.is_silent.get() {
+                tracing::error!("{error}");
+            }
             error.clone()
         });
-        error
+        let hook = self.on_damage.borrow().clone();
+        match hook {
+            Some(hook) => hook(error),
+            None => error,
+        }
     }
 
     /// Where the table of a number lies.

@@ -102,7 +102,7 @@ impl Arriving {
         let state = described(manifest)?;
         let mut missing: BTreeMap<u64, TableMeta> =
             state.levels.iter().flatten().map(|meta| (meta.number, meta.clone())).collect();
-        let (dir, store) = (&options.dir, Store::new(env, options));
+        let (dir, store) = (&options.dir, Store::silent(env, options));
         let doing = |error| Error::io(format_args!("making {} ready", dir.display()), error);
         env.create_dir_all(dir).await.map_err(doing)?;
         let mut names = env.list(dir).await.map_err(doing)?;

@@ -43,6 +43,7 @@ mod resident;
 pub mod retention;
 mod run;
 mod sample;
+mod scrub;
 mod statistics;
 mod stored;
 pub mod table;
@@ -57,7 +58,7 @@ mod writer;
 pub use bulk::{Bulk, BulkRow, Installed, Look};
 pub use cursor::{Cursor, Direction, Range, Step};
 pub use deleted::DeletedRange;
-pub use file::Table;
+pub use file::{OnDamage, Table};
 pub use image::{Arriving, Image, Imaging, clear, is_tree};
 pub use inspect::{NewestVersions, sstables_of};
 pub use latest::Latest;
@@ -489,6 +490,14 @@ impl Lsm {
     /// What is wrong with tables that could not be read as they should. They stay as they are, and others are merged around them.
     pub fn damage(&self) -> Vec<Error> {
         self.engine().store.damage.borrow().values().cloned().collect()
+    }
+
+    /// Sets the hook for damage. It hears at once of what is known already.
+    pub fn on_damage(&self, hook: OnDamage) {
+        self.engine().store.on_damage.replace(Some(hook.clone()));
+        if let Some(known) = self.damage().pop() {
+            hook(known);
+        }
     }
 
     /// Stops the tasks, letting them end what they are at. Does not flush: the log has everything.

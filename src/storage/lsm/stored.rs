@@ -114,7 +114,16 @@ struct Progress {
 impl Table {
     /// Reads all of it and checks all that can be checked: checksums, the order of keys and versions, that filters and
     /// indexes lead to every key, and that as much is there as the table says. Shows each version.
-    pub async fn read_all(&self, mut visit: impl FnMut(StoredVersion<'_>) -> Result<()>) -> Result<()> {
+    pub async fn read_all(&self, visit: impl FnMut(StoredVersion<'_>) -> Result<()>) -> Result<()> {
+        self.read_paced(visit, &mut async |_: u64| Ok(())).await
+    }
+
+    /// The same, awaiting `pace` with the bytes of each read.
+    pub(super) async fn read_paced(
+        &self,
+        mut visit: impl FnMut(StoredVersion<'_>) -> Result<()>,
+        pace: &mut impl AsyncFnMut(u64) -> Result<()>,
+    ) -> Result<()> {
         let mut progress = Progress::default();
         for (number, part) in self.metadata.parts.iter().enumerate() {
             let (filter, index) = self.load_part(number).await?;
@@ -147,6 +156,7 @@ impl Table {
                         done += 1;
                     }
                 }
+                pace(bytes).await?;
             }
         }
         let properties = &self.metadata.properties;

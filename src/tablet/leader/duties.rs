@@ -135,6 +135,10 @@ impl Appointee {
 
     /// Gives way to the successor once that has the whole log, and no reply waits for a follower.
     fn hand_over(&self, followers: &[FollowerProgress], last: Index) -> Option<Action> {
+        if let Some(forced) = self.replica.integrity.forced_successor.get() {
+            let has_all = followers.iter().any(|it| it.id == forced && it.matched == last);
+            return has_all.then_some(Action::Vacate(Vacancy::Handover(key_of(forced))));
+        }
         let (successor, round) = (self.state.successor.get()?, self.state.leading.borrow().barrier.1);
         let has_all = |follower: &FollowerProgress| follower.matched == last && follower.round >= round;
         let is_ready = followers.iter().any(|it| it.id == successor && has_all(it)) && self.all_in_sync(has_all);

@@ -76,6 +76,11 @@ impl Appointment {
         self.pins.get().0.iter().any(Option::is_some)
     }
 
+    /// Whether its leader waits for a follower.
+    pub(super) fn is_in_sync(&self, id: ReplicaId) -> bool {
+        self.leading.borrow().in_sync.contains(&id)
+    }
+
     /// Whether the replica has diverged.
     pub(super) fn has_diverged(&self) -> bool {
         self.divergence.get().is_some()
@@ -251,7 +256,11 @@ impl Appointee {
         let group = self.replica.group.borrow();
         let is_prepare = |entry: &Entry| matches!(record_of(entry), Some(Record::Prepare { .. }));
         let is_in_sync = group.is_following() && self.state.leading.borrow().in_sync.contains(&self.replica.id);
-        if !is_in_sync || !self.replica.has_decided_all() || group.unapplied().any(is_prepare) {
+        if !is_in_sync
+            || self.replica.integrity.is_damaged()
+            || !self.replica.has_decided_all()
+            || group.unapplied().any(is_prepare)
+        {
             return None;
         }
         let snapshot = self.replica.newest_commit();

@@ -34,7 +34,8 @@ impl Appointee {
 
     /// Whether entries can reach a follower, as far as is known.
     pub(super) fn is_available(&self, follower: &FollowerProgress) -> bool {
-        !self.is_silent(follower) && !self.replicas.is_paused_with(follower.id.node)
+        let node = follower.id.node;
+        !self.is_silent(follower) && !self.replicas.is_paused_with(node) && !self.replicas.is_disk_full(node)
     }
 
     /// Whether `sync_followers` other nodes have a follower that `counts`.
@@ -76,6 +77,9 @@ impl Appointee {
             || self.replica.leads().is_none_or(|term| !self.leads(term))
         {
             return Ok(());
+        }
+        if let Some(full) = self.replicas.no_space(self.replica.group.borrow().followers().map(|it| it.id.node)) {
+            return Err(full);
         }
         let wanted = self.state.leading.borrow().sync_followers;
         let message = format!("partition {} has fewer live followers than sync_followers = {wanted}", self.tablet());
@@ -158,7 +162,10 @@ impl LeaderJournal {
 
 impl txn::Group for LeaderJournal {
     fn propose(&self, record: Vec<u8>) -> Result<u64> {
-        if self.appointee().is_some_and(|it| it.state.successor.get().is_some()) {
+        if self
+            .appointee()
+            .is_some_and(|it| it.state.successor.get().or(it.replica.integrity.forced_successor.get()).is_some())
+        {
             let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the partition is being handed to another leader");
             return Err(error.with_hint("Run the transaction again."));
         }
@@ -170,6 +177,7 @@ impl txn::Group for LeaderJournal {
     }
 
     fn check_followers(&self) -> Result<()> {
+        self.proposer.check_followers()?;
         self.appointee().map_or(Ok(()), |appointee| appointee.check_sync_followers())
     }
 

@@ -43,7 +43,10 @@ use self::{
     calls::{MultiReply, MultiRequest},
     replica::Replica,
 };
-use super::{Replication, Tablet, raft::Replicas};
+use super::{
+    Replication, Tablet,
+    raft::{Replicas, Service},
+};
 use crate::{
     base::{
         ids::{IndexId, NodeId, Seat, TabletId},
@@ -119,6 +122,28 @@ impl Host {
     /// Whether operations are pushed to another replica now.
     fn is_live(&self, seat: Seat) -> bool {
         !self.is_paused.get() && !self.paused_nodes.borrow().contains(&seat.node) && self.is_reachable(seat)
+    }
+
+    /// The damage of a replica's storage, and which requests it leaves to the others.
+    fn damage(&self, tablet: TabletId) -> Option<(Error, Service)> {
+        let stored = self.raft.as_ref()?.replica(tablet)?;
+        Some((stored.integrity.damage()?, stored.integrity.service.get()))
+    }
+
+    /// Refuses what a damaged replica leaves to the others, and writes for whose quorum too few disks have room.
+    fn admit(&self, tablet: TabletId, request: &MultiRequest) -> Result<()> {
+        match (self.damage(tablet), request, &self.raft) {
+            // The others need its operations.
+            (_, MultiRequest::FetchUpdates(_), _) => Ok(()),
+            (Some((damage, Service::Withdrawn)), ..)
+            | (Some((damage, Service::NoScans)), MultiRequest::CatchUp(_) | MultiRequest::ScanRecords(_), _) => {
+                Err(Error::damaged_replica(&damage))
+            }
+            (_, MultiRequest::Mutate(call), Some(raft)) if !call.request.0.is_sloppy => {
+                raft.check_quorum_space(tablet, call.request.0.acks as usize)
+            }
+            _ => Ok(()),
+        }
     }
 
     /// The wall clock as a stamp.
@@ -202,6 +227,7 @@ impl Multi {
     /// Executes a call. Rare ones are boxed, or every call would pay for their size.
     pub async fn execute(&self, tablet: TabletId, request: MultiRequest) -> Result<MultiReply> {
         use {MultiReply as Reply, MultiRequest as Request};
+        self.host.admit(tablet, &request)?;
         let replica = &self.replica(tablet).await?;
         Ok(match request {
             Request::Mutate(call) => Reply::Mutate(Proto(push::mutate(replica, call.request.0).await?)),

@@ -215,6 +215,10 @@ impl Puller {
         if !replica.host.is_reachable(peer.place.seat) {
             return Err(unavailable("the peer cannot be reached"));
         }
+        // What it pulls counts towards write quorums.
+        if let Some((damage, super::Service::Withdrawn)) = replica.host.damage(replica.tablet.id) {
+            return Err(damage);
+        }
         let now = fetch(&replica, &peer, Some(&AppliedSet::default())).await?.applied;
         let overdue = self.overdue.replace(now.clone()).unwrap_or(now);
         if !replica.host.is_live(peer.place.seat) {

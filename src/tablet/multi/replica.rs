@@ -318,7 +318,7 @@ impl Replica {
     }
 
     pub fn status(self: &Rc<Self>) -> ReplicaStatus {
-        let (layout, needs_sync) = (self.layout(), !self.is_readable());
+        let (layout, needs_sync) = (self.layout(), !self.is_readable() || self.host.damage(self.tablet.id).is_some());
         let link = |peer: &Rc<Peer>| LinkStatus { target: peer.place.seat.node.0, ops_pushed: peer.ops_pushed.get() };
         let state = self.state.borrow();
         ReplicaStatus {

@@ -26,6 +26,10 @@ pub enum Ailment {
     Behind,
     /// It has not found a leader for some time.
     Leaderless,
+    /// Its tree is damaged. It votes and replicates until it has a sound copy.
+    Repairing,
+    /// Its disk is full. It serves reads, and catches up when there is room.
+    DiskFull,
 }
 
 impl Replicas {
@@ -39,10 +43,19 @@ impl Replicas {
         let mut ailing: Vec<Ailing> = out.collect();
         for replica in self.all() {
             let tablet = replica.tablet;
-            if replica.leaderless_since().is_some_and(|since| now >= since + LEADERLESS_MAX) {
+            let group = replica.group.borrow();
+            let leads_without_tree = group.status().leader == Some(replica.id) && replica.lsm().is_none();
+            let damaged = replica.integrity.damaged_followers(now).into_iter().map(|id| id.node);
+            let damaged = damaged.chain(replica.integrity.is_damaged().then_some(own));
+            ailing.extend(damaged.map(|node| Ailing { node, tablet, ailment: Ailment::Repairing }));
+            let full = group.followers().map(|it| it.id.node).chain([own]).filter(|node| self.is_disk_full(*node));
+            ailing.extend(full.map(|node| Ailing { node, tablet, ailment: Ailment::DiskFull }));
+            if leads_without_tree && !replica.is_private()
+                || replica.leaderless_since().is_some_and(|since| now >= since + LEADERLESS_MAX)
+            {
                 ailing.push(Ailing { node: own, tablet, ailment: Ailment::Leaderless });
             }
-            let lagging = replica.group.borrow().lagging_replicas();
+            let lagging = group.lagging_replicas();
             let heard_of = lagging.iter().filter(|id| !self.0.detector.borrow().suspects(id.node));
             ailing.extend(heard_of.map(|id| Ailing { node: id.node, tablet, ailment: Ailment::Behind }));
         }

@@ -52,8 +52,23 @@ pub enum Arrival {
     Ready { handle: u64, follower: Box<Follower> },
 }
 
+impl Arrival {
+    /// Whether it is all of this snapshot.
+    pub(super) fn is_ready(&self, wanted: u64) -> bool {
+        matches!(self, Arrival::Ready { handle, .. } if *handle == wanted)
+    }
+}
+
 /// Lets the next piece come when it is dropped.
-struct Taking<'a>(&'a Replica);
+pub(super) struct Taking<'a>(&'a Replica);
+
+impl Replica {
+    /// Reserves the folder in which snapshots arrive.
+    pub(super) fn begin_receiving(&self) -> Taking<'_> {
+        self.is_receiving.set(true);
+        Taking(self)
+    }
+}
 
 impl Drop for Taking<'_> {
     fn drop(&mut self) {
@@ -71,8 +86,7 @@ impl Replicas {
         if replica.is_receiving.get() || replica.group.borrow().installs_snapshot() {
             return Err(refused("another snapshot is being taken in"));
         }
-        replica.is_receiving.set(true);
-        let _taking = Taking(&replica);
+        let _taking = replica.begin_receiving();
         let before = replica.arrival.take();
         let (arrival, answer) = self.take_in(&replica, before, part).await?;
         *replica.arrival.borrow_mut() = Some(arrival);
@@ -127,8 +141,7 @@ impl Replicas {
     }
 
     /// The tree that was in use until the record that ends at `end` is not needed when that is durable.
-    pub(super) fn give_up(&self, replica: &Rc<Replica>, old: Box<Follower>, end: LogPosition) {
-        tracing::info!(tablet = %replica.tablet, index = replica.applied(), "takes its state from a snapshot");
+    pub(super) fn give_up(&self, replica: &Rc<Replica>, old: Option<Box<Follower>>, end: LogPosition) {
         let (replicas, replica) = (self.clone(), replica.clone());
         let giving_up = async move {
             if replicas.0.log.durable(end).await.is_err() {
@@ -136,7 +149,7 @@ impl Replicas {
                 return;
             }
             let dir = replicas.dir_of(replica.tablet, replica.slot.get().other());
-            let closed = old.lsm().close().await;
+            let closed = if let Some(old) = &old { old.lsm().close().await } else { Ok(()) };
             let cleared = lsm::clear(&replicas.0.common.env, &dir).await;
             if let Err(error) = closed.and(cleared) {
                 tracing::warn!(%error, "an old tree is still there; the next snapshot replaces it");

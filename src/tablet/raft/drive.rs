@@ -4,8 +4,9 @@
 //! out, writes go into the core's log, committed entries are applied, reads are answered, roles change. A second task waits
 //! for the log and tells groups what is durable; a third one makes time pass.
 
-use super::{Inner, Replicas, Tables, record, replica::Proposer, replica::Replica};
+use super::{Inner, Replicas, Tables, propose::Proposer, record, replica::Replica, space::Unwritten};
 use crate::{
+    base::sqlstate::SqlState,
     env::{Stage, TaskClass},
     replication::raft::{Duties, Event, Term, WriteNumber},
     storage::log::LogPosition,
@@ -31,14 +32,14 @@ impl Replicas {
     /// Starts the tasks.
     pub(super) fn start(&self) {
         let (driver, syncer, ticker) = (self.clone(), self.clone(), self.clone());
-        let (watcher, giver) = (self.clone(), self.clone());
+        let (watcher, guard) = (self.clone(), self.clone());
         let env = &self.0.common.env;
         let tasks = vec![
             env.spawn(TaskClass::Replication, async move { driver.drive().await }),
             env.spawn(TaskClass::Replication, async move { syncer.sync().await }),
             env.spawn(TaskClass::Replication, async move { ticker.tick().await }),
             env.spawn(TaskClass::Replication, async move { watcher.watch().await }),
-            env.spawn(TaskClass::Background, async move { giver.hand_over_when_full().await }),
+            env.spawn(TaskClass::Replication, async move { guard.guard().await }),
             env.spawn(TaskClass::Background, super::keep::run(self.clone())),
         ];
         self.0.tasks.borrow_mut().extend(tasks);
@@ -132,7 +133,8 @@ impl Replicas {
                 inner.push(&replica);
             }
         };
-        let proposer = Proposer { replica: weak, term, push: Box::new(push) };
+        let (replicas, is_space_short) = (super::WeakReplicas(Rc::downgrade(&self.0)), self.0.space.is_short.clone());
+        let proposer = Proposer { replica: weak, term, push: Box::new(push), replicas, is_space_short };
         let group: Box<dyn crate::txn::Group> = match replica.appointment {
             Some(_) => Box::new(LeaderJournal { proposer, replicas: super::WeakReplicas(Rc::downgrade(&self.0)) }),
             None => Box::new(proposer),
@@ -200,25 +202,37 @@ impl Replicas {
     }
 
     fn write(&self, replica: &Rc<Replica>, mut write: crate::replication::raft::Write) {
-        let start = self.0.log.end();
         let old = match write.snapshot.as_mut().map(|snapshot| replica.install(snapshot)).transpose() {
             Ok(old) => old,
             Err(error) => return self.0.broken(replica, &error),
         };
-        let bytes = record::wrote(replica.tablet, &write);
-        let end = match self.0.log.append_without_hurry(&[&bytes]) {
-            Ok(end) => end,
-            Err(error) => {
-                // What is durable later must not pass for this one: the replica acknowledges nothing and votes no more. The
-                // others go on without it; a restart, with room on the disk, mends it.
-                return self.0.broken(replica, &error);
-            }
-        };
-        if let Some(old) = old {
-            self.give_up(replica, old, end);
+        let (installs, first_index) = (old.is_some(), write.entries.first().map(|first| first.id.index.0));
+        if installs {
+            self.watch_tree(replica);
         }
-        if let Some(first) = write.entries.first() {
-            replica.placed.borrow_mut().push_back((first.id.index.0, start));
+        let bytes = record::wrote(replica.tablet, &write);
+        self.append(replica, Unwritten { bytes, number: write.number, first_index, installs, old: old.flatten() });
+        self.check_log();
+    }
+
+    /// Appends a group's write after its earlier ones, now or once the log has room.
+    pub(super) fn append(&self, replica: &Rc<Replica>, write: Unwritten) {
+        if replica.is_stalled() {
+            return self.defer(replica, write);
+        }
+        let start = self.0.log.end();
+        let end = match self.0.log.append_without_hurry(&[&write.bytes]) {
+            Ok(end) => end,
+            Err(error) if error.state() == SqlState::DISK_FULL => return self.defer(replica, write),
+            // What is durable later must not pass for this write, so the replica acknowledges nothing and votes no more.
+            Err(error) => return self.0.broken(replica, &error),
+        };
+        if write.installs {
+            tracing::info!(tablet = %replica.tablet, index = replica.applied(), "takes its state from a snapshot");
+            self.give_up(replica, write.old, end);
+        }
+        if let Some(first) = write.first_index {
+            replica.placed.borrow_mut().push_back((first, start));
         }
         self.0.writing.borrow_mut().push_back(Writing { end, replica: replica.clone(), number: write.number });
         self.0.written.set();

@@ -5,7 +5,7 @@
 //! beginning, behind which it needs nothing older than its first entry that is not in tables; and when these are durable the
 //! log lets go.
 
-use super::{Replicas, record, recover};
+use super::{Replica, Replicas, arrive::Slot, record, recover};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -16,6 +16,7 @@ use crate::{
 /// Looks after the log, for as long as the core is there.
 pub async fn run(replicas: Replicas) {
     let env = replicas.0.common.env.clone();
+    let mut is_failing = false;
     loop {
         env.sleep(replicas.0.options.keep_every).await;
         let log = &replicas.0.log;
@@ -25,7 +26,10 @@ pub async fn run(replicas: Replicas) {
             false if log.statistics().kept_bytes <= kept_bytes_max => continue,
             false => LogPosition(log.end().0.saturating_sub(kept_bytes_max / 2)),
         };
-        if let Err(error) = replicas.let_go(before).await {
+        let failure = replicas.let_go(before).await.err();
+        if !std::mem::replace(&mut is_failing, failure.is_some())
+            && let Some(error) = failure
+        {
             tracing::warn!(%error, "the log is kept for now");
         }
     }
@@ -52,21 +56,21 @@ impl Replicas {
             let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "a replica is out of service");
             return Err(error.with_hint("Restart the node: it finds in the log what the replica needs."));
         }
+        let (env, folder) = (&self.0.common.env, &self.0.options.dir);
+        if self.0.log.is_full() {
+            // The records below would use up the log's reserve in vain if this file cannot be written.
+            recover::write_needed(env, folder, recover::read_needed(env, folder).await?.unwrap_or_default()).await?;
+        }
         // Others may have come and gone meanwhile; from here on nobody does until all is written.
         let all = self.all();
         let (mut needed, mut end) = (self.0.log.end(), LogPosition::default());
         for replica in &all {
             let applied = replica.applied_durably();
-            let mut group = replica.group.borrow_mut();
-            // What it is about to replace must stay.
-            let to = group.needed_from().min(Index(applied));
-            let Some((id, membership)) = group.compact(to) else { return Ok(()) };
-            let status = group.status();
-            let hard_state = HardState { term: status.term, vote: status.vote, commit: status.commit };
-            let state =
-                Write { number: WriteNumber(0), hard_state, snapshot: None, truncate_from: None, entries: Vec::new() };
-            let snapshot = Snapshot { id, membership, handle: replica.slot.get().0 };
-            let base = record::Base { incarnation: replica.id.incarnation, applied, snapshot, state };
+            // What is about to be sent must stay. A follower with a full disk may not take it for a long time.
+            let has_full = replica.group.borrow().followers().any(|it| self.is_disk_full(it.id.node));
+            let to = if has_full { Index(applied) } else { replica.group.borrow().needed_from().min(Index(applied)) };
+            let Some(base) = base_of(replica, to, applied, replica.slot.get()) else { return Ok(()) };
+            let (id, status) = (base.snapshot.id, replica.group.borrow().status());
             if let Some(from) = replica.needs_log_from(id.index.0).filter(|_| status.last.index > id.index) {
                 needed = needed.min(from);
             }
@@ -77,10 +81,21 @@ impl Replicas {
         // A commit that is durable holds the log back only once it is applied.
         self.0.home.apply_durable();
         let needed = self.0.home.needed_from().map_or(needed, |home| home.min(needed));
-        let (env, folder) = (&self.0.common.env, &self.0.options.dir);
         // Before anything goes: a restart reads from here on.
         recover::write_needed(env, folder, needed).await?;
         self.0.log.release(needed);
         Ok(())
     }
+}
+
+/// Truncates a group's log up to `to` at most, and returns the record that replaces all before: its tree in `slot` has the
+/// entries up to `applied`. `None` while a snapshot is being written.
+pub(super) fn base_of(replica: &Replica, to: Index, applied: u64, slot: Slot) -> Option<record::Base> {
+    let mut group = replica.group.borrow_mut();
+    let (id, membership) = group.compact(to)?;
+    let status = group.status();
+    let hard_state = HardState { term: status.term, vote: status.vote, commit: status.commit };
+    let state = Write { number: WriteNumber(0), hard_state, snapshot: None, truncate_from: None, entries: Vec::new() };
+    let snapshot = Snapshot { id, membership, handle: slot.0 };
+    Some(record::Base { incarnation: replica.id.incarnation, applied, snapshot, state })
 }

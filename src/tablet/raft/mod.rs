@@ -15,6 +15,7 @@
 //!
 //! Start with `replica.rs`, then `drive.rs`, `post.rs`, `due.rs`, `keep.rs` and `record.rs`; `send.rs` and `arrive.rs` are the two
 //! ends of a snapshot, `hearsay.rs` is for leaders that hear nothing of the system tablet.
+//! `integrity.rs` and `rebuild.rs` handle damaged trees, `space.rs` full disks.
 
 pub mod adopt;
 mod ailing;
@@ -22,28 +23,34 @@ mod arrive;
 mod drive;
 mod due;
 mod hearsay;
+mod integrity;
 mod keep;
 mod part;
 mod post;
 mod private;
+mod propose;
+mod rebuild;
 mod record;
 mod recover;
 mod replica;
 mod send;
 #[cfg(test)]
 mod snapshot_tests;
+mod space;
 #[cfg(test)]
 mod tests;
 mod watch;
 
 pub use ailing::{Ailing, Ailment};
 pub use due::Turn;
+pub use integrity::{Integrity, Repairs, Service};
 pub use private::{placed_incarnation, private_incarnation};
+pub(super) use propose::Proposer;
+pub use rebuild::Rebuild;
 pub use record::{MARK, Record};
 pub(crate) use recover::Recovered;
 pub use recover::read_needed;
 pub(super) use recover::write_needed;
-pub(super) use replica::Proposer;
 pub use replica::Replica;
 
 use crate::{
@@ -66,7 +73,6 @@ use bytes::Bytes;
 use drive::Writing;
 use hearsay::Hearsay;
 use post::Post;
-use recover::Kept;
 use send::Sending;
 use std::{
     cell::{Cell, RefCell},
@@ -192,6 +198,8 @@ struct Inner {
     post: RefCell<Post>,
     hearsay: Hearsay,
     sending: Sending,
+    repairs: Repairs,
+    space: space::Space,
     out_of_service: RefCell<BTreeMap<TabletId, OutOfService>>,
     /// The incarnations of those that stopped because they had lost acknowledged entries.
     outdated: RefCell<BTreeMap<TabletId, u32>>,
@@ -230,6 +238,8 @@ impl Replicas {
             post: RefCell::default(),
             hearsay: Hearsay::default(),
             sending: Sending::default(),
+            repairs: Repairs::default(),
+            space: space::Space::default(),
             out_of_service: RefCell::default(),
             outdated: RefCell::default(),
             tasks: RefCell::default(),
@@ -251,25 +261,6 @@ impl Replicas {
         }
         replicas.start();
         Ok(replicas)
-    }
-
-    async fn start_kept(&self, tablet: TabletId, kept: Kept) -> Result<()> {
-        let Kept { incarnation, placed, slot, mut stored, .. } = kept;
-        // Every replica has a tree before its first record. An empty one in its place would claim entries that it lacks.
-        let dir = self.dir_of(tablet, slot);
-        if !lsm::is_tree(&self.0.common.env, &dir).await? {
-            return Err(Error::corrupt(format!("the tree in {} is missing", dir.display())));
-        }
-        let beside = self.dir_of(tablet, slot.other());
-        if lsm::is_tree(&self.0.common.env, &beside).await? {
-            // A snapshot that came too late to be installed, or the state before one.
-            lsm::clear(&self.0.common.env, &beside).await?;
-        }
-        let follower = self.open_tree(tablet, slot, incarnation).await?;
-        stored.applied = stored.applied.max(raft::Index(follower.end().0));
-        let replica = self.start_replica(tablet, incarnation, stored, follower, slot)?;
-        *replica.placed.borrow_mut() = placed;
-        Ok(())
     }
 
     /// The core's environment.
@@ -337,7 +328,7 @@ impl Replicas {
         // In one step: the log keeps what replicas need that it knows of.
         let end = self.0.log.append(&[&record::base(tablet, &base)])?;
         let stored = raft::Stored { membership, ..raft::Stored::default() };
-        self.start_replica(tablet, own.incarnation, stored, follower, Slot(0))?;
+        self.start_replica(tablet, own.incarnation, stored, Some(follower), Slot(0))?;
         self.0.log.durable(end).await
     }
 
@@ -352,6 +343,9 @@ impl Replicas {
         let end = self.0.log.append(&[&record::removed(tablet)])?;
         self.0.log.durable(end).await?;
         if let Some(replica) = removed {
+            if replica.is_private() && replica.integrity.is_damaged() {
+                self.0.repairs.count_done();
+            }
             replica.stop_receiving().await;
             if let Some(lsm) = replica.lsm() {
                 lsm.close().await?;
@@ -386,6 +380,9 @@ impl Replicas {
     /// Has another replica of a tablet that is led here take over.
     pub fn hand_over(&self, tablet: TabletId, to: ReplicaId) -> Result<()> {
         let replica = self.replica(tablet).ok_or_else(|| self.led_elsewhere(tablet))?;
+        if !self.may_succeed(&replica, to) {
+            return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the successor is silent, damaged or out of space"));
+        }
         replica.group.borrow_mut().transfer_leadership(to)?;
         self.push(&replica);
         Ok(())
@@ -406,7 +403,7 @@ impl Replicas {
         tablet: TabletId,
         incarnation: u32,
         stored: raft::Stored,
-        follower: Follower,
+        follower: Option<Follower>,
         slot: Slot,
     ) -> Result<Rc<Replica>> {
         let id = ReplicaId { node: self.0.options.node, incarnation };
@@ -414,6 +411,7 @@ impl Replicas {
         let group = Group::new(options, GroupId(tablet.0.into()), id, seed, stored)?;
         let replica = Rc::new(Replica::new(tablet, id, group, follower, slot));
         replica.skip_election_timeout();
+        self.watch_tree(&replica);
         self.0.by_tablet.borrow_mut().insert(tablet, replica.clone());
         self.push(&replica);
         Ok(replica)
@@ -461,7 +459,9 @@ impl Replicas {
     pub fn led_elsewhere(&self, tablet: TabletId) -> Error {
         let leader = self.replica(tablet).and_then(|replica| replica.group.borrow().status().leader);
         let error = Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {tablet} is not led here"));
+        let damage = self.replica(tablet).and_then(|replica| replica.integrity.damage());
         let error = match leader {
+            _ if let Some(damage) = damage => error.with_detail(format!("This replica is damaged: {damage}.")),
             Some(leader) => error.with_detail(format!("It is led by node {}.", leader.node)),
             None => error.with_detail("No leader is known."),
         };

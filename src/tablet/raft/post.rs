@@ -113,7 +113,10 @@ impl Replicas {
             // Its bytes are here; they come another way.
             Body::Install(snapshot) => replica.has_arrived(snapshot.handle),
             // It could not serve writes.
-            Body::TimeoutNow => !replica.is_full(),
+            Body::TimeoutNow => !replica.is_full() && self.disk_failure().is_none() && !replica.integrity.is_damaged(),
+            Body::Append { entries, .. } => self.takes_entries(replica, entries),
+            // Its vote could not be stored.
+            Body::PreVote { .. } | Body::Vote { .. } => !replica.is_stalled(),
             _ => true,
         };
         let replica = self.replica(tablet).filter(|replica| replica.id == message.to);

@@ -1,12 +1,13 @@
 //! Replicas as the log tells of them at a start, and the file that says from where the log is needed.
 
-use super::{arrive::Slot, record::Record};
+use super::{Replicas, arrive::Slot, record::Record};
 use crate::{
-    base::ids::TabletId,
+    base::{ids::TabletId, sqlstate::SqlState},
     env::{Env, File, OpenOptions},
     error::{Error, Result},
-    replication::raft::{Entry, HardState, Stored, Write},
-    storage::log::LogPosition,
+    replication::raft::{Entry, HardState, Index, Stored, Write},
+    storage::{log::LogPosition, lsm},
+    txn::Follower,
 };
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -156,4 +157,38 @@ const BLOCK_BYTES: usize = File::ALIGNMENT;
 
 fn check(position: u64) -> u64 {
     xxhash_rust::xxh3::xxh3_64_with_seed(&position.to_le_bytes(), MAGIC)
+}
+
+impl Replicas {
+    /// Starts a replica as the log tells of it. One whose tree is damaged starts without a tree, and is rebuilt.
+    pub(super) async fn start_kept(&self, tablet: TabletId, kept: Kept) -> Result<()> {
+        let Kept { incarnation, placed, slot, mut stored, .. } = kept;
+        let (follower, damage) = match self.open_kept_tree(tablet, slot, incarnation).await {
+            Err(error) if error.state() == SqlState::DATA_CORRUPTED => (None, Some(error)),
+            opened => (Some(opened?), None),
+        };
+        stored.applied = stored.applied.max(Index(follower.as_ref().map_or(0, |follower| follower.end().0)));
+        let replica = self.start_replica(tablet, incarnation, stored, follower, slot)?;
+        *replica.placed.borrow_mut() = placed;
+        if let Some(error) = damage {
+            tracing::error!(%tablet, %error, "a replica is damaged, and serves nothing until it has a sound copy");
+            self.note_damage(&replica, error);
+        }
+        Ok(())
+    }
+
+    async fn open_kept_tree(&self, tablet: TabletId, slot: Slot, incarnation: u32) -> Result<Follower> {
+        // Every replica has a tree before its first record. An empty one in its place would claim entries that it lacks.
+        let (env, dir) = (self.env(), self.dir_of(tablet, slot));
+        if !lsm::is_tree(env, &dir).await? {
+            return Err(Error::corrupt(format!("the tree in {} is missing", dir.display())));
+        }
+        let follower = self.open_tree(tablet, slot, incarnation).await?;
+        let beside = self.dir_of(tablet, slot.other());
+        if lsm::is_tree(env, &beside).await? {
+            // A snapshot that came too late to be installed, or the state before one.
+            lsm::clear(env, &beside).await?;
+        }
+        Ok(follower)
+    }
 }

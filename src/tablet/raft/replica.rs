@@ -7,6 +7,8 @@
 use super::{
     arrive::{Arrival, Slot},
     hearsay::Witnesses,
+    integrity::Integrity,
+    space::Unwritten,
 };
 use crate::{
     base::{ids::TabletId, limits, sqlstate::SqlState, time::Timestamp},
@@ -21,12 +23,11 @@ use crate::{
     tablet::leader::Appointment,
     txn::{self, Common, Follower, Journal, Replicated, Transactions},
 };
-use bytes::Bytes;
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, VecDeque},
     mem,
-    rc::{Rc, Weak},
+    rc::Rc,
     time::Duration,
 };
 
@@ -37,6 +38,9 @@ pub struct Replica {
     pub group: RefCell<Group>,
     /// Present in a leader-follower tablet.
     pub appointment: Option<Rc<Appointment>>,
+    pub integrity: Integrity,
+    /// Writes that the log has had no room for, oldest first.
+    pub(super) deferred: RefCell<VecDeque<Unwritten>>,
     /// Reads the tree while it follows.
     reader: RefCell<Option<Transactions>>,
     role: RefCell<Role>,
@@ -86,6 +90,8 @@ enum Role {
         journal: Rc<Replicated>,
         term: Term,
     },
+    /// Its tree could not be opened. It skips the entries, which the core's log keeps, until it gets another tree.
+    Missing,
     /// For the moment of a change.
     Changing,
 }
@@ -117,8 +123,8 @@ impl Round {
 
 impl Replica {
     /// A replica that follows.
-    pub fn new(tablet: TabletId, id: ReplicaId, group: Group, follower: Follower, slot: Slot) -> Replica {
-        if group.is_appointed() {
+    pub fn new(tablet: TabletId, id: ReplicaId, group: Group, follower: Option<Follower>, slot: Slot) -> Replica {
+        if let Some(follower) = follower.as_ref().filter(|_| group.is_appointed()) {
             follower.limit_horizon(Timestamp::MIN);
         }
         Replica {
@@ -128,7 +134,9 @@ impl Replica {
             appointment: group.is_appointed().then(Rc::default),
             reader: RefCell::default(),
             group: RefCell::new(group),
-            role: RefCell::new(Role::Following(Box::new(follower))),
+            role: RefCell::new(follower.map_or(Role::Missing, |follower| Role::Following(Box::new(follower)))),
+            integrity: Integrity::default(),
+            deferred: RefCell::default(),
             past: RefCell::default(),
             elected: Cell::new(None),
             previous_term: Cell::new(None),
@@ -155,7 +163,7 @@ impl Replica {
     pub fn transactions(&self) -> Option<Transactions> {
         match &*self.role.borrow() {
             Role::Leading { transactions, .. } => Some(transactions.clone()),
-            Role::Following(_) | Role::Changing => None,
+            Role::Following(_) | Role::Missing | Role::Changing => None,
         }
     }
 
@@ -163,7 +171,7 @@ impl Replica {
     pub fn leads(&self) -> Option<Term> {
         match &*self.role.borrow() {
             Role::Leading { term, .. } => Some(*term),
-            Role::Following(_) | Role::Changing => None,
+            Role::Following(_) | Role::Missing | Role::Changing => None,
         }
     }
 
@@ -179,7 +187,7 @@ impl Replica {
                 follower.tick();
             }
             Role::Leading { transactions, .. } => limit.into_iter().for_each(|limit| transactions.limit_horizon(limit)),
-            Role::Changing => {}
+            Role::Missing | Role::Changing => {}
         }
     }
 
@@ -213,7 +221,7 @@ impl Replica {
         match &*self.role.borrow() {
             Role::Leading { transactions, .. } => transactions.carry_decided(),
             Role::Following(follower) => follower.carry_decided(),
-            Role::Changing => false,
+            Role::Missing | Role::Changing => false,
         }
     }
 
@@ -222,7 +230,7 @@ impl Replica {
         match &*self.role.borrow() {
             Role::Leading { transactions, .. } => Some(transactions.lsm().clone()),
             Role::Following(follower) => Some(follower.lsm().clone()),
-            Role::Changing => None,
+            Role::Missing | Role::Changing => None,
         }
     }
 
@@ -237,7 +245,7 @@ impl Replica {
                 let applied = self.applied.get();
                 Some((Index(applied), follower.image(LogPosition(applied))))
             }
-            Role::Changing => None,
+            Role::Missing | Role::Changing => None,
         }
     }
 
@@ -264,9 +272,12 @@ impl Replica {
         let needed = match &*self.role.borrow() {
             Role::Leading { transactions, .. } => transactions.needed_from(),
             Role::Following(follower) => follower.needed_from(),
-            Role::Changing => Some(LogPosition::default()),
+            Role::Missing | Role::Changing => Some(LogPosition::default()),
         };
-        needed.map_or(self.applied.get(), |position| position.0.min(self.applied.get()))
+        needed
+            .map_or(u64::MAX, |position| position.0)
+            .min(self.applied.get())
+            .min(self.integrity.transfers.needed_from())
     }
 
     /// Applies committed entries, in order.
@@ -285,8 +296,10 @@ impl Replica {
                 journal.keep(last.0);
                 transactions.apply_durable();
             }
+            Role::Missing => {}
             Role::Changing => return Err(Error::internal("entries came amid a change of roles")),
         }
+        self.integrity.transfers.retain(entries);
         self.group.borrow_mut().applied(last);
         self.applied_to(last);
         Ok(())
@@ -320,27 +333,41 @@ impl Replica {
 
     /// Whether all of a snapshot is here.
     pub fn has_arrived(&self, wanted: u64) -> bool {
-        matches!(&*self.arrival.borrow(), Some(Arrival::Ready { handle, .. }) if *handle == wanted)
+        self.arrival.borrow().as_ref().is_some_and(|arrival| arrival.is_ready(wanted))
     }
 
     /// Has a snapshot that has arrived take the state's place, and notes in it where that is. Gives the old state, which is
     /// needed until this is durable.
-    pub fn install(&self, snapshot: &mut raft::Snapshot) -> Result<Box<Follower>> {
-        let (arrived, mut role) = (self.arrival.take(), self.role.borrow_mut());
-        let (Some(Arrival::Ready { follower, .. }), Role::Following(state)) = (arrived, &mut *role) else {
+    pub fn install(&self, snapshot: &mut raft::Snapshot) -> Result<Option<Box<Follower>>> {
+        let (Some(Arrival::Ready { follower, .. }), None) = (self.arrival.take(), self.leads()) else {
             return Err(Error::internal("a snapshot is to be installed that is not here, or by who leads"));
         };
+        let old = self.replace_tree(follower);
+        self.end_past();
+        snapshot.handle = self.slot.get().0;
+        self.placed.borrow_mut().clear();
+        self.applied_to(snapshot.id.index);
+        Ok(old)
+    }
+
+    /// Switches a replica that does not lead to the tree in its other folder. Nothing arrives until the old one is cleared.
+    pub(super) fn replace_tree(&self, follower: Box<Follower>) -> Option<Box<Follower>> {
         if self.appointment.is_some() {
             follower.limit_horizon(Timestamp::MIN);
         }
         self.reader.take().iter().for_each(Transactions::close_reader);
-        self.end_past();
+        self.integrity.transfers.cancel();
         self.is_receiving.set(true);
         self.slot.set(self.slot.get().other());
-        snapshot.handle = self.slot.get().0;
-        self.placed.borrow_mut().clear();
-        self.applied_to(snapshot.id.index);
-        Ok(mem::replace(state, follower))
+        let Role::Following(old) = self.role.replace(Role::Following(follower)) else { return None };
+        // Its last readers must not mark the new tree as damaged.
+        old.lsm().on_damage(Rc::new(|error: Error| Error::damaged_replica(&error)));
+        Some(old)
+    }
+
+    /// Whether it has writes that the log has had no room for.
+    pub(super) fn is_stalled(&self) -> bool {
+        !self.deferred.borrow().is_empty()
     }
 
     /// Nothing is done any more to the folder in which snapshots arrive.
@@ -361,7 +388,8 @@ impl Replica {
     pub fn tick(&self) -> bool {
         let mut group = self.group.borrow_mut();
         let is_awake = !group.is_asleep();
-        if is_awake {
+        // Each candidacy would defer one more write.
+        if is_awake && (!self.is_stalled() || group.status().role == raft::RoleName::Leader) {
             group.tick();
         }
         is_awake
@@ -524,39 +552,4 @@ impl Reading {
             self.0.over.wait().await;
         }
     }
-}
-
-/// How the journal of a replica reaches its group.
-pub struct Proposer {
-    pub replica: Weak<Replica>,
-    pub term: Term,
-    pub push: Box<dyn Fn()>,
-}
-
-impl txn::Group for Proposer {
-    fn propose(&self, record: Vec<u8>) -> Result<u64> {
-        let replica = self.replica.upgrade().ok_or_else(|| refused(raft::Refusal::NotLeader { leader: None }))?;
-        let proposed = replica.group.borrow_mut().propose(Bytes::from(record)).map_err(refused)?;
-        if proposed.term != self.term {
-            // It has lost and won an election since, and was not told yet: the entry is not ours to speak for.
-            let EntryId { index, .. } = proposed;
-            let message = format!("entry {} came into another term", index.0);
-            return Err(Error::internal(message).with_effect(crate::error::Effect::Unknown));
-        }
-        Ok(proposed.index.0)
-    }
-
-    fn hurry(&self) {
-        (self.push)();
-    }
-}
-
-/// Why the group did not take a record; nothing was done.
-fn refused(refusal: raft::Refusal) -> Error {
-    let state = match refusal {
-        raft::Refusal::TooLarge => SqlState::PROGRAM_LIMIT_EXCEEDED,
-        raft::Refusal::Overloaded => SqlState::INSUFFICIENT_RESOURCES,
-        _ => SqlState::CANNOT_CONNECT_NOW,
-    };
-    Error::new(state, format!("the partition takes no writes here: {refusal}")).with_hint("Run the transaction again.")
 }

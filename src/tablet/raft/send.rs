@@ -12,11 +12,14 @@ use super::{
     part::{self, Part},
 };
 use crate::{
-    base::limits::{SNAPSHOT_PIECE_BYTES, SNAPSHOTS_PER_CORE_MAX},
+    base::{
+        limits::{SNAPSHOT_PIECE_BYTES, SNAPSHOTS_PER_CORE_MAX},
+        sqlstate::SqlState,
+    },
     env::{Env, TaskClass, signal::Signal},
     error::{Error, Result},
     replication::raft::{ReplicaId, RoleName, Snapshot, Term},
-    storage::lsm::{Image, Imaging},
+    storage::lsm::{Image, Imaging, Lsm},
 };
 use bytes::Bytes;
 use std::{cell::Cell, rc::Rc, time::Duration};
@@ -34,7 +37,7 @@ pub struct Sending {
 }
 
 /// A place among those that are sent.
-struct Turn<'a>(&'a Sending);
+pub(super) struct Turn<'a>(&'a Sending);
 
 impl Drop for Turn<'_> {
     fn drop(&mut self) {
@@ -44,7 +47,7 @@ impl Drop for Turn<'_> {
 }
 
 impl Sending {
-    async fn turn(&self) -> Turn<'_> {
+    pub(super) async fn turn(&self) -> Turn<'_> {
         while self.under_way.get() >= SNAPSHOTS_PER_CORE_MAX {
             self.over.wait().await;
         }
@@ -63,13 +66,13 @@ impl Sending {
 }
 
 /// A snapshot on its way.
-struct Transfer<'a> {
-    replicas: &'a Replicas,
-    replica: &'a Rc<Replica>,
-    to: ReplicaId,
-    handle: u64,
+pub(super) struct Transfer<'a> {
+    pub replicas: &'a Replicas,
+    pub replica: &'a Rc<Replica>,
+    pub to: ReplicaId,
+    pub handle: u64,
     /// It is sent as long as this replica leads in it.
-    term: Term,
+    pub term: Term,
 }
 
 impl Replicas {
@@ -85,7 +88,11 @@ impl Replicas {
     pub(super) fn send_snapshot(&self, replica: &Rc<Replica>, to: ReplicaId) {
         let (replicas, replica) = (self.clone(), replica.clone());
         let sending = async move {
-            while replicas.is_paused_for(replica.tablet, to.node) && led_term(&replica).is_some() {
+            let must_wait = || {
+                let is_full = replicas.is_disk_full(to.node) || replicas.disk_failure().is_some();
+                is_full || replicas.is_paused_for(replica.tablet, to.node)
+            };
+            while must_wait() && replicas.0.keeps(&replica) && led_term(&replica).is_some() {
                 replicas.0.common.env.sleep(AGAIN).await;
             }
             let turn = replicas.0.sending.turn().await;
@@ -105,14 +112,8 @@ impl Replicas {
         let handle = self.0.common.env.random_u64();
         let Some((term, imaging, snapshot)) = begin(replica, to, handle)? else { return Ok(()) };
         let lsm = replica.lsm().ok_or_else(over)?;
-        let image = lsm.imaged(&imaging).await?;
         tracing::info!(tablet = %replica.tablet, to = self.name_of(to.node), index = snapshot.id.index.0, "sending a snapshot");
-        let transfer = Transfer { replicas: self, replica, to, handle, term };
-        let missing = transfer.send_manifest(image.manifest().into()).await?;
-        for number in part::decode_missing(&missing) {
-            transfer.send_table(&image, number).await?;
-        }
-        transfer.ask(part::END, 0, 0, Bytes::new()).await?;
+        Transfer { replicas: self, replica, to, handle, term }.send_image(&lsm, &imaging).await?;
         replica.group.borrow_mut().send_snapshot(to, snapshot);
         Ok(())
     }
@@ -130,7 +131,7 @@ fn begin(replica: &Replica, to: ReplicaId, handle: u64) -> Result<Option<(Term, 
 }
 
 /// The term in which the group has elected this replica.
-fn led_term(replica: &Replica) -> Option<Term> {
+pub(super) fn led_term(replica: &Replica) -> Option<Term> {
     let status = replica.group.borrow().status();
     (status.role == RoleName::Leader).then_some(status.term)
 }
@@ -140,6 +141,22 @@ fn over() -> Error {
 }
 
 impl Transfer<'_> {
+    /// Sends the files that the receiver lacks, and has it open them as a tree.
+    pub async fn send_image(&self, lsm: &Lsm, imaging: &Imaging) -> Result<()> {
+        let image = lsm.imaged(imaging).await?;
+        let missing = self.send_manifest(image.manifest().into()).await?;
+        for number in part::decode_missing(&missing) {
+            if let Err(error) = self.send_table(&image, number).await {
+                // Only the receiver checks the blocks, and the damage may be here.
+                if error.state() == SqlState::DATA_CORRUPTED {
+                    lsm.verify(number, async |_: u64| Ok(())).await?;
+                }
+                return Err(error);
+            }
+        }
+        self.ask(part::END, 0, 0, Bytes::new()).await.map(drop)
+    }
+
     async fn send_manifest(&self, manifest: Bytes) -> Result<Bytes> {
         let (mut offset, mut missing) = (0, Bytes::new());
         while offset < manifest.len() {

@@ -359,31 +359,31 @@ fn one_seed(seed: u64) -> (usize, u64, u64) {
 
 /// A log that could not take one write takes later ones again. What is durable then must not pass for what is not.
 #[test]
-fn a_replica_that_could_not_write_says_nothing_until_it_starts_again() {
+fn a_replica_that_could_not_write_returns_to_service_when_there_is_room() {
     for seed in 0..8 {
         let mut cluster = Cluster::new(seed, u64::MAX, 8 << 20);
         let outside = cluster.start_clients();
         cluster.pass(Duration::from_millis(300));
         let victim = NodeId(1 + (seed % u64::from(NODES)) as u32);
-        let serves = |cluster: &Cluster| cluster.nodes[&victim].1.tablets().raft().unwrap().replica(TABLET).is_some();
+        let ailing = |cluster: &Cluster| cluster.nodes[&victim].1.tablets().raft().unwrap().ailing();
+        let full = Ailing { node: victim, tablet: TABLET, ailment: Ailment::DiskFull };
         cluster.nodes[&victim].0.disk().set_faults(Faults { capacity_bytes: Some(0), ..Faults::default() });
         for _ in 0..100 {
             cluster.pass(Duration::from_millis(100));
-            if !serves(&cluster) {
+            if ailing(&cluster).contains(&full) {
                 break;
             }
         }
-        assert!(!serves(&cluster), "seed {seed}: the log was never full");
-        let ailing = cluster.nodes[&victim].1.tablets().raft().unwrap().ailing();
-        assert!(ailing.contains(&Ailing { node: victim, tablet: TABLET, ailment: Ailment::Stopped }), "{ailing:?}");
-        cluster.nodes[&victim].0.disk().set_faults(Faults::default());
+        assert!(ailing(&cluster).contains(&full), "seed {seed}: the log was never full");
         cluster.pass(Duration::from_millis(500));
-        let replicas = cluster.nodes[&victim].1.tablets().raft().unwrap().clone();
-        let let_go = cluster.run(async move { replicas.let_go(log::LogPosition(u64::MAX)).await });
-        assert!(let_go.is_err(), "seed {seed}: the log let go of what the next start needs");
-        let disk = cluster.crash(victim);
-        cluster.boot(victim, disk);
-        assert!(serves(&cluster));
+        cluster.nodes[&victim].0.disk().set_faults(Faults::default());
+        if seed % 2 == 0 {
+            cluster.pass(Duration::from_secs(2));
+            assert_eq!(ailing(&cluster), [], "seed {seed}");
+        } else {
+            let disk = cluster.crash(victim);
+            cluster.boot(victim, disk);
+        }
         cluster.pass(Duration::from_millis(500));
         // The one that was away is needed for a majority now.
         let other = NodeId(1 + victim.0 % NODES);

@@ -1,15 +1,13 @@
 //! Looking after other nodes, for groups that sleep: nobody in such a group says anything, so nobody would miss its leader.
 //!
 //! Every core lets the cores that it shares groups with hear of it, whatever its groups do. When a node falls silent, the
-//! groups that it leads or belongs to are woken, and elect another leader if they need one. Partitions that cannot be written
-//! here, as the disk is full, are handed over.
+//! groups that it leads or belongs to are woken, and elect another leader if they need one.
 
 use super::{Kind, Link, Replica, Replicas};
 use crate::{
     base::ids::{NodeId, ShardId, TabletId},
     cluster::detector,
     env::TaskClass,
-    replication::raft::ReplicaId,
 };
 use bytes::Bytes;
 use std::{collections::BTreeSet, rc::Rc, time::Duration};
@@ -24,8 +22,6 @@ pub const WATCHING: detector::Options = detector::Options {
 const SIGNS_PER_LOOK: usize = 5;
 /// … and after which it is looked anew who needs them if no group has changed: those that sleep have the members that they had.
 const SIGNS_PER_LOOK_AT_ALL: usize = 50;
-/// How soon partitions that cannot be written here are handed to others.
-const HAND_OVER_EVERY: Duration = Duration::from_secs(1);
 
 impl Replicas {
     /// Sends signs of life, and wakes groups when others give none.
@@ -121,28 +117,5 @@ impl Replicas {
             self.0.common.env.yield_if_needed().await;
         }
         cores
-    }
-
-    /// Who leads with a full disk refuses all writes; others may have room.
-    pub(super) async fn hand_over_when_full(&self) {
-        loop {
-            self.0.common.env.sleep(HAND_OVER_EVERY).await;
-            // They are among those that are busy.
-            let busy = self.0.used.borrow().clone();
-            for replica in busy.into_iter().filter(|replica| replica.transactions().is_some() && replica.is_full()) {
-                let able = |voter: &ReplicaId| {
-                    voter.node != self.0.options.node
-                        && !self.0.detector.borrow().suspects(voter.node)
-                        && replica.group.borrow().has_everything(*voter)
-                };
-                let to = replica.group.borrow().membership().voters.iter().copied().find(able);
-                if let Some(to) = to {
-                    tracing::warn!(tablet = %replica.tablet, to = self.name_of(to.node), "hands its partition over: there is no room on the disk");
-                    // If it cannot now, it is asked again.
-                    let _ = replica.group.borrow_mut().transfer_leadership(to);
-                    self.push(&replica);
-                }
-            }
-        }
     }
 }

@@ -369,6 +369,15 @@ impl Machine {
         }
     }
 
+    /// Its disk, whether it is switched on or not.
+    #[cfg(test)]
+    pub fn disk(&self) -> Disk {
+        match &*self.state.borrow() {
+            State::On(process) => process.node.disk().clone(),
+            State::Off(disk) => disk.clone(),
+        }
+    }
+
     /// Bytes on its disk.
     pub fn disk_bytes(&self) -> u64 {
         match &*self.state.borrow() {

@@ -32,6 +32,8 @@ mod multi_tests;
 mod outage;
 #[cfg(test)]
 mod outage_tests;
+#[cfg(test)]
+mod repair_tests;
 mod repartition;
 mod restarts;
 #[cfg(test)]

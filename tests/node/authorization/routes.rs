@@ -75,6 +75,7 @@ const FOR_OTHERS: &[(&str, Caller, &str, &str, u16)] = &[
     ("GET /metrics", Reader, "", "", 200),
     ("GET /cluster", Reader, "", "", 200),
     ("GET /cluster/metrics", Reader, "", "", 200),
+    ("GET /cluster/safe_to_stop", Reader, "", "", 200),
     ("GET /nodes", Reader, "", "", 200),
     ("POST /sql", Writer, "", r#"{"sql": "DELETE FROM kv.docs WHERE partition_key = 'none'"}"#, 200),
     ("POST /transactions", Reader, "", "", 201),

@@ -21,6 +21,7 @@ pub(super) fn group() -> Group {
         Route::get("/nodes/{id}/memtable", |request| storage(request, StorageListing::Memtable)),
         Route::get("/nodes/{id}/sstables", |request| storage(request, StorageListing::Sstables)),
         Route::get("/cluster/metrics", metrics).with_level(Level::User),
+        Route::get("/cluster/safe_to_stop", safe_to_stop).with_level(Level::User),
     ];
     Group { routes, openapi: include_str!("nodes.json") }
 }
@@ -35,6 +36,11 @@ async fn storage(request: Request, listing: StorageListing) -> Result<Response> 
     let limit = parameters.within("limit", 1..=LIMIT_MAX)?.unwrap_or(DEFAULT_LIMIT);
     parameters.finish()?;
     Response::json(&request.coordinator()?.monitor().storage(&node, listing, limit).await?)
+}
+
+async fn safe_to_stop(request: Request) -> Result<Response> {
+    request.parameters()?.finish()?;
+    Response::json(&request.coordinator()?.monitor().safe_to_stop().await)
 }
 
 async fn metrics(request: Request) -> Result<Response> {

@@ -11,7 +11,7 @@ use super::manual::Request;
 use super::pick::{Choice, Situation, pick, tables};
 use super::settled::Settled;
 use crate::base::time::Timestamp;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::storage::lsm::deleted::Deleted;
 use crate::storage::lsm::engine::Engine;
 use crate::storage::lsm::file::Table;
@@ -52,8 +52,7 @@ pub async fn run(engine: Rc<Engine>) {
         engine.measure_depth();
         if let Some(edit) = decided(&engine) {
             if let Err(error) = Box::pin(engine.commit(edit, None)).await {
-                tracing::error!("noting decided tables failed: {error}");
-                engine.compaction_failure.replace(Some(error));
+                note_failure(&engine, "noting decided tables", error);
                 engine.env.sleep(RETRY).await;
             }
             continue;
@@ -88,13 +87,19 @@ pub async fn run(engine: Rc<Engine>) {
                     request.outcome.replace(Some(Err(error.clone())));
                     engine.compact_requests.borrow_mut().pop_front();
                 }
-                tracing::error!("compaction failed ({choice}): {error}");
-                engine.compaction_failure.replace(Some(error));
+                note_failure(&engine, &format!("compaction ({choice})"), error);
                 engine.changed.set();
                 engine.env.sleep(RETRY).await;
             }
         }
         engine.remove_garbage().await;
+    }
+}
+
+/// Logs only the first failure of a kind in a row: the work is tried again until it succeeds.
+fn note_failure(engine: &Engine, work: &str, error: Error) {
+    if engine.compaction_failure.replace(Some(error.clone())).is_none_or(|before| before.state() != error.state()) {
+        tracing::error!("{work} failed: {error}");
     }
 }
 
