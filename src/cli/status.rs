@@ -46,7 +46,9 @@ impl Status {
         }
         let ready = http::get(address, "/ready")?;
         let health = http::get(address, "/health")?;
-        let check: Value = serde_json::from_str(&http::get(address, "/cluster/safe_to_stop")?.body).unwrap_or_default();
+        // Without this answer the command still serves as a probe.
+        let check = http::get(address, "/cluster/safe_to_stop").map(|answer| answer.body).unwrap_or_default();
+        let check: Value = serde_json::from_str(&check).unwrap_or_default();
         match serde_json::from_str::<Value>(&health.body).map(|health| with_stop_check(health, &check)) {
             Ok(value) if self.json => show(&format!("{value}\n")),
             Ok(value) => show(&render(&value, ready.status == 200)),

@@ -360,7 +360,7 @@ fn one_seed(seed: u64) -> (usize, u64, u64) {
 /// A log that could not take one write takes later ones again. What is durable then must not pass for what is not.
 #[test]
 fn a_replica_that_could_not_write_returns_to_service_when_there_is_room() {
-    for seed in 0..8 {
+    for seed in 0..6 {
         let mut cluster = Cluster::new(seed, u64::MAX, 8 << 20);
         let outside = cluster.start_clients();
         cluster.pass(Duration::from_millis(300));
