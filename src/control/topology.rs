@@ -33,6 +33,7 @@ use std::{
 
 /// How many concurrent changes a change may lose against.
 const TRIES_MAX: usize = 50;
+const LOCKED_PAUSE: std::time::Duration = std::time::Duration::from_millis(10);
 /// How many leaders are asked to replace a node.
 const REPLACE_TRIES_MAX: u32 = 3;
 
@@ -143,7 +144,8 @@ impl TopologyStore {
                     let after = Arc::new(after);
                     return self.publish(&before, &after).await.map(|()| after);
                 }
-                Ok(Whole::Locked(_)) => return Err(Error::internal("the topology is locked")),
+                // A concurrent change holds the row while it reads from the disk.
+                Ok(Whole::Locked(_)) => env.sleep(LOCKED_PAUSE).await,
                 Err(error) if error.state() == SqlState::SERIALIZATION_FAILURE => {}
                 Err(error) => return Err(error),
             }
