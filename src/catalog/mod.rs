@@ -18,6 +18,7 @@ mod multi;
 mod partitioner;
 mod records;
 pub mod repartition;
+mod restore;
 pub mod ring;
 mod roles;
 mod salting;
@@ -130,7 +131,12 @@ impl Catalog {
 
     fn spread(system: TabletId, tablets: Vec<TabletId>, sql_partitions: usize) -> Catalog {
         let mut catalog = Catalog {
-            header: Header { version: 1, next_oid: FIRST_USER_OID, next_storage: FIRST_USER_STORAGE.0 },
+            header: Header {
+                version: 1,
+                next_oid: FIRST_USER_OID,
+                next_storage: FIRST_USER_STORAGE.0,
+                clock_floor_millis: 0,
+            },
             ..Catalog::default()
         };
         catalog.put_keyspace(Keyspace::hashed(SYSTEM_KEYSPACE, "system", 1, 1, &[system]));

@@ -15,8 +15,8 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// The schema of companion tables, which does not exist.
-const NO_SCHEMA: SchemaId = SchemaId(0);
+/// The schema of companion tables and of those that are being restored, which does not exist.
+pub(super) const NO_SCHEMA: SchemaId = SchemaId(0);
 
 /// The salted keys of a table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +46,7 @@ impl Table {
         self.multi.as_ref()?.salting.as_ref()
     }
 
-    /// Whether it holds the buckets of another table's salted keys.
+    /// Whether it is hidden: it holds the buckets of another table's salted keys, or is being restored (`restore.rs`).
     pub fn is_companion(&self) -> bool {
         self.schema == NO_SCHEMA
     }

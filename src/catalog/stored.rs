@@ -21,6 +21,9 @@ pub(super) struct Header {
     pub version: u64,
     pub next_oid: u32,
     pub next_storage: u32,
+    /// See [`Catalog::clock_floor_millis`].
+    #[serde(default, skip_serializing_if = "crate::base::modes::is_default")]
+    pub clock_floor_millis: u64,
 }
 
 /// The kinds of rows; the numbers are on disk.

@@ -1,28 +1,34 @@
-//! `distdb backup`: a copy of a running node.
+//! `distdb backup`: a copy of a running node or cluster.
 
 use super::{
     complain,
     door::Door,
     http,
     progress::{bytes, with_bar},
-    say, show,
+    say, show, table,
 };
 use crate::{
-    Result, config,
-    node::backup::{self, Made},
+    Error, Result,
+    base::sqlstate::SqlState,
+    config,
+    node::backup::{self, Made, logical},
 };
 use clap::Args;
 use std::path::PathBuf;
 
 /// What `distdb backup --help` says first.
 pub const LONG_ABOUT: &str = "\
-Back up a running node into a directory on this machine, without stopping it.
+Back up a running node or cluster into a directory on this machine, without stopping it.
 
-A backup is a consistent copy of the whole node: it has every transaction that was acknowledged before the command started, and \
-no partial transaction. Each backup gets its own directory, named after the time. Backups are incremental: SSTables that an \
-earlier backup in the same directory already has are verified and hard-linked, so any backup can be deleted independently. If an \
-earlier backup is damaged, the command warns and copies those files from the node. An interrupted backup ends in .partial and \
-is never restored; the next backup reuses its files.
+A backup has every transaction that was acknowledged before the command started, and no partial transaction. For a single node it \
+is a copy of the files, so the command must run on the node's machine. Pointed at any node of a cluster, it makes a logical backup: \
+the catalog and all rows at one timestamp, which can be restored into any number of nodes. Multi-leader tables have no common \
+timestamp; their rows are saved as they are when they are read.
+
+Each backup gets its own directory, named after the time. Backups are incremental: files that an earlier backup in the same \
+directory already has are verified and hard-linked, so any backup can be deleted independently. If an earlier backup is damaged, \
+the command warns and copies those files from the node. An interrupted backup ends in .partial and is never restored; the next \
+backup reuses its files.
 
 Keep the directory on another disk than the node's, and copy it to another machine with `rsync -aH` to preserve the links.";
 
@@ -34,20 +40,22 @@ Examples:
 
 Then:
   distdb scrub --data-dir /mnt/backups                verify all backups
-  distdb restore /mnt/backups --data-dir /srv/new     restore the newest one
-
-Only a single node can be backed up, not a member of a cluster.";
+  distdb restore /mnt/backups --data-dir /srv/new     restore the newest one as a single node
+  distdb restore /mnt/backups --http-port 18000       restore a cluster's into an empty cluster";
 
 /// The arguments of `backup`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
 pub struct Backup {
-    /// Directory that holds only backups of this node
+    /// Directory that holds only backups of this node or cluster
     #[arg(value_name = "DIR")]
     place: PathBuf,
     /// After a successful backup, delete all but this many of the newest [default: keep all]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u16).range(1..))]
     keep: Option<u16>,
+    /// Make a logical backup of a single node too, which needs no access to its files
+    #[arg(long)]
+    logical: bool,
     #[command(flatten)]
     door: Door,
 }
@@ -57,15 +65,48 @@ impl Backup {
     pub fn run(self) -> Result<()> {
         let address = self.door.address()?;
         let place = config::expand_home(self.place)?;
-        let ask = Box::new(move |path: &str| http::post(address, path));
-        let made = with_bar("copying", |watch| backup::make(&place, self.keep.map(usize::from), ask, watch))?;
-        for damage in &made.damage {
-            let hint = "That backup cannot be restored: delete it. The new backup is intact.";
-            complain(&say("warning", &damage.clone().with_hint(hint)));
+        let keep = self.keep.map(usize::from);
+        // Only the members of a cluster list partitions there.
+        let cluster = serde_json::from_str::<serde_json::Value>(&http::get(address, "/cluster")?.body);
+        if self.logical || cluster.is_ok_and(|cluster| cluster.get("partitions").is_some()) {
+            let post = |path: &str, body: &[u8]| http::post_bytes(address, path, body.to_vec());
+            let made = with_bar("copying", |watch| logical::make(&place, keep, &post, watch))?;
+            warn_of_damage(&made.damage);
+            made.incomplete_tables.iter().for_each(|table| complain(&say("warning", &incomplete(table))));
+            show(&render_logical(&made));
+            return Ok(());
         }
+        let ask = Box::new(move |path: &str| http::post(address, path));
+        let made = with_bar("copying", |watch| backup::make(&place, keep, ask, watch))?;
+        warn_of_damage(&made.damage);
         show(&render(&made));
         Ok(())
     }
+}
+
+fn warn_of_damage(damage: &[Error]) {
+    for damage in damage {
+        let hint = "That backup cannot be restored: delete it. The new backup is intact.";
+        complain(&say("warning", &damage.clone().with_hint(hint)));
+    }
+}
+
+fn incomplete(table: &str) -> Error {
+    let message = format!("the backup may lack acknowledged writes to {}", table::printable(table));
+    Error::new(SqlState::WARNING, message)
+        .with_detail("Some replicas of this multi-leader table were down, and its write quorum is small or sloppy.")
+        .with_hint("Make another backup when all nodes are up.")
+}
+
+fn render_logical(made: &logical::Made) -> String {
+    let logical::Made { folder, tables, rows, chunks_written, written_bytes, chunks_linked, removed, .. } = made;
+    let mut text = format!("{tables} tables with {rows} rows are saved in {}\n", folder.display());
+    text.push_str(&format!(
+        "{} written: {chunks_written} chunks; {chunks_linked} chunks linked from earlier backups\n",
+        bytes(*written_bytes)
+    ));
+    text.extend(removed.iter().map(|folder| format!("removed {}\n", folder.display())));
+    text
 }
 
 /// What was made, a line each.

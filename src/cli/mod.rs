@@ -80,10 +80,10 @@ enum Command {
     Import(Box<import::Import>),
     /// Show the health of a running node
     Status(status::Status),
-    /// Back up a running node
+    /// Back up a running node or cluster
     #[command(long_about = backup::LONG_ABOUT)]
     Backup(backup::Backup),
-    /// Restore a backup into a new data directory
+    /// Restore a backup into a new data directory or an empty cluster
     #[command(long_about = restore::LONG_ABOUT)]
     Restore(restore::Restore),
     /// Check every file of a node or backup for corruption

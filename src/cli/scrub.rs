@@ -8,7 +8,10 @@ use super::{
 use crate::{
     Result,
     base::sqlstate::SqlState,
-    node::inspect::{Scrubbed, scrub},
+    node::{
+        backup::logical,
+        inspect::{Folders, Scrubbed, scrub},
+    },
 };
 use clap::Args;
 
@@ -17,7 +20,8 @@ pub const LONG_ABOUT: &str = "\
 Read every SSTable and write-ahead log of a node or backup, and report damaged files before a statement runs into them.
 
 It verifies all checksums, the order of all keys, that indexes and filters find each key, that the logs can be read to the end, \
-and that no file is missing, truncated or outdated according to the other files. Nothing is modified, and the node may be running.";
+and that no file is missing, truncated or outdated according to the other files. In a logical backup it compares every chunk with the manifest. \
+Nothing is modified, and the node may be running.";
 
 const EXAMPLES: &str = "\
 Examples:
@@ -43,7 +47,12 @@ impl Scrub {
     /// Reads, and says what was found.
     pub fn run(self) -> Result<()> {
         let (folders, rate) = (self.place.folders()?, self.max_rate.map(|rate| u64::from(rate) << 20));
-        let check = |folders| -> Result<_> {
+        let check = |folders: Folders| -> Result<_> {
+            if logical::is_logical(&folders.data) {
+                let verified = with_bar("checking", |watch| logical::verify(&folders.data, rate, watch))?;
+                show(&render_logical(&verified));
+                return Ok(verified.damage);
+            }
             let scrubbed = with_bar("checking", |watch| scrub(folders, rate, watch))?;
             show(&render(&scrubbed));
             Ok(scrubbed.damage)
@@ -61,8 +70,12 @@ impl Scrub {
     }
 }
 
-fn render(scrubbed: &Scrubbed) -> String {
-    let Scrubbed { tables, versions, logs, records, bytes: read, damage } = scrubbed;
+fn render_logical(verified: &logical::Verified) -> String {
+    let logical::Verified { chunks, rows, bytes: read, damage } = verified;
+    format!("read {}: {chunks} chunks with {rows} rows\n{}\n", bytes(*read), summary(damage))
+}
+
+fn summary(damage: &[crate::Error]) -> String {
     let damaged = damage.iter().filter(|error| error.state() == SqlState::DATA_CORRUPTED).count();
     let mut found = match damaged {
         0 => "nothing is damaged".to_owned(),
@@ -74,6 +87,12 @@ fn render(scrubbed: &Scrubbed) -> String {
         1 => found.push_str("; 1 file could not be read"),
         count => found.push_str(&format!("; {count} files could not be read")),
     }
+    found
+}
+
+fn render(scrubbed: &Scrubbed) -> String {
+    let Scrubbed { tables, versions, logs, records, bytes: read, damage } = scrubbed;
+    let found = summary(damage);
     format!(
         "read {}: {tables} SSTables with {versions} versions, {logs} logs with {records} records\n{found}\n",
         bytes(*read)

@@ -125,6 +125,11 @@ impl Leadership {
         self.past(epoch).is_some_and(|PastEpoch(_, leader, _)| *leader == replica)
     }
 
+    /// The ends of the logs that the epochs after this one began with, as far as they are remembered.
+    pub fn bases_after(&self, epoch: u64) -> impl Iterator<Item = LogEnd> {
+        self.history.iter().filter(move |past| past.0 > epoch).map(|past| past.2)
+    }
+
     fn past(&self, epoch: u64) -> Option<&PastEpoch> {
         self.history.iter().find(|past| past.0 == epoch)
     }

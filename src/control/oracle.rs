@@ -77,6 +77,7 @@ impl Oracle {
             }
         }
         let wall = u64::try_from(env.wall_micros() / 1000).unwrap_or(0);
+        let wall = wall.max(system.transactions.with_catalog(|catalog| catalog.clock_floor_millis()));
         let now = env.now();
         loop {
             let lapsed = now.saturating_sub(self.last_at.get()).div_duration_f64(LAPSE) as u64;

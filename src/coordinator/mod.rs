@@ -12,6 +12,7 @@
 //! and writes); `state` (what statements share: settings, the transaction, the core). Start with [`Session::start_simple`].
 
 mod access;
+mod backup;
 mod ddl;
 mod dml;
 mod execution;
@@ -28,6 +29,7 @@ use state::{connection::Connection, shared::Core};
 use std::rc::Rc;
 
 pub use access::{Access, Credentials, NamespaceUse};
+pub use backup::{BackupRow, Contents, Export, ExportPage, Part, RestoreStep, backup_rows};
 pub use dml::copy::CopyRows;
 pub use jobs::load::{ColdRule, HotRule};
 pub use key_value::{
@@ -106,6 +108,11 @@ impl Coordinator {
     /// The shard on this core.
     pub fn shard(&self) -> &Shard {
         &self.0.shard
+    }
+
+    /// Takes a step of restoring a logical backup, with its rows. Returns the name of a restore that has begun.
+    pub async fn restore(&self, step: RestoreStep, rows: &[u8]) -> Result<Option<crate::base::ids::StorageId>> {
+        Box::pin(backup::restore(&self.0, step, rows)).await
     }
 
     /// Shows and changes how tables are partitioned.

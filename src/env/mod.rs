@@ -25,6 +25,7 @@ pub mod lock;
 mod memory;
 mod net;
 mod peer;
+pub mod private;
 pub mod probe;
 pub mod queue;
 pub mod resolver;

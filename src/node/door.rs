@@ -112,6 +112,7 @@ fn troubles(shard: &Shard, statuses: &[Status]) -> Vec<Value> {
     let is_silent = |core: &ShardId| !statuses.iter().any(|status| status.shard == *core);
     let silent = (0..shard.count()).map(ShardId).filter(is_silent);
     let silent = silent.map(|core| json!({ "core": core, "problem": "the core does not respond", "remedy": null }));
+    let told = told.chain(super::backup::unfinished_restore(shard));
     manage::unreachable_nodes(shard, statuses).into_iter().chain(told).chain(silent).collect()
 }
 
@@ -131,7 +132,7 @@ pub fn answers(
         move || stage.borrow().clone()
     };
     let (of_cluster, of_health, of_ready, of_metrics, of_run) = (at(stage), at(stage), at(stage), at(stage), at(stage));
-    let (facts, holds) = (facts(env, config, certificate_until), Holds::new(config));
+    let (facts, holds) = (facts(env, config, certificate_until), Holds::new(config).with_metrics(&registry));
     let (of_api, of_stop, cores, node_id) = (at(stage), at(stage), cores.to_vec(), config.node_id.clone());
     Answers {
         stop: Box::new(move || {

@@ -242,6 +242,9 @@ pub fn run(shard: &Shard, holds: &Holds, command: Command) -> LocalFuture<Result
             Command::HoldFiles => holds.begin(&shard).await,
             Command::KeepFiles { hold } => holds.keep(&shard, &hold),
             Command::ReleaseFiles { hold } => holds.release(&hold),
+            Command::BeginBackup => Box::pin(holds.exports().begin(&shard)).await,
+            Command::ReadBackup { backup, page } => Box::pin(holds.exports().read(&shard, &backup, page)).await,
+            Command::EndBackup { backup, is_stored } => holds.exports().end(&backup, is_stored),
         }
     })
 }

@@ -8,6 +8,7 @@ mod backup;
 mod bad_input;
 mod certificates;
 mod cluster;
+mod cluster_backup;
 mod copy_input;
 mod deadlocks;
 mod demo;

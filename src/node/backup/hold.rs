@@ -5,6 +5,7 @@
 //! then.
 
 use super::LogRange;
+use super::logical::Exports;
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
     config::NodeConfig,
@@ -13,6 +14,7 @@ use crate::{
         queue::{self, Receiver, Sender},
     },
     error::{Error, Result},
+    observe::metrics::Registry,
     rpc::calls::{self, NodeLocal},
     shard::Shard,
     storage::log::Piece,
@@ -69,7 +71,7 @@ pub(super) struct PieceOfLog {
 
 /// Everybody who copies now.
 #[derive(Clone)]
-pub struct Holds(Rc<Inner>);
+pub struct Holds(Rc<Inner>, Exports);
 
 struct Inner {
     node_id: String,
@@ -86,7 +88,18 @@ struct Hold {
 impl Holds {
     /// Nobody yet.
     pub fn new(config: &NodeConfig) -> Holds {
-        Holds(Rc::new(Inner { node_id: config.node_id.clone(), holds: RefCell::default() }))
+        Holds(Rc::new(Inner { node_id: config.node_id.clone(), holds: RefCell::default() }), Exports::default())
+    }
+
+    /// Has complete logical backups show in these metrics.
+    pub fn with_metrics(mut self, registry: &Registry) -> Holds {
+        self.1.registry = Some(registry.clone());
+        self
+    }
+
+    /// Those who read a logical backup.
+    pub fn exports(&self) -> &Exports {
+        &self.1
     }
 
     /// Holds the files as they are now, and says which.
@@ -120,10 +133,10 @@ impl Holds {
 
     fn check(&self, shard: &Shard) -> Result<()> {
         if shard.control().topology().is_replicated() {
-            let error = Error::unsupported("a backup of a node of a cluster");
-            return Err(error
-                .with_detail("One node's files are not a consistent copy of the cluster.")
-                .with_hint("Export the tables with COPY … TO STDOUT in one transaction."));
+            let error = Error::unsupported("a copy of the files of a cluster's node");
+            return Err(error.with_detail("One node's files are not a consistent copy of the cluster.").with_hint(
+                "Run `distdb backup` of the version that the node runs, which backs up the whole cluster.",
+            ));
         }
         if self.0.holds.borrow().len() >= HOLDS_MAX {
             let error = Error::new(SqlState::INSUFFICIENT_RESOURCES, "too many backups of this node are running");

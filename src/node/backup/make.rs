@@ -4,6 +4,7 @@ use super::{
     Description, LOGS, PARTIAL, PREFIX, backups,
     files::{Copier, Segment, Tree},
     hold::{Core, Moment},
+    logical,
 };
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -84,16 +85,21 @@ async fn make_in(
     }
     let doing = |error| Error::io(format!("cannot create the directory {}", place.display()), error);
     env.create_dir_all(place).await.map_err(doing)?;
-    let _lock = lock::acquire(place).map_err(|error| match error.state() {
+    let _lock = lock_place(place)?;
+    let mut made = copy(env, place, moment, watch).await?;
+    made.removed = remove_old(place, keep)?;
+    Ok(made)
+}
+
+/// Keeps other backups out of a place.
+pub(super) fn lock_place(place: &Path) -> Result<lock::FolderLock> {
+    lock::acquire(place).map_err(|error| match error.state() {
         SqlState::LOCK_FILE_EXISTS => {
             let message = format!("another backup is running in {}", place.display());
             Error::new(SqlState::LOCK_FILE_EXISTS, message).with_hint("Wait for it, or choose another directory.")
         }
         _ => error,
-    })?;
-    let mut made = copy(env, place, moment, watch).await?;
-    made.removed = remove_old(place, keep)?;
-    Ok(made)
+    })
 }
 
 /// Has the node keep its files for as long as there is progress.
@@ -110,7 +116,7 @@ fn keeping(env: &Env, hold: &str, ask: Rc<RefCell<Ask>>, mut watch: Watch) -> Bo
 }
 
 /// Nothing but backups may be there.
-fn check_place(place: &Path) -> Result<()> {
+pub(super) fn check_place(place: &Path) -> Result<()> {
     let names = env::folder::names(place);
     let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", place.display()), error))?;
     let ours = |name: &String| name.starts_with(PREFIX) || [lock::FILE_NAME, "lost+found"].contains(&name.as_str());
@@ -173,7 +179,7 @@ fn log_bytes(core: &Core) -> u64 {
 
 /// The time, and a number where two are of the same second. Names are in the order in which backups were made, also where the
 /// clock was set back meanwhile.
-fn name_of(taken_at: u64, place: &Path) -> Result<String> {
+pub(super) fn name_of(taken_at: u64, place: &Path) -> Result<String> {
     let time = i64::try_from(taken_at).ok().and_then(|seconds| DateTime::from_timestamp(seconds, 0));
     let time = time.ok_or_else(|| Error::internal("the node's clock is out of range"))?.naive_utc();
     let names = env::folder::names(place).ok().flatten().unwrap_or_default();
@@ -196,12 +202,13 @@ fn time_in(name: &str) -> Option<NaiveDateTime> {
 }
 
 /// Removes what was cut off, and what is more than is to be kept.
-fn remove_old(place: &Path, keep: Option<usize>) -> Result<Vec<PathBuf>> {
+pub(super) fn remove_old(place: &Path, keep: Option<usize>) -> Result<Vec<PathBuf>> {
     let whole = backups(place, true)?;
     let old = whole.iter().skip(keep.unwrap_or(usize::MAX).max(1)).cloned().collect::<Vec<_>>();
     let partial = backups(place, false)?.into_iter().filter(|folder| !whole.contains(folder));
     for folder in old.iter().cloned().chain(partial) {
-        let removed = env::folder::remove_all(&folder, super::FILE_NAME);
+        let label = if logical::is_logical(&folder) { logical::MANIFEST } else { super::FILE_NAME };
+        let removed = env::folder::remove_all(&folder, label);
         removed.map_err(|error| Error::io(format!("cannot remove {}", folder.display()), error))?;
     }
     Ok(old)

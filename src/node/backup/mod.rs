@@ -17,12 +17,13 @@
 //! removed without harm to the others. What is copied is checked as it arrives, in both directions, and what is linked is read
 //! in full before: else one bad block of the backups' disk would be in all that follow.
 //!
-//! What it does not do: a node of a cluster is refused, for its partitions are on others as well.
+//! The files of a cluster's node are no consistent copy, so a cluster gets a [`logical`] backup, in the same kind of place.
 //!
 //! Start at [`make()`] and [`restore()`].
 
 mod files;
 mod hold;
+pub mod logical;
 mod make;
 mod restore;
 #[cfg(test)]
@@ -30,7 +31,7 @@ mod tests;
 
 pub use hold::Holds;
 pub use make::{Made, make};
-pub use restore::{Restored, restore};
+pub use restore::{Restored, choose, restore};
 
 use crate::{
     base::sqlstate::SqlState,
@@ -94,6 +95,13 @@ impl Description {
 pub(super) async fn log_ends(env: &Env, folder: &Path) -> Result<Option<Vec<LogPosition>>> {
     let description = Description::read(env, folder).await?;
     Ok(description.map(|found| found.logs.iter().map(|range| LogPosition(range.end)).collect()))
+}
+
+/// An entry for the `troubles` of `/health`, while the cluster has the hidden tables of a restore.
+pub(super) fn unfinished_restore(shard: &crate::shard::Shard) -> Option<serde_json::Value> {
+    let problem = "a restore is running or was interrupted: its tables are not visible yet";
+    let remedy = "Wait for it, run `distdb restore` again, or drop its rows with `distdb restore --discard`.";
+    shard.catalog().is_restoring().then(|| serde_json::json!({ "core": null, "problem": problem, "remedy": remedy }))
 }
 
 /// The complete backups in a directory that `distdb backup` was given, newest first.

@@ -3,6 +3,7 @@
 use super::{
     Description, FILE_NAME, LOGS, backups,
     files::{Copier, Segment, Tree, check_log},
+    logical,
 };
 use crate::{
     base::{ids::ShardId, sqlstate::SqlState},
@@ -34,7 +35,10 @@ pub fn restore(from: &Path, data: &Path, logs: &Path, watch: Watch) -> Result<Re
         refuse_used(folder, flag)?;
     }
     let (to_data, to_logs) = (data.to_path_buf(), logs.to_path_buf());
-    let restored = env::glommio::block_on(move |env| async move { copy(&env, from, &to_data, &to_logs, watch).await });
+    let restored = match logical::is_logical(&from) {
+        true => logical::restore_to_folder(&from, data, logs, watch),
+        false => env::glommio::block_on(move |env| async move { copy(&env, from, &to_data, &to_logs, watch).await }),
+    };
     if restored.is_err() {
         // They were empty. Should something stay, the next try names it.
         let _ = (env::folder::clear(logs), env::folder::clear(data));
@@ -43,10 +47,10 @@ pub fn restore(from: &Path, data: &Path, logs: &Path, watch: Watch) -> Result<Re
 }
 
 /// A backup itself, or the newest one in a place.
-fn choose(from: &Path) -> Result<PathBuf> {
+pub fn choose(from: &Path) -> Result<PathBuf> {
     let names = env::folder::names(from);
     let names = names.map_err(|error| Error::io(format!("cannot read the directory {}", from.display()), error))?;
-    if names.unwrap_or_default().iter().any(|name| name == FILE_NAME) {
+    if names.unwrap_or_default().iter().any(|name| name == FILE_NAME) || logical::is_logical(from) {
         return Ok(from.to_path_buf());
     }
     backups(from, true)?.into_iter().next().ok_or_else(|| no_backup(from))

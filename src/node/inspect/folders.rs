@@ -37,6 +37,11 @@ pub struct Core {
 impl Folders {
     /// All cores; and what is wrong with the label that says how many there are, if something is.
     pub async fn cores(&self, env: &Env) -> Result<(Vec<Core>, Option<Error>)> {
+        if backup::logical::is_logical(&self.data) {
+            let message = format!("{} is a logical backup, which has no logs and SSTables", self.data.display());
+            let hint = "`distdb scrub` verifies it, and its file MANIFEST lists its tables.";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(hint));
+        }
         let present = vec![LogPosition::default(); self.shards_present()?];
         let (log_ends, damage) = match self.labelled(env).await {
             Ok(Some(log_ends)) => (log_ends, None),

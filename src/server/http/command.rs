@@ -23,6 +23,12 @@ pub enum Command {
     KeepFiles { hold: String },
     /// `POST /files/release?hold=NAME`
     ReleaseFiles { hold: String },
+    /// `POST /backup/begin`
+    BeginBackup,
+    /// `POST /backup/read?backup=NAME&page=NUMBER`
+    ReadBackup { backup: String, page: u64 },
+    /// `POST /backup/end?backup=NAME&stored=BOOLEAN`
+    EndBackup { backup: String, is_stored: bool },
 }
 
 impl Command {
@@ -37,6 +43,13 @@ impl Command {
             "/files/hold" => Some(Command::HoldFiles),
             "/files/keep" => Some(Command::KeepFiles { hold: value("hold")? }),
             "/files/release" => Some(Command::ReleaseFiles { hold: value("hold")? }),
+            "/backup/begin" => Some(Command::BeginBackup),
+            "/backup/read" => {
+                Some(Command::ReadBackup { backup: value("backup")?, page: value("page")?.parse().ok()? })
+            }
+            "/backup/end" => {
+                Some(Command::EndBackup { backup: value("backup")?, is_stored: value("stored")?.parse().ok()? })
+            }
             "/cluster/remove" => Some(Command::RemoveNode { node: value("node")? }),
             "/cluster/replace" => Some(Command::ReplaceNode { node: value("node")? }),
             "/cluster/move" => Some(Command::MovePartition {

@@ -118,6 +118,10 @@ impl Request {
         &self.uri
     }
 
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+
     pub fn headers(&self) -> &HeaderMap {
         &self.headers
     }

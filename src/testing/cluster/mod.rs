@@ -10,6 +10,8 @@
 //!
 //! Start with [`run`]; a failed run is read from its trace.
 
+#[cfg(test)]
+mod backup_tests;
 mod boot;
 mod client;
 mod connection;

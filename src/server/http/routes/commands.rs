@@ -25,6 +25,9 @@ const PATHS: &[&str] = &[
     "/files/hold",
     "/files/keep",
     "/files/release",
+    "/backup/begin",
+    "/backup/read",
+    "/backup/end",
 ];
 
 pub(super) fn group() -> Group {

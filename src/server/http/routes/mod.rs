@@ -11,6 +11,7 @@ mod partitions;
 mod record_bodies;
 mod records;
 mod replication;
+mod restore;
 mod sql;
 mod statistics;
 mod status;
@@ -24,6 +25,7 @@ pub(super) fn groups() -> Vec<Group> {
         status::group(),
         login::group(),
         commands::group(),
+        restore::group(),
         console::group(),
         sql::group(),
         // Data.

@@ -1,0 +1,152 @@
+//! The two changes of the catalog that restore a logical backup.
+//!
+//! The first *stages* the backup's tables: they get new storages and keyspaces, and lie in no schema, so nothing lists them and no
+//! statement can name them. Once they are filled, the second replaces the catalog by the backup's, with these storages and
+//! keyspaces. So a restore shows whole or not at all, and the staged tables are all the state that it has.
+//!
+//! A restore is named by its first storage, a number that is never used twice.
+
+use super::{Catalog, FIRST_USER_OID, Keyspace, Relation, SYSTEM_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
+use crate::{
+    base::{
+        ids::{KeyspaceId, StorageId, TableId},
+        sqlstate::SqlState,
+    },
+    error::{Error, Result},
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+const STAGED_PREFIX: &str = "restoring_";
+
+fn staged_name(restore: StorageId, table: TableId) -> String {
+    format!("{STAGED_PREFIX}{restore}_{table}")
+}
+
+impl Catalog {
+    /// The tables whose rows a backup has. The buckets of salted keys are merged into their rows instead.
+    pub fn tables_to_back_up(&self) -> impl Iterator<Item = &Arc<Table>> {
+        self.tables().filter(|table| table.schema != NO_SCHEMA)
+    }
+
+    /// The staged tables of one restore, or of any.
+    fn staged_tables(&self, restore: Option<StorageId>) -> impl Iterator<Item = TableId> {
+        let prefix = restore.map_or(STAGED_PREFIX.into(), |restore| format!("{STAGED_PREFIX}{restore}_"));
+        let names = self.relations.get(&NO_SCHEMA).into_iter().flat_map(|names| names.iter());
+        names.filter_map(move |(name, relation)| match relation {
+            Relation::Table(id) if name.starts_with(&prefix) => Some(*id),
+            _ => None,
+        })
+    }
+
+    /// Whether a restore has begun, and was neither finished nor discarded.
+    pub fn is_restoring(&self) -> bool {
+        self.staged_tables(None).next().is_some()
+    }
+
+    /// The table that takes the rows of the backup's table with this id.
+    pub fn staged_table(&self, restore: StorageId, table: TableId) -> Result<&Arc<Table>> {
+        let staged = match self.relation(NO_SCHEMA, &staged_name(restore, table)) {
+            Some(Relation::Table(id)) => self.table(id),
+            _ => None,
+        };
+        staged.ok_or_else(|| {
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the restore is not running any more")
+                .with_hint("It was discarded, or another restore has begun. Run one at a time.")
+        })
+    }
+
+    /// Drops the staged tables of one restore, or of any.
+    pub fn discard_restore(&mut self, restore: Option<StorageId>) {
+        for table in Vec::from_iter(self.staged_tables(restore)) {
+            self.remove_table(table);
+        }
+    }
+
+    /// Names something that a user has created, and that a restore would destroy.
+    pub fn first_user_object(&self) -> Option<String> {
+        let table = self.user_tables().next().map(|table| format!("table \"{}\"", table.name));
+        let database = self.databases().find(|database| !["distdb", "postgres"].contains(&database.name.as_str()));
+        let schema = self.schemas.values().find(|schema| {
+            schema.name != "public" && !self.is_built_in_schema(schema.id) && !self.is_divergent_ops_schema(schema)
+        });
+        table
+            .or(database.map(|database| format!("database \"{}\"", database.name)))
+            .or(schema.map(|schema| format!("schema \"{}\"", schema.name)))
+    }
+
+    /// The backup's keyspaces that have to be placed anew. The built-in ones are sized for the cluster, so the target's stay.
+    pub fn keyspaces_to_restore(&self) -> impl Iterator<Item = &Arc<Keyspace>> {
+        let used: std::collections::BTreeSet<KeyspaceId> = self.tables_to_back_up().map(|it| it.keyspace).collect();
+        self.keyspaces().filter(move |keyspace| keyspace.id.0 >= FIRST_USER_OID && used.contains(&keyspace.id))
+    }
+
+    /// Stages the tables of a backup in place of those of an earlier restore, and returns the restore's name. `placed` are
+    /// [`Catalog::keyspaces_to_restore`] with this cluster's tablets.
+    pub fn stage_restore(&mut self, backup: &Catalog, placed: Vec<Keyspace>) -> Result<StorageId> {
+        self.discard_restore(None);
+        self.header.next_oid = self.header.next_oid.max(backup.header.next_oid);
+        // Tablets may still have ownership rows of a dropped keyspace with the backup's id.
+        let mut new_ids = BTreeMap::new();
+        for mut keyspace in placed {
+            let id = KeyspaceId(self.next_oid());
+            new_ids.insert(std::mem::replace(&mut keyspace.id, id), id);
+            self.put_keyspace(keyspace);
+        }
+        let restore = self.storages_end();
+        for table in backup.tables_to_back_up() {
+            let is_built_in = |id: &KeyspaceId| id.0 < FIRST_USER_OID && *id != SYSTEM_KEYSPACE;
+            let keyspace = new_ids.get(&table.keyspace).copied().or(Some(table.keyspace).filter(is_built_in));
+            let keyspace = keyspace.filter(|id| self.keyspace(*id).is_some()).ok_or_else(|| {
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("table \"{}\" has no keyspace", table.name))
+            })?;
+            let (id, storage) = (TableId(self.next_oid()), self.next_storage());
+            let mut staged = Table { id, schema: NO_SCHEMA, keyspace, storage, ..Table::clone(table) };
+            staged.name = staged_name(restore, table.id);
+            staged.multi.iter_mut().for_each(|options| options.salting = None);
+            self.put_table(staged);
+        }
+        Ok(restore)
+    }
+
+    /// Whether [`Catalog::restored`] was committed for this restore.
+    pub fn has_finished(&self, restore: StorageId) -> bool {
+        self.table_of_storage(restore).is_some_and(|table| table.schema != NO_SCHEMA)
+    }
+
+    /// The catalog that ends a restore: the backup's objects under their own ids, with the rows of the staged tables.
+    pub fn restored(&self, backup: &Catalog, restore: StorageId) -> Result<Catalog> {
+        let mut restored = Catalog { header: self.header, ..backup.clone() };
+        backup.tables().for_each(|table| restored.remove_table(table.id));
+        backup.keyspaces().for_each(|keyspace| restored.remove_keyspace(keyspace.id));
+        self.keyspaces().for_each(|keyspace| restored.put_keyspace(Keyspace::clone(keyspace)));
+        for table in backup.tables_to_back_up() {
+            let staged = Table::clone(self.staged_table(restore, table.id)?);
+            if let Some(statistics) = backup.statistics(table) {
+                let (storage, version) = (staged.storage, self.version() + 1);
+                restored.put_statistics(TableStatistics { storage, version, ..TableStatistics::clone(statistics) });
+            }
+            // `kv.records` exists on both sides, and plans for the target's must not pass for current.
+            let version = table.version.max(self.table(table.id).map_or(0, |own| own.version)).saturating_add(1);
+            restored.put_table(Table {
+                id: table.id,
+                schema: table.schema,
+                name: table.name.clone(),
+                version,
+                ..staged
+            });
+        }
+        Ok(restored)
+    }
+
+    /// The millisecond that the cluster's clock must not be behind. Hidden row ids are timestamps, so a restored table without a
+    /// primary key needs a clock that is past those of the cluster that it came from.
+    #[inline]
+    pub fn clock_floor_millis(&self) -> u64 {
+        self.header.clock_floor_millis
+    }
+
+    /// Raises that floor.
+    pub fn raise_clock_floor(&mut self, millis: u64) {
+        self.header.clock_floor_millis = self.header.clock_floor_millis.max(millis);
+    }
+}

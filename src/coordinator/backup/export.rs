@@ -1,0 +1,273 @@
+//! Reads the catalog and every stored row at one snapshot, which it keeps open.
+//!
+//! The partition map is that of the snapshot. A tablet keeps the versions of rows that have moved away since, and any new leader
+//! has them, so a page can be read again after every failure. Only a tablet that is removed loses the snapshot.
+//!
+//! Multi-leader tablets have no common clock, so their records are read as they are now, by the current partition map.
+
+use super::{
+    leaders::{Replicated, has_followers},
+    merge::{Merge, PageRequest},
+    put_row, snapshot_lost,
+};
+use crate::{
+    base::{
+        ids::{IndexId, TableId},
+        join::try_join_all,
+        key::{self, PREFIX_BYTES},
+        modes::Quorum,
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
+    catalog::{self, Catalog, Keyspace, SYSTEM_PREFIX, Table},
+    error::{Error, Result},
+    kv::{
+        Kv,
+        quorum::{Consistency, Quorums},
+    },
+    rpc::calls::{self, ScanVersions, Version},
+    shard::Shard,
+    txn::{ReadView, Snapshot, Span},
+};
+use serde::{Deserialize, Serialize};
+use std::{cell::RefCell, collections::BTreeSet, sync::Arc, time::Duration};
+
+/// A page ends with the row that brings it to this size, or with the first read after this time.
+const PAGE_BYTES: usize = 1 << 20;
+const PAGE_TIME: Duration = Duration::from_secs(2);
+/// The fewest changes of the catalog that move a partition away and back, and leave its keyspace as it was.
+const ROUND_TRIP_VERSIONS: u64 = 4;
+
+/// The rows of a table, or the entries of one of its indexes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    pub table: TableId,
+    pub index: IndexId,
+    /// For people: `database.schema.name` of the table or index.
+    pub name: String,
+}
+
+/// What a backup consists of.
+#[derive(Clone, Debug)]
+pub struct Contents {
+    pub timestamp: Timestamp,
+    /// The rows of the catalog.
+    pub catalog: Vec<u8>,
+    pub parts: Vec<Part>,
+}
+
+/// The next rows of a part.
+#[derive(Clone, Debug)]
+pub struct ExportPage {
+    /// Its place in [`Contents::parts`].
+    pub part: usize,
+    pub rows: Vec<u8>,
+}
+
+/// A backup that is being read.
+pub struct Export {
+    kv: Kv,
+    snapshot: Snapshot,
+    catalog: Catalog,
+    parts: Vec<Part>,
+    leaders: Vec<Replicated>,
+    /// The part that is being read, its merge, and the rows that have left the merge but are in no page yet.
+    part: usize,
+    merge: Option<Merge>,
+    rows: Vec<u8>,
+    /// Multi-leader tables that may have acknowledged writes on replicas that were not reached.
+    incomplete: BTreeSet<String>,
+}
+
+impl Export {
+    /// Takes a snapshot that has every transaction which was acknowledged before the call.
+    pub async fn begin(shard: &Shard) -> Result<(Export, Contents)> {
+        let (kv, router) = (shard.kv(), shard.router());
+        // A new cluster stores its first catalog when that is first asked for.
+        kv.control().refresh_catalog().await?;
+        kv.catch_up().await?;
+        let snapshot = shard.begin_snapshot();
+        let timestamp = snapshot.timestamp();
+        kv.control().seal_snapshots().await;
+        let (catalog, catalog_rows) = read_catalog(kv, timestamp).await?;
+        // From here on this core's catalog is not older than the snapshot's.
+        kv.control().refresh_catalog().await?;
+        let topology = router.topology();
+        let tablets = catalog.tablets().into_iter().filter(|tablet| has_followers(&topology, *tablet));
+        let leaders = tablets.map(|tablet| Box::pin(Replicated::up_to(router, tablet, timestamp)));
+        let leaders = try_join_all(leaders.collect()).await?;
+        let parts = parts_of(&catalog);
+        let contents = Contents { timestamp, catalog: catalog_rows, parts: parts.clone() };
+        let (part, merge, rows, incomplete) = Default::default();
+        Ok((Export { kv: kv.clone(), snapshot, catalog, parts, leaders, part, merge, rows, incomplete }, contents))
+    }
+
+    /// The next page, which may be empty. `None` after the last, once the backup is known to be whole.
+    ///
+    /// A call that fails loses nothing and may be repeated, unless the error is 72000.
+    pub async fn next_page(&mut self) -> Result<Option<ExportPage>> {
+        let Some(part) = self.parts.get(self.part) else { return self.check_leaders().map(|()| None) };
+        let mut merge = match self.merge.take() {
+            Some(merge) => merge,
+            None => {
+                let (table, keyspace) = placed_table(&self.catalog, part.table)
+                    .ok_or_else(|| Error::internal("a table of a backup has no keyspace"))?;
+                Merge::new(table.clone(), part.index, keyspace.clone())
+            }
+        };
+        let filled = self.fill_page(&mut merge).await;
+        self.merge = Some(merge);
+        filled?;
+        let page = ExportPage { part: self.part, rows: std::mem::take(&mut self.rows) };
+        self.part += usize::from(self.merge.take_if(|merge| merge.has_ended()).is_some());
+        Ok(Some(page))
+    }
+
+    /// The names of the multi-leader tables that were read without enough replicas to be sure of every acknowledged write.
+    pub fn incomplete_tables(&self) -> Vec<String> {
+        self.incomplete.iter().cloned().collect()
+    }
+
+    async fn fill_page(&mut self, merge: &mut Merge) -> Result<()> {
+        let env = self.kv.router().env().clone();
+        let until = env.now() + PAGE_TIME;
+        while self.rows.len() < PAGE_BYTES && !merge.has_ended() {
+            match merge.next() {
+                Some((key, value)) => put_row(key.get(PREFIX_BYTES..).unwrap_or_default(), &value, &mut self.rows),
+                None if env.now() >= until => break,
+                None if merge.table.is_multi() => self.read_records(merge).await?,
+                None => self.read_versions(merge).await?,
+            }
+            env.yield_if_needed().await;
+        }
+        Ok(())
+    }
+
+    async fn read_versions(&self, merge: &mut Merge) -> Result<()> {
+        let requests = merge.requests();
+        let reads = requests.iter().map(|request| Box::pin(self.read_at_snapshot(&merge.keyspace, request)));
+        let pages = try_join_all(reads.collect()).await?;
+        merge.supply(&requests, pages);
+        Ok(())
+    }
+
+    async fn read_at_snapshot(&self, keyspace: &Keyspace, request: &PageRequest) -> Result<(Vec<Version>, bool)> {
+        let (router, &PageRequest { tablet, limit, .. }) = (self.kv.router(), request);
+        let (start, end) = (request.keys.start.clone(), request.keys.end.clone());
+        let owned = Span { keyspace: keyspace.id, positions: keyspace.owned_by(tablet) };
+        let check_exists = || match router.topology().is_removed(tablet) {
+            true => Err(snapshot_lost(format!("Tablet {tablet} was merged into another, or its tables were dropped."))),
+            false => Ok(()),
+        };
+        check_exists()?;
+        let view = ReadView::at(self.snapshot.timestamp());
+        match router.call(tablet, ScanVersions { view, start, end, limit, owned }).await {
+            Ok(page) => {
+                let has_more = ScanVersions::may_have_more(&page, limit);
+                Ok((page, has_more))
+            }
+            Err(error) if error.is_stale_snapshot() || error.state() == SqlState::SNAPSHOT_TOO_OLD => {
+                Err(snapshot_lost(format!("Tablet {tablet} answers: {error}.")))
+            }
+            Err(error) => check_exists().and(Err(error)),
+        }
+    }
+
+    /// Reads records of a multi-leader table. A replica leaves out rows by its own catalog, so the pages count only if no
+    /// partition has moved while they were read.
+    async fn read_records(&mut self, merge: &mut Merge) -> Result<()> {
+        let before = self.kv.router().catalog();
+        let keyspace = unchanged_keyspace(&before, &merge.table)?;
+        if *keyspace != merge.keyspace {
+            merge.reroute(keyspace.clone());
+        }
+        let requests = merge.requests();
+        let reads = requests.iter().map(|request| Box::pin(read_on_all_replicas(&self.kv, &merge.table, request)));
+        let pages = try_join_all(reads.collect()).await;
+        self.kv.control().refresh_catalog().await?;
+        let after = self.kv.router().catalog();
+        if unchanged_keyspace(&after, &merge.table)? != keyspace
+            || after.version() >= before.version() + ROUND_TRIP_VERSIONS
+        {
+            return Ok(());
+        }
+        let (pages, are_complete): (Vec<_>, Vec<bool>) = pages?.into_iter().unzip();
+        if are_complete.contains(&false) {
+            self.incomplete.extend(self.parts.get(self.part).map(|part| part.name.clone()));
+        }
+        merge.supply(&requests, pages);
+        Ok(())
+    }
+
+    fn check_leaders(&self) -> Result<()> {
+        let topology = self.kv.router().topology();
+        match self.leaders.iter().find(|leader| leader.has_lost_commits(&topology)) {
+            Some(lost) => Err(snapshot_lost(format!("A failover of tablet {} has lost writes.", lost.tablet))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The catalog at a snapshot, and its rows.
+async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)> {
+    let (system, view) = (catalog::system_tablet(&kv.router().catalog()), ReadView::at(snapshot));
+    let (mut rows, mut encoded, mut start) = (Vec::new(), Vec::new(), SYSTEM_PREFIX.to_vec());
+    loop {
+        let scan = calls::ScanRange { view, start, end: key::prefix_end(&SYSTEM_PREFIX), limit: u32::MAX, owned: None };
+        let page = kv.router().call(system, scan).await?;
+        let Some((last, _)) = page.last() else { break };
+        start = key::successor(last);
+        page.iter().for_each(|(key, value)| put_row(key, value, &mut encoded));
+        rows.extend(page);
+    }
+    if rows.is_empty() {
+        return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the cluster has not stored its catalog yet"));
+    }
+    Ok((catalog::from_rows(rows)?, encoded))
+}
+
+/// Multi-leader tables come first, which keeps them close to the snapshot. Their replicas build indexes from the rows.
+fn parts_of(catalog: &Catalog) -> Vec<Part> {
+    let mut tables: Vec<&Arc<Table>> = catalog.tables_to_back_up().collect();
+    tables.sort_by_key(|table| !table.is_multi());
+    let mut parts = Vec::new();
+    for table in tables {
+        let schema = catalog.schema(table.schema);
+        let database = catalog.databases().find(|database| schema.is_some_and(|it| it.database == database.id));
+        let (database, schema) = (database.map_or("", |it| it.name.as_str()), schema.map_or("", |it| it.name.as_str()));
+        let part = |index, name: &str| Part { table: table.id, index, name: format!("{database}.{schema}.{name}") };
+        parts.push(part(IndexId::PRIMARY, &table.name));
+        parts.extend(table.indexes.iter().filter(|_| !table.is_multi()).map(|index| part(index.id, &index.name)));
+    }
+    parts
+}
+
+fn placed_table(catalog: &Catalog, id: TableId) -> Option<(&Arc<Table>, &Arc<Keyspace>)> {
+    let table = catalog.table(id)?;
+    Some((table, catalog.keyspace(table.keyspace)?))
+}
+
+/// The keyspace of a multi-leader table in a later catalog. After a schema change its records would not fit the backup's catalog.
+fn unchanged_keyspace<'c>(catalog: &'c Catalog, table: &Table) -> Result<&'c Arc<Keyspace>> {
+    let found = placed_table(catalog, table.id).filter(|(now, _)| now.version == table.version);
+    found.map(|(_, keyspace)| keyspace).ok_or_else(|| {
+        snapshot_lost(format!("The multi-leader table \"{}\" was altered, truncated or dropped.", table.name))
+    })
+}
+
+/// A page from a replica that has pulled from all others within reach, which must be a read quorum. Also tells whether they
+/// overlap every write quorum of the table.
+async fn read_on_all_replicas(kv: &Kv, table: &Table, request: &PageRequest) -> Result<((Vec<Version>, bool), bool)> {
+    let (replicas, options) = (kv.router().replicas_of(request.tablet), table.multi.clone().unwrap_or_default());
+    let live = replicas.iter().filter(|seat| kv.router().is_reachable(**seat)).count();
+    let read = live.max(options.read_quorum.of(replicas.len()));
+    let write = if options.sloppy { 1 } else { options.write_quorum.of(replicas.len()) };
+    let consistency = Consistency { read: Some(Quorum::Count(read as u8)), write: None, sloppy: Some(false) };
+    let session = RefCell::default();
+    let quorums = Quorums { kv, table, consistency, session: &session };
+    let page = quorums.scan_page(request.tablet, request.keys.clone(), request.limit).await.map_err(|error| {
+        // Its own hint is for sessions, which can ask for another quorum.
+        error.with_hint("Start the missing nodes, and run the backup again.")
+    })?;
+    Ok((page, read + write > replicas.len()))
+}

@@ -1,0 +1,68 @@
+//! A cluster's side of logical backups. It knows no files: `node/backup/logical` has those.
+//!
+//! | File | Mechanism |
+//! |---|---|
+//! | `export.rs` | reads the catalog and all stored rows at one snapshot, page by page |
+//! | `merge.rs` | puts the rows of all tablets in key order, so that a backup does not depend on where they lie |
+//! | `restore.rs` | stages a backup's tables, fills them, and publishes them |
+//! | `leaders.rs` | what leader-follower tablets need, since a failover may lose acknowledged writes |
+//!
+//! Rows travel as a sequence of keys and values, each behind its length. The keys of tables and indexes lack their prefix, which
+//! names a storage and a bucket of the cluster that they came from.
+
+mod export;
+mod leaders;
+mod merge;
+mod restore;
+
+pub use export::{Contents, Export, ExportPage, Part};
+pub use restore::RestoreStep;
+pub(super) use restore::run as restore;
+
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        varint::{Reader, put_bytes},
+    },
+    error::{Error, Result},
+};
+
+fn put_row(key: &[u8], value: &[u8], out: &mut Vec<u8>) {
+    put_bytes(key, out);
+    put_bytes(value, out);
+}
+
+/// One row of a backup.
+#[derive(Clone, Copy, Debug)]
+pub struct BackupRow<'a> {
+    pub key: &'a [u8],
+    pub value: &'a [u8],
+    /// Both, as they were encoded.
+    pub encoded: &'a [u8],
+}
+
+/// The rows in a sequence of them; 22023 where it is malformed.
+pub fn backup_rows(mut rest: &[u8]) -> impl Iterator<Item = Result<BackupRow<'_>>> {
+    std::iter::from_fn(move || {
+        let all = Some(std::mem::take(&mut rest)).filter(|all| !all.is_empty())?;
+        let mut reader = Reader(all);
+        let Some((key, value)) = reader.bytes().zip(reader.bytes()) else {
+            return Some(Err(malformed("a row is cut off")));
+        };
+        rest = reader.0;
+        Some(Ok(BackupRow { key, value, encoded: &all[..all.len() - rest.len()] }))
+    })
+}
+
+fn malformed(why: impl Into<String>) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, "these are not the rows of a backup")
+        .with_detail(why)
+        .with_hint("Use `distdb restore`, with a distdb that is not newer than the cluster's.")
+}
+
+/// The error (72000) after which a backup has to begin again at a new snapshot.
+fn snapshot_lost(why: impl Into<String>) -> Error {
+    Error::new(SqlState::SNAPSHOT_TOO_OLD, "the snapshot of the backup cannot be read any more")
+        .with_detail(why)
+        .with_hint("Run the backup again. It reuses what was copied.")
+}

@@ -1,0 +1,265 @@
+//! The steps of a restore. All state is in the catalog (`catalog/restore.rs`), so any core of any node takes any step, and each
+//! may be repeated after a failure.
+
+use super::{
+    backup_rows,
+    leaders::{await_followers, has_followers},
+    malformed,
+};
+use crate::{
+    base::{
+        ids::{IndexId, StorageId, TableId, TabletId},
+        join::join_all,
+        key,
+        limits::{LOAD_PACK_BYTES, RECORD_ENCODED_KEY_BYTES_MAX},
+        merge::{self, Change, Mutation},
+        modes::Quorum,
+        sqlstate::SqlState,
+        time::Timestamp,
+        write::{Write, WriteKind, check_key_bytes},
+    },
+    catalog::{self, Catalog, Keyspace, Partition, Partitioner, Table, ring},
+    coordinator::{
+        jobs::{
+            change_catalog,
+            placement::{claim_pool, pool_of, ring_tablets},
+        },
+        state::shared::Core,
+    },
+    error::{Error, Result},
+    kv::{
+        Kv, Transaction,
+        quorum::{Consistency, Quorums},
+    },
+    rpc::calls::{self, CommitResult, KeyValue},
+    txn::{ReadView, TableUse},
+};
+use std::{cell::RefCell, collections::BTreeMap, future::pending, rc::Rc, time::Duration};
+
+const LOCK_TIMEOUT: Option<Duration> = Some(Duration::from_secs(10));
+/// How far a node's own timestamps may have been ahead of a snapshot that sees its rows.
+const ROW_ID_MARGIN_MILLIS: u64 = 1000;
+/// A clock never goes back, so it does not follow a backup that is further in the future.
+const CLOCK_JUMP_MAX_MILLIS: u64 = 86_400_000;
+/// Less than the minute beyond which replicas refuse each other's operations.
+const STAMP_AHEAD_MAX_MILLIS: u64 = 50_000;
+
+/// One step. `restore` is what [`RestoreStep::Begin`] has returned.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// With the catalog's rows: stages the tables of a backup of this timestamp, if the cluster is empty.
+    Begin { timestamp: Timestamp },
+    /// With some rows of a part: stores them durably.
+    Write { restore: StorageId, table: TableId, index: IndexId },
+    /// With the catalog's rows: publishes the tables, if the cluster is still empty.
+    Finish { restore: StorageId },
+    /// Drops the staged tables of one restore, or of any.
+    Discard { restore: Option<StorageId> },
+}
+
+/// Takes a step. Only the first returns something.
+pub async fn run(core: &Rc<Core>, step: RestoreStep, rows: &[u8]) -> Result<Option<StorageId>> {
+    match step {
+        RestoreStep::Begin { timestamp } => return begin(core, &decode_catalog(rows)?, timestamp).await.map(Some),
+        RestoreStep::Write { restore, table, index } => write(core.shard.kv(), restore, table, index, rows).await?,
+        RestoreStep::Finish { restore } => finish(core.shard.kv(), &decode_catalog(rows)?, restore).await?,
+        RestoreStep::Discard { restore } => {
+            let discard = |catalog: &mut Catalog| {
+                catalog.discard_restore(restore);
+                Ok(())
+            };
+            change_catalog(core, discard).await?;
+        }
+    }
+    Ok(None)
+}
+
+fn decode_catalog(rows: &[u8]) -> Result<Catalog> {
+    let rows = backup_rows(rows).map(|row| row.map(|row| (row.key.to_vec(), row.value.to_vec())));
+    let catalog = catalog::from_rows(rows.collect::<Result<Vec<_>>>()?).map_err(|error| malformed(error.message()))?;
+    if catalog.databases().next().is_none() || catalog.records_entry().is_none() || catalog.oids_end() > i32::MAX as u32
+    {
+        return Err(malformed("the catalog is not complete"));
+    }
+    Ok(catalog)
+}
+
+/// Locks `kv.records` and the catalog.
+async fn lock(kv: &Kv) -> Result<Transaction> {
+    kv.control().refresh_catalog().await?;
+    let mut transaction = Transaction::begin(kv);
+    transaction.begin_statement();
+    if let Some(records) = kv.router().catalog().records_table() {
+        transaction.lock_table(records.id, LOCK_TIMEOUT, pending()).await?;
+    }
+    transaction.lock_catalog(LOCK_TIMEOUT, pending()).await?;
+    Ok(transaction)
+}
+
+async fn check_empty(transaction: &mut Transaction) -> Result<()> {
+    let catalog = transaction.catalog();
+    let found = match (catalog.first_user_object(), catalog.records_table()) {
+        (Some(object), _) => object,
+        (None, Some(records)) if !transaction.scan(records, &[], None, 1).await?.is_empty() => {
+            "records in kv.records".into()
+        }
+        (None, _) => return Ok(()),
+    };
+    Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "the cluster is not empty")
+        .with_detail(format!("It has {found}. A restore never overwrites data."))
+        .with_hint("Restore into a new cluster, or into a new data directory with --data-dir."))
+}
+
+async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Result<StorageId> {
+    let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
+    let mut transaction = lock(kv).await?;
+    check_empty(&mut transaction).await?;
+    let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
+    let floor_millis = if has_row_ids { timestamp.millis() + ROW_ID_MARGIN_MILLIS } else { 0 };
+    if floor_millis > clock.next().millis() + CLOCK_JUMP_MAX_MILLIS {
+        return Err(from_the_future());
+    }
+    let mut placed = Vec::new();
+    for keyspace in backup.keyspaces_to_restore() {
+        placed.push(place(core, keyspace).await?);
+    }
+    let catalog = transaction.catalog_mut()?;
+    let restore = catalog.stage_restore(backup, placed)?;
+    if kv.control().clock_may_lag() {
+        catalog.raise_clock_floor(floor_millis);
+    } else {
+        clock.shared().observe(Timestamp::from_millis(floor_millis));
+    }
+    transaction.commit().await?;
+    tracing::info!(%restore, "a restore has begun");
+    Ok(restore)
+}
+
+fn from_the_future() -> Error {
+    Error::new(
+        SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "the backup has timestamps that are ahead of this node's clock",
+    )
+    .with_hint("Check the clocks of both clusters, and run the restore again when this one has caught up.")
+}
+
+/// A keyspace of the backup on this cluster's tablets. It keeps its bounds, but for a ring, whose bounds follow from the nodes.
+async fn place(core: &Core, keyspace: &Keyspace) -> Result<Keyspace> {
+    let pool = pool_of(&core.shard.control().topology(), keyspace);
+    let topology = claim_pool(core, pool).await?;
+    let mut tablets: Vec<TabletId> = topology.open_tablets(pool).into_iter().map(|(tablet, _)| tablet).collect();
+    // So that tables with few partitions do not all begin in the same tablet.
+    let first = (keyspace.id.0 as usize / 3).checked_rem(tablets.len()).ok_or_else(|| {
+        Error::new(SqlState::CANNOT_CONNECT_NOW, "no tablet can take the backup's tables now")
+            .with_hint("Try again when `SHOW JOBS` lists no split or merge.")
+    })?;
+    tablets.rotate_left(first);
+    if let Partitioner::Ring { tokens_per_node, .. } = *keyspace.partitioner() {
+        let nodes = ring_tablets(&topology, pool);
+        return Ok(ring::create(keyspace.id, keyspace.name.clone(), keyspace.replication, tokens_per_node, &nodes));
+    }
+    Ok(keyspace.edited(|partitions| {
+        partitions.retain(|partition| !partition.is_merging);
+        for (partition, tablet) in partitions.iter_mut().zip(tablets.iter().cycle()) {
+            *partition = Partition { tablet: *tablet, target: None, ..partition.clone() };
+        }
+    }))
+}
+
+async fn finish(kv: &Kv, backup: &Catalog, restore: StorageId) -> Result<()> {
+    let mut transaction = lock(kv).await?;
+    if transaction.catalog().has_finished(restore) {
+        transaction.rollback().await;
+        return Ok(());
+    }
+    check_empty(&mut transaction).await?;
+    let catalog = transaction.catalog_mut()?;
+    *catalog = catalog.restored(backup, restore)?;
+    // Taking the lock has brought an epoch above the clock floor. The other nodes need it before they make row ids.
+    kv.control().share_clock().await;
+    transaction.commit().await?;
+    tracing::info!(%restore, "a restore has finished");
+    Ok(())
+}
+
+async fn write(kv: &Kv, restore: StorageId, table: TableId, index: IndexId, rows: &[u8]) -> Result<()> {
+    if kv.router().catalog().staged_table(restore, table).is_err() {
+        kv.control().refresh_catalog().await?;
+    }
+    let catalog = kv.router().catalog();
+    let table = catalog.staged_table(restore, table)?;
+    let keyspace = catalog.keyspace(table.keyspace).ok_or_else(|| Error::internal("a table has no keyspace"))?;
+    let mut by_tablet: BTreeMap<TabletId, Vec<KeyValue>> = BTreeMap::new();
+    for row in backup_rows(rows) {
+        let row = row?;
+        check_key_bytes(row.key.len(), 2 * RECORD_ENCODED_KEY_BYTES_MAX)?;
+        let partition_key =
+            table.partition_key_of(index, row.key).filter(|_| index == IndexId::PRIMARY || !table.is_multi());
+        let position =
+            keyspace.partitioner().position(partition_key.ok_or_else(|| malformed("there is no such index"))?);
+        let key = [&key::prefix(table.storage, index, position.bucket())[..], row.key].concat();
+        by_tablet.entry(keyspace.tablet_at(&position)).or_default().push((key, row.value.to_vec()));
+        kv.router().env().yield_if_needed().await;
+    }
+    let written = if table.is_multi() {
+        merge_records(kv, table, by_tablet.into_values().flatten()).await
+    } else {
+        let writes = by_tablet.into_iter().map(|(tablet, rows)| Box::pin(put_rows(kv, table, tablet, rows)));
+        join_all(writes.collect()).await.into_iter().collect()
+    };
+    if written.is_err() {
+        // A partition may have moved.
+        kv.control().try_refresh_catalog().await;
+    }
+    written
+}
+
+/// Commits rows in one tablet. Nobody can read them yet, so the tablets need no common transaction.
+async fn put_rows(kv: &Kv, table: &Table, tablet: TabletId, rows: Vec<KeyValue>) -> Result<()> {
+    let (router, mut rows) = (kv.router(), rows.into_iter().peekable());
+    let again = |why: &str| Error::new(SqlState::SERIALIZATION_FAILURE, why).with_hint("Send the rows again.");
+    while rows.peek().is_some() {
+        let (mut writes, mut bytes) = (Vec::new(), 0);
+        while bytes < LOAD_PACK_BYTES
+            && let Some((key, value)) = rows.next()
+        {
+            bytes += key.len() + value.len();
+            writes.push(Write { key, kind: WriteKind::Put(value) });
+        }
+        let may_lose = has_followers(&router.topology(), tablet);
+        let keys: Vec<_> = writes.iter().filter(|_| may_lose).map(|write| (tablet, write.key.clone())).collect();
+        let commit = calls::CommitOne { snapshot: Timestamp::MAX, writes, tables: vec![TableUse::of(table)] };
+        if let CommitResult::Locked(_) = router.call(tablet, commit).await? {
+            return Err(again("the partition is being moved"));
+        }
+        if may_lose {
+            await_followers(router, tablet).await?;
+            if kv.get_many(ReadView::at(Timestamp::MAX), &keys, |_| Ok(())).await?.contains(&None) {
+                return Err(again("a failover has lost restored rows"));
+            }
+        }
+    }
+    Ok(())
+}
+
+/// Stores records of a multi-leader table with their own stamps, so that siblings, vectors and tallies stay as they were.
+///
+/// All replicas must take them: anti-entropy would drop a record that is older than its replica's purge mark, and an origin may
+/// continue the tally of a node with its number only if it has all of that tally.
+async fn merge_records(kv: &Kv, table: &Table, records: impl Iterator<Item = KeyValue>) -> Result<()> {
+    let latest_millis = kv.router().tablets().multi().stamp().millis() + STAMP_AHEAD_MAX_MILLIS;
+    let mutation = |(key, record): KeyValue| match merge::latest_stamp(&record) {
+        Ok(stamp) if stamp.millis() > latest_millis => Err(from_the_future()),
+        Ok(_) => Ok(Mutation { key, change: Change::Merge(record) }),
+        Err(error) => Err(malformed(error.message())),
+    };
+    let mutations = records.map(mutation).collect::<Result<Vec<_>>>()?;
+    let consistency = Consistency { write: Some(Quorum::All), read: None, sloppy: Some(false) };
+    let session = RefCell::default();
+    match (Quorums { kv, table, consistency, session: &session }).write(mutations, false).await {
+        Err(error) if error.state() == SqlState::CANNOT_CONNECT_NOW => {
+            Err(error.with_hint("A restore needs all replicas of multi-leader tables. Start or resume every node."))
+        }
+        written => written.map(drop),
+    }
+}

@@ -1,0 +1,105 @@
+//! The file `MANIFEST`: a line with the version of this layout and the SHA-256 of the rest, which is JSON.
+
+use super::{
+    MANIFEST,
+    chunks::{Chunk, damaged, sha256},
+};
+use crate::{
+    base::{ids::IndexId, sqlstate::SqlState, time::Timestamp},
+    coordinator::Part,
+    env::private,
+    error::{Error, Result},
+    node::folder::FORMAT,
+};
+use serde::{Deserialize, Serialize};
+use std::path::Path;
+
+const MAGIC: &str = "distdb-logical-backup";
+const VERSION: u32 = 1;
+/// Enough for ten terabytes of rows.
+const BYTES_MAX: u64 = 1 << 30;
+
+/// What a backup consists of.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Manifest {
+    /// The data format of the rows and of the catalog.
+    pub format: u32,
+    pub timestamp: Timestamp,
+    /// The node's wall clock then, in seconds since 1970.
+    pub taken_at: u64,
+    pub catalog: Chunk,
+    pub parts: Vec<StoredPart>,
+}
+
+/// A table or index, and its chunks in key order.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct StoredPart {
+    pub part: Part,
+    pub chunks: Vec<Chunk>,
+}
+
+impl Manifest {
+    pub fn chunks(&self) -> impl Iterator<Item = &Chunk> {
+        std::iter::once(&self.catalog).chain(self.parts.iter().flat_map(|stored| &stored.chunks))
+    }
+
+    /// Of all chunks, uncompressed.
+    pub fn bytes(&self) -> u64 {
+        self.chunks().map(|chunk| chunk.bytes).sum()
+    }
+
+    fn row_parts(&self) -> impl Iterator<Item = &StoredPart> {
+        self.parts.iter().filter(|stored| stored.part.index == IndexId::PRIMARY)
+    }
+
+    pub fn tables(&self) -> usize {
+        self.row_parts().count()
+    }
+
+    /// Without index entries.
+    pub fn rows(&self) -> u64 {
+        self.row_parts().flat_map(|stored| &stored.chunks).map(|chunk| u64::from(chunk.rows)).sum()
+    }
+
+    pub fn write(&self, folder: &Path) -> Result<()> {
+        let path = folder.join(MANIFEST);
+        let doing = |error: std::io::Error| Error::io(format!("cannot write {}", path.display()), error);
+        let body = serde_json::to_string(self).map_err(|error| doing(error.into()))? + "\n";
+        let text = format!("{MAGIC} {VERSION} {}\n{body}", sha256(body.as_bytes()));
+        private::create(&path, text.as_bytes()).and_then(|()| private::sync_dir(folder)).map_err(doing)
+    }
+
+    pub fn read(folder: &Path) -> Result<Manifest> {
+        let path = folder.join(MANIFEST);
+        let read = private::read(&path, BYTES_MAX);
+        let bytes = read.map_err(|error| Error::io(format!("cannot read {}", path.display()), error))?;
+        let bytes = bytes.ok_or_else(|| {
+            Error::corrupt(format!("the file {} is missing", path.display()))
+                .with_hint("The backup was interrupted, or not copied whole. Use another one.")
+        })?;
+        let text = std::str::from_utf8(&bytes).ok().and_then(|text| text.split_once('\n'));
+        let (head, body) = text.unwrap_or_default();
+        let [MAGIC, version, checksum] = head.split(' ').collect::<Vec<_>>()[..] else {
+            return Err(damaged(&path, "its first line is not that of a manifest"));
+        };
+        if checksum != sha256(body.as_bytes()) {
+            return Err(damaged(&path, "its checksum does not match"));
+        }
+        if version != VERSION.to_string() {
+            return Err(too_new(&path, &format!("version {}", version.escape_default()), VERSION));
+        }
+        let manifest: Manifest = serde_json::from_str(body).map_err(|cause| damaged(&path, &cause.to_string()))?;
+        manifest.check_format(&path)?;
+        let is_valid = manifest.chunks().all(Chunk::is_valid);
+        is_valid.then_some(manifest).ok_or_else(|| damaged(&path, "it lists a chunk that cannot exist"))
+    }
+
+    pub fn check_format(&self, path: &Path) -> Result<()> {
+        if self.format > FORMAT { Err(too_new(path, &format!("format {}", self.format), FORMAT)) } else { Ok(()) }
+    }
+}
+
+fn too_new(path: &Path, found: &str, known: u32) -> Error {
+    let message = format!("{} has {found}; this distdb reads up to {known}", path.display());
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("Use the newer distdb that made it.")
+}

@@ -1,0 +1,100 @@
+//! Logical backups: the catalog and the stored rows at one timestamp, wherever they lay. A cluster is backed up in this way.
+//!
+//! ```text
+//! DIR/backup-20261218-045012/
+//!   MANIFEST          the timestamp, and the chunks of the catalog and of each table and index; written last
+//!   chunks/3f9a…      some rows, compressed, named by their SHA-256
+//! ```
+//!
+//! Chunks end where their keys say so, so a change leaves the other chunks of its table as they were. Those that an earlier
+//! backup has are verified and hard-linked, as the SSTables of a node's backup are.
+//!
+//! `serve.rs` runs in the node. [`make()`], [`restore()`] and [`verify`] run in the command, and need no io_uring.
+
+mod chunks;
+mod make;
+mod manifest;
+mod restore;
+mod serve;
+
+pub use make::{Made, make};
+pub(super) use restore::restore_to_folder;
+pub use restore::{Loaded, discard, restore};
+pub use serve::Exports;
+
+use self::manifest::Manifest;
+use crate::{
+    base::sqlstate::SqlState,
+    env::{self, private},
+    error::{Error, Result},
+    node::{Progress, Watch},
+};
+use serde_json::Value;
+use std::{path::Path, time::Duration};
+
+/// What makes a folder a complete logical backup.
+pub(super) const MANIFEST: &str = "MANIFEST";
+const CHUNKS: &str = "chunks";
+
+/// How long one request is repeated while the cluster elects leaders or the node restarts.
+const RETRY_SECONDS: u64 = 60;
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// Sends a request with a body to a node. Errors have the node's SQLSTATE, or 08006.
+pub type Post<'a> = &'a dyn Fn(&str, &[u8]) -> Result<Value>;
+
+/// Whether a folder is a logical backup, complete or not.
+pub fn is_logical(folder: &Path) -> bool {
+    [MANIFEST, CHUNKS].iter().any(|name| private::exists(&folder.join(name)))
+}
+
+/// What [`verify`] has found.
+#[derive(Clone, Debug, Default)]
+pub struct Verified {
+    pub chunks: usize,
+    pub rows: u64,
+    /// Of the rows, uncompressed.
+    pub bytes: u64,
+    /// One error for each file.
+    pub damage: Vec<Error>,
+}
+
+/// Reads every file of a backup and compares it with the manifest. Fails if that is damaged itself. `rate_max` is in bytes
+/// per second.
+pub fn verify(folder: &Path, rate_max: Option<u64>, mut watch: Watch) -> Result<Verified> {
+    let manifest = Manifest::read(folder)?;
+    let (all_bytes, mut verified) = (manifest.bytes(), Verified { rows: manifest.rows(), ..Verified::default() });
+    for chunk in manifest.chunks() {
+        verified.damage.extend(chunk.read(folder).err());
+        (verified.chunks, verified.bytes) = (verified.chunks + 1, verified.bytes + chunk.bytes);
+        watch(Progress { done_bytes: verified.bytes, all_bytes })?;
+        if let Some(micros) = rate_max.and_then(|rate| (chunk.bytes * 1_000_000).checked_div(rate)) {
+            env::shutdown::pause(Duration::from_micros(micros));
+        }
+    }
+    Ok(verified)
+}
+
+/// Repeats a request that may be repeated, as long as it fails for a reason that passes.
+fn retry<T>(mut request: impl FnMut() -> Result<T>) -> Result<T> {
+    const PASSING: [SqlState; 5] = [
+        SqlState::CONNECTION_FAILURE,
+        SqlState::CANNOT_CONNECT_NOW,
+        SqlState::ADMIN_SHUTDOWN,
+        SqlState::LOCK_NOT_AVAILABLE,
+        SqlState::OUT_OF_MEMORY,
+    ];
+    let passes = |error: &Error| PASSING.contains(&error.state()) || error.state().as_str().starts_with("40");
+    let until = env::wall_seconds() + RETRY_SECONDS;
+    loop {
+        match request() {
+            Err(error) if passes(&error) && env::wall_seconds() < until => env::shutdown::pause(RETRY_PAUSE),
+            outcome => return outcome,
+        };
+    }
+}
+
+fn invalid_response(cause: impl std::fmt::Display) -> Error {
+    Error::new(SqlState::PROTOCOL_VIOLATION, format!("invalid response from the node: {cause}"))
+        .with_hint("Use the distdb that the node runs.")
+}

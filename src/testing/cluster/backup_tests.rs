@@ -1,0 +1,220 @@
+//! Logical backups that are read under all faults, splits and merges, and restored into other numbers of nodes.
+
+use super::{
+    machines::Door,
+    tests::{plan, with_machines_of},
+    workload::{number, read},
+    *,
+};
+use crate::{
+    base::{ids::StorageId, time::Timestamp},
+    coordinator::{Contents, Export, RestoreStep},
+    error::Result,
+};
+use std::cell::RefCell;
+
+const LEDGER_ROWS: u64 = 6;
+/// Between two pages, so that faults and commits fall into a backup.
+const PAUSE: Duration = Duration::from_millis(40);
+
+#[derive(Clone)]
+struct Backup {
+    contents: Contents,
+    /// By part.
+    rows: Vec<Vec<u8>>,
+    /// Receipts that were read before it began.
+    receipts_before: i64,
+    /// Pages that had to be read again.
+    failures: u64,
+}
+
+async fn export(Door { env, coordinator }: Door, receipts_before: i64) -> Result<Backup> {
+    let (mut export, contents) = Export::begin(coordinator.shard()).await?;
+    let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0);
+    loop {
+        match export.next_page().await {
+            Ok(Some(page)) => rows[page.part].extend(page.rows),
+            Ok(None) => return Ok(Backup { contents, rows, receipts_before, failures }),
+            Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD || failures == 50 => return Err(error),
+            Err(error) if error.state().as_str().starts_with("XX") => return Err(error),
+            Err(_) => failures += 1,
+        }
+        env.sleep(PAUSE).await;
+    }
+}
+
+async fn back_up_for_ever(mut client: Client, trace: Trace, made: Rc<RefCell<Vec<Backup>>>) {
+    loop {
+        let receipts = number(&read(&mut client, "SELECT count(*) FROM receipts").await[0], 0);
+        let Some(door) = client.any_door() else { continue };
+        let reading = door.env.clone().spawn(TaskClass::Query, export(door, receipts));
+        match client.env.timeout(HEALED_MAX, reading).await.flatten() {
+            Some(Ok(backup)) => made.borrow_mut().push(backup),
+            Some(Err(error)) if error.state().as_str().starts_with("XX") => {
+                trace.violation(format!("backup: {error:?}"))
+            }
+            Some(Err(error)) => trace.note(format!("a backup has failed: {error:?}")),
+            None => trace.note("the node of a backup has died"),
+        }
+    }
+}
+
+/// Transfers within a leader-follower table, whose failovers may lose some of them.
+async fn use_ledger(mut client: Client) {
+    loop {
+        client.env.sleep(Duration::from_millis(client.random.below(60))).await;
+        let from = client.random.below(LEDGER_ROWS);
+        let to = (from + 1 + client.random.below(LEDGER_ROWS - 1)) % LEDGER_ROWS;
+        let change = format!("CASE WHEN id = {from} THEN -1 ELSE 1 END");
+        let _ = client.run(&format!("UPDATE ledger SET balance = balance + {change} WHERE id IN ({from}, {to})")).await;
+    }
+}
+
+/// The backups that were completed while a cluster had faults, or just after.
+fn backups_under_faults(seed: u64, faults: u64) -> Vec<Backup> {
+    let tables = [Tables::Default, Tables::Range, Tables::Ring][seed as usize % 3];
+    let settings = Settings { tablets_per_core: 1, ..Settings::default() };
+    let plan = Plan { tables, faults, settings, clients: 4, multi_clients: 1, haste: 2, ..plan(seed) };
+    let made = Rc::<RefCell<Vec<Backup>>>::default();
+    let found = made.clone();
+    with_machines_of(plan, move |scenario| async move {
+        let Scenario { env, machines, trace, .. } = &scenario;
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        let ledger = [
+            "CREATE TABLE IF NOT EXISTS ledger (id INT PRIMARY KEY, balance INT) \
+             PARTITION BY RANGE (id) WITH (bounds = '{3}', replication = 'leader')"
+                .to_string(),
+            format!("INSERT INTO ledger SELECT n, 0 FROM generate_series(0, {}) n", LEDGER_ROWS - 1),
+        ];
+        assert!(scenario.within(START_MAX, &ledger, "the ledger").await, "{:#?}", trace.take());
+        let _clients = scenario.start_clients(&Rc::new(Workload::new(env, trace))).await.expect("the tables");
+        let repartitioning = repartition::run(env.clone(), machines.clone(), Random::new(seed, 15), false, true);
+        let _tasks = [
+            env.spawn(TaskClass::Query, use_ledger(scenario.client(180))),
+            env.spawn(TaskClass::Query, faults::reshape(env.clone(), machines.clone(), Random::new(seed, 3))),
+            env.spawn(TaskClass::Query, repartitioning),
+            env.spawn(TaskClass::Query, back_up_for_ever(scenario.client(190), trace.clone(), made.clone())),
+        ];
+        scenario.strike().await;
+        let (until, wanted) = (env.now() + HEALED_MAX, (made.borrow().len() + 1).max(3));
+        while made.borrow().len() < wanted && env.now() < until {
+            env.sleep(PAUSE).await;
+        }
+        let (lines, violations, _) = trace.take();
+        let last_lines = lines[lines.len().saturating_sub(200)..].join("\n");
+        assert!(violations.is_empty() && made.borrow().len() >= wanted, "seed {seed}: {violations:#?}\n{last_lines}");
+    });
+    found.take()
+}
+
+/// Takes a step on any node, as often as the command would.
+async fn step(client: &mut Client, step: RestoreStep, rows: &[u8]) -> Option<StorageId> {
+    let until = client.env.now() + 2 * HEALED_MAX;
+    loop {
+        client.env.sleep(PAUSE).await;
+        let (Some(Door { env, coordinator }), rows) = (client.any_door(), rows.to_vec()) else { continue };
+        let taking = env.spawn(TaskClass::Query, async move { coordinator.restore(step, &rows).await });
+        match client.env.timeout(HEALED_MAX, taking).await.flatten() {
+            Some(Ok(restore)) => return restore,
+            Some(Err(error)) if error.state().as_str().starts_with("XX") => panic!("{step:?}: {error:?}"),
+            failed => assert!(client.env.now() < until, "{step:?}: {failed:?}"),
+        }
+    }
+}
+
+async fn restore(mut client: Client, Backup { contents, rows, .. }: Backup) {
+    let begin = RestoreStep::Begin { timestamp: contents.timestamp };
+    let restore = step(&mut client, begin, &contents.catalog).await.expect("its name");
+    for (part, rows) in contents.parts.iter().zip(&rows) {
+        step(&mut client, RestoreStep::Write { restore, table: part.table, index: part.index }, rows).await;
+    }
+    assert!(client.run("SELECT * FROM accounts").await.is_err(), "a table shows before the end");
+    // The second stands for a repetition after a lost answer.
+    for _ in 0..2 {
+        step(&mut client, RestoreStep::Finish { restore }, &contents.catalog).await;
+    }
+}
+
+/// Restores a backup into so many nodes, which have so many faults meanwhile. Returns the checks that fail there.
+fn failed_checks(seed: u64, backup: &Backup, nodes: u32, faults: u64) -> Vec<&'static str> {
+    let restarts = if nodes == 1 { Restart::draw(&mut Random::new(seed, 11), 1) } else { Vec::new() };
+    let (kinds, settings) =
+        (&[Fault::PowerLost, Fault::CutOff], Settings { tablets_per_core: 1, ..Settings::default() });
+    let plan = Plan { nodes, restarts, faults, kinds, settings, haste: 2, ..plan(seed) };
+    let (failed, backup) = (Rc::<RefCell<Vec<&str>>>::default(), backup.clone());
+    let found = failed.clone();
+    with_machines_of(plan, move |scenario| async move {
+        let Scenario { env, machines, .. } = &scenario;
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        let enough_receipts = format!("SELECT (count(*) < {})::INT FROM receipts", backup.receipts_before);
+        let restoring = env.spawn(TaskClass::Query, restore(scenario.client(100), backup));
+        if faults > 0 {
+            scenario.strike().await;
+        }
+        restoring.await.expect("the restore ends");
+        let checks = [
+            ("total", "SELECT (sum(balance) - 800 + count(*) - 8)::BIGINT FROM accounts"),
+            ("ledger", "SELECT (sum(balance) + count(*) - 6)::BIGINT FROM ledger"),
+            ("acknowledged", enough_receipts.as_str()),
+            (
+                "receipts",
+                "SELECT count(*) FROM accounts a WHERE balance <> 100 \
+                 + (SELECT coalesce(sum(amount), 0) FROM receipts WHERE payee = a.id) \
+                 - (SELECT coalesce(sum(amount), 0) FROM receipts WHERE payer = a.id)",
+            ),
+            ("counters", "SELECT count(*) - 3 FROM multi_counts WHERE n = cardinality(items)"),
+        ];
+        let mut client = scenario.client(101);
+        for (name, query) in checks {
+            let differs = number(&read(&mut client, query).await[0], 0) != 0;
+            failed.borrow_mut().extend(differs.then_some(name));
+        }
+    });
+    found.take()
+}
+
+/// `DISTDB_BACKUP_SEEDS=N` runs more.
+#[test]
+fn a_bank_restored_from_a_backup_under_faults_has_its_total() {
+    let seeds = std::env::var("DISTDB_BACKUP_SEEDS").map_or(3, |seeds| seeds.parse().expect("a number"));
+    for seed in 0..seeds {
+        let backups = backups_under_faults(seed, 6);
+        let failures: u64 = backups.iter().map(|backup| backup.failures).sum();
+        println!("seed {seed}: {} backups, {failures} pages read again", backups.len());
+        for backup in &backups {
+            assert_eq!(failed_checks(seed, backup, 1, 0), [""; 0], "seed {seed}, {}", backup.contents.timestamp);
+        }
+        let last = backups.last().expect("a backup");
+        assert_eq!(failed_checks(seed, last, [4, 2][seed as usize % 2], 2), [""; 0], "seed {seed}");
+    }
+}
+
+#[test]
+fn a_backup_of_two_snapshots_is_caught() {
+    let backups = backups_under_faults(0, 0);
+    let (mut mixed, last) = (backups[0].clone(), backups.last().expect("a backup"));
+    let receipts = |backup: &Backup| backup.contents.parts.iter().position(|part| part.name.ends_with(".receipts"));
+    let (own, other) = receipts(&mixed).zip(receipts(last)).expect("the table");
+    mixed.rows[own].clone_from(&last.rows[other]);
+    assert_eq!(failed_checks(0, &mixed, 1, 0), ["receipts"]);
+}
+
+#[test]
+fn row_ids_of_a_backup_from_a_faster_clock_are_not_given_again() {
+    with_machines_of(plan(0), |scenario| async move {
+        let (Scenario { env, machines, .. }, mut client) = (&scenario, scenario.client(100));
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        let create = ["CREATE TABLE IF NOT EXISTS notes (note TEXT)".to_string()];
+        assert!(scenario.within(START_MAX, &create, "a new cluster").await);
+        let door = machines.all[0].door(0).expect("it serves");
+        let reading = door.env.clone().spawn(TaskClass::Query, export(door, 0));
+        let mut backup = reading.await.expect("it runs").expect("a backup");
+        let ahead = Timestamp::from_millis(backup.contents.timestamp.millis() + 3_600_000);
+        backup.contents.timestamp = ahead;
+        read(&mut client, "DROP TABLE IF EXISTS notes").await;
+        env.spawn(TaskClass::Query, restore(client, backup)).await.expect("the restore ends");
+        for door in machines.all.iter().flat_map(|machine| machine.doors()) {
+            assert!(door.coordinator.shard().sequencer().shared().last() > ahead);
+        }
+    });
+}
