@@ -64,7 +64,13 @@ fn assert_answers(node: &Node, expected: &[Vec<String>]) {
 }
 
 fn set_up(node: &Node) {
-    SETUP.lines().filter(|line| !line.starts_with("--")).for_each(|statement| drop(rows(node, statement)));
+    let mut context = String::new();
+    for line in SETUP.lines().filter(|line| !line.starts_with("--")) {
+        match line.strip_suffix("\\gset") {
+            Some(query) => context = format!("'{}'", rows(node, query)[0]),
+            None => drop(rows(node, &line.replace(":'context'", &context))),
+        }
+    }
 }
 
 /// Restored counters, sets, siblings, row ids and unique indexes go on working.
@@ -85,7 +91,7 @@ fn write_after_restore(nodes: &[Node]) {
     let duplicate = node.connect().batch_execute("INSERT INTO app.ranged VALUES (999, 'name 7')").unwrap_err();
     assert_eq!(duplicate.code().map(|code| code.code()), Some("23505"));
     assert_eq!(rows(node, "CREATE TABLE later (id int PRIMARY KEY); SELECT count(*) FROM later"), ["0"]);
-    assert!(node.http("GET", "/data/records/a").1.contains("first"));
+    assert!(node.http("GET", "/data/records/b/c").1.contains("second"));
 }
 
 fn port(node: &Node) -> String {

@@ -1,4 +1,4 @@
--- One statement a line. logical-1.tar.xz is `distdb backup backups` of three nodes after these; add none that change the rows.
+-- For psql, one statement a line. logical-1.tar.xz is `distdb backup backups` of three nodes after these; add none that change the rows.
 CREATE DATABASE other;
 CREATE SCHEMA app;
 CREATE TABLE large (id int PRIMARY KEY, body text);
@@ -21,7 +21,9 @@ INSERT INTO latest SELECT n, n % 4 FROM generate_series(1, 40) n;
 DELETE FROM latest WHERE id = 6;
 CREATE TABLE carts (id int PRIMARY KEY, items text) WITH (replication = 'multi', conflict = 'vector');
 INSERT INTO carts VALUES (1, 'milk'), (2, 'tea');
-INSERT INTO carts VALUES (1, 'eggs');
+SELECT _context AS context FROM carts WHERE id = 1 \gset
+UPDATE carts SET items = 'eggs', _context = :'context' WHERE id = 1;
+UPDATE carts SET items = 'rice', _context = :'context' WHERE id = 1;
 CREATE TABLE pages (url text PRIMARY KEY, views pncounter, tags orset) WITH (replication = 'multi');
 INSERT INTO pages VALUES ('/', 10, '{a,b}');
 UPDATE pages SET views = views - 3 WHERE url = '/';
