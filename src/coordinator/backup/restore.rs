@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        features::Feature,
         ids::{IndexId, StorageId, TableId, TabletId},
         join::join_all,
         key,
@@ -112,6 +113,8 @@ async fn check_empty(transaction: &mut Transaction) -> Result<()> {
 
 async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Result<StorageId> {
     let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
+    // An older node would ignore the clock floor.
+    kv.router().require_feature(Feature::ClusterBackup)?;
     let mut transaction = lock(kv).await?;
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
