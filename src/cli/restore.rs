@@ -36,6 +36,10 @@ Examples:
 
 With --data-dir, the last line of the output is the command that starts the node.";
 
+/// They would have no effect on a restore into a directory.
+const CONNECTION_FLAGS: [&str; 8] =
+    ["host", "http_port", "user", "password_file", "no_password", "sslmode", "sslrootcert", "token_file"];
+
 /// The arguments of `restore`.
 #[derive(Args)]
 #[command(after_help = EXAMPLES)]
@@ -44,13 +48,13 @@ pub struct Restore {
     #[arg(value_name = "DIR", required_unless_present = "discard")]
     from: Option<PathBuf>,
     /// New data directory [default: restore into a running cluster]
-    #[arg(long, value_name = "DIR", conflicts_with_all = ["host", "http_port"])]
+    #[arg(long, value_name = "DIR", conflicts_with_all = CONNECTION_FLAGS)]
     data_dir: Option<String>,
     /// New directory for the write-ahead logs, to put them on another device [default: DATA_DIR/wal]
-    #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = ["host", "http_port", "discard"])]
+    #[arg(long, value_name = "DIR", requires = "data_dir", conflicts_with_all = CONNECTION_FLAGS)]
     wal_dir: Option<String>,
     /// Restore nothing, but drop the hidden rows that an interrupted restore has left in a running cluster
-    #[arg(long, conflicts_with_all = ["from", "data_dir"])]
+    #[arg(long, conflicts_with_all = ["from", "data_dir", "wal_dir"])]
     discard: bool,
     #[command(flatten)]
     door: Door,
