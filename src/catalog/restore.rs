@@ -9,12 +9,15 @@
 use super::{Catalog, FIRST_USER_OID, Keyspace, Relation, SYSTEM_KEYSPACE, Table, TableStatistics, salting::NO_SCHEMA};
 use crate::{
     base::{
-        ids::{KeyspaceId, StorageId, TableId},
+        ids::{KeyspaceId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
     },
     error::{Error, Result},
 };
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 const STAGED_PREFIX: &str = "restoring_";
 
@@ -72,11 +75,12 @@ impl Catalog {
         table
             .or(database.map(|database| format!("database \"{}\"", database.name)))
             .or(schema.map(|schema| format!("schema \"{}\"", schema.name)))
+            .or(self.roles.iter().nth(1).map(|role| format!("role \"{}\"", role.name)))
     }
 
     /// The backup's keyspaces that have to be placed anew. The built-in ones are sized for the cluster, so the target's stay.
     pub fn keyspaces_to_restore(&self) -> impl Iterator<Item = &Arc<Keyspace>> {
-        let used: std::collections::BTreeSet<KeyspaceId> = self.tables_to_back_up().map(|it| it.keyspace).collect();
+        let used: BTreeSet<KeyspaceId> = self.tables_to_back_up().map(|it| it.keyspace).collect();
         self.keyspaces().filter(move |keyspace| keyspace.id.0 >= FIRST_USER_OID && used.contains(&keyspace.id))
     }
 
@@ -135,6 +139,11 @@ impl Catalog {
                 ..staged
             });
         }
+        restored.security = backup.security.clone();
+        // A restore neither turns authentication off, nor changes the password that its operator has used.
+        if let Some(verifier) = self.roles.administrator_verifier() {
+            restored.roles.edit(RoleId::ADMINISTRATOR, |role| role.verifier = Some(verifier.clone()));
+        }
         Ok(restored)
     }
 
@@ -148,5 +157,29 @@ impl Catalog {
     /// Raises that floor.
     pub fn raise_clock_floor(&mut self, millis: u64) {
         self.header.clock_floor_millis = self.header.clock_floor_millis.max(millis);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::catalog::Verifier;
+
+    fn with_password(password: Option<&str>) -> Catalog {
+        let (mut catalog, verifier) = (Catalog::bootstrap(1), password.map(|it| Verifier::derive(it, b"salt", 1)));
+        catalog.roles.edit(RoleId::ADMINISTRATOR, |role| role.verifier = verifier);
+        catalog
+    }
+
+    #[test]
+    fn the_administrator_keeps_the_password_of_the_target() {
+        for (own, saved) in [(Some("own"), Some("saved")), (Some("own"), None), (None, Some("saved")), (None, None)] {
+            let (mut target, backup) = (with_password(own), with_password(saved));
+            let restore = target.stage_restore(&backup, Vec::new()).unwrap();
+            assert!(target.is_restoring() && !target.has_finished(restore) && target.first_user_object().is_none());
+            let restored = target.restored(&backup, restore).unwrap();
+            assert!(!restored.is_restoring() && restored.has_finished(restore));
+            assert_eq!(restored.roles, with_password(own.or(saved)).roles);
+        }
     }
 }

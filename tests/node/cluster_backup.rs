@@ -39,6 +39,8 @@ const QUERIES: &[&str] = &[
     "SELECT * FROM kv.records ORDER BY 1, 2",
     "SELECT * FROM kv.sessions ORDER BY 1, 2",
     "SELECT datname FROM pg_database ORDER BY 1",
+    "SELECT has_table_privilege('ann', 'ring', 'SELECT'), has_table_privilege('ann', 'ring', 'INSERT')",
+    "SELECT tablename FROM pg_tables WHERE tableowner = 'ann'",
 ];
 
 fn rows(node: &Node, sql: &str) -> Vec<String> {
@@ -266,6 +268,9 @@ fn damaged_and_interrupted_backups_and_restores_change_nothing() {
     assert_eq!(files(&place, "MANIFEST"), [made.join("MANIFEST")]);
     assert!(!place.join("backup-20200101-000000.partial").exists());
 
+    rows(&target, "CREATE ROLE mine");
+    assert!(refused(&["restore", text(&place), "--http-port", &port(&target)]).contains("role \"mine\""));
+    rows(&target, "DROP ROLE mine");
     rows(&target, "INSERT INTO kv.records VALUES ('mine', '', '')");
     assert!(refused(&["restore", text(&place), "--http-port", &port(&target)]).contains("records in kv.records"));
     rows(&target, "DELETE FROM kv.records; CREATE TABLE gone (id int); INSERT INTO gone VALUES (1); DROP TABLE gone");

@@ -24,17 +24,17 @@ struct Backup {
     rows: Vec<Vec<u8>>,
     /// Receipts that were read before it began.
     receipts_before: i64,
-    /// Pages that had to be read again.
-    failures: u64,
+    /// How many faults had begun when it began, and when it ended.
+    faults: [u64; 2],
 }
 
 async fn export(Door { env, coordinator }: Door, receipts_before: i64) -> Result<Backup> {
     let (mut export, contents) = Export::begin(coordinator.shard()).await?;
-    let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0);
+    let (mut rows, mut failures) = (vec![Vec::new(); contents.parts.len()], 0_u32);
     loop {
         match export.next_page().await {
             Ok(Some(page)) => rows[page.part].extend(page.rows),
-            Ok(None) => return Ok(Backup { contents, rows, receipts_before, failures }),
+            Ok(None) => return Ok(Backup { contents, rows, receipts_before, faults: [0; 2] }),
             Err(error) if error.state() == SqlState::SNAPSHOT_TOO_OLD || failures == 50 => return Err(error),
             Err(error) if error.state().as_str().starts_with("XX") => return Err(error),
             Err(_) => failures += 1,
@@ -47,9 +47,10 @@ async fn back_up_for_ever(mut client: Client, trace: Trace, made: Rc<RefCell<Vec
     loop {
         let receipts = number(&read(&mut client, "SELECT count(*) FROM receipts").await[0], 0);
         let Some(door) = client.any_door() else { continue };
-        let reading = door.env.clone().spawn(TaskClass::Query, export(door, receipts));
+        let faults = || Fault::EACH.iter().map(|fault| trace.counted(fault.name())).sum::<u64>();
+        let (before, reading) = (faults(), door.env.clone().spawn(TaskClass::Query, export(door, receipts)));
         match client.env.timeout(HEALED_MAX, reading).await.flatten() {
-            Some(Ok(backup)) => made.borrow_mut().push(backup),
+            Some(Ok(backup)) => made.borrow_mut().push(Backup { faults: [before, faults()], ..backup }),
             Some(Err(error)) if error.state().as_str().starts_with("XX") => {
                 trace.violation(format!("backup: {error:?}"))
             }
@@ -94,9 +95,10 @@ fn backups_under_faults(seed: u64, faults: u64) -> Vec<Backup> {
             env.spawn(TaskClass::Query, faults::reshape(env.clone(), machines.clone(), Random::new(seed, 3))),
             env.spawn(TaskClass::Query, repartitioning),
             env.spawn(TaskClass::Query, back_up_for_ever(scenario.client(190), trace.clone(), made.clone())),
+            env.spawn(TaskClass::Query, back_up_for_ever(scenario.client(191), trace.clone(), made.clone())),
         ];
         scenario.strike().await;
-        let (until, wanted) = (env.now() + HEALED_MAX, (made.borrow().len() + 1).max(3));
+        let (until, wanted) = (env.now() + HEALED_MAX, (made.borrow().len() + 2).max(4));
         while made.borrow().len() < wanted && env.now() < until {
             env.sleep(PAUSE).await;
         }
@@ -177,16 +179,19 @@ fn failed_checks(seed: u64, backup: &Backup, nodes: u32, faults: u64) -> Vec<&'s
 #[test]
 fn a_bank_restored_from_a_backup_under_faults_has_its_total() {
     let seeds = std::env::var("DISTDB_BACKUP_SEEDS").map_or(3, |seeds| seeds.parse().expect("a number"));
+    let mut interrupted = 0;
     for seed in 0..seeds {
         let backups = backups_under_faults(seed, 6);
-        let failures: u64 = backups.iter().map(|backup| backup.failures).sum();
-        println!("seed {seed}: {} backups, {failures} pages read again", backups.len());
-        for backup in &backups {
+        let under_faults: Vec<&Backup> = backups.iter().filter(|backup| backup.faults[0] < backup.faults[1]).collect();
+        println!("seed {seed}: faults have begun during {} of {} backups", under_faults.len(), backups.len());
+        interrupted += under_faults.len() as u64;
+        for backup in under_faults.into_iter().take(4) {
             assert_eq!(failed_checks(seed, backup, 1, 0), [""; 0], "seed {seed}, {}", backup.contents.timestamp);
         }
         let last = backups.last().expect("a backup");
         assert_eq!(failed_checks(seed, last, [4, 2][seed as usize % 2], 2), [""; 0], "seed {seed}");
     }
+    assert!(interrupted >= seeds / 2, "only {interrupted} backups have outlasted a fault");
 }
 
 #[test]

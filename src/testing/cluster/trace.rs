@@ -81,6 +81,12 @@ impl Trace {
         *self.0.counts.borrow_mut().entry(what).or_default() += times;
     }
 
+    /// How often something has happened so far.
+    #[cfg(test)]
+    pub fn counted(&self, what: &str) -> u64 {
+        self.0.counts.borrow().get(what).copied().unwrap_or(0)
+    }
+
     /// All of it: the lines, the violations and the counts.
     pub fn take(&self) -> (Vec<String>, Vec<String>, BTreeMap<&'static str, u64>) {
         (self.0.lines.take().into(), self.0.violations.take(), self.0.counts.take())
