@@ -156,7 +156,9 @@ impl Export {
         let (start, end) = (request.keys.start.clone(), request.keys.end.clone());
         let owned = Span { keyspace: keyspace.id, positions: keyspace.owned_by(tablet) };
         let check_exists = || match router.topology().is_removed(tablet) {
-            true => Err(snapshot_lost(format!("Tablet {tablet} was merged into another, or its tables were dropped."))),
+            true => Err(snapshot_lost(format!(
+                "Tablet {tablet} was removed, because its tables were dropped or its node has left."
+            ))),
             false => Ok(()),
         };
         check_exists()?;

@@ -46,6 +46,8 @@ use std::{
 const HEAD_BYTES_MAX: usize = 80 << 10;
 const HEADERS_MAX: usize = 64;
 const BODY_BYTES_MAX: usize = 64 << 20;
+/// It holds the longest row with its key.
+const RESTORE_BODY_BYTES_MAX: usize = crate::base::limits::ROW_BYTES_MAX + (1 << 20);
 /// The body of a request without credentials, on a node that has some.
 const OPEN_BODY_BYTES_MAX: usize = 16 << 10;
 /// The first byte of a TLS handshake. No HTTP method begins with it.
@@ -141,8 +143,12 @@ impl Connection<'_> {
         let (head, body) = request.into_parts();
         let route = self.context.table.find(&head)?;
         let principal = self.guard.admit(self.context, route, &head).await?;
-        let (body, memory) =
-            self.read_body(body, if principal.is_some() { BODY_BYTES_MAX } else { OPEN_BODY_BYTES_MAX }).await?;
+        let bytes_max = match principal {
+            None => OPEN_BODY_BYTES_MAX,
+            Some(_) if route.path == "/restore/write" => RESTORE_BODY_BYTES_MAX,
+            Some(_) => BODY_BYTES_MAX,
+        };
+        let (body, memory) = self.read_body(body, bytes_max).await?;
         self.has_unread_body.set(false);
         self.deadline.set(None);
         let request = Request::new(

@@ -32,6 +32,9 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "GET /nodes/{id}/replication",
     "GET /nodes/{id}/sstables",
     "GET /nodes/{id}/wal",
+    "POST /backup/begin",
+    "POST /backup/end",
+    "POST /backup/read",
     "POST /cluster/actions/anti_entropy",
     "POST /cluster/actions/check_cold_partitions",
     "POST /cluster/actions/check_hot_partitions",
@@ -55,6 +58,10 @@ const FOR_ADMINISTRATORS: &[&str] = &[
     "POST /files/keep",
     "POST /files/release",
     "POST /nodes/{id}/replication",
+    "POST /restore/begin",
+    "POST /restore/discard",
+    "POST /restore/finish",
+    "POST /restore/write",
     "POST /stop",
 ];
 
