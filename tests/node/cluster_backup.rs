@@ -197,7 +197,12 @@ fn the_fixture_is_restored_whole() {
     assert!(done(&["scrub", "--data-dir", text(&place)]).contains("nothing is damaged"));
     set_up(&fresh);
     let restored = [restore_as_single_node(&place, folder.path().join("restored"))];
-    for query in QUERIES.iter().map(|query| query.replace(", _timestamp", "")) {
+    // The number of partitions of `pages` is that of the cluster which created it.
+    for query in QUERIES
+        .iter()
+        .filter(|query| **query != "SHOW CREATE TABLE pages")
+        .map(|query| query.replace(", _timestamp", ""))
+    {
         assert_eq!(rows(&restored[0], &query), rows(&fresh, &query), "{query}");
     }
     write_after_restore(&restored);
