@@ -55,6 +55,7 @@ async fn write(env: &Env, folder: &Path, catalog: &Catalog) -> Result<()> {
 pub(super) async fn run(router: Router, network: Network) {
     let (env, folder) = (router.env(), &network.options.folder);
     let (mut version, mut is_needed) = read(env, folder).await.map_or((1, false), |stored| (stored.version(), true));
+    let mut is_failing = false;
     loop {
         env.sleep(POLL).await;
         let catalog = router.catalog();
@@ -66,10 +67,12 @@ pub(super) async fn run(router: Router, network: Network) {
         if (has_some || is_needed)
             && let Err(error) = write(env, folder, &catalog).await
         {
-            tracing::warn!(%error, "after a restart, multi-leader tables may have to wait for the system partition");
+            if !std::mem::replace(&mut is_failing, true) {
+                tracing::warn!(%error, "after a restart, multi-leader tables may have to wait for the system partition");
+            }
             env.sleep(RETRY).await;
             continue;
         }
-        (version, is_needed) = (catalog.version(), has_some);
+        (version, is_needed, is_failing) = (catalog.version(), has_some, false);
     }
 }

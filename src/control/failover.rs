@@ -167,7 +167,7 @@ async fn ask(
     Some(Candidate { replica: place.id(), last, committed: (log.committed_epoch, log.committed_index) })
 }
 
-/// Handles [`calls::ReportLog`]. It waits for the topology with the vacancy: that is on disk, so the fence survives a restart.
+/// Handles [`calls::ReportLog`]. It waits for the topology with the vacancy, and until the fence survives a restart.
 pub(super) async fn report_log(router: &Router, request: LogReportRequest) -> Result<LogReport> {
     let tablet = TabletId(request.tablet);
     let state = |topology: &Topology| {
@@ -191,6 +191,9 @@ pub(super) async fn report_log(router: &Router, request: LogReportRequest) -> Re
     let Candidate { last, committed: (committed_epoch, committed_index), .. } = candidate.ok_or_else(|| {
         Error::new(SqlState::CANNOT_CONNECT_NOW, format!("tablet {tablet} has no replica here in a vacant epoch"))
     })?;
+    if let Some(replicas) = router.tablets().raft() {
+        replicas.sync_state(tablet).await?;
+    }
     let (last_epoch, last_index, newest) = (last.epoch, last.index, last.newest.0);
     Ok(LogReport { last_epoch, last_index, newest, committed_epoch, committed_index })
 }

@@ -51,6 +51,8 @@ pub(super) struct TopologyStore {
     /// The row that was decoded last, which is read far more often than it changes.
     decoded: RefCell<(Vec<u8>, Arc<Topology>)>,
     is_installing: Cell<bool>,
+    /// The node's file lags behind the installed topology, because the disk was full.
+    is_unsaved: Cell<bool>,
     installed: Signal,
 }
 
@@ -66,8 +68,8 @@ impl Drop for InstallGuard<'_> {
 
 impl TopologyStore {
     pub fn new(router: Router, catalogs: CatalogSync) -> TopologyStore {
-        let (heartbeats, decoded, is_installing, installed) = Default::default();
-        TopologyStore { router, catalogs, heartbeats, decoded, is_installing, installed }
+        let (heartbeats, decoded, is_installing, is_unsaved, installed) = Default::default();
+        TopologyStore { router, catalogs, heartbeats, decoded, is_installing, is_unsaved, installed }
     }
 
     /// The stored topology. Before the first change, that is the one the node started with.
@@ -224,7 +226,7 @@ impl TopologyStore {
         }
         let _guard = InstallGuard(self);
         if topology.version <= router.topology().version {
-            return Ok(());
+            return if self.is_unsaved.get() { self.save(&router.topology()).await } else { Ok(()) };
         }
         if let Some(enabled) = router.network().map(|network| network.topology().features)
             && !enabled.without(topology.features).is_empty()
@@ -234,8 +236,8 @@ impl TopologyStore {
             Arc::make_mut(&mut topology).features = features;
         }
         if router.core() == ShardId(0) {
-            if let Some(network) = router.network() {
-                topology_file::write(router.env(), &network.options.folder, &topology).await?;
+            if router.network().is_some() {
+                self.save(&topology).await?;
             } else if topology.is_replicated() {
                 return Err(not_connected());
             }
@@ -250,10 +252,34 @@ impl TopologyStore {
         Ok(())
     }
 
+    /// Writes the node's file. On a full disk that may wait for a later heartbeat if no replica or member has changed, so that
+    /// the node still follows failovers: their fence is the term in the replica's log.
+    async fn save(&self, topology: &Topology) -> Result<()> {
+        let (env, folder) = (self.router.env(), &self.router.require_network()?.options.folder);
+        match topology_file::write(env, folder, topology).await {
+            Err(error)
+                if error.state() == SqlState::DISK_FULL && has_same_layout(topology, &self.router.topology()) =>
+            {
+                self.is_unsaved.set(true);
+                Ok(())
+            }
+            written => written.map(|()| self.is_unsaved.set(false)),
+        }
+    }
+
     /// Whether a topology is being installed right now.
     pub fn is_installing(&self) -> bool {
         self.is_installing.get()
     }
+}
+
+/// Whether two topologies have the same members, features and replicas, whichever of them lead.
+fn has_same_layout(one: &Topology, other: &Topology) -> bool {
+    let replicas = |topology: &Topology| -> Vec<_> {
+        let tablets = topology.tablets.iter();
+        tablets.map(|(id, it)| (*id, BTreeSet::from_iter(it.wanted.clone()), it.going.clone(), it.is_growing)).collect()
+    };
+    one.members == other.members && one.features == other.features && replicas(one) == replicas(other)
 }
 
 fn not_connected() -> Error {

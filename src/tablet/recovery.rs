@@ -106,7 +106,7 @@ impl Notes {
 pub(super) async fn note(lsm: &Lsm, reached: Reached) -> Result<()> {
     match lsm.note_reached(reached).await {
         Err(error) if error.state() == SqlState::DISK_FULL => {
-            tracing::warn!(%error, "the next start will know less of what must be there");
+            tracing::debug!(%error, "the next start will know less of what must be there");
             Ok(())
         }
         noted => noted,

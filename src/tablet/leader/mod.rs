@@ -181,6 +181,10 @@ impl Appointee {
 
     fn take_role(&self, group: &mut Group, tablet: &cluster::Tablet, leadership: &Leadership) {
         let (before, term, leader) = (group.status(), Term(leadership.epoch), leadership.current_leader());
+        // The node could not store the newer topology before a restart, and will get it again.
+        if before.term > term {
+            return;
+        }
         group.fence(term);
         if leadership.has_led(self.key(), before.last.term.0) {
             group.commit_all();

@@ -168,7 +168,9 @@ impl Replicas {
     /// The follower that should take over from a leader that is damaged or has a full disk. `None` for other replicas.
     pub(in crate::tablet) fn successor(&self, replica: &Replica) -> Option<ReplicaId> {
         // Without a majority that has room no leader could write, and an election would only interrupt the reads.
-        let is_full = self.disk_failure().is_some() && (replica.appointment.is_some() || self.has_room(replica));
+        let could_write =
+            || if replica.appointment.is_some() { self.system_has_room() } else { self.has_room(replica) };
+        let is_full = self.disk_failure().is_some() && could_write();
         if !is_full && !replica.integrity.is_damaged() {
             return None;
         }

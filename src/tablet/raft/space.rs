@@ -16,6 +16,7 @@ use crate::{
         ids::{NodeId, TabletId},
         sqlstate::SqlState,
     },
+    catalog::CLUSTER_SYSTEM_TABLET,
     env::signal::Signal,
     error::{Effect, Error, Result},
     replication::raft::{Entry, Payload, ReplicaId, WriteNumber},
@@ -30,6 +31,8 @@ use std::{
 
 /// Another node's disk counts as full for so long after it has said so. It repeats that more often.
 const FULL_FOR: Duration = Duration::from_secs(2);
+/// How often a caller looks whether the driver has taken a group's duties.
+const DRIVER_POLL: Duration = Duration::from_millis(1);
 
 /// What a core knows of full disks.
 #[derive(Default)]
@@ -135,6 +138,25 @@ impl Replicas {
         let with_room = seats.iter().filter(|seat| !self.is_disk_full(seat.node)).count();
         let error = self.no_space(seats.iter().map(|seat| seat.node));
         error.filter(|_| with_room < wanted.min(seats.len())).map_or(Ok(()), Err)
+    }
+
+    /// Waits until a replica's current term is in the log. On a full disk the node's topology file may not have it.
+    pub async fn sync_state(&self, tablet: TabletId) -> Result<()> {
+        let replica = self.replica(tablet).ok_or_else(|| self.led_elsewhere(tablet))?;
+        while replica.is_queued.get() {
+            self.env().sleep(DRIVER_POLL).await;
+        }
+        if replica.is_stalled() {
+            return Err(self.0.log.no_space());
+        }
+        self.0.log.write_out();
+        self.0.log.durable(self.0.log.end()).await
+    }
+
+    /// Whether most replicas of the system tablet have room, so that it can record a new leader.
+    pub(super) fn system_has_room(&self) -> bool {
+        let seats = self.0.link.borrow().as_ref().map(|link| link.seats(CLUSTER_SYSTEM_TABLET)).unwrap_or_default();
+        2 * seats.iter().filter(|seat| self.is_disk_full(seat.node)).count() < seats.len()
     }
 
     /// Whether a follower may take these entries from its leader.

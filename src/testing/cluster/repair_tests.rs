@@ -68,7 +68,9 @@ fn without_cache(options: &mut crate::shard::Options) {
 
 async fn fill(machine: &Machine, table: &str, mode: &str, rows: u64) {
     let writer = &mut session(machine);
-    let create = format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT, v TEXT) WITH (replication = '{mode}')");
+    // So that every node leads a part of it.
+    let options = format!("replication = '{mode}'{}", if mode == "leader" { ", partitions = 6" } else { "" });
+    let create = format!("CREATE TABLE {table} (k INT PRIMARY KEY, n INT, v TEXT) WITH ({options})");
     ask(writer, &create).await.unwrap();
     let insert = format!("INSERT INTO {table} SELECT g, 0, md5(g::text) FROM generate_series(1, {rows}) g");
     ask(writer, &insert).await.unwrap();
