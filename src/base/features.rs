@@ -39,12 +39,10 @@ features! {
     NodeReplacement = 0, "node_replacement";
     /// Roles, ownership and privileges.
     Roles = 1, "roles";
-    /// Damaged replicas are rebuilt.
-    ReplicaRepair = 2, "replica_repair";
     /// Open transactions survive a planned change of leader.
-    TransactionHandover = 3, "transaction_handover";
-    /// Backups of a whole cluster.
-    ClusterBackup = 4, "cluster_backup";
+    TransactionHandover = 2, "transaction_handover";
+    /// A backup is restored into a running cluster.
+    ClusterBackup = 3, "cluster_backup";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
