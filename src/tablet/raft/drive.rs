@@ -190,8 +190,11 @@ impl Replicas {
                     "entries up to {} were acknowledged and are gone: the data directory is an older copy",
                     index.0
                 );
-                self.0.outdated.borrow_mut().insert(replica.tablet, replica.id.incarnation);
-                self.0.broken(replica, &crate::error::Error::corrupt(message));
+                // Each heartbeat that has waited for the node reports it.
+                let before = self.0.outdated.borrow_mut().insert(replica.tablet, replica.id.incarnation);
+                if before != Some(replica.id.incarnation) {
+                    self.0.broken(replica, &crate::error::Error::corrupt(message));
+                }
             }
             Event::Contradiction { index } => {
                 let message = format!("what is committed at {} contradicts the leader's log", index.0);
