@@ -214,7 +214,8 @@ impl Successions {
         let own = (replica.id.node, replica.id.incarnation);
         match step {
             Step::HandOver(to) => {
-                self.handovers.start(replica, vec![id_of(to.id())], Reason::Balance);
+                let fit = self.handovers.successors(replicas, replica).into_iter().filter(|id| *id == id_of(to.id()));
+                self.handovers.start(replica, fit.collect(), Reason::Balance);
                 Step::Wait
             }
             Step::Switch { come, mut go }
