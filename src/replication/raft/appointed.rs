@@ -10,6 +10,7 @@ use super::{
     entry::{Entry, EntryId, Index, ReplicaId, Term},
     group::{Group, Role},
     membership::Membership,
+    message::Body,
 };
 use crate::base::ids::NodeId;
 use std::sync::Arc;
@@ -84,6 +85,15 @@ impl Group {
     /// Whether it listens to the leader of its current term.
     pub fn is_following(&self) -> bool {
         self.core.appointed.as_ref().is_some_and(|appointed| appointed.follows == Some(self.core.term))
+    }
+
+    /// Takes the place of a pre-vote, which wakes an elected leader: a follower that has restarted may lack what its sleeping
+    /// leader believes it to have.
+    pub(super) fn wake_appointed_leader(&mut self) {
+        let leader = self.core.membership().voters.first().copied();
+        if let Some(leader) = leader.filter(|leader| self.is_following() && ![NOBODY, self.core.id].contains(leader)) {
+            self.core.send(leader, Body::Awake);
+        }
     }
 
     /// Begins to lead a term, if that is the current one. The driver does so once for each term, on one replica.

@@ -267,7 +267,7 @@ impl Group {
         self.core.reset_timer();
         self.core.set_leader(None);
         if !self.core.members.may_lead(self.core.id, self.core.log.commit()) {
-            return;
+            return self.wake_appointed_leader();
         }
         if !self.core.options.pre_vote {
             return self.stand(false);

@@ -259,6 +259,7 @@ fn a_node_on_an_older_copy_of_its_disk_is_brought_up_to_date() {
     with_table_of(plan(1), |scenario| async move {
         let Scenario { env, machines, .. } = &scenario;
         let [first, second, third] = &machines.all[..] else { panic!("three nodes") };
+        let _listening = scenario.trace.listen(Level::INFO);
         fill_other_modes(&scenario, third, 1).await;
         env.sleep(BALANCED).await;
         machines.stop(third, false);
@@ -287,7 +288,9 @@ fn a_node_on_an_older_copy_of_its_disk_is_brought_up_to_date() {
                 .map(|it| (it.tablet, it.commit_index))
                 .collect::<BTreeMap<_, _>>()
         };
-        until(&scenario, "catching up", || applied(third) == applied(first) && jobs(&topology(first)).is_empty()).await;
+        env.sleep(HEALED_MAX).await;
+        let state = (applied(third), jobs(&topology(first)));
+        assert_eq!(state, (applied(first), Vec::new()), "{}", scenario.trace.take().0.join("\n"));
         for mode in [Mode::Raft, Mode::Multi] {
             let is_renewed = topology(first).tablets.values().any(|it| it.mode == mode && !it.is_as_founded());
             assert!(is_renewed, "{mode:?}");
