@@ -2,6 +2,8 @@
 //!
 //! There is no flag for the password itself, because other users of a machine can read command lines.
 
+#![cfg_attr(not(test), expect(clippy::disallowed_methods, reason = "reads the user's variables and password files"))]
+
 use super::table::printable;
 use crate::{
     Error, Result,

@@ -184,7 +184,6 @@ impl Node {
     ) -> Result<Node> {
         let (shards, cores) = (folder.shards, wanted.cores);
         let config = NodeConfig { cores: usize::from(shards), ..wanted.clone() };
-        let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
         let (registry, certificates) = (Registry::new(), certificate_watch::CertificateWatch::default());
         let security = security::open(&config, &certificates)?;
         let cluster = cluster::Cluster::of(&config, folder)?.map(Arc::new);
@@ -206,13 +205,7 @@ impl Node {
         let (mut clients, transactions) = (env::local_parts(cores).into_iter(), TransactionRegistry::default());
         let access = crate::coordinator::NodeAccess::new(&config.data_dir);
         let each = receivers.into_iter().zip(AtWork::of_cores(shards));
-        // Several nodes of a cluster may share a machine, each with a part of its processors.
-        let others = cores * cluster.as_ref().map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
-        let is_crowded = config.cores > cores
-            || cluster
-                .as_ref()
-                .is_some_and(|cluster| cluster.cores_of_machine(config.peer_address().ip()) > cpus.len());
-        let is_pinned = !Machine::read().has_quota_below(cpus.len());
+        let (cpus, is_crowded) = choose_cpus(&config, cores, cluster.as_deref())?;
         for ((number, mailbox), (receiver, at_work)) in (0..shards).zip(mailboxes).zip(each) {
             let start = serve::Start {
                 id: ShardId(number),
@@ -232,8 +225,7 @@ impl Node {
                 access: access.clone(),
                 local: clients.next(),
             };
-            let cpu = cpus[(others + usize::from(number) % cores) % cpus.len()];
-            node.spawn(is_pinned.then_some(cpu), is_crowded, start, mailbox)?;
+            node.spawn(cpus[usize::from(number) % cores], is_crowded, start, mailbox)?;
         }
         drop(reports);
         launched(&node.commands);
@@ -392,4 +384,19 @@ fn probe(config: &NodeConfig) -> Result<()> {
     let told = problems.iter().map(ToString::to_string);
     let error = Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, "this machine cannot run a node yet");
     Err(error.with_detail(told.collect::<Vec<_>>().join("\n")))
+}
+
+/// The CPU that each of so many cores is pinned to, if any, and whether shards must share CPUs.
+fn choose_cpus(
+    config: &NodeConfig,
+    cores: usize,
+    cluster: Option<&cluster::Cluster>,
+) -> Result<(Vec<Option<usize>>, bool)> {
+    let cpus = env::cpu::available().map_err(|error| Error::io("cannot read the list of CPUs", error))?;
+    // Several nodes of a cluster may share a machine, each with a part of its processors.
+    let others = cores * cluster.map_or(0, |cluster| cluster.own().0.saturating_sub(1) as usize);
+    let is_crowded = config.cores > cores
+        || cluster.is_some_and(|cluster| cluster.cores_of_machine(config.peer_address().ip()) > cpus.len());
+    let is_pinned = !Machine::read().has_quota_below(cpus.len());
+    Ok(((0..cores).map(|core| is_pinned.then_some(cpus[(others + core) % cpus.len()])).collect(), is_crowded))
 }
