@@ -14,7 +14,7 @@ pub const ENCODINGS: RangeInclusive<u8> = 4..=4;
 /// Declares the features, each with its bit and its name.
 macro_rules! features {
     ($($(#[$doc:meta])* $variant:ident = $bit:literal, $name:literal;)*) => {
-        /// See the module. The discriminant is a bit in stored and transmitted sets, and is never reused.
+        /// A capability that all members must have before any uses it. The discriminant is a bit in stored and transmitted sets, and is never reused.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Feature {
             $($(#[$doc])* $variant = $bit,)*
@@ -43,6 +43,8 @@ features! {
     TransactionHandover = 2, "transaction_handover";
     /// A backup is restored into a running cluster.
     ClusterBackup = 3, "cluster_backup";
+    /// Catalog objects, column types, constraints, plan operators and lock modes beyond those of the first build of format 2.
+    ApplicationSql = 4, "application_sql";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.

@@ -265,6 +265,98 @@ impl SqlState {
     pub const DATA_CORRUPTED: SqlState = SqlState(*b"XX001");
     /// `XX002`
     pub const INDEX_CORRUPTED: SqlState = SqlState(*b"XX002");
+    /// `0100C`
+    pub const DYNAMIC_RESULT_SETS_RETURNED: SqlState = SqlState(*b"0100C");
+    /// `09000`
+    pub const TRIGGERED_ACTION_EXCEPTION: SqlState = SqlState(*b"09000");
+    /// `0B000`
+    pub const INVALID_TRANSACTION_INITIATION: SqlState = SqlState(*b"0B000");
+    /// `0F001`
+    pub const INVALID_LOCATOR_SPECIFICATION: SqlState = SqlState(*b"0F001");
+    /// `0Z002`
+    pub const STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER: SqlState = SqlState(*b"0Z002");
+    /// `20000`
+    pub const CASE_NOT_FOUND: SqlState = SqlState(*b"20000");
+    /// `22005`
+    pub const ERROR_IN_ASSIGNMENT: SqlState = SqlState(*b"22005");
+    /// `22014`
+    pub const INVALID_ARGUMENT_FOR_NTILE_FUNCTION: SqlState = SqlState(*b"22014");
+    /// `22016`
+    pub const INVALID_ARGUMENT_FOR_NTH_VALUE_FUNCTION: SqlState = SqlState(*b"22016");
+    /// `22018`
+    pub const INVALID_CHARACTER_VALUE_FOR_CAST: SqlState = SqlState(*b"22018");
+    /// `22013`
+    pub const INVALID_PRECEDING_OR_FOLLOWING_SIZE: SqlState = SqlState(*b"22013");
+    /// `22002`
+    pub const NULL_VALUE_NO_INDICATOR_PARAMETER: SqlState = SqlState(*b"22002");
+    /// `2200H`
+    pub const SEQUENCE_GENERATOR_LIMIT_EXCEEDED: SqlState = SqlState(*b"2200H");
+    /// `22026`
+    pub const STRING_DATA_LENGTH_MISMATCH: SqlState = SqlState(*b"22026");
+    /// `22027`
+    pub const TRIM_ERROR: SqlState = SqlState(*b"22027");
+    /// `22030`
+    pub const DUPLICATE_JSON_OBJECT_KEY_VALUE: SqlState = SqlState(*b"22030");
+    /// `22031`
+    pub const INVALID_ARGUMENT_FOR_SQL_JSON_DATETIME_FUNCTION: SqlState = SqlState(*b"22031");
+    /// `22032`
+    pub const INVALID_JSON_TEXT: SqlState = SqlState(*b"22032");
+    /// `22033`
+    pub const INVALID_SQL_JSON_SUBSCRIPT: SqlState = SqlState(*b"22033");
+    /// `22034`
+    pub const MORE_THAN_ONE_SQL_JSON_ITEM: SqlState = SqlState(*b"22034");
+    /// `22035`
+    pub const NO_SQL_JSON_ITEM: SqlState = SqlState(*b"22035");
+    /// `22036`
+    pub const NON_NUMERIC_SQL_JSON_ITEM: SqlState = SqlState(*b"22036");
+    /// `22037`
+    pub const NON_UNIQUE_KEYS_IN_A_JSON_OBJECT: SqlState = SqlState(*b"22037");
+    /// `22038`
+    pub const SINGLETON_SQL_JSON_ITEM_REQUIRED: SqlState = SqlState(*b"22038");
+    /// `22039`
+    pub const SQL_JSON_ARRAY_NOT_FOUND: SqlState = SqlState(*b"22039");
+    /// `2203A`
+    pub const SQL_JSON_MEMBER_NOT_FOUND: SqlState = SqlState(*b"2203A");
+    /// `2203B`
+    pub const SQL_JSON_NUMBER_NOT_FOUND: SqlState = SqlState(*b"2203B");
+    /// `2203C`
+    pub const SQL_JSON_OBJECT_NOT_FOUND: SqlState = SqlState(*b"2203C");
+    /// `2203F`
+    pub const SQL_JSON_SCALAR_REQUIRED: SqlState = SqlState(*b"2203F");
+    /// `23001`
+    pub const RESTRICT_VIOLATION: SqlState = SqlState(*b"23001");
+    /// `23P01`
+    pub const EXCLUSION_VIOLATION: SqlState = SqlState(*b"23P01");
+    /// `27000`
+    pub const TRIGGERED_DATA_CHANGE_VIOLATION: SqlState = SqlState(*b"27000");
+    /// `2D000`
+    pub const INVALID_TRANSACTION_TERMINATION: SqlState = SqlState(*b"2D000");
+    /// `2F000`
+    pub const SQL_ROUTINE_EXCEPTION: SqlState = SqlState(*b"2F000");
+    /// `2F005`
+    pub const FUNCTION_EXECUTED_NO_RETURN_STATEMENT: SqlState = SqlState(*b"2F005");
+    /// `39000`
+    pub const EXTERNAL_ROUTINE_INVOCATION_EXCEPTION: SqlState = SqlState(*b"39000");
+    /// `39P01`
+    pub const TRIGGER_PROTOCOL_VIOLATED: SqlState = SqlState(*b"39P01");
+    /// `42P22`
+    pub const INDETERMINATE_COLLATION: SqlState = SqlState(*b"42P22");
+    /// `42723`
+    pub const DUPLICATE_FUNCTION: SqlState = SqlState(*b"42723");
+    /// `44000`
+    pub const WITH_CHECK_OPTION_VIOLATION: SqlState = SqlState(*b"44000");
+    /// `55P04`
+    pub const UNSAFE_NEW_ENUM_VALUE_USAGE: SqlState = SqlState(*b"55P04");
+    /// `P0000`
+    pub const PLPGSQL_ERROR: SqlState = SqlState(*b"P0000");
+    /// `P0001`
+    pub const RAISE_EXCEPTION: SqlState = SqlState(*b"P0001");
+    /// `P0002`
+    pub const NO_DATA_FOUND: SqlState = SqlState(*b"P0002");
+    /// `P0003`
+    pub const TOO_MANY_ROWS: SqlState = SqlState(*b"P0003");
+    /// `P0004`
+    pub const ASSERT_FAILURE: SqlState = SqlState(*b"P0004");
 
     /// The code that a text is: five digits and capitals.
     pub fn from_text(text: &str) -> Option<SqlState> {

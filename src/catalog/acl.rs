@@ -152,7 +152,7 @@ pub struct Grant {
 pub struct Acl(Vec<Grant>);
 
 impl Acl {
-    /// The list of an object on which nothing was granted or revoked: the owner has everything, and everybody has `public`.
+    /// The list of an object on which nothing was granted or revoked: the owner has everything, and every role has `public`.
     pub fn initial(kind: ObjectKind, owner: RoleId, public: Privileges) -> Acl {
         let mut acl = Acl::default();
         for (grantee, privileges) in [(RoleId::PUBLIC, public), (owner, kind.all_privileges())] {
