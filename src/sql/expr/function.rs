@@ -5,6 +5,7 @@
 
 use super::{
     Comparison, functions,
+    registry::{self, Entry, Kind, Registered},
     resolve::{Failure, Resolved, Signature, select},
 };
 use crate::{
@@ -272,12 +273,32 @@ pub enum Function {
     StringToArray,
     ArrayFill,
     TrimArray,
+
+    /// An entry of the [`registry`], which is where new functions go.
+    Registered(Registered),
 }
 
 impl Function {
+    /// Its entry in the registry, unless it is a function of the first release.
+    #[inline]
+    pub(crate) fn entry(self) -> Option<&'static Entry> {
+        if let Function::Registered(Registered(entry)) = self { Some(entry) } else { None }
+    }
+
+    /// Whether it needs the session, so that it must not run in a fragment.
+    pub fn runs_on_coordinator(self) -> bool {
+        self.entry().is_some_and(|entry| entry.on_coordinator)
+    }
+
+    /// Whether it returns a set of rows.
+    pub fn returns_set(self) -> bool {
+        self.entry().is_some_and(|entry| entry.kind == Kind::Table)
+    }
+
     /// Whether it looks into [`SessionFacts::settings`](super::SessionFacts).
     pub fn reads_settings(self) -> bool {
         matches!(self, Function::CurrentSetting | Function::SetConfig)
+            || self.entry().is_some_and(|entry| entry.reads_settings)
     }
 
     /// Whether it looks into [`SessionFacts::catalog`](super::SessionFacts).
@@ -292,7 +313,7 @@ impl Function {
                 | Function::DatabaseSize
                 | Function::IndexDefinition
                 | Function::ConstraintDefinition
-        )
+        ) || self.entry().is_some_and(|entry| entry.reads_catalog)
     }
 
     /// Whether it gives the size of a table or database.
@@ -318,9 +339,12 @@ pub fn all() -> impl Iterator<Item = &'static Signature<Function>> {
     tables().into_iter().flatten()
 }
 
-/// Overloads of a function name (lower case, without a schema).
+/// Overloads of a function name (lower case, without a schema), set-returning ones included. An entry of the registry replaces
+/// an older overload with the same arguments.
 pub fn candidates(name: &str) -> impl Iterator<Item = Signature<Function>> {
-    tables().into_iter().flatten().filter(move |signature| signature.name == name).copied()
+    let registered = move || registry::candidates(name, Kind::Scalar).chain(registry::candidates(name, Kind::Table));
+    let is_replaced = move |older: &Signature<Function>| registered().any(|newer| newer.arguments == older.arguments);
+    all().filter(move |signature| signature.name == name && !is_replaced(signature)).copied().chain(registered())
 }
 
 /// Whether any function has this name; for the hint of an error, see [`names`].
@@ -330,11 +354,14 @@ pub fn exists(name: &str) -> bool {
 
 /// All function names, for suggestions. Names with several overloads come several times.
 pub fn names() -> impl Iterator<Item = &'static str> {
-    tables().into_iter().flatten().map(|signature| signature.name)
+    registry::definitions().filter(|it| it.kind != Kind::Operator).map(|it| it.signature.name)
 }
 
 /// How much a function depends on other things than its arguments: the most volatile of its overloads.
 pub fn volatility(function: Function) -> Volatility {
+    if let Some(entry) = function.entry() {
+        return entry.signature.volatility;
+    }
     let all = tables().into_iter().flatten().chain(super::operator::SIGNATURES);
     all.filter(|signature| signature.function == function)
         .map(|signature| signature.volatility)
@@ -344,6 +371,9 @@ pub fn volatility(function: Function) -> Volatility {
 
 /// Whether NULL in any argument gives NULL. Agrees with the tables, and is quick to ask.
 pub fn is_strict(function: Function) -> bool {
+    if let Some(entry) = function.entry() {
+        return entry.signature.strict;
+    }
     !matches!(
         function,
         Function::Concat

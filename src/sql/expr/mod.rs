@@ -12,10 +12,11 @@ pub mod evaluate;
 pub mod function;
 pub mod functions;
 mod identity;
-mod kinds;
+pub(crate) mod kinds;
 pub mod operator;
 #[cfg(test)]
 mod random_tests;
+pub mod registry;
 pub mod resolve;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -11,6 +11,7 @@ use super::{
         ARRAY, BOOL, BPCHAR, BYTEA, CHAR, DATE, ELEMENT, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NAME, NUMERIC,
         OID, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UUID,
     },
+    registry::{self, Kind},
     resolve::{Failure, Resolved, Signature, Slot, is_unknown, select, signature},
 };
 use crate::{
@@ -201,7 +202,11 @@ pub const SIGNATURES: &[Signature<Function>] = &[
 
 /// Overloads of an operator.
 pub fn candidates(name: &str) -> impl Iterator<Item = Signature<Function>> {
-    SIGNATURES.iter().filter(move |signature| signature.name == name).copied()
+    SIGNATURES
+        .iter()
+        .filter(move |signature| signature.name == name)
+        .copied()
+        .chain(registry::candidates(name, Kind::Operator))
 }
 
 /// The overload that an operator means; one argument for a prefix operator. Not for comparisons: see [`comparison`].

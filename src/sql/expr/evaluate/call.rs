@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         Comparison, Expr,
-        function::{Function, is_strict},
+        function::{Function, Volatility, is_strict},
         functions::{self, Call, Scratch},
     },
 };
@@ -64,6 +64,10 @@ impl<'a> Evaluator<'a, '_> {
             return Ok(rows::quantified(comparison, all, left, right, self.batch.rows));
         }
         let rows = self.batch.rows;
+        // A call with effects must not happen for no row.
+        if rows == 0 && function.runs_on_coordinator() {
+            return Ok(Operand::Column(Cow::Owned(Column::new(data_type))));
+        }
         let constant = operands.iter().all(Operand::is_constant);
         if !constant && let Some(done) = typed(function, operands, types, data_type, (rows, self.meter)) {
             fiber::charge(operands.iter().map(Operand::text_bytes).sum());
@@ -100,6 +104,7 @@ impl<'a> Evaluator<'a, '_> {
 /// Functions that must be called for each row even if their arguments are the same.
 pub(super) fn changes_by_row(function: Function) -> bool {
     matches!(function, Function::Random | Function::GenUuid | Function::ClockTimestamp | Function::SetConfig)
+        || function.entry().is_some_and(|entry| entry.signature.volatility == Volatility::Volatile)
 }
 
 fn typed<'a>(

@@ -109,14 +109,16 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
         Expr::Column { .. } | Expr::Local { .. } => return false,
         Expr::And(_) | Expr::Or(_) => fold_junction(expr),
         Expr::Call { function, arguments, data_type }
-            if function::is_strict(*function) && arguments.iter().any(is_null) =>
+            if function::is_strict(*function) && !function.returns_set() && arguments.iter().any(is_null) =>
         {
             *expr = Expr::Literal { value: Value::Null, data_type: *data_type };
         }
         Expr::InList { list, .. } if list.len() > UNSORTED_LIST_MAX => sort_list(expr),
         _ => {}
     }
-    if !all || matches!(expr, Expr::Literal { .. }) || own_volatility(expr) > limit {
+    let is_deferred =
+        matches!(expr, Expr::Call { function, .. } if function.runs_on_coordinator() || function.returns_set());
+    if !all || is_deferred || matches!(expr, Expr::Literal { .. }) || own_volatility(expr) > limit {
         return matches!(expr, Expr::Literal { .. });
     }
     match constant(expr, context) {

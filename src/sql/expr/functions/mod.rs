@@ -18,6 +18,7 @@ pub mod regexp;
 pub mod session;
 pub mod strings;
 
+use super::registry::{Entry, Kernel, Rows};
 use super::{Context, function::Function};
 use crate::{
     base::{
@@ -65,16 +66,44 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     ];
     // One pass over the arguments and the result. A function that does more, or goes through an array, charges that itself.
     fiber::charge(100 + arguments.iter().map(flat_bytes).sum::<usize>());
+    if let Some(entry) = call.function.entry() {
+        let Kernel::Scalar(run) = entry.kernel else {
+            return Err(Error::unsupported(format_args!("{} in this clause", entry.signature.name)));
+        };
+        return run(call, arguments).and_then(checked);
+    }
     for theme in themes {
         if let Some(value) = theme(call, arguments)? {
-            if let Value::Array(array) = &value {
-                array.check_bounds()?;
-            }
-            fiber::charge(flat_bytes(&value));
-            return Ok(value);
+            return checked(value);
         }
     }
     Err(Error::internal(format!("{:?} cannot be computed on {:?}", call.function, call.types)))
+}
+
+fn checked(value: Value) -> Result<Value> {
+    if let Value::Array(array) = &value {
+        array.check_bounds()?;
+    }
+    fiber::charge(flat_bytes(&value));
+    Ok(value)
+}
+
+/// Starts a table function of the registry. A strict one has no rows for a NULL argument.
+pub(crate) fn rows(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
+    let Some(Entry { kernel: Kernel::Table(run), signature, needs_columns, .. }) = call.function.entry() else {
+        return Err(Error::internal(format!("{:?} is not a table function", call.function)));
+    };
+    fiber::charge(100 + arguments.iter().map(flat_bytes).sum::<usize>());
+    let own = if *needs_columns { signature.arguments.len() } else { arguments.len() };
+    if signature.strict && arguments.iter().take(own).any(Value::is_null) {
+        return Ok(Box::new(std::iter::empty()));
+    }
+    run(call, arguments)
+}
+
+/// The rows of a table function that has computed all of them.
+pub(crate) fn rows_of(values: Vec<Value>) -> Rows {
+    Box::new(values.into_iter().map(Ok))
 }
 
 fn flat_bytes(value: &Value) -> usize {
