@@ -11,6 +11,7 @@
 //!
 //! Start with [`Router::call`], then `search.rs` for the leader search.
 
+pub(crate) mod activity;
 pub mod calls;
 pub mod codec;
 mod lock_wait;

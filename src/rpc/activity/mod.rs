@@ -1,0 +1,27 @@
+//! The protobuf messages of `proto/activity.proto`. After changing that file, run this module's test with `DISTDB_REWRITE=1`.
+
+#[rustfmt::skip]
+#[allow(clippy::all, reason = "generated")]
+mod generated;
+
+pub use generated::{
+    ActivityReport, ActivityRequest, DatabaseReport, ScanReport, SessionReport, StatementReport, WriteReport,
+};
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_generated_code_is_current() {
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        let described = protox::compile([root.join("proto/activity.proto")], [root.join("proto")]).unwrap();
+        let out = tempfile::tempdir().unwrap();
+        prost_build::Config::new().out_dir(out.path()).bytes(["."]).compile_fds(described).unwrap();
+        let code = std::fs::read_to_string(out.path().join("distdb.activity.rs")).unwrap();
+        let code = format!("//! Generated from `proto/activity.proto`. Do not edit; see `mod.rs`.\n\n{code}");
+        let path = root.join("src/rpc/activity/generated.rs");
+        if std::env::var_os("DISTDB_REWRITE").is_some() {
+            std::fs::write(&path, &code).unwrap();
+        }
+        assert!(std::fs::read_to_string(&path).unwrap() == code, "run this test with DISTDB_REWRITE=1");
+    }
+}
