@@ -8,6 +8,7 @@
 //! used twice; every table's keyspace exists, and its schema too but for those of `salting.rs`. Start with [`Catalog::bootstrap`], then `stored.rs`.
 
 mod acl;
+mod address;
 mod descriptor;
 mod divergent;
 mod duplicate;
@@ -25,9 +26,11 @@ mod salting;
 mod security;
 mod statistics;
 mod stored;
+mod stored_sql;
 mod verifier;
 
 pub use acl::{Acl, Grant, ObjectKind, Privileges};
+pub use address::{Address, Dependency, DependencyKind};
 pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
 pub use duplicate::{duplicate_key, show_value};
@@ -42,6 +45,7 @@ pub use salting::{SaltedKey, Salting};
 pub use security::{HeldPrivileges, Object, Security};
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
+pub use stored_sql::{Meanings, NamedObject, StoredLiteral, StoredSql};
 pub use verifier::Verifier;
 
 use map::Map;
