@@ -9,6 +9,7 @@
 
 mod acl;
 mod address;
+pub(crate) mod constraint;
 mod descriptor;
 mod divergent;
 mod duplicate;

@@ -63,6 +63,30 @@ pub enum Body {
     Utility(crate::sql::utility::Utility),
 }
 
+impl Body {
+    /// Whether it changes rows.
+    pub fn is_change(&self) -> bool {
+        matches!(self, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_))
+    }
+
+    /// The name of a statement that changes rows, as tags and messages have it.
+    pub fn command(&self) -> &'static str {
+        match self {
+            Body::Insert(_) => "INSERT",
+            Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
+            _ => "DELETE",
+        }
+    }
+
+    /// The command tag of such a statement.
+    pub fn tag(&self, rows: u64) -> String {
+        match self.command() {
+            "INSERT" => format!("INSERT 0 {rows}"),
+            command => format!("{command} {rows}"),
+        }
+    }
+}
+
 /// A row by its whole primary key.
 #[derive(Clone, Debug)]
 pub struct PointRead {
