@@ -13,7 +13,7 @@ use crate::{
     error::{Error, Result},
 };
 use corosensei::{
-    Coroutine, Yielder,
+    Coroutine, CoroutineResult, Yielder,
     stack::{DefaultStack, Stack},
 };
 use std::{
@@ -27,14 +27,21 @@ const SLICE_UNITS: usize = 100_000;
 /// Address space of a fiber's stack; only the pages it touches take memory. Unoptimised code has much larger frames.
 const STACK_BYTES: usize = if cfg!(debug_assertions) { 16 << 20 } else { 4 << 20 };
 /// Stacks that a thread keeps for later fibers, since mapping one costs more than a short statement.
-const IDLE_STACKS_MAX: usize = 2;
+const IDLE_STACKS_MAX: usize = 4;
 /// Stack that one level of a recursion may use, with the non-recursive calls below it.
 const LEVEL_BYTES: usize = if cfg!(debug_assertions) { 1 << 20 } else { 256 << 10 };
+
+/// Why a fiber is suspended.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pause {
+    SliceUsed,
+    Parked,
+}
 
 /// The fiber that runs on this thread now.
 #[derive(Clone, Copy)]
 struct Running {
-    yielder: NonNull<Yielder<(), ()>>,
+    yielder: NonNull<Yielder<(), Pause>>,
     /// The lowest address of the stack segment in use.
     stack_limit: usize,
 }
@@ -60,19 +67,29 @@ impl Drop for Restore {
 pub fn charge(units: usize) {
     match UNITS_LEFT.get().checked_sub(units) {
         Some(left) => UNITS_LEFT.set(left),
-        None => suspend(),
+        None => suspend(Pause::SliceUsed),
     }
 }
 
+/// Whether this code runs in a fiber.
+pub(crate) fn is_running() -> bool {
+    RUNNING.get().is_some()
+}
+
+/// Suspends the running fiber because it waits for its task: see [`Fiber::is_parked`]. The invariant of [`charge`] holds here too.
+pub(crate) fn park() {
+    suspend(Pause::Parked);
+}
+
 #[cold]
-fn suspend() {
+fn suspend(pause: Pause) {
     UNITS_LEFT.set(SLICE_UNITS);
     if let Some(running) = RUNNING.get() {
         let _resumed = Restore(Some(running));
         // SAFETY: `RUNNING` is set only by code inside a fiber, and `Fiber::enter` replaces it before control leaves that fiber
         // for its caller, by suspension, return or unwinding. So this code runs inside the fiber that owns the yielder, which
         // lives at the base of that fiber's stack until the fiber ends.
-        unsafe { running.yielder.as_ref() }.suspend(());
+        unsafe { running.yielder.as_ref() }.suspend(pause);
     }
 }
 
@@ -106,7 +123,8 @@ fn new_stack(bytes: usize) -> Result<DefaultStack> {
 /// Synchronous work that runs in slices.
 pub struct Fiber<'a, T> {
     /// `None` only while it is dropped.
-    coroutine: Option<Coroutine<(), (), T>>,
+    coroutine: Option<Coroutine<(), Pause, T>>,
+    is_parked: bool,
     borrowed: PhantomData<&'a mut ()>,
 }
 
@@ -115,7 +133,7 @@ impl<'a, T> Fiber<'a, T> {
     pub fn new(work: impl FnOnce() -> T + 'a) -> Result<Fiber<'a, T>> {
         let stack = IDLE_STACKS.with_borrow_mut(Vec::pop).map_or_else(|| new_stack(STACK_BYTES), Ok)?;
         let stack_limit = stack.limit().get();
-        let body = move |yielder: &Yielder<(), ()>, ()| {
+        let body = move |yielder: &Yielder<(), Pause>, ()| {
             RUNNING.set(Some(Running { yielder: NonNull::from(yielder), stack_limit }));
             work()
         };
@@ -123,14 +141,21 @@ impl<'a, T> Fiber<'a, T> {
         // leaked, `work` never runs again and its stack is never reused. Only a scoped thread started by `work` could then
         // outlive a borrow, and the crate-private callers run code that starts no threads (`tests/tidy.rs` enforces that).
         let coroutine = unsafe { Coroutine::with_stack_unchecked(stack, body) };
-        Ok(Fiber { coroutine: Some(coroutine), borrowed: PhantomData })
+        Ok(Fiber { coroutine: Some(coroutine), is_parked: false, borrowed: PhantomData })
     }
 
     /// Runs the next slice, and gives the result if that was the last. A panic of the work continues in the caller.
     pub fn resume(&mut self) -> Option<T> {
         let coroutine = self.coroutine.as_mut()?;
         UNITS_LEFT.set(SLICE_UNITS);
-        Self::enter(|| coroutine.resume(()).as_return())
+        let step = Self::enter(|| coroutine.resume(()));
+        self.is_parked = matches!(step, CoroutineResult::Yield(Pause::Parked));
+        step.as_return()
+    }
+
+    /// Whether it cannot go on before its task has done something else.
+    pub(crate) fn is_parked(&self) -> bool {
+        self.is_parked
     }
 
     fn enter<R>(switch: impl FnOnce() -> R) -> R {

@@ -25,9 +25,11 @@ pub mod ring;
 mod roles;
 mod salting;
 mod security;
+pub(crate) mod sequence;
 mod statistics;
 mod stored;
 mod stored_sql;
+pub(crate) mod trigger;
 mod verifier;
 
 pub use acl::{Acl, Grant, ObjectKind, Privileges};

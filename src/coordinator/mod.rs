@@ -20,6 +20,7 @@ mod jobs;
 mod key_value;
 mod monitor;
 mod partitions;
+pub(crate) mod routines;
 mod session;
 mod state;
 

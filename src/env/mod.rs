@@ -242,6 +242,8 @@ impl Env {
         loop {
             match fiber.resume() {
                 Some(result) => return result,
+                // The future around this one serves the fiber's request.
+                None if fiber.is_parked() => futures_lite::future::yield_now().await,
                 None => self.yield_if_needed().await,
             }
         }

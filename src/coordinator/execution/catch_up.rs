@@ -79,6 +79,7 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         Body::Utility(utility) => utility.is_brief(),
         _ => false,
     };
+    execution.state.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;
     if has_snapshot && !execution.connection.lags
         || needs_none
         || !execution.connection.core.shard.control().clock_may_lag()
@@ -113,6 +114,23 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         }
     };
     execution.connection.lags = cancel.race(Box::pin(future::or(by_system, by_tablets))).await?;
+    Ok(())
+}
+
+/// To be called before a statement reads rows that its plan does not show, as triggers and foreign keys do. If the plan reads
+/// nothing, its snapshot may lack what other nodes have acknowledged.
+pub async fn before_nested_reads(execution: &mut Execution<'_>) -> Result<()> {
+    let core = execution.connection.core.clone();
+    if !std::mem::take(&mut execution.state.has_old_clock) || !core.shard.control().clock_may_lag() {
+        return Ok(());
+    }
+    let (cancel, made) = (execution.connection.cancel.clone(), execution.connection.made_by_now());
+    cancel.race(Box::pin(core.shard.control().catch_up())).await?;
+    let Some(open) = &mut execution.connection.transaction else { return Ok(()) };
+    if !cancel.race(Box::pin(open.kv.move_snapshot_to_now())).await? {
+        return Err(stale_snapshot());
+    }
+    open.made = made;
     Ok(())
 }
 

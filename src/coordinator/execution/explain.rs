@@ -1,13 +1,6 @@
 //! EXPLAIN: shows a plan; with ANALYZE the statement is run first, and what its operators did is shown beside.
 
-use super::{
-    Execution,
-    gather::{Query, next_of_query},
-    kept::Kept,
-    point::point_read,
-    statement_name,
-    subplans::statement_context,
-};
+use super::{Execution, gather::Query, kept::Kept, point::point_read, statement_name, subplans::statement_context};
 use crate::{
     base::value::Value,
     error::{Error, Result},
@@ -106,7 +99,7 @@ async fn count_rows(
     Ok(match body {
         Body::Query(node) => {
             let (mut query, mut rows) = (execution.main_query(node, context)?, 0);
-            while let Some(batch) = next_of_query(execution.connection, &mut query).await? {
+            while let Some(batch) = execution.next_batch(&mut query).await? {
                 rows += batch.rows as u64;
             }
             execution.end_main_query(query);

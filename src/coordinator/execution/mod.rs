@@ -7,10 +7,12 @@ pub mod catch_up;
 pub mod explain;
 mod followers;
 pub mod gather;
+pub mod host;
 pub mod kept;
 
 pub mod multi;
 mod multi_views;
+pub mod nested;
 pub mod plan;
 pub mod point;
 pub mod sample;
@@ -20,14 +22,14 @@ mod views;
 pub mod write;
 
 use crate::{
-    base::{time::Timestamp, value::Value},
+    base::{batch::Batch, time::Timestamp, value::Value},
     catalog::{Catalog, Table},
     coordinator::state::{connection::Connection, visibility::Made},
     error::Result,
     kv,
     sql::{
         execute::Clock,
-        expr::Context,
+        expr::{Context, Expr},
         plan::{Body, ChangeFound, MultiUse, Node, Targets, table_of},
     },
     txn::{ReadView, SchemaVersion},
@@ -62,6 +64,21 @@ pub struct StatementState {
     pub multi_use: MultiUse,
     /// It may read leader-follower tables on this node's followers.
     pub reads_followers: bool,
+    /// Serves host calls and nested statements.
+    pub runtime: Option<std::rc::Rc<dyn host::Runtime>>,
+    /// How many statements and functions it is inside of.
+    pub depth: u32,
+    /// When the outermost of them came, in microseconds since the Unix epoch.
+    pub outer_micros: Option<i64>,
+    /// Its plan reads nothing, so the clock was not brought up to date for it.
+    pub has_old_clock: bool,
+}
+
+impl StatementState {
+    /// The state of a session before its first statement.
+    pub fn of_session(runtime: std::rc::Rc<dyn host::Runtime>) -> StatementState {
+        StatementState { runtime: Some(runtime), ..StatementState::default() }
+    }
 }
 
 /// Keeps a statement that is retried from counting its operations by key again.
@@ -113,7 +130,7 @@ impl Execution<'_> {
             seed: self.connection.seed,
             parameters,
             transaction_micros: transaction.map_or(now, |transaction| transaction.started_micros),
-            statement_micros: now,
+            statement_micros: self.state.outer_micros.unwrap_or(now),
             clock_micros: now,
             transaction_id: transaction.map_or(0, |transaction| transaction.kv.id().0),
             work_memory_bytes: memory.work,
@@ -123,6 +140,29 @@ impl Execution<'_> {
         });
         self.state.context = Some(context.clone());
         context
+    }
+
+    /// Awaits work that evaluates expressions, and serves their host calls. It ends when the statement is cancelled.
+    pub async fn hosted<T>(&mut self, work: impl Future<Output = Result<T>>) -> Result<T> {
+        host::drive(self, std::pin::pin!(work)).await
+    }
+
+    /// Evaluates expressions in a fiber, and serves their host calls.
+    pub async fn evaluate<T>(&mut self, work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let core = self.connection.core.clone();
+        host::drive(self, std::pin::pin!(core.shard.env().run_preemptible(work))).await
+    }
+
+    /// The same for work that evaluates only `expressions`. Columns, literals and parameters need no fiber.
+    pub async fn evaluate_for<T>(&mut self, expressions: &[Expr], work: impl FnOnce() -> Result<T>) -> Result<T> {
+        let is_leaf = |expr: &Expr| matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. });
+        if expressions.iter().all(is_leaf) { work() } else { Box::pin(self.evaluate(work)).await }
+    }
+
+    /// The next rows of a query; `None` after the last.
+    pub async fn next_batch(&mut self, query: &mut Query) -> Result<Option<Batch>> {
+        let core = self.connection.core.clone();
+        host::drive(self, std::pin::pin!(query.next(&core))).await
     }
 
     /// Does what the statement asked for by `set_config` and `pg_sleep`.

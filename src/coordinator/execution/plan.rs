@@ -69,6 +69,14 @@ impl CachedPlan {
         Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock, plan: RefCell::new(plan) })
     }
 
+    /// Binds and plans a statement whose parameters have these types.
+    pub async fn with_types(connection: &Connection, parsed: Parsed, types: &[DataType]) -> Result<CachedPlan> {
+        let (types, style) = (Vec::from_iter(types.iter().copied().map(Some)), connection.settings.style().clone());
+        let plan = Plan::new(connection, &parsed, &types, &style, false).await?;
+        let parameters = plan.statement.parameters.clone();
+        Ok(CachedPlan { parsed, parameters, fixed_fields: None, style, fixes_clock: false, plan: RefCell::new(plan) })
+    }
+
     /// From now on a new plan with other result columns is an error (0A000).
     pub fn fix_fields(&mut self, fields: Rc<[Field]>) {
         self.fixed_fields = Some(fields);

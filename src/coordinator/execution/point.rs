@@ -50,12 +50,10 @@ pub async fn point_read(execution: &mut Execution<'_>, read: &PointRead, context
     projected(execution, read, batch, context).await
 }
 
-async fn projected(execution: &Execution<'_>, read: &PointRead, batch: Batch, context: &Context) -> Result<Batch> {
+async fn projected(execution: &mut Execution<'_>, read: &PointRead, batch: Batch, context: &Context) -> Result<Batch> {
     match &read.project {
         None => Ok(batch),
-        Some(list) => {
-            execution.connection.preemptible().run_for(list, || sql::expr::project_at_once(list, &batch, context)).await
-        }
+        Some(list) => execution.evaluate_for(list, || sql::expr::project_at_once(list, &batch, context)).await,
     }
 }
 

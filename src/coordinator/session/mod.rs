@@ -26,6 +26,7 @@ use crate::{
     },
     coordinator::{
         execution::{Execution, StatementState, kept::Kept},
+        routines::Routines,
         state::{
             cancel::Timer,
             connection::{Connection, Notice},
@@ -85,7 +86,7 @@ pub struct Session {
 impl Session {
     pub(super) fn new(connection: Connection) -> Session {
         Session {
-            state: StatementState::default(),
+            state: StatementState::of_session(Rc::new(Routines::default())),
             reported: connection.settings.reported(),
             reported_version: connection.settings.version(),
             prepared: BTreeMap::new(),

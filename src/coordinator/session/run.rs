@@ -24,7 +24,7 @@ use crate::{
         execution::{
             catch_up::{current_plan, visible_plan},
             explain::run_explain,
-            gather::{Query, next_of_query},
+            gather::Query,
             kept::Kept,
             point::point_read,
             statement_name,
@@ -161,7 +161,7 @@ impl Session {
     /// Waits for a query's first rows, or its end, and keeps them for `fetch`.
     async fn fetch_ahead(&mut self) -> Result<()> {
         self.run = match std::mem::replace(&mut self.run, Run::None) {
-            Run::Query(mut query) => match next_of_query(&self.connection, &mut query).await? {
+            Run::Query(mut query) => match self.execution().next_batch(&mut query).await? {
                 None => Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() },
                 first => {
                     query.put_back(first);
@@ -205,7 +205,7 @@ impl Session {
                     Ok(Fetch::Batch(first))
                 }
             },
-            Run::Query(mut query) => match next_of_query(&self.connection, &mut query).await? {
+            Run::Query(mut query) => match self.execution().next_batch(&mut query).await? {
                 None => {
                     let tag = format!("SELECT {}", self.rows_in_run);
                     drop(query);

@@ -11,6 +11,7 @@ pub mod convert;
 pub mod evaluate;
 pub mod function;
 pub mod functions;
+pub(crate) mod host;
 mod identity;
 pub(crate) mod kinds;
 pub mod operator;

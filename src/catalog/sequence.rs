@@ -1,0 +1,86 @@
+//! The descriptor of a sequence. Its current value is not in the catalog, since it does not follow transactions.
+
+use super::{Address, Dependency};
+use crate::base::{
+    ids::{ColumnId, SchemaId, TableId},
+    types::DataType,
+};
+use serde::{Deserialize, Serialize};
+
+/// A sequence.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Sequence {
+    pub oid: u32,
+    pub schema: SchemaId,
+    pub name: String,
+    pub options: SequenceOptions,
+    /// Names the row that holds its value. RESTART takes a new one, so that a rollback returns to the old value.
+    pub generation: u64,
+    /// Its value as long as the generation has no row.
+    pub initial: SequenceValue,
+    /// The column that it is dropped with.
+    pub owned_by: Option<OwnedBy>,
+}
+
+/// Which numbers a sequence gives.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+pub struct SequenceOptions {
+    /// `smallint`, `integer` or `bigint`.
+    pub data_type: DataType,
+    pub start: i64,
+    /// Not zero.
+    pub increment: i64,
+    pub min: i64,
+    pub max: i64,
+    /// The least number of values that a node reserves at once.
+    pub cache: i64,
+    pub cycle: bool,
+}
+
+/// Where a sequence stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SequenceValue {
+    pub last_value: i64,
+    /// Whether `last_value` was given out. If not, it is the next value.
+    pub is_called: bool,
+}
+
+/// The column that a sequence belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OwnedBy {
+    pub table: TableId,
+    pub column: ColumnId,
+    /// The sequence of an identity column cannot be dropped or given away by itself.
+    pub is_identity: bool,
+}
+
+impl Sequence {
+    /// What it is dropped with.
+    pub fn dependencies(&self) -> Vec<Dependency> {
+        let on_column = |owner: OwnedBy| {
+            let column = Address::column(owner.table.0, owner.column);
+            if owner.is_identity { Dependency::internal(column) } else { Dependency::auto(column) }
+        };
+        self.owned_by.map(on_column).into_iter().collect()
+    }
+}
+
+impl SequenceOptions {
+    /// The value that follows; `None` at the end of a sequence that does not cycle.
+    pub fn after(&self, value: SequenceValue) -> Option<i64> {
+        if !value.is_called {
+            return Some(value.last_value);
+        }
+        let is_within = |next: &i64| if self.increment > 0 { *next <= self.max } else { *next >= self.min };
+        let wrapped = self.cycle.then_some(if self.increment > 0 { self.min } else { self.max });
+        value.last_value.checked_add(self.increment).filter(is_within).or(wrapped)
+    }
+
+    /// The last of at most `count` values that begin with `first`. They end before the sequence would cycle.
+    pub fn last_of(&self, first: i64, count: i64) -> i64 {
+        let (first, increment) = (i128::from(first), i128::from(self.increment));
+        let limit = i128::from(if increment > 0 { self.max } else { self.min });
+        let steps = ((limit - first) / increment).min(i128::from(count) - 1).max(0);
+        (first + steps * increment) as i64
+    }
+}
