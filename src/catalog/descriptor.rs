@@ -1,13 +1,18 @@
 //! Descriptors: one serialisable struct per kind of object.
 
-use super::{HiddenColumn, MultiOptions};
+pub use super::index::{Index, IndexColumn, IndexExpression};
+use super::{
+    HiddenColumn, MultiOptions, StoredSql,
+    constraint::{CheckConstraint, ForeignKey},
+    trigger::Trigger,
+};
 use crate::{
     base::{
         ids::{ColumnId, DatabaseId, IndexId, KeyspaceId, SchemaId, StorageId, TableId},
-        json_field, key,
-        modes::CrdtKind,
+        key,
+        modes::{CrdtKind, is_default},
         row,
-        types::DataType,
+        types::{DataType, TypeKind},
         value::Value,
     },
     error::Result,
@@ -56,6 +61,35 @@ pub struct Table {
     /// Present exactly if its keyspace has multi-leader replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub multi: Option<MultiOptions>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub kind: TableKind,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub checks: Vec<CheckConstraint>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub foreign_keys: Vec<ForeignKey>,
+    /// The tables with a foreign key to this one, possibly itself, in ascending order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub referenced_by: Vec<TableId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub triggers: Vec<Trigger>,
+    /// After DISABLE TRIGGER ALL, changes of this table neither check foreign keys nor run their actions.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub foreign_keys_disabled: bool,
+    /// Declared UNLOGGED. That only permits the loss of rows in a crash, so the table is logged like any other.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub unlogged: bool,
+    /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parameters: Vec<String>,
+}
+
+/// What a table descriptor stores the rows of.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TableKind {
+    #[default]
+    Ordinary,
+    MaterializedView,
+    Temporary,
 }
 
 /// Where a table's rows are read from.
@@ -69,6 +103,79 @@ pub enum Engine {
 }
 
 impl Table {
+    /// The first version of an ordinary table without columns.
+    pub fn new(id: TableId, schema: SchemaId, name: &str, keyspace: KeyspaceId, storage: StorageId) -> Table {
+        Table {
+            id,
+            schema,
+            name: name.into(),
+            keyspace,
+            storage,
+            version: 1,
+            columns: Vec::new(),
+            primary_key: None,
+            indexes: Vec::new(),
+            next_index: IndexId(1),
+            partition_columns: None,
+            engine: Engine::default(),
+            multi: None,
+            kind: TableKind::default(),
+            checks: Vec::new(),
+            foreign_keys: Vec::new(),
+            referenced_by: Vec::new(),
+            triggers: Vec::new(),
+            foreign_keys_disabled: false,
+            unlogged: false,
+            parameters: Vec::new(),
+        }
+    }
+
+    /// Whether writing a row needs stored SQL or other rows, so that only the coordinator's write pipeline may change the table.
+    pub fn needs_pipeline(&self) -> bool {
+        !(self.checks.is_empty() && self.foreign_keys.is_empty())
+            || !(self.referenced_by.is_empty() && self.triggers.is_empty())
+            || self.live_columns().any(|(_, column)| column.generated.is_some() || column.domain.is_some())
+            || self.indexes.iter().any(Index::needs_pipeline)
+    }
+
+    /// Whether a node without the feature `application_sql` would misread or mishandle the table.
+    pub fn needs_application_sql(&self) -> bool {
+        self.needs_pipeline()
+            || self.kind != TableKind::Ordinary
+            || self.columns.iter().any(|column| column.identity.is_some())
+            || self.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries())
+            || self.indexes.iter().any(|index| index.completed.is_some())
+    }
+
+    /// The stored SQL whose values follow a row when its index entries are made: for each maintained index, the key
+    /// expressions and then the predicate.
+    pub fn index_expressions(&self) -> impl Iterator<Item = &StoredSql> {
+        self.indexes.iter().filter(|index| index.is_maintained()).flat_map(Index::stored_sql)
+    }
+
+    /// The type in which a key column of an index is encoded.
+    #[inline]
+    pub fn key_type(&self, index: &Index, part: &IndexColumn) -> DataType {
+        let found = match part.expression() {
+            Some(place) => index.expressions.get(place).map(|expression| expression.data_type),
+            None => self.columns.get(usize::from(part.column.0)).map(|column| column.data_type),
+        };
+        found.unwrap_or(DataType::of(TypeKind::Bytea))
+    }
+
+    /// The encoded primary key at the front of the value of a unique index's entry.
+    #[inline]
+    pub fn entry_row_key<'v>(&self, index: &Index, value: &'v [u8]) -> &'v [u8] {
+        if index.include.is_empty() {
+            return value;
+        }
+        let rest = match self.primary_key {
+            Some(_) => self.skip_columns(value, self.key_positions()),
+            None => key::skip_value(value, DataType::of(TypeKind::Int8), false).unwrap_or_default(),
+        };
+        &value[..value.len() - rest.len()]
+    }
+
     /// Positions of the partition key's columns; empty for a table with a hidden row id.
     pub fn partition_positions(&self) -> impl Iterator<Item = usize> + '_ {
         self.key_positions().take(self.partition_columns.map_or(usize::MAX, usize::from))
@@ -81,7 +188,7 @@ impl Table {
         if self.partition_columns.is_none_or(|count| usize::from(count) >= key_columns) {
             return primary_key;
         }
-        let rest = self.skip_columns(primary_key, self.partition_positions().map(|position| (position, false)));
+        let rest = self.skip_columns(primary_key, self.partition_positions());
         &primary_key[..primary_key.len() - rest.len()]
     }
 
@@ -93,8 +200,8 @@ impl Table {
             return Some(self.partition_key(columns));
         }
         let index = self.index(index)?;
-        let parts = index.columns.iter().map(|part| (usize::from(part.column.0), part.descending));
-        let rest = self.skip_columns(columns, parts);
+        let skip = |bytes, part: &IndexColumn| key::skip_value(bytes, self.key_type(index, part), part.descending);
+        let rest = index.columns.iter().try_fold(columns, skip).unwrap_or_default();
         Some(if index.is_global() { &columns[..columns.len() - rest.len()] } else { self.partition_key(rest) })
     }
 
@@ -103,12 +210,10 @@ impl Table {
         index == IndexId::PRIMARY || self.index(index).is_some_and(Index::is_global)
     }
 
-    /// The bytes after some key columns, each given by its position and direction; none if they cannot be decoded.
-    fn skip_columns<'k>(&self, bytes: &'k [u8], mut columns: impl Iterator<Item = (usize, bool)>) -> &'k [u8] {
-        let skip = |bytes, (position, descending): (usize, bool)| {
-            key::skip_value(bytes, self.columns.get(position)?.data_type, descending)
-        };
-        columns.try_fold(bytes, skip).unwrap_or_default()
+    /// The bytes after some columns of the primary key; none if they cannot be decoded.
+    fn skip_columns<'k>(&self, bytes: &'k [u8], mut positions: impl Iterator<Item = usize>) -> &'k [u8] {
+        let skip = |bytes, position: usize| key::skip_value(bytes, self.columns.get(position)?.data_type, false);
+        positions.try_fold(bytes, skip).unwrap_or_default()
     }
 
     /// The columns that exist, with their position in stored rows.
@@ -145,8 +250,8 @@ pub struct Column {
     pub name: String,
     pub data_type: DataType,
     pub not_null: bool,
-    /// SQL text of the DEFAULT expression, as `pg_get_expr` shows it; bound anew where it is used.
-    pub default: Option<String>,
+    /// The DEFAULT expression; bound anew where it is used.
+    pub default: Option<StoredSql>,
     /// What rows written before the column existed have in it, as a stored row of one column; `None` for NULL.
     pub missing: Option<Vec<u8>>,
     pub dropped: bool,
@@ -156,6 +261,30 @@ pub struct Column {
     /// A hidden column is also marked as dropped, since rows do not store it and statements neither list nor fill it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hidden: Option<HiddenColumn>,
+    /// `default` then holds the call that draws from the sequence.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
+    /// The expression of GENERATED ALWAYS AS (…) STORED.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generated: Option<StoredSql>,
+    /// The oid of the declared domain; `data_type` is then its base type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<u32>,
+    /// The target of SET STATISTICS. Only the catalog shows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub statistics: Option<i16>,
+    /// The `attstorage` of SET STORAGE. Only the catalog shows it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub storage: Option<char>,
+}
+
+/// GENERATED … AS IDENTITY.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Identity {
+    /// ALWAYS, else BY DEFAULT.
+    pub always: bool,
+    /// The oid of its sequence.
+    pub sequence: u32,
 }
 
 impl Column {
@@ -171,6 +300,11 @@ impl Column {
             dropped: false,
             crdt: None,
             hidden: None,
+            identity: None,
+            generated: None,
+            domain: None,
+            statistics: None,
+            storage: None,
         }
     }
 
@@ -199,72 +333,14 @@ pub struct PrimaryKey {
     /// Oid of its index in the PostgreSQL catalog.
     pub oid: u32,
     pub columns: Vec<ColumnId>,
+    /// INCLUDE columns. The row has them anyway, so only the catalog shows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<ColumnId>,
 }
 
-/// A secondary index.
-///
-/// The key of an entry is the index's columns and then the primary key. An entry of a unique index has the primary key as its
-/// value, and in its key only if a column is NULL, as NULLs never collide.
-///
-/// The entry of a global index lies at the position of its own columns, so one tablet has all entries with equal values. That of
-/// a local index lies with its row, and is written in the same log record.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Index {
-    pub id: IndexId,
-    /// Oid in the PostgreSQL catalog.
-    pub oid: u32,
-    pub name: String,
-    pub columns: Vec<IndexColumn>,
-    pub unique: bool,
-    /// Whether it was made by a UNIQUE constraint.
-    pub constraint: bool,
-    /// It was created `USING HASH`, which makes it global.
-    #[serde(default)]
-    pub hash: bool,
-    /// If there is one, the index has a single column, and its keys hold this function of the column's value.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub expression: Option<IndexExpression>,
-}
-
-/// What an index holds in place of a column's value.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum IndexExpression {
-    /// `distdb_field(column, name)` of a `text`, `varchar` or `bytea` column. Its result is text, which keys encode as they encode
-    /// these types, so code that only skips over the key column may take it for the column itself.
-    Field(String),
-}
-
-impl IndexExpression {
-    /// The indexed value for a value of the column.
-    pub fn evaluate(&self, column: &Value) -> Value {
-        let IndexExpression::Field(name) = self;
-        let field = match column {
-            Value::Text(text) => json_field::field(text.as_bytes(), name),
-            Value::Bytea(bytes) => json_field::field(bytes, name),
-            _ => None,
-        };
-        field.map_or(Value::Null, Value::text)
+impl PrimaryKey {
+    /// A key without INCLUDE columns.
+    pub fn new(name: String, oid: u32, columns: Vec<ColumnId>) -> PrimaryKey {
+        PrimaryKey { name, oid, columns, include: Vec::new() }
     }
-}
-
-impl Index {
-    /// Whether entries are placed by their own columns instead of with their rows.
-    #[inline]
-    pub fn is_global(&self) -> bool {
-        self.unique || self.hash
-    }
-
-    /// The column and the name of the JSON field that it holds, if it is an index on a field.
-    pub fn field(&self) -> Option<(ColumnId, &str)> {
-        let IndexExpression::Field(name) = self.expression.as_ref()?;
-        Some((self.columns.first()?.column, name))
-    }
-}
-
-/// A column of an index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IndexColumn {
-    pub column: ColumnId,
-    pub descending: bool,
-    pub nulls_first: bool,
 }

@@ -3,9 +3,9 @@
 //! It is an ordinary Raft table, so that DELETE works on it. A database gets it with its first leader-follower table, and has an
 //! empty view of that name until then. Listings leave it out.
 
-use super::{Catalog, Column, Engine, PrimaryKey, SQL_KEYSPACE, Schema, Table};
+use super::{Catalog, Column, PrimaryKey, SQL_KEYSPACE, Schema, Table};
 use crate::base::{
-    ids::{ColumnId, DatabaseId, IndexId, SchemaId, TableId},
+    ids::{ColumnId, DatabaseId, SchemaId, TableId},
     types::{DataType, TypeKind},
 };
 use std::sync::Arc;
@@ -62,22 +62,9 @@ impl Catalog {
             .zip(DIVERGENT_OPS_COLUMNS)
             .map(|(id, &(name, data_type))| Column { not_null: key.contains(&id), ..Column::new(id, name, data_type) });
         let (id, columns) = (TableId(self.next_oid()), columns.collect());
-        let table = Table {
-            id,
-            schema,
-            name: DIVERGENT_OPS.into(),
-            keyspace: SQL_KEYSPACE,
-            storage: self.next_storage(),
-            version: 1,
-            columns,
-            primary_key: Some(PrimaryKey { name: key_name, oid: self.next_oid(), columns: key }),
-            indexes: Vec::new(),
-            next_index: IndexId(1),
-            partition_columns: None,
-            engine: Engine::default(),
-            multi: None,
-        };
-        self.put_table(table);
+        let table = Table::new(id, schema, DIVERGENT_OPS, SQL_KEYSPACE, self.next_storage());
+        let primary_key = Some(PrimaryKey::new(key_name, self.next_oid(), key));
+        self.put_table(Table { columns, primary_key, ..table });
         Some(id)
     }
 }

@@ -1,6 +1,6 @@
 //! Names the constraint and the values behind a duplicate key.
 
-use super::{Catalog, Table};
+use super::{Catalog, IndexColumn};
 use crate::{
     base::{ids::IndexId, key, sqlstate::SqlState, types::DataType, value::Value},
     error::Error,
@@ -13,36 +13,42 @@ pub fn duplicate_key(catalog: &Catalog, user_key: &[u8]) -> Error {
         || Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint").with_key(user_key);
     let Some((storage, index, _, columns)) = key::split(user_key) else { return fallback() };
     let Some(table) = catalog.table_of_storage(storage) else { return fallback() };
-    let (name, parts): (&str, Vec<(usize, bool)>) = match (index, &table.primary_key) {
-        (IndexId::PRIMARY, Some(primary)) => {
-            (&primary.name, table.key_positions().map(|position| (position, false)).collect())
+    let (name, parts): (&str, Vec<Part<'_>>) = match (table.index(index), &table.primary_key) {
+        (Some(index), _) => {
+            let part = |part: &IndexColumn| {
+                let name = match part.expression() {
+                    Some(place) => index.expressions.get(place).map_or("", |expression| expression.sql.text()),
+                    None => table.columns.get(usize::from(part.column.0)).map_or("", |column| &column.name),
+                };
+                (name, table.key_type(index, part), part.descending)
+            };
+            (&index.name, index.columns.iter().map(part).collect())
         }
-        _ => match table.index(index) {
-            Some(index) => {
-                let parts = index.columns.iter();
-                let parts = parts.map(|part| (usize::from(part.column.0), part.descending));
-                (&index.name, parts.collect())
-            }
-            None => return fallback(),
-        },
+        (None, Some(primary)) if index == IndexId::PRIMARY => {
+            let columns = table.key_positions().map(|position| &table.columns[position]);
+            (&primary.name, columns.map(|column| (column.name.as_str(), column.data_type, false)).collect())
+        }
+        (None, _) => return fallback(),
     };
     let schema = catalog.schema(table.schema).map_or("public", |schema| schema.name.as_str());
     let message = format!("duplicate key value violates unique constraint \"{name}\"");
     let error = Error::new(SqlState::UNIQUE_VIOLATION, message).with_table(schema, &table.name).with_constraint(name);
     let error = error.with_key(user_key);
-    match decode_parts(table, &parts, columns) {
+    match decode_parts(&parts, columns) {
         Some((names, values)) => error.with_detail(format!("Key ({names})=({values}) already exists.")),
         None => error,
     }
 }
 
-fn decode_parts(table: &Table, parts: &[(usize, bool)], mut bytes: &[u8]) -> Option<(String, String)> {
+/// A key column's name or expression, its type, and whether it is descending.
+type Part<'a> = (&'a str, DataType, bool);
+
+fn decode_parts(parts: &[Part<'_>], mut bytes: &[u8]) -> Option<(String, String)> {
     let (mut names, mut values) = (Vec::new(), Vec::new());
-    for &(position, descending) in parts {
-        let column = &table.columns[position];
-        let value = key::decode_value(&mut bytes, column.data_type, descending).ok()?;
-        names.push(column.name.clone());
-        values.push(show_value(&value, column.data_type));
+    for &(name, data_type, descending) in parts {
+        let value = key::decode_value(&mut bytes, data_type, descending).ok()?;
+        names.push(name);
+        values.push(show_value(&value, data_type));
     }
     Some((names.join(", "), values.join(", ")))
 }

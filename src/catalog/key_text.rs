@@ -16,9 +16,9 @@ const BYTES_MAX: usize = 40;
 /// The values of a key's columns with their types; `None` if the bytes do not fit the descriptor.
 pub fn key_values(table: &Table, index: IndexId, mut columns: &[u8]) -> Option<Vec<(Value, DataType)>> {
     let type_of = |position: usize| table.columns.get(position).map(|column| column.data_type);
-    let of_index = table.index(index).into_iter().flat_map(|index| &index.columns);
+    let of_index = table.index(index).into_iter().flat_map(|index| index.columns.iter().map(move |part| (index, part)));
     let mut types: Vec<(DataType, bool)> =
-        of_index.map(|column| Some((type_of(column.column.0.into())?, column.descending))).collect::<Option<_>>()?;
+        of_index.map(|(index, part)| (table.key_type(index, part), part.descending)).collect();
     // The primary key, or a hidden number, is last, unless the index alone tells entries apart.
     match &table.primary_key {
         Some(_) => types.extend(table.key_positions().filter_map(type_of).map(|data_type| (data_type, false))),

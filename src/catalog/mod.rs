@@ -13,6 +13,7 @@ pub(crate) mod constraint;
 mod descriptor;
 mod divergent;
 mod duplicate;
+pub(crate) mod index;
 pub mod key_text;
 mod keyspace;
 mod map;

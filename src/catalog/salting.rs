@@ -3,10 +3,10 @@
 //! Their buckets are rows of a companion table in the same keyspace. It lies in no schema, so nothing lists it and no statement can
 //! name it. Its version grows with every change of the salted keys, which makes replicas refuse coordinators that have missed one.
 
-use super::{Catalog, Column, Engine, MultiOptions, PrimaryKey, Table};
+use super::{Catalog, Column, MultiOptions, PrimaryKey, Table};
 use crate::{
     base::{
-        ids::{ColumnId, IndexId, KeyspaceId, SchemaId, TableId},
+        ids::{ColumnId, KeyspaceId, SchemaId, TableId},
         limits::SALTED_KEYS_MAX,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
@@ -115,24 +115,12 @@ impl Catalog {
             ..Column::new(ColumnId(number), name, DataType::of(TypeKind::Bytea))
         };
         let name = format!("salted_{id}");
+        let table = Table::new(id, NO_SCHEMA, &name, keyspace, self.next_storage());
         Table {
-            id,
-            schema: NO_SCHEMA,
-            keyspace,
-            storage: self.next_storage(),
-            version: 1,
             columns: vec![column(0, "salt"), column(1, "row")],
-            primary_key: Some(PrimaryKey {
-                name: format!("{name}_pkey"),
-                oid: self.next_oid(),
-                columns: vec![ColumnId(0)],
-            }),
-            name,
-            indexes: Vec::new(),
-            next_index: IndexId(1),
-            partition_columns: None,
-            engine: Engine::default(),
+            primary_key: Some(PrimaryKey::new(format!("{name}_pkey"), self.next_oid(), vec![ColumnId(0)])),
             multi: Some(MultiOptions { sloppy: false, ..options.clone() }),
+            ..table
         }
     }
 }

@@ -4,6 +4,9 @@
 //! checked here, because it needs nothing but the row.
 //!
 //! A row's key is its primary key (or a hidden 64-bit row id). It is stored under the bucket of its partition key.
+//! A table may have indexes with expressions or predicates, whose stored SQL is not evaluated here. Each row of such a table is
+//! followed by the values of [`Table::index_expressions`].
+//!
 //! Start with [`Layout::insert`].
 
 use crate::{
@@ -17,7 +20,7 @@ use crate::{
         value::Value,
         write::{Write, WriteKind, check_row_bytes},
     },
-    catalog::{Index, Keyspace, Table, show_value},
+    catalog::{Index, IndexColumn, Keyspace, Table, show_value},
     error::{Error, Result},
 };
 
@@ -70,22 +73,21 @@ impl<'a> Layout<'a> {
             return Ok(merge_same_key(writes));
         }
         let mut writes = vec![Write { key: key.to_vec(), kind: WriteKind::Put(self.encode_checked(new)?) }];
-        for index in &self.table.indexes {
-            let unchanged = index.columns.iter().all(|part| {
+        for index in self.table.indexes.iter().filter(|index| index.is_maintained()) {
+            let is_computed = !index.expressions.is_empty() || index.predicate.is_some();
+            let unchanged = |part: &IndexColumn| {
                 let position = usize::from(part.column.0);
                 same(&old[position], &new[position])
-            });
-            if unchanged {
+            };
+            if !is_computed && index.include.is_empty() && index.columns.iter().all(unchanged) {
                 continue;
             }
-            let (before, _) = self.index_entry(index, key, old)?;
-            let (after, kind) = self.index_entry(index, key, new)?;
-            // Another part of the value has changed than the indexed one.
-            if index.expression.is_some() && before == after {
+            let (before, after) = (self.entry(index, key, old)?, self.entry(index, key, new)?);
+            if before == after {
                 continue;
             }
-            writes.push(Write { key: before, kind: WriteKind::Delete });
-            writes.push(Write { key: after, kind });
+            writes.extend(before.map(|(key, _)| Write { key, kind: WriteKind::Delete }));
+            writes.extend(after.map(|(key, kind)| Write { key, kind }));
         }
         Ok(merge_same_key(writes))
     }
@@ -111,14 +113,14 @@ impl<'a> Layout<'a> {
 
     /// The stored form of a row.
     pub fn encode(&self, values: &[Value]) -> Vec<u8> {
-        row::encode(self.table.version, values, &self.types)
+        row::encode(self.table.version, self.stored(values), &self.types)
     }
 
     /// The same for a row that is to be written. The tablet checks its size again, but a longer one may not even get there.
     fn encode_checked(&self, values: &[Value]) -> Result<Vec<u8>> {
         let bytes_max = ROW_BYTES_MAX + if self.table.has_record_limits() { RECORD_OVERHEAD_BYTES_MAX } else { 0 };
         // Long strings are refused before they are copied.
-        check_row_bytes(row::string_bytes(values), bytes_max)?;
+        check_row_bytes(row::string_bytes(self.stored(values)), bytes_max)?;
         let row = self.encode(values);
         check_row_bytes(row.len(), bytes_max)?;
         Ok(row)
@@ -131,36 +133,91 @@ impl<'a> Layout<'a> {
         values: &[Value],
         mut entry: impl FnMut(Vec<u8>, WriteKind),
     ) -> Result<()> {
-        for index in &self.table.indexes {
-            let (key, kind) = self.index_entry(index, row_key, values)?;
-            entry(key, kind);
+        for index in self.table.indexes.iter().filter(|index| index.is_maintained()) {
+            if let Some((key, kind)) = self.entry(index, row_key, values)? {
+                entry(key, kind);
+            }
         }
         Ok(())
     }
 
-    /// The entry of one index for a row that lies at `row_key`.
+    /// The entry of one index for a row that lies at `row_key`; `None` if the row does not meet the index's predicate.
+    #[inline]
+    pub fn entry(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<Option<(Vec<u8>, WriteKind)>> {
+        if !self.meets_predicate(index, values)? {
+            return Ok(None);
+        }
+        self.index_entry(index, row_key, values).map(Some)
+    }
+
+    /// The entry of one index for a row that lies at `row_key`, whatever the predicate says.
     pub fn index_entry(&self, index: &Index, row_key: &[u8], values: &[Value]) -> Result<(Vec<u8>, WriteKind)> {
         let Some((_, _, row_partition, primary_key)) = key::split(row_key) else {
             return Err(Error::internal("row key without a prefix"));
         };
+        let (mut columns, is_distinct) = self.key_columns(index, values)?;
+        let partition = if index.is_global() { key::partition_of(&columns, self.buckets) } else { row_partition };
+        // The primary key is in the value of every unique entry, so that readers treat them alike.
+        let mut value = if index.unique { primary_key.to_vec() } else { Vec::new() };
+        if !index.include.is_empty() {
+            let positions = index.include.iter().map(|column| usize::from(column.0));
+            let (included, types): (Vec<Value>, Vec<DataType>) =
+                positions.map(|position| (values[position].clone(), self.types[position])).unzip();
+            value.extend(row::encode(0, &included, &types));
+        }
+        if index.is_immediate() && !is_distinct {
+            return Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Insert(value)));
+        }
+        columns.extend_from_slice(primary_key);
+        Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Put(value)))
+    }
+
+    /// What the entries of all rows that collide with this one in a unique index begin with. That is the whole key of the entry
+    /// unless the index is deferrable. `None` if the row collides with none: it has a NULL there, or does not meet the predicate.
+    pub fn unique_prefix(&self, index: &Index, values: &[Value]) -> Result<Option<Vec<u8>>> {
+        if !self.meets_predicate(index, values)? {
+            return Ok(None);
+        }
+        let (columns, is_distinct) = self.key_columns(index, values)?;
+        let partition = key::partition_of(&columns, self.buckets);
+        (!is_distinct).then(|| assemble(self.table, index.id, partition, &columns)).transpose()
+    }
+
+    /// The encoded key columns of an index, and whether a NULL makes them distinct from all others.
+    fn key_columns(&self, index: &Index, values: &[Value]) -> Result<(Vec<u8>, bool)> {
         let mut columns = Vec::with_capacity(48);
         let mut null = false;
         for part in &index.columns {
-            let position = usize::from(part.column.0);
-            let computed = index.expression.as_ref().map(|expression| expression.evaluate(&values[position]));
-            let value = computed.as_ref().unwrap_or(&values[position]);
+            let (value, data_type) = match part.expression() {
+                None => (&values[usize::from(part.column.0)], self.types[usize::from(part.column.0)]),
+                Some(place) => (self.computed(index, place, values)?, self.table.key_type(index, part)),
+            };
+            let field = index.expression.as_ref().map(|expression| expression.evaluate(value));
+            let value = field.as_ref().unwrap_or(value);
             null |= matches!(value, Value::Null);
-            key::encode_value(value, self.types[position], part.descending, part.nulls_first, &mut columns);
+            key::encode_value(value, data_type, part.descending, part.nulls_first, &mut columns);
         }
-        let partition = if index.is_global() { key::partition_of(&columns, self.buckets) } else { row_partition };
-        if index.unique && !null {
-            let key = assemble(self.table, index.id, partition, &columns)?;
-            return Ok((key, WriteKind::Insert(primary_key.to_vec())));
-        }
-        columns.extend_from_slice(primary_key);
-        // The primary key is the value of every unique entry, so that readers treat them alike.
-        let value = if index.unique { primary_key.to_vec() } else { Vec::new() };
-        Ok((assemble(self.table, index.id, partition, &columns)?, WriteKind::Put(value)))
+        Ok((columns, null && !index.nulls_not_distinct))
+    }
+
+    #[inline]
+    fn meets_predicate(&self, index: &Index, values: &[Value]) -> Result<bool> {
+        Ok(index.predicate.is_none()
+            || matches!(self.computed(index, index.expressions.len(), values)?, Value::Bool(true)))
+    }
+
+    /// The value that the caller has computed for an item of [`Index::stored_sql`].
+    fn computed<'v>(&self, index: &Index, place: usize, values: &'v [Value]) -> Result<&'v Value> {
+        let earlier = self.table.indexes.iter().take_while(|other| other.id != index.id);
+        let first: usize = earlier.filter(|other| other.is_maintained()).map(|other| other.stored_sql().count()).sum();
+        let value = values.get(self.types.len() + first + place);
+        value.ok_or_else(|| Error::internal(format!("a row lacks the computed values of index \"{}\"", index.name)))
+    }
+
+    /// A row without the computed values that may follow it.
+    #[inline]
+    fn stored<'v>(&self, values: &'v [Value]) -> &'v [Value] {
+        values.get(..self.types.len()).unwrap_or(values)
     }
 
     fn check_not_null(&self, values: &[Value]) -> Result<()> {

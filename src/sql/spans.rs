@@ -193,7 +193,7 @@ pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
         nulls_first: part.nulls_first,
         data_type: match index.expression {
             Some(_) => DataType::of(TypeKind::Text),
-            None => table.columns[usize::from(part.column.0)].data_type,
+            None => table.key_type(index, part),
         },
     };
     Ok(index.columns.iter().map(part).collect())

@@ -7,7 +7,7 @@ use crate::{
     Result,
     base::{
         batch::Batch,
-        ids::{ColumnId, IndexId, TableId},
+        ids::{ColumnId, TableId},
         key, limits, merge,
         row::{self, RowReader},
         session::SessionToken,
@@ -233,33 +233,17 @@ pub fn catalog() -> Catalog {
     let database = catalog.database("distdb").expect("the first database").id;
     let schema = catalog.resolve_schema(database, "public").expect("the first schema").id;
     let column = |(position, (name, type_name)): (usize, (&str, &str))| Column {
-        id: ColumnId(position as u16),
-        name: name.into(),
-        data_type: DataType::from_name(type_name).expect("a type"),
         not_null: position == 0,
         default: (position == 1).then(|| "1 + 1".into()),
-        missing: None,
-        dropped: false,
-        crdt: None,
-        hidden: None,
+        ..Column::new(ColumnId(position as u16), name, DataType::from_name(type_name).expect("a type"))
     };
     let columns =
         [("id", "int4"), ("a", "int4"), ("b", "text"), ("c", "numeric"), ("d", "timestamptz"), ("e", "int4[]")];
     let (id, storage, oid) = (TableId(catalog.next_oid()), catalog.next_storage(), catalog.next_oid());
     catalog.put_table(Table {
-        id,
-        schema,
-        name: "t".into(),
-        keyspace: SQL_KEYSPACE,
-        storage,
-        version: 1,
         columns: columns.into_iter().enumerate().map(column).collect(),
-        primary_key: Some(PrimaryKey { name: "t_pkey".into(), oid, columns: vec![ColumnId(0)] }),
-        indexes: Vec::new(),
-        next_index: IndexId(1),
-        partition_columns: None,
-        engine: Default::default(),
-        multi: None,
+        primary_key: Some(PrimaryKey::new("t_pkey".into(), oid, vec![ColumnId(0)])),
+        ..Table::new(id, schema, "t", SQL_KEYSPACE, storage)
     });
     catalog
 }

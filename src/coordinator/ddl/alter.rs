@@ -65,8 +65,11 @@ pub async fn alter_table(execution: &mut Execution<'_>, id: TableId, actions: &[
 
 async fn add_column(execution: &mut Execution<'_>, table: &Arc<Table>, column: &ColumnDefinition) -> Result<()> {
     let stored = stored_column(execution, table.columns.len(), column)?;
-    let default =
-        stored.default.as_ref().map(|text| bind_default(execution.connection, text, column.data_type)).transpose()?;
+    let default = stored
+        .default
+        .as_ref()
+        .map(|text| bind_default(execution.connection, text.text(), column.data_type))
+        .transpose()?;
     let mut changed = Table::clone(table);
     changed.columns.push(stored);
     if let Some(default) = &default

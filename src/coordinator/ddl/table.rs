@@ -47,19 +47,10 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     let columns = columns.map(|(position, column)| stored_column(execution, position, column));
     let columns = columns.collect::<Result<Vec<Column>>>()?;
     let mut table = Table {
-        id,
-        schema: create.schema,
-        name: create.name.clone(),
-        keyspace: SQL_KEYSPACE,
-        storage,
-        version: 1,
         columns,
-        primary_key: None,
-        indexes: Vec::new(),
-        next_index: IndexId(1),
         partition_columns: create.partition_columns,
         engine: create.engine,
-        multi: None,
+        ..Table::new(id, create.schema, &create.name, SQL_KEYSPACE, storage)
     };
     if let Some((name, positions)) = &create.primary_key {
         set_primary_key(execution, &mut table, name.as_deref(), positions)?;
@@ -107,14 +98,14 @@ pub fn default_to_keep(
     execution: &mut Execution<'_>,
     text: Option<&str>,
     data_type: DataType,
-) -> Result<Option<String>> {
+) -> Result<Option<crate::catalog::StoredSql>> {
     let Some(text) = text else { return Ok(None) };
     let context = execution.context(Vec::new());
     with_bind_context(
         execution.connection,
         &execution.connection.catalog(),
         execution.connection.settings.style(),
-        |bind| stored_default(text, data_type, bind, &context),
+        |bind| Ok(stored_default(text, data_type, bind, &context)?.map(|text| text.as_str().into())),
     )
 }
 
@@ -135,7 +126,7 @@ pub fn set_primary_key(
     }
     let columns = positions.iter().map(|&position| ColumnId(position as u16)).collect();
     let oid = execution.connection.catalog_mut()?.next_oid();
-    table.primary_key = Some(PrimaryKey { name, oid, columns });
+    table.primary_key = Some(PrimaryKey::new(name, oid, columns));
     Ok(())
 }
 
@@ -156,7 +147,7 @@ pub fn new_index(
             .with_hint("TRUNCATE or recreate the table.")
     })?);
     let oid = execution.connection.catalog_mut()?.next_oid();
-    Ok(Index { id, oid, name, columns, unique, constraint: false, hash: false, expression: None })
+    Ok(Index { unique, ..Index::new(id, oid, name, columns) })
 }
 
 pub async fn drop_tables(execution: &mut Execution<'_>, tables: &[TableId], missing: &[String]) -> Result<()> {

@@ -47,7 +47,7 @@ impl Newer {
 
     /// Whether an index has no entries for the snapshot.
     pub fn has_index(&self, index: &Index) -> bool {
-        self.oids.contains(&index.oid)
+        self.oids.contains(&index.completed.unwrap_or(index.oid))
     }
 
     /// Whether a table's storage has no rows for the snapshot.

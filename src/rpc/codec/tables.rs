@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     base::{ids::TableId, sqlstate::SqlState},
-    catalog::Table,
+    catalog::{IndexColumn, Table},
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -55,7 +55,11 @@ impl Form for Arc<Table> {
 /// Whether all columns that keys and indexes name are there.
 fn is_sound(table: &Table) -> bool {
     let keys = table.primary_key.iter().flat_map(|key| key.columns.iter().copied());
-    let indexes = table.indexes.iter().flat_map(|index| index.columns.iter().map(|part| part.column));
+    let indexes = table.indexes.iter().flat_map(|index| {
+        let is_computed = |part: &&IndexColumn| part.expression().is_some_and(|place| place < index.expressions.len());
+        let parts = index.columns.iter().filter(move |part| !is_computed(part));
+        parts.map(|part| part.column).chain(index.include.iter().copied())
+    });
     keys.chain(indexes).all(|column| usize::from(column.0) < table.columns.len())
 }
 

@@ -278,7 +278,7 @@ impl Binder<'_> {
                 if !key.is_primary {
                     return Ok(AlterTable::AddUnique { name: key.name, columns });
                 }
-                let placeholder = PrimaryKey { name: String::new(), oid: 0, columns: Vec::new() };
+                let placeholder = PrimaryKey::new(String::new(), 0, Vec::new());
                 match table.primary_key.replace(placeholder) {
                     Some(_) => Err(self.second_primary_key(&table.name, &key)),
                     None => Ok(AlterTable::AddPrimaryKey { name: key.name, columns }),

@@ -36,7 +36,11 @@ impl Binder<'_> {
                 name: column.name.clone(),
                 data_type: column.data_type,
                 not_null: column.not_null,
-                default: column.default.clone().filter(|_| includes("defaults") || column.crdt.is_some()),
+                default: column
+                    .default
+                    .as_ref()
+                    .map(|it| it.text().to_owned())
+                    .filter(|_| includes("defaults") || column.crdt.is_some()),
                 crdt: column.crdt,
             });
         }

@@ -54,7 +54,7 @@ fn definition(schema: &Schema, table: &Table, keyspace: &Keyspace) -> String {
     let columns = table.live_columns().map(|(_, column)| {
         let not_null = if column.not_null { " NOT NULL" } else { "" };
         // Operators such as AND and IS need the parentheses here, and the stored text may lack them.
-        let default = column.default.as_ref().map(|default| match default.contains(' ') {
+        let default = column.default.as_ref().map(|it| it.text()).map(|default| match default.contains(' ') {
             true => format!(" DEFAULT ({default})"),
             false => format!(" DEFAULT {default}"),
         });

@@ -1,0 +1,256 @@
+//! The descriptor of a secondary index.
+
+use super::{StoredSql, constraint::Deferral};
+use crate::base::{
+    ids::{ColumnId, IndexId},
+    json_field,
+    modes::is_default,
+    types::DataType,
+    value::Value,
+};
+use serde::{Deserialize, Serialize};
+
+/// The column number of an index's first key expression. It is beyond those of any table.
+const FIRST_EXPRESSION: u16 = 0x8000;
+
+/// A secondary index.
+///
+/// The key of an entry is the index's columns and then the primary key. An entry of a unique index has the primary key as its
+/// value, and in its key only if entries may share the columns: if one is NULL and NULLs are distinct, or if the index is
+/// deferrable. INCLUDE columns are last in the value, as a stored row.
+///
+/// The entry of a global index lies at the position of its own columns, so one tablet has all entries with equal values. That of
+/// a local index lies with its row, and is written in the same log record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Index {
+    pub id: IndexId,
+    /// Oid in the PostgreSQL catalog.
+    pub oid: u32,
+    pub name: String,
+    pub columns: Vec<IndexColumn>,
+    pub unique: bool,
+    /// Whether it was made by a UNIQUE constraint.
+    pub constraint: bool,
+    /// It was created `USING HASH`, which makes it global.
+    #[serde(default)]
+    pub hash: bool,
+    /// If there is one, the index has a single column, and its keys hold this function of the column's value.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expression: Option<IndexExpression>,
+    /// What [`IndexColumn::expression`] refers to.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub expressions: Vec<KeyExpression>,
+    /// Only rows for which this is true have an entry.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub predicate: Option<StoredSql>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub include: Vec<ColumnId>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub nulls_not_distinct: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub deferral: Deferral,
+    /// It is a deferrable primary key. Such a key may be violated for a while, so the rows are stored by a hidden row id.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub primary: bool,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub method: IndexMethod,
+    /// Empty, or one for each key column.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub key_options: Vec<KeyOptions>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub state: IndexState,
+    /// An oid that was drawn when its entries became complete, if that was after its creation. Transactions whose snapshot is
+    /// older than this oid do not read the index.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub completed: Option<u32>,
+    /// PostgreSQL's storage parameters, each as `name=value`. Only the catalog shows them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parameters: Vec<String>,
+}
+
+/// A computed key column.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyExpression {
+    pub sql: StoredSql,
+    pub data_type: DataType,
+}
+
+/// What was declared for a key column besides its direction.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyOptions {
+    /// An operator class other than the type's default.
+    pub class: Option<String>,
+    pub collation: Option<u32>,
+}
+
+/// The access method that an index was declared with, apart from [`Index::hash`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexMethod {
+    #[default]
+    Btree,
+    /// Stored as a B-tree, which serves the same conditions.
+    Brin,
+    /// This method and the following ones are recorded and have no entries.
+    Gin,
+    Gist,
+    Spgist,
+}
+
+impl IndexMethod {
+    /// Whether an index of this method stores entries.
+    pub fn has_entries(self) -> bool {
+        matches!(self, IndexMethod::Btree | IndexMethod::Brin)
+    }
+
+    /// The name in `pg_am`.
+    pub fn name(self) -> &'static str {
+        match self {
+            IndexMethod::Btree => "btree",
+            IndexMethod::Brin => "brin",
+            IndexMethod::Gin => "gin",
+            IndexMethod::Gist => "gist",
+            IndexMethod::Spgist => "spgist",
+        }
+    }
+}
+
+/// How far CREATE INDEX CONCURRENTLY has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexState {
+    #[default]
+    Valid,
+    /// Writes maintain it, but older rows may lack entries, so queries do not read it.
+    Building,
+    /// Neither maintained nor read, until REINDEX.
+    Invalid,
+}
+
+/// What an index holds in place of a column's value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum IndexExpression {
+    /// `distdb_field(column, name)` of a `text`, `varchar` or `bytea` column. Its result is text, which keys encode as they encode
+    /// these types, so code that only skips over the key column may take it for the column itself.
+    Field(String),
+}
+
+impl IndexExpression {
+    /// The indexed value for a value of the column.
+    pub fn evaluate(&self, column: &Value) -> Value {
+        let IndexExpression::Field(name) = self;
+        let field = match column {
+            Value::Text(text) => json_field::field(text.as_bytes(), name),
+            Value::Bytea(bytes) => json_field::field(bytes, name),
+            _ => None,
+        };
+        field.map_or(Value::Null, Value::text)
+    }
+}
+
+impl Index {
+    /// A valid, local B-tree index on columns that is not unique.
+    pub fn new(id: IndexId, oid: u32, name: String, columns: Vec<IndexColumn>) -> Index {
+        Index {
+            id,
+            oid,
+            name,
+            columns,
+            unique: false,
+            constraint: false,
+            hash: false,
+            expression: None,
+            expressions: Vec::new(),
+            predicate: None,
+            include: Vec::new(),
+            nulls_not_distinct: false,
+            deferral: Deferral::default(),
+            primary: false,
+            method: IndexMethod::default(),
+            key_options: Vec::new(),
+            state: IndexState::default(),
+            completed: None,
+            parameters: Vec::new(),
+        }
+    }
+
+    /// Whether writes of rows change its entries.
+    #[inline]
+    pub fn is_maintained(&self) -> bool {
+        self.method.has_entries() && self.state != IndexState::Invalid
+    }
+
+    /// Whether it has an entry for every row that meets its predicate.
+    #[inline]
+    pub fn is_readable(&self) -> bool {
+        self.method.has_entries() && self.state == IndexState::Valid
+    }
+
+    /// Whether it is readable, has an entry for every row, and needs no stored SQL for its keys.
+    #[inline]
+    pub fn is_plain(&self) -> bool {
+        self.is_readable() && self.expressions.is_empty() && self.predicate.is_none()
+    }
+
+    /// Whether it is unique and checked as each entry is written.
+    #[inline]
+    pub fn is_immediate(&self) -> bool {
+        self.unique && self.deferral == Deferral::NotDeferrable
+    }
+
+    /// Whether its entries have more than the key columns and the primary key, or treat NULLs as equal.
+    #[inline]
+    pub fn has_extended_entries(&self) -> bool {
+        !self.include.is_empty() || self.nulls_not_distinct
+    }
+
+    pub(super) fn needs_pipeline(&self) -> bool {
+        self.is_maintained() && (self.deferral != Deferral::NotDeferrable || self.stored_sql().next().is_some())
+    }
+
+    /// The key expressions, then the predicate.
+    pub fn stored_sql(&self) -> impl Iterator<Item = &StoredSql> {
+        self.expressions.iter().map(|expression| &expression.sql).chain(&self.predicate)
+    }
+
+    /// The name of its method in `pg_am`.
+    pub fn method_name(&self) -> &'static str {
+        if self.hash { "hash" } else { self.method.name() }
+    }
+
+    /// Whether entries are placed by their own columns instead of with their rows.
+    #[inline]
+    pub fn is_global(&self) -> bool {
+        self.unique || self.hash
+    }
+
+    /// The column and the name of the JSON field that it holds, if it is an index on a field.
+    pub fn field(&self) -> Option<(ColumnId, &str)> {
+        let IndexExpression::Field(name) = self.expression.as_ref()?;
+        Some((self.columns.first()?.column, name))
+    }
+}
+
+/// A column of an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IndexColumn {
+    pub column: ColumnId,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+impl IndexColumn {
+    /// An ascending key with NULLs last.
+    pub fn ascending(column: ColumnId) -> IndexColumn {
+        IndexColumn { column, descending: false, nulls_first: false }
+    }
+
+    /// The column number that stands for a place in [`Index::expressions`].
+    pub fn expression_id(place: usize) -> ColumnId {
+        ColumnId(FIRST_EXPRESSION + place as u16)
+    }
+
+    /// Its place in [`Index::expressions`], if it is computed.
+    #[inline]
+    pub fn expression(&self) -> Option<usize> {
+        self.column.0.checked_sub(FIRST_EXPRESSION).map(usize::from)
+    }
+}
