@@ -16,6 +16,7 @@ mod database;
 mod deferred;
 mod depth;
 mod dialect;
+pub(crate) mod dml;
 mod errors;
 mod expression;
 mod grants;
