@@ -28,6 +28,7 @@ mod drop;
 mod errors;
 mod expression;
 mod folding;
+pub(crate) mod foreign_key;
 mod from;
 mod generate;
 mod index;

@@ -5,6 +5,7 @@ pub mod expressions;
 pub mod logical;
 mod statement;
 pub mod statistics;
+pub(crate) mod write;
 
 pub use statement::*;
 

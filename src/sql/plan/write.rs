@@ -1,0 +1,169 @@
+//! Plans for the write pipeline: statements whose rows the coordinator changes, and what a table requires of its rows.
+
+use super::{Node, OnConflict, Subplan};
+use crate::{
+    base::types::DataType,
+    catalog::{
+        Table,
+        trigger::{Trigger, TriggerEvent},
+    },
+    sql::expr::Expr,
+};
+use std::sync::Arc;
+
+/// INSERT, UPDATE, DELETE or MERGE through the pipeline, or any statement with data-modifying WITH queries.
+#[derive(Clone, Debug)]
+pub struct WritePlan {
+    /// The rows of `change`, as [`ChangeSource`] describes them; without a change, the result.
+    pub input: Node,
+    pub change: Option<Change>,
+    /// With data-modifying WITH queries the subplans depend on the changes, so the pipeline runs both, in this order.
+    pub prelude: Vec<PreludeStep>,
+}
+
+/// A subplan that runs before the main statement.
+#[derive(Clone, Debug)]
+pub struct PreludeStep {
+    pub number: usize,
+    pub subplan: Subplan,
+    /// If there is one, the subplan gives its rows, and the subplan's value is an array of the records that it returns.
+    pub change: Option<Change>,
+}
+
+/// What is done with the rows of a query.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub rules: Arc<TableRules>,
+    pub source: ChangeSource,
+    pub conflict: Option<Conflict>,
+    /// The check options of the views that are written through, with their names. Over the live columns.
+    pub view_checks: Option<(Vec<String>, RowProgram)>,
+    /// Over the live columns, with their new values, and what follows them in the input.
+    pub returning: Option<RowProgram>,
+    /// Nothing else writes while its rows are inserted, so they may go on as a bulk load.
+    pub may_load: bool,
+}
+
+/// The kind of a change, and the columns of its input. All begin with the table's live columns.
+#[derive(Clone, Debug)]
+pub enum ChangeSource {
+    /// The new row.
+    Insert,
+    /// The old row, its key, columns for RETURNING, and new values for these stored positions. A row may come several
+    /// times: the first one counts.
+    Update(Vec<usize>),
+    /// The same without new values.
+    Delete,
+    /// The old row and its key or NULLs, the number of the action, and the live columns of the new row.
+    Merge(Vec<MergeAction>),
+}
+
+/// A WHEN clause of MERGE.
+#[derive(Clone, Debug)]
+pub enum MergeAction {
+    Insert,
+    /// Of these stored positions.
+    Update(Vec<usize>),
+    Delete,
+}
+
+impl ChangeSource {
+    /// Its name in tags and messages.
+    pub fn command(&self) -> &'static str {
+        match self {
+            ChangeSource::Insert => "INSERT",
+            ChangeSource::Update(_) => "UPDATE",
+            ChangeSource::Delete => "DELETE",
+            ChangeSource::Merge(_) => "MERGE",
+        }
+    }
+
+    /// Its name in EXPLAIN.
+    pub fn title(&self) -> &'static str {
+        match self {
+            ChangeSource::Insert => "Insert",
+            ChangeSource::Update(_) => "Update",
+            ChangeSource::Delete => "Delete",
+            ChangeSource::Merge(_) => "Merge",
+        }
+    }
+}
+
+impl Change {
+    /// The events for which statement triggers fire, in the order of BEFORE triggers, with the assigned positions.
+    pub fn events(&self) -> Vec<(TriggerEvent, Vec<usize>)> {
+        let of_action = |action: &MergeAction| match action {
+            MergeAction::Insert => (TriggerEvent::Insert, Vec::new()),
+            MergeAction::Update(positions) => (TriggerEvent::Update, positions.clone()),
+            MergeAction::Delete => (TriggerEvent::Delete, Vec::new()),
+        };
+        let mut events = match &self.source {
+            ChangeSource::Insert => vec![(TriggerEvent::Insert, Vec::new())],
+            ChangeSource::Update(positions) => vec![(TriggerEvent::Update, positions.clone())],
+            ChangeSource::Delete => vec![(TriggerEvent::Delete, Vec::new())],
+            ChangeSource::Merge(actions) => actions.iter().map(of_action).collect(),
+        };
+        let update = self.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
+        events.extend(update.map(|update| (TriggerEvent::Update, update.positions.clone())));
+        events.sort_by_key(|(event, _)| (*event != TriggerEvent::Insert, *event != TriggerEvent::Update));
+        events
+    }
+}
+
+/// ON CONFLICT.
+#[derive(Clone, Debug)]
+pub struct Conflict {
+    pub clause: OnConflict,
+    pub update: Option<ConflictPrograms>,
+}
+
+/// DO UPDATE, over the live columns of the existing row and then those of the proposed one.
+#[derive(Clone, Debug)]
+pub struct ConflictPrograms {
+    pub condition: Option<RowProgram>,
+    /// The stored positions of `values`.
+    pub positions: Vec<usize>,
+    pub values: RowProgram,
+}
+
+/// Expressions that the coordinator evaluates for rows that it holds.
+#[derive(Clone, Debug)]
+pub struct RowProgram {
+    /// The columns of those rows that the expressions read, in the order in which they number them.
+    pub inputs: Vec<(usize, DataType)>,
+    pub expressions: Vec<Expr>,
+    /// With correlated subqueries: a plan that computes the expressions, and the slot from which it reads the rows.
+    pub query: Option<(usize, Node)>,
+}
+
+/// The stored SQL of a table, bound. All programs read stored positions.
+#[derive(Debug)]
+pub struct TableRules {
+    pub table: Arc<Table>,
+    /// For errors.
+    pub schema: String,
+    /// The descriptor stands for a view with INSTEAD OF triggers, which has no rows of its own.
+    pub is_view: bool,
+    /// The stored positions of the live columns.
+    pub live: Vec<usize>,
+    /// Fails for a value that its domain does not admit.
+    pub domains: Option<RowProgram>,
+    /// Generated columns: their positions and values.
+    pub generated: Option<(Vec<usize>, RowProgram)>,
+    /// CHECK constraints, ordered by name.
+    pub checks: Option<(Vec<String>, RowProgram)>,
+    /// One value for each of [`Table::index_expressions`].
+    pub index_values: Option<RowProgram>,
+    /// In the order in which they fire, each with its WHEN over the old and then the new row.
+    pub triggers: Vec<(Trigger, Option<RowProgram>)>,
+}
+
+impl TableRules {
+    /// All of its programs.
+    pub fn programs(&self) -> impl Iterator<Item = &RowProgram> {
+        let conditions = self.triggers.iter().filter_map(|(_, condition)| condition.as_ref());
+        let generated = self.generated.iter().map(|(_, program)| program);
+        let checks = self.checks.iter().map(|(_, program)| program);
+        self.domains.iter().chain(generated).chain(checks).chain(&self.index_values).chain(conditions)
+    }
+}
