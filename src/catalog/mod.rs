@@ -27,6 +27,7 @@ mod roles;
 mod salting;
 mod security;
 pub(crate) mod sequence;
+pub(crate) mod sequence_blocks;
 mod statistics;
 mod stored;
 mod stored_sql;

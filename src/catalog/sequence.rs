@@ -55,6 +55,17 @@ pub struct OwnedBy {
 }
 
 impl Sequence {
+    /// What names the row with its value.
+    pub fn counter(&self) -> (u32, u64) {
+        (self.oid, self.generation)
+    }
+
+    /// Makes `value` the next one. `unique` is a number that no other transaction uses.
+    pub fn restart(&mut self, value: i64, unique: u64) {
+        self.generation = unique.max(self.generation + 1);
+        self.initial = SequenceValue { last_value: value, is_called: false };
+    }
+
     /// What it is dropped with.
     pub fn dependencies(&self) -> Vec<Dependency> {
         let on_column = |owner: OwnedBy| {

@@ -3,7 +3,7 @@
 use super::{oracle, topology};
 use crate::{
     base::time::Timestamp,
-    catalog::{self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX},
+    catalog::{self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX, sequence_blocks::Counter},
     cluster::Topology,
     error::{Error, Result},
 };
@@ -15,7 +15,7 @@ pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 impl SystemRows {
     /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.
     pub fn includes(key: &[u8]) -> bool {
-        key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key()
+        key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key() || Counter::id_of(key).is_some()
     }
 
     /// The stored topology. A single node has one only once a setting was changed.
@@ -40,6 +40,7 @@ impl SystemRows {
         catalog.advance();
         let rows = catalog::differences(None, &catalog)?.into_iter();
         let mut rows: BTreeMap<_, _> = rows.filter_map(|(key, value)| Some((key, value?))).collect();
+        rows.extend(self.0.clone().into_iter().filter(|(key, _)| Counter::id_of(key).is_some()));
         let row = rmp_serde::to_vec_named(cluster);
         let row = row.map_err(|cause| Error::internal("the topology cannot be encoded").with_cause(cause))?;
         rows.insert(topology::row_key(), row);

@@ -48,6 +48,7 @@ mod query;
 mod relation;
 mod scope;
 mod select;
+pub(crate) mod sequence;
 mod set_operation;
 mod share;
 mod size;

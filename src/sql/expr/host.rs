@@ -30,8 +30,8 @@ pub enum SequenceCall {
     Last,
     /// `setval`.
     Set { oid: u32, value: i64, is_called: bool },
-    /// The row of `SELECT * FROM sequence`, as a record.
-    Read(u32),
+    /// The row of `SELECT * FROM sequence`, as a record. Reading the relation takes SELECT; otherwise USAGE will do.
+    Read { oid: u32, as_relation: bool },
 }
 
 /// A call of a user's function. The rows of one that returns a set come back as the fields of one record.

@@ -15,6 +15,7 @@ mod hash;
 pub mod math;
 pub mod quote;
 pub mod regexp;
+pub(crate) mod sequences;
 pub mod session;
 pub mod strings;
 

@@ -1,0 +1,83 @@
+//! The functions of sequences. All are host calls.
+
+use super::Call;
+use crate::{
+    base::{
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    error::{Error, Result},
+    sql::expr::{
+        Expr,
+        host::{self, HostCall, SequenceCall},
+        kinds::{BOOL, INT8, REGCLASS},
+        registry::{Entry, find_internal, internal, scalar},
+    },
+};
+
+const IDENTITY_VALUE: &str = "identity_value";
+const SEQUENCE_COLUMN: &str = "sequence_column";
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    scalar("nextval", &[REGCLASS], INT8, |_, values| next(values, true)).volatile().on_coordinator(),
+    scalar("currval", &[REGCLASS], INT8, |_, values| ask(SequenceCall::Current(oid(values)?)))
+        .volatile()
+        .on_coordinator(),
+    scalar("lastval", &[], INT8, |_, _| ask(SequenceCall::Last)).volatile().on_coordinator(),
+    scalar("setval", &[REGCLASS, INT8, BOOL], INT8, set).optional(1).volatile().on_coordinator(),
+    scalar("pg_sequence_last_value", &[REGCLASS], INT8, last_value).volatile().on_coordinator(),
+    internal(IDENTITY_VALUE, |_, values| next(values, false)).volatile().on_coordinator(),
+    internal(SEQUENCE_COLUMN, column).volatile().on_coordinator(),
+];
+
+/// The next value of an identity column's sequence, which takes no privilege on the sequence.
+pub fn identity_value(oid: u32) -> Result<Expr> {
+    let (function, data_type) = (find_internal(IDENTITY_VALUE)?, DataType::of(TypeKind::Int8));
+    Ok(Expr::Call { function, arguments: vec![regclass(oid)], data_type })
+}
+
+/// One column of `SELECT * FROM sequence`.
+pub fn column_value(oid: u32, position: i32, data_type: DataType) -> Result<Expr> {
+    let position = Expr::Literal { value: Value::Int4(position), data_type: DataType::of(TypeKind::Int4) };
+    Ok(Expr::Call { function: find_internal(SEQUENCE_COLUMN)?, arguments: vec![regclass(oid), position], data_type })
+}
+
+fn regclass(oid: u32) -> Expr {
+    Expr::Literal { value: Value::Oid(oid), data_type: DataType::of(TypeKind::Regclass) }
+}
+
+fn ask(call: SequenceCall) -> Result<Value> {
+    host::call(HostCall::Sequence(call))
+}
+
+fn oid(values: &[Value]) -> Result<u32> {
+    let [Value::Oid(oid), ..] = values else { return Err(misused()) };
+    Ok(*oid)
+}
+
+fn next(values: &[Value], checks_privileges: bool) -> Result<Value> {
+    ask(SequenceCall::Next { oid: oid(values)?, checks_privileges })
+}
+
+fn set(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let [Value::Oid(oid), Value::Int8(value), rest @ ..] = values else { return Err(misused()) };
+    ask(SequenceCall::Set { oid: *oid, value: *value, is_called: !matches!(rest, [Value::Bool(false)]) })
+}
+
+fn last_value(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let Value::Record(row) = ask(SequenceCall::Read { oid: oid(values)?, as_relation: false })? else {
+        return Err(misused());
+    };
+    Ok(if let [value, _, Value::Bool(true)] = &row[..] { value.clone() } else { Value::Null })
+}
+
+fn column(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    match (ask(SequenceCall::Read { oid: oid(values)?, as_relation: true })?, values) {
+        (Value::Record(row), [_, Value::Int4(position)]) => row.get(*position as usize).cloned().ok_or_else(misused),
+        _ => Err(misused()),
+    }
+}
+
+fn misused() -> Error {
+    Error::internal("a function of sequences has values of other types")
+}
