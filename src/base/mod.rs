@@ -17,6 +17,7 @@ pub mod json;
 pub mod json_field;
 pub mod key;
 pub mod limits;
+pub(crate) mod lock_mode;
 pub mod locking;
 pub mod merge;
 pub mod modes;

@@ -17,6 +17,7 @@ mod scans;
 pub mod scratch;
 mod source;
 mod stream;
+pub(crate) mod validate;
 #[cfg(test)]
 pub(crate) mod tests;
 

@@ -62,7 +62,7 @@ impl TabletContext {
     }
 
     /// The tablet's positions in a keyspace, if they are the same at both times.
-    async fn owned_throughout(
+    pub(super) async fn owned_throughout(
         &self,
         keyspace: KeyspaceId,
         from: Timestamp,
@@ -79,7 +79,7 @@ impl TabletContext {
         })
     }
 
-    async fn value_at(&self, view: &ReadView, key: &[u8]) -> Result<Option<Vec<u8>>> {
+    pub(super) async fn value_at(&self, view: &ReadView, key: &[u8]) -> Result<Option<Vec<u8>>> {
         self.transactions.get(view, key).await.map_err(|failure| self.error(failure))
     }
 

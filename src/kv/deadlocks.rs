@@ -41,8 +41,8 @@ pub(super) async fn run(router: Router, network: Network) {
     while !network.has_left() {
         router.env().sleep(EVERY).await;
         let waits = router.tablets().clock().shared().waits().oldest();
-        let has_lasted = waits.first().is_some_and(|oldest| oldest.serial <= newest);
-        newest = waits.last().map_or(newest, |wait| wait.serial);
+        let has_lasted = waits.iter().find(|wait| !wait.is_link()).is_some_and(|oldest| oldest.serial <= newest);
+        newest = waits.last().map_or(newest, |wait| wait.serial.max(newest));
         if has_lasted {
             let found = find(&router, &network).await;
             if !found.is_empty() {
@@ -105,8 +105,9 @@ fn keep_common(first: &mut Graphs, second: &Graphs) {
 fn ending(graphs: &Graphs, node: NodeId) -> Vec<WaitsFor> {
     let all = graphs.values().flatten().map(|wait| (wait.waiter, wait.holder));
     let edges = peel(all.collect());
-    let here = graphs.get(&node).into_iter().flatten();
-    here.filter(|wait| edges.contains(&(wait.waiter, wait.holder)) && is_closed_by_older(&edges, wait))
+    let linked = graphs.values().flatten().filter(|wait| wait.is_link()).map(|wait| wait.waiter).collect();
+    let here = graphs.get(&node).into_iter().flatten().filter(|wait| !wait.is_link());
+    here.filter(|wait| edges.contains(&(wait.waiter, wait.holder)) && is_closed_by_older(&edges, &linked, wait))
         .copied()
         .collect()
 }
@@ -139,14 +140,15 @@ fn next(edges: &Edges, from: TransactionId) -> impl Iterator<Item = TransactionI
 }
 
 /// Whether the one that is waited for waits for the waiter in turn, by way of none that is younger: ids grow with time.
-fn is_closed_by_older(edges: &Edges, wait: &WaitsFor) -> bool {
+/// The ids in `linked` have no wait that could be ended, so their age does not count.
+fn is_closed_by_older(edges: &Edges, linked: &BTreeSet<TransactionId>, wait: &WaitsFor) -> bool {
     let mut seen = BTreeSet::new();
     let mut left = vec![wait.holder];
     while let Some(transaction) = left.pop() {
         if transaction == wait.waiter {
             return true;
         }
-        if transaction < wait.waiter && seen.insert(transaction) {
+        if (transaction < wait.waiter || linked.contains(&transaction)) && seen.insert(transaction) {
             left.extend(next(edges, transaction));
         }
     }

@@ -9,6 +9,8 @@ mod deadlocks;
 pub mod followers;
 mod in_doubt;
 mod liveness;
+mod locks;
+mod notifications;
 mod ops;
 mod orphans;
 pub mod quorum;
@@ -16,9 +18,14 @@ pub mod records;
 mod registry;
 mod transaction;
 
+pub use crate::txn::{AdvisoryKey, KeyState, LockInfo, LockTarget};
+pub use locks::{Link, SessionId};
+pub use notifications::{Inbox, Listeners};
 pub use ops::{DistinctKeys, OpCounts};
 pub use registry::Registration;
-pub use transaction::{CatalogChange, InFlight, Loader, Mark, ReadSet, Scan, Transaction, WriteBatch};
+pub use transaction::{
+    CatalogChange, Fencing, InFlight, Level, Loader, Mark, ReadSet, Recorder, Scan, Transaction, WriteBatch,
+};
 
 use self::{
     liveness::Liveness,
@@ -61,6 +68,7 @@ struct Inner {
     is_stopping: Cell<bool>,
     records: RecordCache,
     hints: HintStore,
+    listeners: Listeners,
 }
 
 impl Kv {
@@ -78,6 +86,7 @@ impl Kv {
             forgettable: Forgettable::default(),
             is_stopping: Cell::new(false),
             records: RecordCache::default(),
+            listeners: Listeners::default(),
         }))
     }
 

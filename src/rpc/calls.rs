@@ -21,7 +21,7 @@ use crate::{
     base::{
         batch::Batch,
         features::Build,
-        ids::{NodeId, TableId, TransactionId},
+        ids::{DatabaseId, NodeId, StorageId, TableId, TransactionId},
         time::Timestamp,
     },
     catalog::Catalog,
@@ -35,9 +35,12 @@ use crate::{
     },
     env::queue::{Receiver, Sender},
     replication::multi::proto::CoreStatus,
-    rpc::{FragmentRequest, Reread, Status, Summary},
+    rpc::{
+        FragmentRequest, Reread, Status, Summary,
+        activity::{ActivityReport, ActivityRequest},
+    },
     tablet::{backup::HoldReport, call::define_calls, calls::tablet_calls, multi::calls::multi_calls},
-    txn::WaitsFor,
+    txn::{LockInfo, WaitsFor},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -74,6 +77,14 @@ family! {
 
     /// Whether these reads give the same result at both snapshots, ignoring the transaction's own writes.
     7 ValidateReads { reads: Vec<Reread>, from: Timestamp, to: Timestamp } -> bool, idempotent;
+    /// The same for the commit of a serializable transaction: without a bound, and also for all rows of some storages.
+    54 ValidateCommit {
+        transaction: TransactionId,
+        reads: Vec<Reread>,
+        storages: Vec<StorageId>,
+        from: Timestamp,
+        to: Timestamp,
+    } -> bool, repeatable;
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
     /// the row of RETURNING.
     36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
@@ -199,12 +210,45 @@ family! {
     235 FetchLeaderState { request: Proto<LeaderStateRequest> } -> Proto<LeaderStatePart>, idempotent;
     /// The node is about to close its connections, and should get no more calls for tablets.
     236 AnnounceStop { node: NodeId } -> (), idempotent;
+    /// The locks on the tablets that the core leads, and the sessions of its transactions.
+    55 ListLocks -> LockReport, idempotent;
+    /// Queues notifications for the core's listening sessions.
+    56 Notify { notifications: Vec<Notification> } -> (), once;
+    /// The core's sessions, or its statistics of statements, tables and databases.
+    57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
     /// The state of the core's multi-leader replicas.
     179 GetMultiStatus -> Proto<CoreStatus>, idempotent;
     /// Pauses or resumes the core's background replication. Raft is not affected.
     180 SetPaused { is_paused: bool } -> (), idempotent;
+}
+
+/// The reply to [`ListLocks`].
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct LockReport {
+    pub locks: Vec<LockInfo>,
+    /// The wait-for graph of the node, from its first core.
+    pub waits: Vec<WaitsFor>,
+    /// The process id of each transaction that a session of the core has open.
+    pub sessions: Vec<(TransactionId, i32)>,
+}
+
+/// What NOTIFY sends.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Notification {
+    pub database: DatabaseId,
+    pub channel: String,
+    pub payload: String,
+    /// The process id of the sender.
+    pub sender: i32,
+}
+
+impl Notification {
+    /// The memory that it takes.
+    pub fn bytes(&self) -> usize {
+        size_of::<Notification>() + self.channel.len() + self.payload.len()
+    }
 }
 
 /// A field that has no encoding, so that its call cannot leave the node.

@@ -89,6 +89,7 @@ impl Request {
         match self {
             Request::Tablet(request) => request.timestamp(),
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
+            Request::Fragment(FragmentCall::ValidateCommit(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
         }
@@ -99,6 +100,8 @@ impl Request {
         match self {
             Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTable(call)) => Some(call.transaction),
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.modify.as_ref().map(|it| it.transaction),
             _ => None,

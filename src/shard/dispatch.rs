@@ -11,6 +11,7 @@ use crate::{
     error::{Effect, Error, Result},
     rpc::{
         Dispatcher, Handling, Request, Response, Stop,
+        activity::{ActivityReport, ActivityRequest},
         calls::{self, CoreReply, CoreRequest},
         codec::{self, Place, Refused},
         mailbox::{Answer, Ask},
@@ -28,6 +29,7 @@ use std::{
 /// Receives the rows that some core has written, by storage.
 pub type RowCountsHandler = Rc<dyn Fn(&[(StorageId, Counts)])>;
 type CancelHandler = Rc<dyn Fn(u32, Stop) -> bool>;
+type ActivityHandler = Rc<dyn Fn(ActivityRequest) -> ActivityReport>;
 type MetricsHandler = Rc<dyn Fn() -> Option<CoreMetrics>>;
 
 /// The counters of the mailbox, and the state that core calls need.
@@ -40,6 +42,7 @@ pub(super) struct Dispatch {
     is_recovered: Cell<bool>,
     recovered: Signal,
     on_cancel: RefCell<Option<CancelHandler>>,
+    on_activity: RefCell<Option<ActivityHandler>>,
     on_metrics: RefCell<Option<MetricsHandler>>,
     on_row_counts: RefCell<Option<RowCountsHandler>>,
 }
@@ -70,6 +73,11 @@ impl Shard {
     /// Sets the handler of [`calls::CancelSession`].
     pub fn on_cancel(&self, handler: CancelHandler) {
         *self.0.dispatch.on_cancel.borrow_mut() = Some(handler);
+    }
+
+    /// Sets the handler of [`calls::GetActivity`].
+    pub fn on_activity(&self, handler: ActivityHandler) {
+        *self.0.dispatch.on_activity.borrow_mut() = Some(handler);
     }
 
     /// Sets the source of the client metrics in [`calls::GetMetrics`].
@@ -298,8 +306,24 @@ impl Shard {
             CoreRequest::ListSstables(call) => {
                 Ok(CoreReply::ListSstables(Proto(Box::pin(inspect::sstables(self.tablets(), call.limit)).await)))
             }
-            _ => Err(Error::internal("a core call has no handler")),
+            other => self.session_call(other),
         }
+    }
+
+    /// The core calls that concern its sessions.
+    fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
+        Ok(match request {
+            CoreRequest::GetActivity(call) => {
+                let handler = self.0.dispatch.on_activity.borrow().clone();
+                CoreReply::GetActivity(Proto(handler.map(|handler| handler(call.request.0)).unwrap_or_default()))
+            }
+            CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
+            CoreRequest::Notify(call) => {
+                self.kv().listeners().deliver(call.notifications);
+                CoreReply::Notify(())
+            }
+            _ => return Err(Error::internal("a core call has no handler")),
+        })
     }
 
     fn require_replicas(&self) -> Result<&crate::tablet::raft::Replicas> {

@@ -10,7 +10,10 @@ use crate::{
     },
     catalog::Catalog,
     cluster::proto::{Median, MedianRequest, Proto},
-    txn::{Decision, LoadStep, MigrationToken, Outcome, Ownership, Page, ReadView, Span, TableUse, Wanted},
+    txn::{
+        Decision, KeyState, LoadStep, LockRequest, MigrationToken, Outcome, Ownership, Page, ReadView, Span, TableUse,
+        Wanted,
+    },
 };
 use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 
@@ -71,6 +74,22 @@ macro_rules! tablet_calls {
         /// Releases the transaction's lock of one table or of all, and withdraws its waiting requests for them. After a commit it
         /// is sent once the new catalog is installed.
         15 UnlockTable { transaction: TransactionId, only: Option<TableId> } -> (), idempotent;
+        /// [`LockTable`] for a lock that several transactions may hold at once.
+        50 LockTableShared { table: TableId, transaction: TransactionId } -> Vec<TransactionId>, repeatable;
+        /// Locks keys without writing them, in order. The other fields are as in [`BufferWrites`].
+        51 LockKeys {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            statement: u32,
+            keys: Vec<Vec<u8>>,
+            request: LockRequest,
+            tables: Vec<TableUse>,
+            lock_timeout: Option<Duration>,
+        } -> Vec<KeyState>, repeatable;
+        /// Whether a transaction still has its locks here. It counts as used.
+        52 RenewLocks { transaction: TransactionId } -> bool, repeatable;
+        /// Reserves the timestamp that the transaction's [`Prepare`] will propose, or raises it to `least`.
+        53 ReserveCommit { transaction: TransactionId, least: Timestamp } -> Timestamp, repeatable;
         /// Writes all memtables to SSTables.
         18 Flush -> (), once;
         /// Lets transactions that have written to a locked table on some tablet write to it on this one.
@@ -154,6 +173,7 @@ impl TabletRequest {
                 | Self::Sweep(_)
                 | Self::LatestTimestamp(_)
                 | Self::ReadBarrier(_)
+                | Self::RenewLocks(_)
         )
     }
 
@@ -188,9 +208,10 @@ impl TabletRequest {
             | Self::GetVersion(GetVersion { view, .. })
             | Self::ScanVersions(ScanVersions { view, .. })
             | Self::ScanRange(ScanRange { view, .. }) => view.snapshot,
-            Self::BufferWrites(BufferWrites { transaction, .. }) | Self::Load(Load { transaction, .. }) => {
-                Timestamp(transaction.0)
-            }
+            Self::ReserveCommit(call) => call.least,
+            Self::BufferWrites(BufferWrites { transaction, .. })
+            | Self::LockKeys(LockKeys { transaction, .. })
+            | Self::Load(Load { transaction, .. }) => Timestamp(transaction.0),
             _ => self.needs_barrier_for().map_or(Timestamp::MIN, |transaction| Timestamp(transaction.0)),
         }
     }
@@ -201,7 +222,8 @@ impl TabletRequest {
             Self::BufferWrites(BufferWrites { lock_timeout, .. }) | Self::Load(Load { lock_timeout, .. }) => {
                 *lock_timeout
             }
-            Self::LockTable(_) => None,
+            Self::LockKeys(call) => call.lock_timeout,
+            Self::LockTable(_) | Self::LockTableShared(_) => None,
             _ => Some(Duration::ZERO),
         }
     }

@@ -9,7 +9,7 @@ use crate::{
     base::{pack::Pack, time::Timestamp, write::Write},
     error::{Effect, Error, Result},
     storage::lsm::{Direction, ValueRef},
-    txn::{Decision, Failure, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
+    txn::{Decision, Failure, KeyState, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
 };
 use futures_lite::future;
 use std::{ops::Bound, time::Duration};
@@ -25,7 +25,9 @@ pub enum Started {
     Waiting(TabletRequest),
     Writing(Writer, Vec<Write>, Vec<TableUse>),
     Loading(Writer, Pack, Vec<TableUse>, LoadStep),
-    LockingTable(Waiting),
+    /// With whether the lock is shared.
+    LockingTable(Waiting, bool),
+    LockingKeys(Writer, Box<calls::LockKeys>),
 }
 
 impl calls::ScanVersions {
@@ -91,7 +93,15 @@ impl Tablet {
             }
             TabletRequest::LockTable(call) => {
                 transactions.check_accepts()?;
-                Started::LockingTable(transactions.ask(call.table, call.transaction)?)
+                Started::LockingTable(transactions.ask(call.table, call.transaction)?, false)
+            }
+            TabletRequest::LockTableShared(call) => {
+                transactions.check_accepts()?;
+                Started::LockingTable(transactions.ask(call.table, call.transaction)?, true)
+            }
+            TabletRequest::LockKeys(call) => {
+                let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
+                Started::LockingKeys(writer, Box::new(call))
             }
             TabletRequest::UnlockTable(call) => {
                 transactions.unfence(call.transaction, call.only);
@@ -126,10 +136,20 @@ impl Tablet {
                 let loaded = Box::pin(self.transactions.load(&writer, pack, &tables, step)).await;
                 loaded.map(TabletReply::Load).map_err(|failure| self.load_error(failure).into())
             }
-            Started::LockingTable(waiting) => {
-                let holders = self.transactions.fence(waiting).await;
+            Started::LockingKeys(writer, call) => {
+                self.read_barrier_for(writer.transaction).await?;
+                let calls::LockKeys { keys, request, tables, .. } = *call;
+                let states = Box::pin(self.transactions.lock_keys(&writer, keys, request, &tables)).await;
+                // Reporting a key as missing or taken is a read, which no commit proves.
+                if states.as_ref().is_ok_and(|states| states.iter().any(|state| *state != KeyState::Locked)) {
+                    Box::pin(self.read_barrier()).await?;
+                }
+                states.map(TabletReply::LockKeys)
+            }
+            Started::LockingTable(waiting, is_shared) => {
+                let holders = self.transactions.fence(waiting, is_shared).await;
                 self.strict_barrier().await?;
-                holders.map(TabletReply::LockTable)
+                holders.map(if is_shared { TabletReply::LockTableShared } else { TabletReply::LockTable })
             }
         };
         reply.map_err(|failure| self.error(failure))
@@ -193,6 +213,10 @@ impl Tablet {
             TabletRequest::GetOutcome(call) => {
                 transactions.outcome(call.transaction).await.map(TabletReply::GetOutcome)
             }
+            TabletRequest::RenewLocks(call) => transactions.renew_locks(call.transaction).map(TabletReply::RenewLocks),
+            TabletRequest::ReserveCommit(call) => Box::pin(transactions.reserve_commit(call.transaction, call.least))
+                .await
+                .map(TabletReply::ReserveCommit),
             TabletRequest::Flush(_) => Ok(TabletReply::Flush(self.flush().await?)),
             other => Box::pin(self.migrate(other)).await,
         }

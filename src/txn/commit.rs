@@ -11,15 +11,16 @@ use super::{
     gate::Gate,
     pending::{Pending, key_hash, storages_of},
     record::Encoder,
-    row_locks::excludes_blind_commit,
+    row_locks::{excludes_blind_commit, key_share_marker},
     spill::pairs,
     state::{Counters, Open, State},
-    write::{Obstacle, Tried, doom},
+    write::{Obstacle, Tried, doom, mode_of},
 };
 use crate::{
     base::{
         ids::{StorageId, TransactionId},
         limits::ROW_BYTES_MAX,
+        lock_mode::LockMode,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -74,7 +75,7 @@ impl Transactions {
         loop {
             match self.try_commit_one(snapshot, &mut writes, tables)? {
                 Tried::Done(ticket) => return self.applied(ticket).await.map(Whole::Committed),
-                Tried::Wait(Obstacle::Lock(_) | Obstacle::Version(_) | Obstacle::Fence { .. }) => {
+                Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_) | Obstacle::Fence { .. }) => {
                     return Ok(Whole::Locked(writes));
                 }
                 Tried::Wait(obstacle) => self.wait(obstacle).await?,
@@ -87,8 +88,8 @@ impl Transactions {
     fn is_locked(&self, snapshot: Timestamp, writes: &[Write]) -> bool {
         let state = self.0.state.borrow();
         let held = |write: &Write| match snapshot {
-            Timestamp::MAX => excludes_blind_commit(&state, &write.key),
-            _ => state.locks.holder(key_hash(&write.key)).is_some(),
+            Timestamp::MAX => excludes_blind_commit(&state, write),
+            _ => state.locks.holders_against(key_hash(&write.key), mode_of(write)).next().is_some(),
         };
         !state.locks.is_empty() && writes.iter().any(held)
     }
@@ -137,10 +138,15 @@ impl Transactions {
             return Ok(Tried::Wait(obstacle));
         }
         if self.is_locked(snapshot, writes) || self.is_closed(snapshot, writes)? {
-            return Ok(Tried::Wait(Obstacle::Lock(0)));
+            return Ok(Tried::Wait(Obstacle::Lock(0, LockMode::Exclusive)));
         }
         let blind = snapshot == Timestamp::MAX;
         if let Some(gate) = self.busy(writes.iter().map(|write| write.key.as_slice()), None, blind) {
+            return Ok(Tried::Wait(Obstacle::Commit(gate)));
+        }
+        let deleted = writes.iter().filter(|write| write.value().is_none());
+        let markers: Vec<Vec<u8>> = deleted.map(|write| key_share_marker(&write.key)).collect();
+        if let Some(gate) = self.busy(markers.iter().map(Vec::as_slice), None, blind) {
             return Ok(Tried::Wait(Obstacle::Commit(gate)));
         }
         let ordinary = self.0.retained.retention.provisional.borrow().is_empty();

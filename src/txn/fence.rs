@@ -14,7 +14,7 @@
 //! a table looks, while it commits, whether its fences still stand (`kv/transaction/catalog_change.rs`), and a leader that finds a change
 //! under way lets nobody begin to write until that is decided.
 //!
-//! Invariants: a table's fence has one owner at a time; who waits has an edge to whom it waits for in the graph of waits
+//! Invariants: a table has one fence at a time, or several shared ones (LOCK TABLE IN SHARE MODE); who waits has an edge to whom it waits for in the graph of waits
 //! (`waits.rs`), so a circle is refused; a request that was taken back ([`Transactions::unfence`], the rollback of a
 //! statement) waits no longer and takes no fence.
 
@@ -30,12 +30,13 @@ use super::{
     write::{Obstacle, Writer},
 };
 use crate::base::{
-    hash::{HashMap, HashSet},
+    hash::HashSet,
     ids::{TableId, TransactionId},
     limits::LOCK_WAITERS_MAX,
 };
 use std::{
     cell::{Cell, RefCell},
+    collections::BTreeMap,
     rc::Rc,
     sync::Arc,
     time::Duration,
@@ -44,6 +45,7 @@ use std::{
 /// A table that is being changed.
 struct Fence {
     owner: TransactionId,
+    is_shared: bool,
     /// When it was taken, or its owner was last found to be gone.
     since: Duration,
     /// Who may write all the same: transactions that had written to the table on some core before.
@@ -120,7 +122,7 @@ impl Waiting {
 /// The fences of a core.
 #[derive(Default)]
 pub struct Fences {
-    standing: HashMap<TableId, Fence>,
+    standing: BTreeMap<(TableId, TransactionId), Fence>,
     waiters: Vec<Rc<Waiter>>,
     /// While it is there, nobody begins to write to any table (see [`Transactions::close_tables`]).
     closed: Option<Gate>,
@@ -133,9 +135,19 @@ impl Fences {
             // Who changes it is not known here.
             return Some(Obstacle::Fence { table, owner: TransactionId(0), gone: gone.clone() });
         }
-        let fence = self.standing.get(&table)?;
-        let may = transaction.is_some_and(|it| it == fence.owner || fence.holders.contains(&it));
-        (!may).then(|| Obstacle::Fence { table, owner: fence.owner, gone: fence.gone.clone() })
+        let admits = |fence: &Fence| transaction.is_some_and(|it| it == fence.owner || fence.holders.contains(&it));
+        let fence = self.of(table).find(|fence| !admits(fence))?;
+        Some(Obstacle::Fence { table, owner: fence.owner, gone: fence.gone.clone() })
+    }
+
+    fn of(&self, table: TableId) -> impl Iterator<Item = &Fence> {
+        self.standing.range((table, TransactionId(0))..=(table, TransactionId(u64::MAX))).map(|(_, fence)| fence)
+    }
+
+    /// The writers that wait for a fence, with their tables.
+    pub fn waiting_writers(&self) -> impl Iterator<Item = (TableId, TransactionId)> {
+        let writers = self.waiters.iter().filter(|waiter| waiter.statement.is_some());
+        writers.map(|waiter| (waiter.table, waiter.transaction))
     }
 
     /// The gate that opens when a new leader has the current catalog; `None` if it has.
@@ -251,7 +263,7 @@ impl Transactions {
     ) -> Result<(), Failure> {
         let (catalog, state) = (self.0.catalog.borrow(), self.0.state.borrow());
         // The owner of a fence writes with a picture of the catalog that is not installed yet.
-        let owns = |table| state.fences.standing.get(&table).is_some_and(|fence| Some(fence.owner) == transaction);
+        let owns = |table| state.fences.of(table).any(|fence| Some(fence.owner) == transaction && !fence.is_shared);
         let is_current = |used: &TableUse| catalog.table(used.table).is_some_and(|it| it.version == used.version);
         match tables.iter().find(|used| !owns(used.table) && !is_current(used)) {
             Some(used) => Err(table_changed(used.table)),
@@ -303,22 +315,26 @@ impl Transactions {
 
     /// The first step: once no other transaction has the table's fence, takes it, and gives the open transactions that have
     /// written to the table here.
-    pub async fn fence(&self, waiting: Waiting) -> Result<Vec<TransactionId>, Failure> {
+    pub async fn fence(&self, waiting: Waiting, is_shared: bool) -> Result<Vec<TransactionId>, Failure> {
         let (table, transaction) = (waiting.waiter.table, waiting.waiter.transaction);
         loop {
             waiting.check()?;
             let (owner, gone) = {
                 let mut state = self.0.state.borrow_mut();
-                let fence = state.fences.standing.entry(table).or_insert_with(|| Fence {
-                    owner: transaction,
-                    since: self.0.env.now(),
-                    holders: HashSet::default(),
-                    gone: Gate::default(),
-                });
-                if fence.owner == transaction {
+                let blocks = |fence: &&Fence| fence.owner != transaction && !(is_shared && fence.is_shared);
+                let other = state.fences.of(table).find(blocks).map(|fence| (fence.owner, fence.gone.clone()));
+                let Some(other) = other else {
+                    let fence = state.fences.standing.entry((table, transaction)).or_insert_with(|| Fence {
+                        owner: transaction,
+                        is_shared,
+                        since: self.0.env.now(),
+                        holders: HashSet::default(),
+                        gone: Gate::default(),
+                    });
+                    fence.is_shared &= is_shared;
                     return Ok(holders(&state, table, transaction));
-                }
-                (fence.owner, fence.gone.clone())
+                };
+                other
             };
             Counters::count(&self.0.statistics.lock_waits);
             waiting.wait([owner], &gone).await?;
@@ -329,7 +345,7 @@ impl Transactions {
     /// again. Holders that an earlier call named and this one does not are kept out from now on.
     pub fn let_finish(&self, table: TableId, transaction: TransactionId, finishing: &[TransactionId]) {
         let mut state = self.0.state.borrow_mut();
-        let Some(fence) = state.fences.standing.get_mut(&table).filter(|fence| fence.owner == transaction) else {
+        let Some(fence) = state.fences.standing.get_mut(&(table, transaction)) else {
             return;
         };
         fence.holders = finishing.iter().copied().collect();
@@ -348,7 +364,7 @@ impl Transactions {
             waiting.check()?;
             let (holders, gate) = {
                 let mut state = self.0.state.borrow_mut();
-                if state.fences.standing.get(&table).is_none_or(|fence| fence.owner != transaction) {
+                if !state.fences.standing.contains_key(&(table, transaction)) {
                     return Err(taken_over());
                 }
                 let holders = holders(&state, table, transaction);
@@ -400,7 +416,7 @@ impl Transactions {
                 waiter.end();
             }
         }
-        fences.standing.retain(|table, fence| {
+        fences.standing.retain(|(table, _), fence| {
             let goes = fence.owner == transaction && meant(*table);
             if goes {
                 fence.gone.open();

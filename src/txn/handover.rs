@@ -17,12 +17,14 @@
 use super::{
     Failure, TableUse, Transactions,
     gate::Gate,
+    locks::Acquired,
     state::{Ender, Open, State},
 };
 use crate::{
     base::{
         ids::{StorageId, TableId, TransactionId},
         limits::HANDOVER_BYTES_MAX,
+        lock_mode::LockMode,
         sqlstate::SqlState,
         time::Timestamp,
         write::WriteKind,
@@ -182,15 +184,25 @@ impl Transactions {
                 prepared.ender = Ender::Participants { are_asked: false };
             }
         }
+        let mut spare = Vec::new();
         for exported in inherited.open {
             let transaction = TransactionId(exported.id);
-            let open = import(exported, Open::new(Timestamp::MIN, &self.0.no_versions, now));
-            for claim in &open.claims {
-                state.locks.acquire(*claim, transaction);
+            let mut open = import(exported, Open::new(Timestamp::MIN, &self.0.no_versions, now));
+            // The other claims were kept for a statement that runs again. They only spare conflicts.
+            let needed = open.needed_locks();
+            for (key, modes) in &needed {
+                modes.iter().for_each(|mode| _ = state.locks.acquire(*key, transaction, mode));
             }
+            let kept = std::mem::replace(&mut open.claims, needed.keys().copied().collect());
+            spare.extend(kept.into_iter().filter(|key| !needed.contains_key(key)).map(|key| (key, transaction)));
             self.0.retained.open.borrow_mut().extend(open.own.iter().map(|version| (*version, transaction)));
             state.buffered_bytes += open.buffer.bytes();
             state.open.insert(transaction, open);
+        }
+        for (key, transaction) in spare {
+            if state.locks.acquire(key, transaction, LockMode::of_write(false)) == Acquired::Taken {
+                state.open.entry(transaction).and_modify(|open| open.claims.push(key));
+            }
         }
     }
 }
@@ -202,7 +214,11 @@ fn export(transaction: TransactionId, open: &Open) -> OpenTransaction {
         statement,
         is_inserted,
     });
-    let locked = open.locked.iter().map(|(key, statement)| LockedKey { key: Bytes::copy_from_slice(key), statement });
+    let locked = open.locked.iter().map(|(key, mode, statement)| LockedKey {
+        key: Bytes::copy_from_slice(key),
+        statement,
+        mode: Some(mode as u32),
+    });
     let spilled = open.spilled.iter().map(|&(statement, version)| SpilledVersion { statement, version: version.0 });
     let tables = open.tables.iter().zip(&open.table_statements).map(|(used, &(first, last))| WrittenTable {
         table: used.table.0,
@@ -240,7 +256,10 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
         open.written.count(&key, &kind);
         open.buffer.put(key.to_vec(), value.map(|value| value.to_vec()), is_inserted, statement);
     }
-    exported.locked.into_iter().for_each(|locked| open.locked.insert(locked.key.to_vec(), locked.statement));
+    for LockedKey { key, statement, mode } in exported.locked {
+        let mode = mode.and_then(|mode| LockMode::ALL.get(mode as usize).copied());
+        open.locked.insert(key.to_vec(), mode.unwrap_or(LockMode::AccessExclusive), statement);
+    }
     open.locked.are_wanted = exported.wants_locks;
     open.spilled = exported.spilled.iter().map(|spilled| (spilled.statement, Timestamp(spilled.version))).collect();
     open.own = open.spilled.iter().map(|(_, version)| *version).collect();

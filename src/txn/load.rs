@@ -26,7 +26,7 @@ use super::{
     write::{Obstacle, Writer},
 };
 use crate::{
-    base::{ids::TransactionId, pack::Pack, time::Timestamp},
+    base::{ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
     error::Error,
     storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution},
 };
@@ -401,7 +401,7 @@ impl Transactions {
                     return Ok(Next::Wait(Obstacle::Commit(pending.done.clone())));
                 }
                 if let Some(lock) = state.locks.held_by_other(contains, transaction) {
-                    return Ok(Next::Wait(Obstacle::Lock(lock)));
+                    return Ok(Next::Wait(Obstacle::Lock(lock, LockMode::of_write(false))));
                 }
             }
         }

@@ -52,6 +52,8 @@ mod handover;
 mod image;
 mod journal;
 mod load;
+mod lock_keys;
+mod lock_names;
 mod locks;
 mod newest_catalog;
 mod obstacle;
@@ -61,6 +63,7 @@ mod pending;
 mod read;
 mod record;
 mod recover;
+mod reserve;
 #[cfg(test)]
 mod row_lock_tests;
 mod row_locks;
@@ -88,6 +91,8 @@ pub use guard::Writers;
 pub use handover::{Pause, Readers};
 pub use journal::{Acknowledgement, Group, Journal, Replicated};
 pub use load::LoadStep;
+pub use lock_keys::{KeyState, LockRequest};
+pub use lock_names::{AdvisoryKey, LockInfo, LockTarget};
 pub use newest_catalog::NewestCatalog;
 #[doc(hidden)]
 pub use ownership::{MigrationToken as Courier, Ownership as Holdings};
@@ -187,6 +192,9 @@ pub struct Options {
     /// Deliberately broken: explicit row locks are neither checked nor taken. A control.
     #[doc(hidden)]
     pub ignore_row_locks: bool,
+    /// Deliberately broken: serializable transactions commit whatever has become of their reads. A control.
+    #[doc(hidden)]
+    pub skip_read_validation: bool,
     /// Leaders hand over without their open transactions, as while a node of an older build is a member. A control.
     #[doc(hidden)]
     pub hand_over_without_transactions: bool,
@@ -211,6 +219,7 @@ impl Default for Options {
             write_anywhere: false,
             trust_read_schemas: false,
             ignore_row_locks: false,
+            skip_read_validation: false,
             hand_over_without_transactions: false,
             forget_open_transactions: false,
             multi_controls: Default::default(),

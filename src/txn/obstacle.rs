@@ -10,7 +10,7 @@ use super::{
     write::{Obstacle, Tried, Writer, take_lock},
 };
 use crate::{
-    base::{ids::TransactionId, limits::LOCK_WAITERS_MAX, time::Timestamp},
+    base::{ids::TransactionId, limits::LOCK_WAITERS_MAX, lock_mode::LockMode, time::Timestamp},
     storage::lsm::{Newest, Resolution},
 };
 use std::{cell::Cell, mem, rc::Rc, time::Duration};
@@ -58,14 +58,14 @@ impl Transactions {
     fn try_lock(&self, writer: &Writer, key: &[u8]) -> Result<Tried<()>, Failure> {
         let mut state = self.0.state.borrow_mut();
         writer.open(&mut state)?;
-        Ok(take_lock(&mut state, writer, key)?.map_or(Tried::Done(()), Tried::Wait))
+        Ok(take_lock(&mut state, writer, key, LockMode::of_write(false))?.map_or(Tried::Done(()), Tried::Wait))
     }
 
     /// Waits until an obstacle is gone, as long as the writer has patience.
     pub(super) async fn wait_for(&self, writer: &Writer, obstacle: Obstacle) -> Result<(), Failure> {
         match obstacle {
-            Obstacle::Lock(_) | Obstacle::Version(_) if writer.patience == Some(Duration::ZERO) => Err(stale()),
-            Obstacle::Lock(key) => self.wait_for_lock(writer, key).await,
+            Obstacle::Lock(..) | Obstacle::Version(_) if writer.patience == Some(Duration::ZERO) => Err(stale()),
+            Obstacle::Lock(key, mode) => self.wait_for_lock(writer, key, mode).await,
             Obstacle::Version(version) => self.wait_for_version(writer, version).await,
             Obstacle::Fence { table, owner, gone } => self.wait_for_fence(writer, (table, owner, gone)).await,
             // That ends by itself.
@@ -73,10 +73,11 @@ impl Transactions {
         }
     }
 
-    async fn wait_for_lock(&self, writer: &Writer, key: u64) -> Result<(), Failure> {
+    async fn wait_for_lock(&self, writer: &Writer, key: u64, mode: LockMode) -> Result<(), Failure> {
         let wait = {
             let mut state = self.0.state.borrow_mut();
-            let wait = state.locks.queue(key, writer.transaction, writer.statement);
+            let wait = state.locks.queue(key, (writer.transaction, writer.statement), mode);
+            state.note_grants();
             let wait = wait.map_err(|refused| self.refusal(refused))?;
             writer.open(&mut state)?.waits.push((key, wait.clone()));
             wait
@@ -148,6 +149,7 @@ impl Transactions {
             }
         }
         fences.give_way(wait);
+        state.note_grants();
         drop(state);
         let edges = self.0.edges.borrow();
         let ending = edges.iter().filter(|edge| (edge.waiter, edge.owner) == (wait.waiter, wait.holder));
@@ -181,7 +183,7 @@ impl Transactions {
         match obstacle {
             Obstacle::Commit(gate) => gate.wait().await,
             // Only an open transaction waits for another.
-            Obstacle::Lock(_) | Obstacle::Version(_) | Obstacle::Fence { .. } => return Err(stale()),
+            Obstacle::Lock(..) | Obstacle::Version(_) | Obstacle::Fence { .. } => return Err(stale()),
         }
         Ok(())
     }
@@ -228,11 +230,11 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if self.wait.over.is_open() {
-            return;
-        }
         let mut state = self.transactions.0.state.borrow_mut();
-        state.locks.leave(self.key, &self.wait);
+        if !self.wait.over.is_open() {
+            state.locks.leave(self.key, &self.wait);
+            state.note_grants();
+        }
         if let Some(open) = state.open.get_mut(&self.writer.transaction) {
             open.waits.retain(|(_, wait)| !Rc::ptr_eq(wait, &self.wait));
         }

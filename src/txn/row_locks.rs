@@ -1,24 +1,29 @@
-//! Explicit row locks ([`WriteKind::Lock`]): keys that a transaction relies on without
-//! writing them.
+//! Explicit locks: keys that a transaction relies on without writing them ([`WriteKind::Lock`], `lock_keys.rs`).
 //!
-//! Such a key is checked and locked like a written one (`write.rs`), and no other transaction commits it at a timestamp between the
-//! holder's snapshot and the holder's commit. Either the lock holds, or the commit fails:
+//! No other transaction commits a conflicting write of such a key between the holder's snapshot and the holder's commit. Either the
+//! lock holds, or the commit fails:
 //!
 //! | Event | Effect |
 //! |---|---|
-//! | Another transaction writes or locks the key | It waits |
+//! | Another transaction writes or locks the key in a conflicting mode | It waits |
 //! | A blind commit writes the key | It is refused, and its caller tries again |
 //! | An unsynced write or a range deletion takes the key | The holder is doomed |
 //! | The leader fails, or the key moves, before the holder prepares | The holder's commit fails |
 //! | The holder prepares | The keys go into the prepare record, and are pending on every leader until the decision |
+//!
+//! A prepared KEY SHARE lock must not delay updates, so its key is replaced by a marker that only deletes look for.
 
-use super::{Failure, Transactions, applying::Changes, pending::key_hash, state::State};
+use super::{Failure, Transactions, applying::Changes, pending::key_hash, state::State, write::mode_of};
 use crate::{
     base::{
+        ids::{IndexId, PartitionId},
+        key,
         limits::LOCKED_BYTES_MAX,
+        lock_mode::{LockMode, LockModes},
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
+    catalog::SYSTEM_STORAGE,
     error::Error,
 };
 use std::{
@@ -26,51 +31,57 @@ use std::{
     ops::{Bound, RangeInclusive},
 };
 
+/// Index numbers of the system storage under which nothing is stored. They are in prepare records.
+const KEY_SHARE_INDEX: IndexId = IndexId(u16::MAX);
+pub(super) const NAME_INDEX: IndexId = IndexId(u16::MAX - 1);
+
 /// Bytes that a lock takes besides its key.
 const ENTRY_BYTES: usize = 96;
 
 /// The keys that one transaction has locked on one tablet.
 #[derive(Default)]
 pub struct RowLocks {
-    /// Each with the first statement that locked it.
-    keys: BTreeMap<Vec<u8>, u32>,
+    /// Each mode of a key with the first statement that asked for it.
+    keys: BTreeMap<Vec<u8>, Vec<(LockMode, u32)>>,
     bytes: usize,
     /// The transaction has asked for a lock here. Set before it waits: a lock that is handed to it must keep blind commits off
     /// from that moment, and also while the transaction moves its snapshot.
     pub are_wanted: bool,
+    /// The key that it has last asked for explicitly, which names its wait in a list of locks.
+    pub last_wanted: Vec<u8>,
 }
 
 impl RowLocks {
     /// Fails with 54000 if there are too many: unlike writes, locks cannot be spilled.
-    pub fn add(&mut self, key: Vec<u8>, statement: u32) -> Result<(), Failure> {
-        if self.contains(&key) {
+    pub fn add(&mut self, key: Vec<u8>, mode: LockMode, statement: u32) -> Result<(), Failure> {
+        if self.modes_of(&key).contains(mode) {
             return Ok(());
         }
         if self.bytes + key.len() + ENTRY_BYTES > LOCKED_BYTES_MAX {
             let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the transaction locks too many rows");
             return Err(error.with_hint("Split the work over several transactions.").into());
         }
-        self.insert(key, statement);
+        self.insert(key, mode, statement);
         Ok(())
     }
 
-    /// Adds a new key without checking the bound.
-    pub fn insert(&mut self, key: Vec<u8>, statement: u32) {
+    /// Adds a new mode of a key without checking the bound.
+    pub fn insert(&mut self, key: Vec<u8>, mode: LockMode, statement: u32) {
         self.bytes += key.len() + ENTRY_BYTES;
-        self.keys.insert(key, statement);
+        self.keys.entry(key).or_insert_with(|| Vec::with_capacity(1)).push((mode, statement));
     }
 
-    /// Each key with the first statement that locked it.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], u32)> {
-        self.keys.iter().map(|(key, statement)| (key.as_slice(), *statement))
+    /// Each key and mode with the first statement that asked for it.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], LockMode, u32)> {
+        self.keys.iter().flat_map(|(key, modes)| modes.iter().map(move |(mode, by)| (key.as_slice(), *mode, *by)))
     }
 
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
     }
 
-    pub fn contains(&self, key: &[u8]) -> bool {
-        self.keys.contains_key(key)
+    pub fn modes_of(&self, key: &[u8]) -> LockModes {
+        self.keys.get(key).into_iter().flatten().fold(LockModes::default(), |modes, (mode, _)| modes.with(*mode))
     }
 
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
@@ -83,16 +94,28 @@ impl RowLocks {
         first.map(|(key, _)| key.as_slice()).filter(|key| *key < end)
     }
 
-    /// Forgets the keys that these statements were the first to lock.
+    /// Forgets the locks that these statements were the first to take.
     pub fn rollback(&mut self, statements: &RangeInclusive<u32>) {
-        for (key, _) in self.keys.extract_if(.., |_, statement| statements.contains(statement)) {
-            self.bytes -= key.len() + ENTRY_BYTES;
-        }
+        self.keys.retain(|key, modes| {
+            let undone = modes.extract_if(.., |(_, statement)| statements.contains(statement)).count();
+            self.bytes -= undone * (key.len() + ENTRY_BYTES);
+            !modes.is_empty()
+        });
     }
 
+    /// The keys for the prepare record.
     pub fn into_keys(self) -> Vec<Vec<u8>> {
-        self.keys.into_keys().collect()
+        let prepared = |(key, modes): (Vec<u8>, Vec<(LockMode, u32)>)| {
+            let is_key_share = modes.iter().all(|(mode, _)| *mode == LockMode::AccessShare);
+            if is_key_share { key_share_marker(&key) } else { key }
+        };
+        self.keys.into_iter().map(prepared).collect()
     }
+}
+
+/// What stands for a KEY SHARE lock of a key among the pending keys.
+pub(super) fn key_share_marker(key: &[u8]) -> Vec<u8> {
+    [key::prefix(SYSTEM_STORAGE, KEY_SHARE_INDEX, PartitionId(0)), key_hash(key).to_be_bytes()].concat()
 }
 
 /// The keys that are pending while a transaction is prepared.
@@ -101,9 +124,9 @@ pub(super) fn pending_keys<'k>(changes: &'k Changes, locked: &'k [Vec<u8>]) -> i
 }
 
 /// Whether a blind commit must leave a key alone, because its holder takes explicit locks.
-pub(super) fn excludes_blind_commit(state: &State, key: &[u8]) -> bool {
-    let holder = state.locks.holder(key_hash(key)).and_then(|holder| state.open.get(&holder));
-    holder.is_some_and(|open| open.locked.are_wanted)
+pub(super) fn excludes_blind_commit(state: &State, write: &Write) -> bool {
+    let mut holders = state.locks.holders_against(key_hash(&write.key), mode_of(write));
+    holders.any(|holder| state.open.get(&holder).is_some_and(|open| open.locked.are_wanted))
 }
 
 impl Transactions {

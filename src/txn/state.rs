@@ -19,6 +19,7 @@ use crate::{
         hash::HashMap,
         ids::{StorageId, TabletId, TransactionId},
         limits::ABORTED_REMEMBERED_MAX,
+        lock_mode::{LockMode, LockModes},
         time::Timestamp,
     },
     storage::{
@@ -70,6 +71,8 @@ pub struct Open {
     pub table_statements: Vec<(u32, u32)>,
     /// A key of it that was committed by somebody who takes no locks, and whether that left a live version.
     pub doomed: Option<(Vec<u8>, bool)>,
+    /// The commit timestamp that it has reserved, and the entry that makes its keys pending meanwhile (`reserve.rs`).
+    pub reserved: Option<(Timestamp, PendingNumber)>,
     /// When it was last used.
     pub used: Duration,
     /// It is a session's, and not one that a single request makes here and ends.
@@ -194,6 +197,11 @@ impl State {
         for (key, wait) in open.waits.drain(..) {
             self.locks.leave(key, &wait);
         }
+        if let Some((_, number)) = open.reserved.take() {
+            self.pending.remove(number, open.buffer.keys());
+            // A successor that inherits it would commit it at a time for which its reads were not validated.
+            open.doomed.get_or_insert_default();
+        }
         let claims = std::mem::take(&mut open.claims);
         self.release(claims, transaction);
         self.fences.end_statements(transaction, u32::MAX);
@@ -205,12 +213,16 @@ impl State {
 
     /// Gives locks back, or hands them on.
     pub fn release(&mut self, claims: Vec<u64>, transaction: TransactionId) {
-        for key in claims {
-            let Some(next) = self.locks.release(key, transaction) else { continue };
-            // Who waits is open: its end takes its waits away.
-            if let Some(open) = self.open.get_mut(&next) {
-                open.claims.push(key);
-                open.waits.retain(|(_, wait)| !wait.granted.get());
+        claims.into_iter().for_each(|key| self.locks.release(key, transaction));
+        self.note_grants();
+    }
+
+    /// Follows every change of the lock table that may have let a waiter in.
+    pub fn note_grants(&mut self) {
+        while let Some((key, next)) = self.locks.next_grant() {
+            match self.open.get_mut(&next) {
+                Some(open) => open.claims.push(key),
+                None => self.locks.release(key, next),
             }
         }
     }
@@ -221,10 +233,11 @@ impl State {
             return;
         }
         for (key, live) in keys {
-            let Some(holder) = self.locks.holder(key_hash(key)) else { continue };
-            // Blind writers come after whatever there is.
-            if let Some(open) = self.open.get_mut(&holder).filter(|open| open.snapshot != Timestamp::MAX) {
-                open.doomed.get_or_insert_with(|| (key.to_vec(), live));
+            for holder in self.locks.holders_against(key_hash(key), LockMode::of_write(!live)) {
+                // Blind writers come after whatever there is.
+                if let Some(open) = self.open.get_mut(&holder).filter(|open| open.snapshot != Timestamp::MAX) {
+                    open.doomed.get_or_insert_with(|| (key.to_vec(), live));
+                }
             }
         }
     }
@@ -277,6 +290,7 @@ impl Open {
             tables: Vec::new(),
             table_statements: Vec::new(),
             doomed: None,
+            reserved: None,
             used: now,
             has_session: true,
             is_confirmed: false,
@@ -287,6 +301,17 @@ impl Open {
     /// The keys in its buffer, and those that it has locked.
     pub fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.buffer.keys().chain(self.locked.keys())
+    }
+
+    /// The modes that its buffered writes and explicit locks need, by the hashes of their keys.
+    pub fn needed_locks(&self) -> BTreeMap<u64, LockModes> {
+        let written = self.buffer.versions().map(|(key, value, ..)| (key, LockMode::of_write(value.is_none())));
+        let mut needed: BTreeMap<u64, LockModes> = BTreeMap::new();
+        for (key, mode) in written.chain(self.locked.iter().map(|(key, mode, _)| (key, mode))) {
+            let modes = needed.entry(key_hash(key)).or_default();
+            *modes = modes.with(mode);
+        }
+        needed
     }
 
     /// The spilled versions that statement `statement` sees.

@@ -93,9 +93,10 @@ impl Transactions {
         self.check_prepare(transaction)?;
         self.check_clock()?;
         let mut state = self.0.state.borrow_mut();
+        let reserved = state.open.get(&transaction).and_then(|open| open.reserved);
         let open = state.take_open(transaction).ok_or_else(gone)?;
         self.0.changed.add(&open.written);
-        let proposed = self.draw();
+        let proposed = reserved.map_or_else(|| self.draw(), |(at, _)| at);
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
         let (changes, locked) = (open.buffer.into_writes(), open.locked.into_keys());
         let start = self.0.journal.end();
@@ -124,7 +125,7 @@ impl Transactions {
     }
 
     /// All the reasons not to promise. A participant may not wait here: others may be waiting for its answer.
-    fn check_prepare(&self, transaction: TransactionId) -> Result<(), Failure> {
+    pub(super) fn check_prepare(&self, transaction: TransactionId) -> Result<(), Failure> {
         let tables = {
             let state = self.0.state.borrow();
             let open = state.open.get(&transaction).ok_or_else(gone)?;

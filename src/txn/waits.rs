@@ -19,12 +19,19 @@ use std::{
 };
 
 /// One transaction waits for another.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 pub struct WaitsFor {
     /// Grows with every edge that a node enters, since its start.
     pub serial: u64,
     pub waiter: TransactionId,
     pub holder: TransactionId,
+}
+
+impl WaitsFor {
+    /// Whether it only connects two ids of one session.
+    pub fn is_link(&self) -> bool {
+        self.serial == 0
+    }
 }
 
 /// The waits-for graph of a node.
@@ -56,11 +63,12 @@ impl Waits {
         self.lock().remove(waiter, holder);
     }
 
-    /// A waiter has got another one ahead of it, for whom it waited already by way of `from`: no circle can come of it.
-    pub fn redirect(&self, waiter: TransactionId, from: TransactionId, to: TransactionId) {
+    /// Enters an edge between two ids of one session, its transaction and the owner of its advisory locks: `from` cannot end before
+    /// `to` goes on. It is no wait that could be ended, and has the serial number 0. [`Waits::leave`] takes it away.
+    pub fn link(&self, from: TransactionId, to: TransactionId) {
         let mut edges = self.lock();
-        edges.remove(waiter, from);
-        edges.add(waiter, to);
+        edges.waits.entry(from).or_default().push((to, 0));
+        *edges.waited_for.entry(to).or_default() += 1;
     }
 
     /// The edges that are oldest, the oldest first.
@@ -162,7 +170,8 @@ mod tests {
         assert!(waits.enter(id(1), id(2)) && waits.enter(id(1), id(2)));
         waits.leave(id(1), id(2));
         assert!(!waits.enter(id(2), id(1)));
-        waits.redirect(id(1), id(2), id(3));
+        waits.leave(id(1), id(2));
+        assert!(waits.enter(id(1), id(3)));
         assert!(waits.enter(id(2), id(1)));
         assert!(!waits.enter(id(3), id(2)));
         waits.leave(id(1), id(3));
@@ -171,15 +180,17 @@ mod tests {
     }
 
     #[test]
-    fn an_edge_that_was_entered_anew_or_redirected_is_another_one() {
+    fn an_edge_that_was_entered_anew_is_another_one() {
         let waits = Waits::default();
         assert!(waits.enter(id(3), id(1)) && waits.enter(id(1), id(2)));
         let before = waits.oldest();
         assert_eq!(before.iter().map(|wait| wait.waiter).collect::<Vec<_>>(), [id(3), id(1)]);
         waits.leave(id(3), id(1));
         assert!(waits.enter(id(3), id(1)) && waits.has(&before[1]) && !waits.has(&before[0]));
-        waits.redirect(id(1), id(2), id(4));
-        waits.redirect(id(1), id(4), id(2));
+        waits.leave(id(1), id(2));
+        assert!(waits.enter(id(1), id(4)));
+        waits.leave(id(1), id(4));
+        assert!(waits.enter(id(1), id(2)));
         assert!(!waits.has(&before[1]));
         let after = waits.oldest();
         assert!(after.iter().all(|wait| waits.has(wait) && !before.contains(wait)));

@@ -15,13 +15,14 @@ use super::{
     locks::{Acquired, Wait},
     pending::{Pending, key_hash},
     record::{Decision, Encoder},
+    row_locks::key_share_marker,
     state::{Counters, Open, State},
 };
 use crate::{
     base::{
-        hash::HashSet,
         ids::TransactionId,
         limits::KEY_BYTES_MAX,
+        lock_mode::{LockMode, LockModes},
         pack::Pack,
         time::Timestamp,
         write::{Write, WriteKind, check_key_bytes, check_row_bytes},
@@ -51,8 +52,8 @@ pub(super) enum Obstacle {
         owner: TransactionId,
         gone: Gate,
     },
-    /// The lock of the key with this hash.
-    Lock(u64),
+    /// The lock of the key with this hash, which is wanted in this mode.
+    Lock(u64, LockMode),
     /// A version that an open transaction has put into the tree.
     Version(Timestamp),
 }
@@ -136,10 +137,25 @@ impl Transactions {
         }
         self.admit(writer, tables).await?;
         self.0.lsm.throttle().await;
-        for (number, write) in writes.into_iter().enumerate() {
-            self.write_next(writer, number, write).await?;
+        let mut writes = writes.into_iter().enumerate();
+        while let Some((number, write)) = writes.next() {
+            if let Err(failure) = self.write_next(writer, number, write).await {
+                if matches!(&failure, Failure::Error(error) if error.is_stale_snapshot()) {
+                    self.lock_ahead(writer, writes.map(|(_, write)| write));
+                }
+                return Err(failure);
+            }
         }
         Ok(())
+    }
+
+    /// Takes the free locks of the writes that a stale statement has not reached, so that its next attempt is not stale on those.
+    #[cold]
+    fn lock_ahead(&self, writer: &Writer, writes: impl Iterator<Item = Write>) {
+        let mut state = self.0.state.borrow_mut();
+        if writer.open(&mut state).is_ok_and(|open| open.has_session) {
+            writes.for_each(|write| drop(acquire(&mut state, writer, &write.key, mode_of(&write))));
+        }
     }
 
     /// The same for a pack of a statement whose load was let in.
@@ -206,7 +222,10 @@ impl Transactions {
             let open = writer.open(&mut state)?;
             open.locked.are_wanted |= matches!(write.kind, WriteKind::Lock);
             let is_new = open.buffer.newest(&write.key) == Own::Nothing;
-            if is_new && let Some(obstacle) = take_lock(&mut state, writer, &write.key)? {
+            let mode = mode_of(write);
+            if (is_new || mode == LockMode::AccessExclusive)
+                && let Some(obstacle) = take_lock(&mut state, writer, &write.key, mode)?
+            {
                 return Ok(Tried::Wait(obstacle));
             }
             is_new
@@ -248,7 +267,10 @@ impl Transactions {
         let value = match mem::replace(&mut write.kind, WriteKind::Delete) {
             WriteKind::Put(value) | WriteKind::Insert(value) => Some(value),
             WriteKind::Delete => None,
-            WriteKind::Lock => return open.locked.add(mem::take(&mut write.key), writer.statement).map(Tried::Done),
+            WriteKind::Lock => {
+                let key = mem::take(&mut write.key);
+                return open.locked.add(key, LockMode::AccessExclusive, writer.statement).map(Tried::Done);
+            }
         };
         let before = open.buffer.bytes();
         open.buffer.put(mem::take(&mut write.key), value, insert, writer.statement);
@@ -327,11 +349,13 @@ impl Transactions {
         state.fences.end_statements(transaction, *statements.end());
         if !keep_locks {
             open.release_tables(&statements);
-            let kept: HashSet<u64> = open.keys().map(key_hash).collect();
-            let (keep, release) = mem::take(&mut open.claims).into_iter().partition(|claim| kept.contains(claim));
-            open.claims = keep;
-            state.release(release, transaction);
+            let needed = open.needed_locks();
+            for claim in &open.claims {
+                state.locks.reduce(*claim, transaction, needed.get(claim).copied().unwrap_or_default());
+            }
+            open.claims.retain(|claim| needed.contains_key(claim));
         }
+        state.note_grants();
         self.settle_waits();
     }
 
@@ -340,13 +364,9 @@ impl Transactions {
     pub fn unlock(&self, writer: &Writer, key: &[u8]) {
         let mut state = self.0.state.borrow_mut();
         let Ok(open) = writer.open(&mut state) else { return };
-        let hash = key_hash(key);
-        if open.buffer.newest(key) == Own::Nothing
-            && !open.locked.contains(key)
-            && let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash)
-        {
-            open.claims.swap_remove(claim);
-            state.release(vec![hash], writer.transaction);
+        if open.buffer.newest(key) == Own::Nothing {
+            let kept = open.locked.modes_of(key);
+            reduce_lock(&mut state, writer.transaction, key_hash(key), kept);
         }
     }
 
@@ -443,17 +463,55 @@ impl Transactions {
     }
 }
 
-/// Takes a key's lock for a transaction that may not have it yet; gives what it must wait for first.
-pub(super) fn take_lock(state: &mut State, writer: &Writer, key: &[u8]) -> Result<Option<Obstacle>, Failure> {
+/// The mode in which a write locks its key.
+pub(super) fn mode_of(write: &Write) -> LockMode {
+    LockMode::of_write(write.value().is_none())
+}
+
+/// Takes a key's lock in a mode, or gives what to wait for.
+pub(super) fn acquire(
+    state: &mut State,
+    writer: &Writer,
+    key: &[u8],
+    mode: LockMode,
+) -> Result<Option<Obstacle>, Failure> {
     let hash = key_hash(key);
-    match state.locks.acquire(hash, writer.transaction) {
-        Acquired::Busy => return Ok(Some(Obstacle::Lock(hash))),
+    match state.locks.acquire(hash, writer.transaction, mode) {
+        Acquired::Busy => return Ok(Some(Obstacle::Lock(hash, mode))),
         Acquired::Taken => writer.open(state)?.claims.push(hash),
         Acquired::Held => {}
     }
-    // Who held the lock before may be half-way through its commit.
+    state.note_grants();
+    Ok(None)
+}
+
+/// The same, and then gives the commit of an earlier holder that is still under way.
+pub(super) fn take_lock(
+    state: &mut State,
+    writer: &Writer,
+    key: &[u8],
+    mode: LockMode,
+) -> Result<Option<Obstacle>, Failure> {
+    if let Some(obstacle) = acquire(state, writer, key, mode)? {
+        return Ok(Some(obstacle));
+    }
     let others = |pending: &Pending| pending.transaction != Some(writer.transaction);
-    Ok(state.pending.on_key(key, others).map(|pending| Obstacle::Commit(pending.done.clone())))
+    let mut pending = state.pending.on_key(key, others);
+    if pending.is_none() && mode == LockMode::AccessExclusive && !state.pending.is_empty() {
+        pending = state.pending.on_key(&key_share_marker(key), others);
+    }
+    Ok(pending.map(|pending| Obstacle::Commit(pending.done.clone())))
+}
+
+/// Leaves an open transaction these modes of a lock, if it holds that.
+pub(super) fn reduce_lock(state: &mut State, transaction: TransactionId, hash: u64, kept: LockModes) {
+    let Some(open) = state.open.get_mut(&transaction) else { return };
+    let Some(claim) = open.claims.iter().rposition(|claim| *claim == hash) else { return };
+    if kept.is_empty() {
+        open.claims.swap_remove(claim);
+    }
+    state.locks.reduce(hash, transaction, kept);
+    state.note_grants();
 }
 
 /// The error for a transaction that came second on a key.

@@ -431,6 +431,9 @@ pub struct LockedKey {
     pub key: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
     pub statement: u32,
+    /// The position among the eight lock modes. Absent for the strongest.
+    #[prost(uint32, optional, tag = "3")]
+    pub mode: ::core::option::Option<u32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SpilledVersion {

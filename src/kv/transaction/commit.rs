@@ -37,10 +37,15 @@ pub struct Forgettable(RefCell<BTreeMap<TabletId, Vec<TransactionId>>>);
 /// Commits a transaction that changed rows only.
 pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp> {
     let (kv, id) = (&transaction.kv, transaction.id);
+    let validates = transaction.reads.recorder.has_reads() && !transaction.participants.is_empty();
+    if validates || !transaction.table_locks.is_empty() {
+        Box::pin(check_or_abort(transaction, validates)).await?;
+    }
     dismiss_bystanders(transaction);
     let committed = match transaction.participants.len() {
         0 => Ok(transaction.snapshot.as_ref().map_or(Timestamp::MIN, |snapshot| snapshot.timestamp())),
-        1 => {
+        // Only a prepare takes a reserved timestamp.
+        1 if !validates => {
             let tablet = transaction.participants.first().copied().unwrap_or_default();
             let committed = kv.router().call(tablet, calls::CommitTransaction { transaction: id }).await;
             if committed.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
@@ -58,11 +63,27 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
             prepared.map_err(outcome_unknown)
         }
     };
-    // Locks of a schema change that did not come about.
+    // Those of LOCK TABLE, or of a schema change that did not come about.
     if !transaction.table_locks.is_empty() {
         unlock(kv, id, &transaction.lock_tablets, None).await;
     }
     committed
+}
+
+/// Rolls a transaction back if it has lost a table lock, or if its reads are not valid any more.
+async fn check_or_abort(transaction: &Transaction, validates: bool) -> Result<()> {
+    let (kv, mut checked) = (&transaction.kv, Ok(()));
+    if kv.router().leaders_can_change() {
+        checked = super::table_lock::check_still_held(transaction, &kv.router().catalog()).await;
+    }
+    if validates && checked.is_ok() {
+        checked = super::serializable::validate(transaction).await;
+    }
+    if checked.is_err() {
+        decide(kv, transaction.id, &transaction.known_at(), Decision::Abort, true).await;
+        unlock(kv, transaction.id, &transaction.lock_tablets, None).await;
+    }
+    checked
 }
 
 /// What the answers of the participants add up to; `None` if that is not known, as some of them may or may not have prepared.

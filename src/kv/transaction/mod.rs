@@ -1,4 +1,4 @@
-//! A distributed transaction under snapshot isolation, as its coordinating core sees it.
+//! A distributed transaction, as its coordinating core sees it.
 //!
 //! Writes and row locks are kept by the tablets that own the keys (see `txn`). [`Transaction`] routes reads and writes to them and
 //! keeps what is needed to end the transaction. Writes are grouped into numbered statements, which are the unit of rollback.
@@ -11,9 +11,11 @@
 mod catalog_change;
 mod commit;
 mod load;
+mod lock;
 mod read;
 mod refresh;
 mod scan;
+mod serializable;
 mod table_lock;
 #[cfg(test)]
 mod tests;
@@ -24,6 +26,8 @@ pub(super) use commit::{Forgettable, outcome_unknown};
 pub use load::{InFlight, Loader};
 pub use refresh::{Mark, ReadSet};
 pub use scan::Scan;
+pub use serializable::Recorder;
+pub use table_lock::Fencing;
 pub use write::WriteBatch;
 
 use self::table_lock::TableLocks;
@@ -45,6 +49,17 @@ use crate::{
 };
 use futures_lite::future;
 use std::{collections::BTreeSet, mem::take, ops::RangeInclusive, pin::pin, rc::Rc, sync::Arc, time::Duration};
+
+/// An isolation level.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Level {
+    /// Each statement has its own snapshot: see [`Transaction::drop_snapshot`].
+    ReadCommitted,
+    #[default]
+    Snapshot,
+    /// Its reads are validated at the commit (`serializable.rs`).
+    Serializable,
+}
 
 /// An open transaction. Dropping it rolls it back in the background.
 pub struct Transaction {
@@ -68,6 +83,13 @@ pub struct Transaction {
     table_locks: TableLocks,
     /// The tablets that were asked for any of them.
     lock_tablets: BTreeSet<TabletId>,
+    /// Those of `table_locks` that other transactions may hold too.
+    shared_tables: BTreeSet<TableId>,
+    level: Level,
+    /// The last statement that has locked the catalog.
+    catalog_statement: u32,
+    /// See [`Transaction::forbid_one_hop_commit`].
+    needs_full_commit: bool,
 }
 
 struct Savepoint {
@@ -107,12 +129,39 @@ impl Transaction {
             catalog_change: None,
             table_locks: TableLocks::default(),
             lock_tablets: BTreeSet::new(),
+            shared_tables: BTreeSet::new(),
+            level: Level::Snapshot,
+            catalog_statement: 0,
+            needs_full_commit: false,
         }
     }
 
     /// Its id, unique in the cluster.
     pub fn id(&self) -> TransactionId {
         self.id
+    }
+
+    /// Names its session in lists of locks.
+    pub fn set_session(&self, process_id: i32) {
+        self.registration.iter().for_each(|registration| registration.set_session(process_id));
+    }
+
+    /// Its isolation level.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// Sets the isolation level, before its first read.
+    pub fn set_level(&mut self, level: Level) {
+        if std::mem::replace(&mut self.level, level) != level {
+            self.reads.recorder =
+                if level == Level::Serializable { Recorder::recording() } else { Recorder::default() };
+        }
+    }
+
+    /// For a caller that has more to do before or after the commit: [`Transaction::try_commit_with`] declines from now on.
+    pub fn forbid_one_hop_commit(&mut self) {
+        self.needs_full_commit = true;
     }
 
     /// Number of the running statement; 0 before the first.
@@ -201,7 +250,7 @@ impl Transaction {
         self.savepoints.truncate(position + 1);
         self.undo_statements(statements, false).await?;
         // What was read under the released locks may change from here on.
-        self.reads.give_up();
+        self.reads.pin();
         catalog_change::undo_to_savepoint(self).await;
         Ok(())
     }
@@ -235,8 +284,24 @@ impl Transaction {
         timeout: Option<Duration>,
         interrupt: impl Future<Output = Error>,
     ) -> Result<()> {
+        self.fence_table(table, Fencing::default(), timeout, interrupt).await
+    }
+
+    /// The same with options.
+    pub async fn fence_table(
+        &mut self,
+        table: TableId,
+        fencing: Fencing,
+        timeout: Option<Duration>,
+        interrupt: impl Future<Output = Error>,
+    ) -> Result<()> {
         let tablets = Vec::from_iter(self.kv.tablets_for_change(Some(table), &self.kv.router().catalog()));
-        table_lock::acquire(self, table, &tablets, timeout, interrupt).await
+        table_lock::acquire(self, (table, fencing), &tablets, timeout, interrupt).await
+    }
+
+    /// Whether it keeps all other transactions from writing to a table.
+    pub fn has_locked_table(&self, table: TableId) -> bool {
+        self.table_locks.contains_key(&table) && !self.shared_tables.contains(&table)
     }
 
     /// Records a table that the running statement has created. Nobody else can see it, so it counts as locked.
@@ -251,7 +316,7 @@ impl Transaction {
 
     /// What tablets must check before they take writes to a table: its version, unless this transaction has locked it.
     pub fn table_use(&self, table: &Table) -> Option<TableUse> {
-        (!self.table_locks.contains_key(&table.id)).then(|| TableUse::of(table))
+        (!self.has_locked_table(table.id)).then(|| TableUse::of(table))
     }
 
     /// Begins a statement that changes the catalog: locks it as [`Transaction::lock_table`] locks a table, and gives the transaction
@@ -262,9 +327,11 @@ impl Transaction {
         interrupt: impl Future<Output = Error>,
     ) -> Result<()> {
         self.begin_statement();
+        self.catalog_statement = self.statement;
         let (kv, mut interrupt) = (self.kv.clone(), pin!(interrupt));
         let system = [system_tablet(&kv.router().catalog())];
-        table_lock::acquire(self, table_lock::CATALOG, &system, timeout, interrupt.as_mut()).await?;
+        table_lock::acquire(self, (table_lock::CATALOG, Fencing::default()), &system, timeout, interrupt.as_mut())
+            .await?;
         let copying = async {
             // Each time: a read of a table must see all that was written before it was locked.
             kv.control().catch_up().await?;

@@ -1,6 +1,6 @@
 //! The reads of a transaction, and the snapshot that they see.
 
-use super::{Mark, ReadSet, Transaction, refresh, route, scan};
+use super::{Mark, ReadSet, Recorder, Transaction, refresh, route, scan};
 use crate::{
     base::{
         ids::{IndexId, TabletId},
@@ -25,6 +25,31 @@ impl Transaction {
         let snapshot = self.snapshot.get_or_insert_with(|| Rc::new(own.begin_snapshot())).timestamp();
         let transaction = (!self.participants.is_empty()).then_some(self.id);
         ReadView { snapshot, transaction, statement: self.statement + 1, schema: None }
+    }
+
+    /// Between two statements under READ COMMITTED: the next read takes a new snapshot, and earlier reads no longer count.
+    pub fn drop_snapshot(&mut self) {
+        (self.snapshot, self.reads) = (None, ReadSet::default());
+    }
+
+    /// A view of everything that was committed before this call, on any node, and of the writes so far. The transaction's own
+    /// snapshot stays.
+    pub async fn latest_view(&mut self) -> Result<(ReadView, Rc<Snapshot>)> {
+        if self.kv.control().clock_may_lag() {
+            self.kv.control().catch_up().await?;
+        }
+        let (view, latest) = (self.view(), Rc::new(self.kv.router().tablets().own().begin_snapshot()));
+        Ok((ReadView { snapshot: latest.timestamp(), ..view }, latest))
+    }
+
+    /// Where the reads of a serializable transaction are recorded.
+    pub fn recorder(&self) -> &Recorder {
+        &self.reads.recorder
+    }
+
+    /// Whether a read under a row lock must be recorded all the same, because a rollback to a savepoint may release the lock.
+    pub fn records_locked_reads(&self) -> bool {
+        self.reads.recorder.is_recording() && !self.savepoints.is_empty()
     }
 
     /// The value of a user key.

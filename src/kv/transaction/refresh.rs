@@ -22,7 +22,7 @@
 //! many who change one row, each would be overtaken by the others.
 //! The short cut for an UPDATE of one row, which moves the snapshot on the row's core, is `Transactions::lock`.
 
-use super::{Transaction, all};
+use super::{Level, Recorder, Transaction, all};
 use crate::{
     base::{
         ids::TabletId,
@@ -43,6 +43,8 @@ pub struct ReadSet {
     list: Vec<(TabletId, Reread)>,
     /// More was read than is remembered, or what was read cannot be watched.
     unknown: bool,
+    /// The same reads without that bound, for the commit of a serializable transaction.
+    pub(super) recorder: Recorder,
 }
 
 impl ReadSet {
@@ -53,14 +55,29 @@ impl ReadSet {
 
     /// Records a read on a tablet.
     pub fn add(&mut self, tablet: TabletId, read: Reread) {
+        if self.recorder.is_recording() {
+            self.recorder.add(tablet, read.clone());
+        }
         if self.unknown || self.list.len() >= READS_REMEMBERED_MAX {
-            return self.give_up();
+            return self.pin();
         }
         self.list.push((tablet, read));
     }
 
-    /// From here on the snapshot stays.
+    /// For a read that cannot be repeated. The snapshot stays from here on, and see [`Recorder::give_up`].
     pub fn give_up(&mut self) {
+        self.recorder.give_up();
+        self.pin();
+    }
+
+    /// For reads that begin later, without the transaction at hand. The snapshot stays from here on.
+    pub fn recorder(&mut self) -> Recorder {
+        self.pin();
+        self.recorder.clone()
+    }
+
+    /// From here on the snapshot stays.
+    pub(super) fn pin(&mut self) {
         self.unknown = true;
         self.list = Vec::new();
     }
@@ -68,8 +85,9 @@ impl ReadSet {
     /// Forgets what was read since a mark; false if more was read before it than is remembered.
     fn go_back(&mut self, mark: Mark) -> bool {
         if mark.reads == 0 && !mark.unknown {
-            *self = ReadSet::default();
+            self.unknown = false;
         }
+        self.recorder.truncate(mark.recorded);
         self.list.truncate(mark.reads);
         !self.unknown
     }
@@ -84,18 +102,28 @@ impl ReadSet {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Mark {
     reads: usize,
+    recorded: usize,
     unknown: bool,
     statement: u32,
 }
 
+impl Mark {
+    /// The number of the first statement after it.
+    pub fn next_statement(self) -> u32 {
+        self.statement + 1
+    }
+}
+
 pub(super) fn mark(transaction: &Transaction) -> Mark {
-    let ReadSet { list, unknown } = &transaction.reads;
-    Mark { reads: list.len(), unknown: *unknown, statement: transaction.statement }
+    let ReadSet { list, unknown, recorder } = &transaction.reads;
+    Mark { reads: list.len(), recorded: recorder.len(), unknown: *unknown, statement: transaction.statement }
 }
 
 /// See [`Transaction::refresh`].
 pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_epoch: bool) -> Result<bool> {
-    if transaction.catalog_change.is_some() || !transaction.reads.go_back(mark) {
+    // Undoing a statement does not undo its change of the catalog.
+    let has_defined = transaction.catalog_change.is_some() && transaction.catalog_statement > mark.statement;
+    if has_defined || is_held_by_definition(transaction) || !transaction.reads.go_back(mark) {
         return Ok(false);
     }
     if transaction.snapshot.is_none() {
@@ -106,6 +134,11 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
     Box::pin(catch_up_with_writes(transaction, without_epoch)).await?;
     transaction.undo_statements(statements, true).await?;
     move_to_now(transaction).await
+}
+
+/// Whether the snapshot stays because of a schema change, whose reads are not all recorded.
+fn is_held_by_definition(transaction: &Transaction) -> bool {
+    transaction.catalog_change.is_some() && transaction.level != Level::ReadCommitted
 }
 
 /// See [`Transaction::restart_statement`].
@@ -137,7 +170,7 @@ async fn catch_up_with_writes(transaction: &Transaction, without_epoch: bool) ->
 /// See [`Transaction::move_snapshot_to_now`].
 pub(super) async fn move_to_now(transaction: &mut Transaction) -> Result<bool> {
     let Some(old) = &transaction.snapshot else { return Ok(true) };
-    if transaction.reads.unknown || transaction.catalog_change.is_some() {
+    if transaction.reads.unknown || is_held_by_definition(transaction) {
         return Ok(false);
     }
     let router = transaction.kv.router();

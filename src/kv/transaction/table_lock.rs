@@ -27,27 +27,43 @@ pub(super) const CATALOG: TableId = TableId(0);
 /// The tables that a transaction has locked or created, each with the statement that did so.
 pub(super) type TableLocks = BTreeMap<TableId, u32>;
 
+/// How a table is locked against writers.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Fencing {
+    /// Other transactions may lock it in the same way.
+    pub is_shared: bool,
+    /// It fails with 55P03 instead of waiting for open writers.
+    pub no_wait: bool,
+}
+
 /// Locks a table on these tablets, unless the transaction has its lock.
 pub(super) async fn acquire(
     transaction: &mut Transaction,
-    table: TableId,
+    (table, fencing): (TableId, Fencing),
     tablets: &[TabletId],
     timeout: Option<Duration>,
     interrupt: impl Future<Output = Error>,
 ) -> Result<()> {
-    if transaction.table_locks.contains_key(&table) {
+    let was_held = transaction.table_locks.contains_key(&table);
+    if transaction.has_locked_table(table) || was_held && fencing.is_shared {
         return Ok(());
     }
     // Before the first call, so that the lock is also released if this future is dropped.
-    transaction.table_locks.insert(table, transaction.statement);
+    transaction.table_locks.entry(table).or_insert(transaction.statement);
+    transaction.shared_tables.insert(table);
     transaction.lock_tablets.extend(tablets);
     let (kv, id) = (&transaction.kv, transaction.id);
-    let taking = future::or(async { Err(interrupt.await) }, take(kv, table, id, tablets));
+    let taking = future::or(async { Err(interrupt.await) }, take(kv, (table, fencing), id, tablets));
     let taken = match timeout {
         None => taking.await,
         Some(timeout) => kv.router().env().timeout(timeout, taking).await.unwrap_or_else(|| Err(lock_timeout())),
     };
-    if taken.is_err() {
+    if taken.is_ok() && !fencing.is_shared {
+        transaction.shared_tables.remove(&table);
+    }
+    // After a failed upgrade the transaction still relies on the shared lock.
+    if taken.is_err() && !was_held {
+        transaction.shared_tables.remove(&table);
         unlock(kv, id, &transaction.lock_tablets, Some(table)).await;
         transaction.table_locks.remove(&table);
     }
@@ -55,11 +71,21 @@ pub(super) async fn acquire(
 }
 
 /// Takes a lock on these tablets.
-async fn take(kv: &Kv, table: TableId, transaction: TransactionId, tablets: &[TabletId]) -> Result<()> {
+async fn take(
+    kv: &Kv,
+    (table, fencing): (TableId, Fencing),
+    transaction: TransactionId,
+    tablets: &[TabletId],
+) -> Result<()> {
     let mut holders = BTreeSet::new();
     let ask = |tablets: &[TabletId]| {
-        let calls = tablets.iter().map(|&tablet| kv.router().call(tablet, calls::LockTable { table, transaction }));
-        all(calls.collect())
+        let call = |tablet: TabletId| async move {
+            match fencing.is_shared {
+                true => kv.router().call(tablet, calls::LockTableShared { table, transaction }).await,
+                false => kv.router().call(tablet, calls::LockTable { table, transaction }).await,
+            }
+        };
+        all(tablets.iter().copied().map(call).collect())
     };
     // The first tablet decides who comes first, so that no two have half of them each.
     let (first, others) = tablets.split_at(1);
@@ -67,6 +93,9 @@ async fn take(kv: &Kv, table: TableId, transaction: TransactionId, tablets: &[Ta
         holders.extend(ask(some).await?.into_iter().flatten());
     }
     if !holders.is_empty() {
+        if fencing.no_wait {
+            return Err(lock_timeout());
+        }
         admit_writers(kv, table, transaction, tablets, &holders).await?;
         drain(kv, table, transaction, tablets).await?;
         // A holder that has released the table by rolling back to a savepoint is still open, and must not come back.
@@ -117,4 +146,13 @@ pub(super) async fn unlock(kv: &Kv, transaction: TransactionId, tablets: &BTreeS
 
 fn lock_timeout() -> Error {
     Error::new(SqlState::LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")
+}
+
+/// Releases the table locks that statements from `first` on have taken.
+pub(super) async fn unlock_since(transaction: &mut Transaction, first: u32) {
+    let since = transaction.table_locks.iter().filter(|(table, by)| **by >= first || **table == CATALOG);
+    for table in since.map(|(table, _)| *table).collect::<Vec<_>>() {
+        unlock(&transaction.kv, transaction.id, &transaction.lock_tablets, Some(table)).await;
+        transaction.table_locks.remove(&table);
+    }
 }

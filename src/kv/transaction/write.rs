@@ -129,7 +129,8 @@ impl Transaction {
     async fn commit_in_one_hop(&mut self, batch: &mut WriteBatch) -> Result<Option<Timestamp>> {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
         let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
-        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh) else { return Ok(None) };
+        let is_simple = !self.needs_full_commit && !self.reads.recorder.has_reads();
+        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh && is_simple) else { return Ok(None) };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
         let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables: batch.tables.clone() };
         let at = match self.kv.router().call(tablet, call).await.map_err(outcome_unknown)? {

@@ -6,17 +6,36 @@ use super::{
     writer::Writer,
 };
 use crate::{
+    base::lock_mode::LockMode,
     cluster::{Change, Topology},
     error::Result,
     rpc::{FragmentRequest, Heartbeat, Modify, ModifyKind, Reread, ScratchStatistics, Status, Stop, Summary},
     sql::execute::{Measured, Measurements, Sent, TabletMeasured, spill::Usage},
     storage,
     tablet::raft::{Ailing, Ailment},
-    txn::{self, MigrationToken, Ownership, Page, Span, Wanted},
+    txn::{self, KeyState, LockRequest, MigrationToken, Ownership, Page, Span, Wanted},
 };
 use std::sync::Arc;
 
 record!(Stop { secret, ends });
+record!(LockRequest { mode, waits, skips_changed });
+
+choice!(LockMode, "lock mode":
+    1 AccessShare,
+    2 RowShare,
+    3 RowExclusive,
+    4 ShareUpdateExclusive,
+    5 Share,
+    6 ShareRowExclusive,
+    7 Exclusive,
+    8 AccessExclusive,
+);
+
+choice!(KeyState, "state of a key":
+    1 Locked,
+    2 Missing,
+    3 Skipped,
+);
 
 // The plan stands before the context: see [`super::context`].
 choice!(Reread, "read":
@@ -43,6 +62,8 @@ named! {
     Arc<Topology>, "topology";
     Change, "change of the topology";
     Heartbeat, "heartbeat";
+    crate::rpc::calls::LockReport, "list of locks";
+    crate::rpc::calls::Notification, "notification";
     Ownership, "list of partitions";
     MigrationToken, "courier";
     Wanted, "part of a partition";

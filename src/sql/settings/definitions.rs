@@ -7,7 +7,7 @@ use crate::{
 
 /// How a value is checked and shown.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     /// Text, which some settings check in a way of their own.
     Text,
     /// on/off, true/false, yes/no, 1/0; shown as on or off.
@@ -39,7 +39,7 @@ pub(super) enum Kind {
 pub(crate) struct Definition {
     pub name: &'static str,
     default: &'static str,
-    pub(super) kind: Kind,
+    pub(crate) kind: Kind,
     /// Whether clients are told of changes (ParameterStatus).
     pub reported: bool,
 }

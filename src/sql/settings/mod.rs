@@ -8,5 +8,5 @@ mod definitions;
 mod units;
 
 pub(crate) use check::{check_changeable, checked, schema_names};
-pub(crate) use definitions::{DEFINITIONS, canonical, definition, unknown};
+pub(crate) use definitions::{DEFINITIONS, Kind, canonical, definition, unknown};
 pub(crate) use units::{duration_millis, size_kib};

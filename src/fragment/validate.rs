@@ -1,0 +1,115 @@
+//! Validates the reads of a serializable transaction at its commit timestamp (`kv/transaction/serializable.rs`).
+//!
+//! Unlike `reread.rs` it has no bound on the rows, and does not wait for the transaction's own pending writes.
+
+use super::{owner::TabletContext, source::Source};
+use crate::{
+    base::{
+        ids::{IndexId, PartitionId, StorageId},
+        key, row,
+    },
+    error::Result,
+    rpc::{Reread, calls::ValidateCommit},
+    sql::{
+        execute::{self, Executor},
+        expr::Context,
+        plan::Scan,
+    },
+    storage::lsm::Direction,
+    txn::ReadView,
+};
+use std::{ops::Bound, sync::Arc};
+use xxhash_rust::xxh3::Xxh3;
+
+/// The snapshot and the commit timestamp, both without the transaction's own writes.
+type Views = [ReadView; 2];
+
+/// Whether the reads give the same in both views.
+pub(super) async fn validate_commit(tablet: TabletContext, call: ValidateCommit) -> Result<bool> {
+    tablet.transactions.sequencer().saw(call.to);
+    tablet.read_barrier().await?;
+    let views = [call.from, call.to].map(|at| ReadView { transaction: Some(call.transaction), ..ReadView::at(at) });
+    for read in &call.reads {
+        match read {
+            Reread::Key(key) if !is_same_value(&tablet, key, views).await? => return Ok(false),
+            Reread::Key(_) => {}
+            Reread::Scans { plan, context } => {
+                let executor = Executor::new(plan, context.clone())?;
+                // The coordinator has sent the scans of other sources to their own tablets.
+                for source in executor.sources() {
+                    if let execute::Source::Scan(scan) = source
+                        && !is_same_scan(&tablet, scan, context, views).await?
+                    {
+                        return Ok(false);
+                    }
+                }
+            }
+        }
+        tablet.env().yield_if_needed().await;
+    }
+    for storage in call.storages {
+        if !is_same_storage(&tablet, storage, views).await? {
+            return Ok(false);
+        }
+    }
+    tablet.recheck_lease().await.map(|()| true)
+}
+
+async fn is_same_value(tablet: &TabletContext, key: &[u8], [before, after]: Views) -> Result<bool> {
+    let catalog = tablet.fragments.catalog();
+    // A table or index that the committed catalog does not have yet is the transaction's own.
+    if catalog.is_older_than_key(key) {
+        return Ok(true);
+    }
+    let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
+    let owned = tablet.owned_throughout(keyspace.id, before.snapshot, after.snapshot).await?;
+    Ok(owned.is_some_and(|owned| owned.contains(&position))
+        && tablet.value_at(&before, key).await? == tablet.value_at(&after, key).await?)
+}
+
+async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context>, views: Views) -> Result<bool> {
+    let catalog = tablet.fragments.catalog();
+    if catalog.table_of_storage(scan.table.storage).is_none() {
+        return Ok(scan.table.storage >= catalog.storages_end());
+    }
+    let owned = tablet.owned_throughout(scan.table.keyspace, views[0].snapshot, views[1].snapshot).await?;
+    let Some(positions) = owned else { return Ok(false) };
+    let mut digests = [0; 2];
+    for (view, digest) in views.into_iter().zip(&mut digests) {
+        // A digest, since the same rows may come in other batches.
+        let mut source = Source::new(tablet.clone(), scan.clone(), &positions, context, view)?;
+        let (mut hasher, mut bytes) = (Box::new(Xxh3::new()), Vec::new());
+        while let Some(batch) = source.next().await? {
+            bytes.clear();
+            (0..batch.rows).for_each(|number| row::encode_batch_row(0, &batch.columns, number, &mut bytes));
+            hasher.update(&bytes);
+            tablet.env().yield_if_needed().await;
+        }
+        *digest = hasher.digest128();
+    }
+    Ok(digests[0] == digests[1])
+}
+
+/// Whether both views have the same versions of all rows of a table.
+async fn is_same_storage(tablet: &TabletContext, storage: StorageId, [before, after]: Views) -> Result<bool> {
+    let Some(keyspace) = tablet.fragments.catalog().table_of_storage(storage).map(|table| table.keyspace) else {
+        return Ok(false);
+    };
+    if tablet.owned_throughout(keyspace, before.snapshot, after.snapshot).await?.is_none() {
+        return Ok(false);
+    }
+    let first = |index| key::prefix(storage, index, PartitionId(0)).to_vec();
+    let rows = (Bound::Included(first(IndexId::PRIMARY)), Bound::Excluded(first(IndexId(IndexId::PRIMARY.0 + 1))));
+    let mut before = tablet.transactions.scan(before, rows.clone(), Direction::Forward).await;
+    let mut after = tablet.transactions.scan(after, rows, Direction::Forward).await;
+    loop {
+        let has_row = before.next().await.map_err(|failure| tablet.error(failure))?;
+        if has_row != after.next().await.map_err(|failure| tablet.error(failure))? {
+            return Ok(false);
+        }
+        if !has_row || before.key() != after.key() || before.value() != after.value() {
+            return Ok(!has_row);
+        }
+        tablet.env().yield_if_needed().await;
+    }
+}

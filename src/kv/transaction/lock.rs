@@ -1,0 +1,88 @@
+//! Explicit locks: of rows in a mode, and of names (`txn/lock_names.rs`).
+
+use super::{Transaction, all, route};
+use crate::{
+    base::{ids::TabletId, lock_mode::LockMode},
+    catalog::system_tablet,
+    error::Result,
+    rpc::calls,
+    txn::{KeyState, LockRequest, LockTarget, TableUse},
+};
+use std::{collections::BTreeMap, time::Duration};
+
+/// The most keys in one call.
+const KEYS_PER_CALL: usize = 4096;
+
+impl Transaction {
+    /// Locks user keys as one statement, and tells what became of each. Errors are those of [`Transaction::write`].
+    pub async fn lock_rows(
+        &mut self,
+        tables: Vec<TableUse>,
+        keys: Vec<Vec<u8>>,
+        request: LockRequest,
+        lock_timeout: Option<Duration>,
+    ) -> Result<Vec<KeyState>> {
+        self.begin_statement();
+        let (catalog, mut states) = (self.catalog(), vec![KeyState::Missing; keys.len()]);
+        let mut by_tablet: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();
+        for (position, key) in keys.iter().enumerate() {
+            by_tablet.entry(route(&catalog, key)?).or_default().push(position);
+        }
+        self.contacted.extend(by_tablet.keys());
+        let (transaction, snapshot, statement, kv) = (self.id, self.view().snapshot, self.statement, self.kv.clone());
+        let parts = by_tablet.iter().flat_map(|(tablet, all)| all.chunks(KEYS_PER_CALL).map(|some| (*tablet, some)));
+        let parts: Vec<(TabletId, &[usize])> = parts.collect();
+        let call = |&(tablet, positions): &(TabletId, &[usize])| {
+            let (keys, tables) = (positions.iter().map(|position| keys[*position].clone()).collect(), tables.clone());
+            let call = calls::LockKeys { transaction, snapshot, statement, keys, request, tables, lock_timeout };
+            kv.router().call(tablet, call)
+        };
+        let replies = all(parts.iter().map(call).collect()).await?;
+        for ((tablet, positions), reply) in parts.into_iter().zip(replies) {
+            if reply.contains(&KeyState::Locked) {
+                self.participants.insert(tablet);
+            }
+            for (position, state) in positions.iter().zip(reply) {
+                if state == KeyState::Missing {
+                    self.reads.key(tablet, keys[*position].clone());
+                }
+                states[*position] = state;
+            }
+        }
+        Ok(states)
+    }
+
+    /// Locks a name as one statement; false if it is taken and the caller does not wait. It takes no snapshot. The lock is lost
+    /// with the leader of the system tablet, unless [`Transaction::rely_on_names`] is called.
+    pub async fn lock_name(
+        &mut self,
+        target: LockTarget,
+        (mode, waits): (LockMode, bool),
+        lock_timeout: Option<Duration>,
+    ) -> Result<bool> {
+        self.begin_statement();
+        let system = system_tablet(&self.catalog());
+        self.contacted.insert(system);
+        let now = self.kv.router().tablets().own().begin_snapshot();
+        let call = calls::LockKeys {
+            transaction: self.id,
+            snapshot: now.timestamp(),
+            statement: self.statement,
+            keys: vec![target.name()],
+            request: LockRequest { mode, waits, skips_changed: false },
+            tables: Vec::new(),
+            lock_timeout,
+        };
+        Ok(self.kv.router().call(system, call).await? == [KeyState::Locked])
+    }
+
+    /// Makes the commit fail if the names that the transaction has locked were lost.
+    pub fn rely_on_names(&mut self) {
+        self.participants.insert(system_tablet(&self.catalog()));
+    }
+
+    /// Releases the locks of one statement, or ends its wait. The transaction must have no other call in flight.
+    pub async fn release_statement(&self, statement: u32) -> Result<()> {
+        self.undo_statements(statement..=statement, false).await
+    }
+}

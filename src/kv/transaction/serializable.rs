@@ -1,0 +1,197 @@
+//! SERIALIZABLE: a transaction commits only if all that it has read is still the same at its commit timestamp.
+//!
+//! 1. Every participant reserves a timestamp and makes the written keys pending (`txn/reserve.rs`). The greatest is the commit
+//!    timestamp, and the other reservations are raised to it.
+//! 2. Each read is repeated at that timestamp, with its predicate (`fragment/validate.rs`). Like any read, this waits for the commits
+//!    below the timestamp, and makes all later ones come after it.
+//! 3. The participants prepare, and propose exactly that timestamp.
+//!
+//! So the transaction is the same as one that ran at its commit timestamp, whatever the levels of the others. One that only reads is
+//! the same as one that ran at its snapshot, and needs no validation. A validation waits only for lower timestamps, so two never wait
+//! for each other.
+
+use super::{Transaction, all};
+use crate::{
+    base::{
+        ids::{KeyspaceId, StorageId, TabletId},
+        key,
+        sqlstate::SqlState,
+    },
+    catalog::{Catalog, Table},
+    error::{Effect, Error, Result},
+    rpc::{Reread, calls},
+    sql::plan::{Node, table_of},
+};
+use futures_lite::future;
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+    rc::Rc,
+};
+
+/// The most reads that are repeated one by one. Further ones make their whole tables count as read.
+const READS_MAX: usize = 10_000;
+const READS_PER_CALL: usize = 256;
+
+/// Records the reads of a serializable transaction. Clones share the record. At other levels it does nothing.
+#[derive(Clone, Default)]
+pub struct Recorder(Option<Rc<RefCell<Recorded>>>);
+
+#[derive(Default)]
+struct Recorded {
+    reads: Vec<(TabletId, Reread)>,
+    /// Storages that count as read in full.
+    whole: BTreeSet<StorageId>,
+    /// Storages that the running statement may read.
+    in_statement: BTreeSet<StorageId>,
+}
+
+impl Recorder {
+    pub(super) fn recording() -> Recorder {
+        Recorder(Some(Rc::default()))
+    }
+
+    /// Whether the transaction is serializable.
+    pub fn is_recording(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Records a read on a tablet.
+    pub fn add(&self, tablet: TabletId, read: Reread) {
+        let Some(mut recorded) = self.0.as_ref().map(|recorded| recorded.borrow_mut()) else { return };
+        if recorded.reads.len() < READS_MAX {
+            return recorded.reads.push((tablet, read));
+        }
+        match read {
+            Reread::Key(key) => recorded.whole.extend(key::split(&key).map(|(storage, ..)| storage)),
+            Reread::Scans { plan, .. } => each_node(&plan, &mut |node| {
+                if let Node::Scan(scan) = node {
+                    recorded.whole.insert(scan.table.storage);
+                }
+            }),
+        }
+    }
+
+    /// For a read that cannot be repeated: all tables of the running statement count as read in full.
+    pub fn give_up(&self) {
+        if let Some(recorded) = &self.0 {
+            let Recorded { whole, in_statement, .. } = &mut *recorded.borrow_mut();
+            whole.extend(in_statement.iter());
+        }
+    }
+
+    /// Names the storages that the running statement may read, for [`Recorder::give_up`].
+    pub fn set_statement_storages(&self, storages: &BTreeSet<StorageId>) {
+        self.0.iter().for_each(|recorded| recorded.borrow_mut().in_statement.clone_from(storages));
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.0.as_ref().map_or(0, |recorded| recorded.borrow().reads.len())
+    }
+
+    /// Forgets the reads of an attempt that is repeated.
+    pub(super) fn truncate(&self, reads: usize) {
+        self.0.iter().for_each(|recorded| recorded.borrow_mut().reads.truncate(reads));
+    }
+
+    /// Whether the commit has anything to validate.
+    pub(super) fn has_reads(&self) -> bool {
+        self.len() > 0 || self.0.as_ref().is_some_and(|recorded| !recorded.borrow().whole.is_empty())
+    }
+}
+
+fn each_node(node: &Node, visit: &mut impl FnMut(&Node)) {
+    visit(node);
+    crate::base::fiber::recurse(|| node.inputs().into_iter().for_each(|input| each_node(input, visit)));
+}
+
+/// Steps 1 and 2, if the transaction needs them, after its last write. After an error the caller rolls the transaction back.
+pub(super) async fn validate(transaction: &Transaction) -> Result<()> {
+    if !transaction.reads.recorder.has_reads() {
+        return Ok(());
+    }
+    Box::pin(try_validate(transaction)).await.map_err(|error| error.with_effect(Effect::NotDone))
+}
+
+async fn try_validate(transaction: &Transaction) -> Result<()> {
+    let (router, id) = (transaction.kv.router(), transaction.id);
+    let (Some(recorded), Some(snapshot)) = (&transaction.reads.recorder.0, &transaction.snapshot) else {
+        return Ok(());
+    };
+    let catalog = router.catalog();
+    let (from, by_tablet) = (snapshot.timestamp(), by_tablet(recorded.take(), &catalog)?);
+    let reserve = |tablet: &TabletId, least| router.call(*tablet, calls::ReserveCommit { transaction: id, least });
+    let reserved = all(transaction.participants.iter().map(|tablet| reserve(tablet, from)).collect()).await?;
+    let to = reserved.iter().copied().max().unwrap_or(from);
+    router.tablets().clock().shared().saw(to);
+    let lower = transaction.participants.iter().zip(reserved).filter(|(_, at)| *at < to);
+    let raising = all(lower.map(|(tablet, _)| reserve(tablet, to)).collect());
+    let mut checks = Vec::new();
+    for (tablet, (reads, storages)) in by_tablet {
+        let call = |reads, storages| calls::ValidateCommit { transaction: id, reads, storages, from, to };
+        checks.extend(reads.chunks(READS_PER_CALL).map(|some| router.call(tablet, call(some.to_vec(), Vec::new()))));
+        if !storages.is_empty() {
+            checks.push(router.call(tablet, call(Vec::new(), storages)));
+        }
+    }
+    let (raised, checked) = future::zip(raising, all(checks)).await;
+    raised?;
+    let is_broken = router.tablets().own().options().skip_read_validation;
+    if checked?.into_iter().all(|is_same| is_same) || is_broken { Ok(()) } else { Err(not_serializable()) }
+}
+
+type Checks = BTreeMap<TabletId, (Vec<Reread>, Vec<StorageId>)>;
+
+/// What each tablet has to compare.
+fn by_tablet(recorded: Recorded, catalog: &Catalog) -> Result<Checks> {
+    let tablets_of = |keyspace: KeyspaceId| {
+        catalog.keyspace(keyspace).into_iter().flat_map(|keyspace| keyspace.tablets()).map(|(tablet, _)| tablet)
+    };
+    let is_checked = |table: &Table| !table.is_multi() && !recorded.whole.contains(&table.storage);
+    let mut checks = Checks::new();
+    for (tablet, read) in &recorded.reads {
+        if let Reread::Scans { plan, context } = read {
+            // Rows that the fragment had brought from other tablets.
+            each_node(plan, &mut |node| {
+                let Node::Gather(gather) = node else { return };
+                for tablet in table_of(&gather.input)
+                    .filter(|it| is_checked(it))
+                    .into_iter()
+                    .flat_map(|it| tablets_of(it.keyspace))
+                {
+                    let read = Reread::Scans { plan: gather.input.clone(), context: context.clone() };
+                    add_once(&mut checks.entry(tablet).or_default().0, read);
+                }
+            });
+        }
+        checks.entry(*tablet).or_default().0.push(read.clone());
+    }
+    // Later storages are the transaction's own.
+    for storage in recorded.whole.iter().filter(|storage| **storage < catalog.storages_end()) {
+        let table = catalog.table_of_storage(*storage).ok_or_else(not_serializable)?;
+        for tablet in tablets_of(table.keyspace).filter(|_| !table.is_multi()) {
+            checks.entry(tablet).or_default().1.push(*storage);
+        }
+    }
+    Ok(checks)
+}
+
+/// The fragments of one exchange all bring the same rows, and are recorded one after the other.
+fn add_once(reads: &mut Vec<Reread>, read: Reread) {
+    let is_same = |known: &Reread| match (known, &read) {
+        (Reread::Scans { plan, context }, Reread::Scans { plan: other, context: of_other }) => {
+            std::sync::Arc::ptr_eq(plan, other) && std::sync::Arc::ptr_eq(context, of_other)
+        }
+        _ => false,
+    };
+    if !reads.iter().rev().take(8).any(is_same) {
+        reads.push(read);
+    }
+}
+
+fn not_serializable() -> Error {
+    let message = "could not serialize access due to read/write dependencies among transactions";
+    Error::new(SqlState::SERIALIZATION_FAILURE, message)
+        .with_detail("Another transaction has changed rows that this one has read, or rows that its conditions match.")
+        .with_hint("The transaction might succeed if retried.")
+}

@@ -1,0 +1,161 @@
+//! Locks keys in a mode without writing them: locking clauses, foreign keys, table locks and advisory locks.
+//!
+//! A row's lock also checks its newest version, so that the caller does not rely on a row that has changed since its snapshot. Named
+//! locks (`lock_names.rs`) have no versions. `row_locks.rs` says how long the locks hold.
+
+use super::{
+    Failure, TableUse, Transactions,
+    buffer::Own,
+    failure::stale,
+    lock_names::is_name,
+    pending::{Pending, key_hash},
+    write::{Obstacle, Tried, Writer, acquire, reduce_lock, take_lock},
+};
+use crate::{
+    base::{ids::TransactionId, lock_mode::LockMode, time::Timestamp},
+    storage::lsm::{Newest, Resolution},
+};
+
+/// How keys are to be locked.
+#[derive(Clone, Copy, Debug)]
+pub struct LockRequest {
+    pub mode: LockMode,
+    /// Otherwise a key that another transaction holds is skipped.
+    pub waits: bool,
+    /// A key that has changed since the snapshot is skipped, instead of making the statement stale.
+    pub skips_changed: bool,
+}
+
+/// What became of a key that was to be locked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeyState {
+    Locked,
+    /// It has no value, and is not locked.
+    Missing,
+    /// See [`LockRequest`].
+    Skipped,
+}
+
+impl Transactions {
+    /// Locks keys in their order. If one is stale, its lock is kept for the statement's next attempt.
+    pub async fn lock_keys(
+        &self,
+        writer: &Writer,
+        keys: Vec<Vec<u8>>,
+        request: LockRequest,
+        tables: &[TableUse],
+    ) -> Result<Vec<KeyState>, Failure> {
+        if !request.waits && self.check_tables(Some(writer.transaction), tables)?.is_some() {
+            return Ok(vec![KeyState::Skipped; keys.len()]);
+        }
+        self.admit(writer, tables).await?;
+        let mut states = Vec::with_capacity(keys.len());
+        for key in keys {
+            states.push(self.lock_key(writer, &key, request).await?);
+            self.0.env.yield_if_needed().await;
+        }
+        Ok(states)
+    }
+
+    async fn lock_key(&self, writer: &Writer, key: &[u8], request: LockRequest) -> Result<KeyState, Failure> {
+        let held = {
+            let mut state = self.0.state.borrow_mut();
+            let open = writer.open(&mut state)?;
+            open.locked.are_wanted = true;
+            key.clone_into(&mut open.locked.last_wanted);
+            match open.buffer.newest(key) {
+                Own::Deleted => return Ok(KeyState::Missing),
+                Own::Value(_) if LockMode::of_write(false).covers(request.mode) => return Ok(KeyState::Locked),
+                Own::Value(_) | Own::Nothing => state.locks.modes_of(key_hash(key), writer.transaction),
+            }
+        };
+        let mut granted_at = None;
+        let found = loop {
+            let tried = match self.try_acquire(writer, key, request.mode, &mut granted_at)? {
+                Some(obstacle) => Tried::Wait(obstacle),
+                None if is_name(key) => Tried::Done(KeyState::Locked),
+                None => self.check_locked_row(writer, key, self.newest(key).await?, request)?,
+            };
+            match tried {
+                Tried::Done(found) => break found,
+                Tried::Wait(Obstacle::Lock(..) | Obstacle::Version(_)) if !request.waits => break KeyState::Skipped,
+                Tried::Wait(obstacle) => self.wait_for(writer, obstacle).await?,
+                Tried::Read => {}
+            }
+        };
+        let mut state = self.0.state.borrow_mut();
+        let open = writer.open(&mut state)?;
+        if found != KeyState::Locked {
+            reduce_lock(&mut state, writer.transaction, key_hash(key), held);
+        } else if !self.0.options.ignore_row_locks {
+            open.locked.add(key.to_vec(), request.mode, writer.statement)?;
+        }
+        Ok(found)
+    }
+
+    fn try_acquire(
+        &self,
+        writer: &Writer,
+        key: &[u8],
+        mode: LockMode,
+        granted_at: &mut Option<Timestamp>,
+    ) -> Result<Option<Obstacle>, Failure> {
+        let mut state = self.0.state.borrow_mut();
+        writer.open(&mut state)?;
+        if self.0.options.ignore_row_locks {
+            return Ok(None);
+        }
+        if mode != LockMode::AccessShare {
+            return take_lock(&mut state, writer, key, mode);
+        }
+        if let Some(obstacle) = acquire(&mut state, writer, key, mode)? {
+            return Ok(Some(obstacle));
+        }
+        // Commits that begin under a KEY SHARE lock are no deletes, and on a hot row there is always one.
+        let granted_at = *granted_at.get_or_insert_with(|| self.0.sequencer.last());
+        let matters = |it: &Pending| it.transaction != Some(writer.transaction) && it.proposed <= granted_at;
+        Ok(state.pending.on_key(key, matters).map(|pending| Obstacle::Commit(pending.done.clone())))
+    }
+
+    /// Judges a locked row by its newest version.
+    fn check_locked_row(
+        &self,
+        writer: &Writer,
+        key: &[u8],
+        newest: Newest,
+        request: LockRequest,
+    ) -> Result<Tried<KeyState>, Failure> {
+        let mut state = self.0.state.borrow_mut();
+        let open = writer.open(&mut state)?;
+        self.check_doom(open)?;
+        let gate = self.check_place(key, open.snapshot)?.or_else(|| self.drain_gate(open, key));
+        if let Some(gate) = gate {
+            return Ok(Tried::Wait(Obstacle::Commit(gate)));
+        }
+        if open.buffer.newest(key) != Own::Nothing {
+            return Ok(Tried::Done(KeyState::Locked));
+        }
+        let Newest::Version { at, live } = newest else { return Ok(Tried::Done(KeyState::Missing)) };
+        let committed = match self.0.retained.retention.provisional.borrow().get(at) {
+            None => at,
+            Some(Resolution::Committed(at)) => at,
+            Some(Resolution::Open) if open.own.binary_search(&at).is_ok() => Timestamp::MIN,
+            Some(Resolution::Open) => return Ok(Tried::Wait(Obstacle::Version(at))),
+            // It was rolled back during the read, and the tree skips it from now on.
+            Some(Resolution::Aborted) => return Ok(Tried::Read),
+        };
+        let keeps_key = live && request.mode == LockMode::AccessShare;
+        match committed > open.snapshot && !keeps_key {
+            true if request.skips_changed => Ok(Tried::Done(KeyState::Skipped)),
+            true => Err(self.conflicts(stale())),
+            false => Ok(Tried::Done(if live { KeyState::Locked } else { KeyState::Missing })),
+        }
+    }
+
+    /// Whether a transaction is still open here, with all its locks. It counts as used.
+    pub fn renew_locks(&self, transaction: TransactionId) -> Result<bool, Failure> {
+        self.check_accepts()?;
+        let mut state = self.0.state.borrow_mut();
+        Ok(state.open.get_mut(&transaction).map(|open| open.used = self.0.env.now()).is_some())
+    }
+}
