@@ -1,4 +1,4 @@
-//! The rows of the views of schema `system`. Their columns are in `sql/system/placement.rs`.
+//! Scans of system relations, and the rows of the views of schema `system`, whose columns are in `sql/system/placement.rs`.
 
 use super::multi_views;
 use crate::{
@@ -11,10 +11,10 @@ use crate::{
     catalog::{Catalog, Engine, Keyspace, Object, Privileges, ReplicationMode, Schema, Table},
     coordinator::state::{report::ClusterReport, shared::Core},
     error::{Error, Result},
-    sql::{execute::memory::Held, system},
+    sql::{execute::memory::Held, expr::Context, system},
 };
 use futures_lite::future::zip;
-use std::collections::VecDeque;
+use std::{collections::VecDeque, sync::Arc};
 
 /// A follower that lacks more entries than this is shown as behind. A healthy one trails by what is in flight.
 const LAG_MAX: u64 = 1000;
@@ -24,38 +24,46 @@ const ROW_BYTES: usize = 512;
 
 pub type Row = Vec<Value>;
 
-/// A scan of one of the views. It asks the cluster when its first rows are needed.
+/// A scan of a system relation. Its rows are made, or collected from the cluster, when the first are needed.
 pub struct ViewScan {
-    view: String,
+    /// As `schema.name`.
+    relation: String,
     columns: Vec<usize>,
     types: Vec<DataType>,
-    catalog: Catalog,
-    /// The session's database and role.
-    reader: (DatabaseId, RoleId),
+    context: Arc<Context>,
     rows: Option<(VecDeque<Batch>, Held)>,
 }
 
 impl ViewScan {
-    /// `None` if the relation, named `schema.name`, is of another schema.
-    pub fn new(
-        relation: &str,
-        columns: &[usize],
-        types: &[DataType],
-        catalog: &Catalog,
-        reader: (DatabaseId, RoleId),
-    ) -> Option<ViewScan> {
-        let (_, view) = relation.split_once('.').filter(|(schema, _)| *schema == system::placement::SCHEMA)?;
+    pub fn of(relation: &str, columns: &[usize], types: &[DataType], context: &Arc<Context>) -> ViewScan {
         let (columns, types) = (columns.to_vec(), types.to_vec());
-        Some(ViewScan { view: view.into(), columns, types, catalog: catalog.clone(), reader, rows: None })
+        ViewScan { relation: relation.into(), columns, types, context: context.clone(), rows: None }
     }
 
     pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {
         if self.rows.is_none() {
             let mut held = core.shard.scratch().budget().hold(0);
-            let rows = rows(core, &self.view, &self.catalog, self.reader, &mut held).await?;
-            self.rows = Some((system::batches(rows, &self.columns, &self.types).into(), held));
+            let batches = self.batches(core, &mut held).await?;
+            held.change(batches.iter().map(Batch::bytes).sum());
+            self.rows = Some((batches.into(), held));
         }
         Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))
+    }
+
+    async fn batches(&self, core: &Core, held: &mut Held) -> Result<Vec<Batch>> {
+        let (relation, session) = (system::find(&self.relation)?, &self.context.session);
+        if relation.schema == system::placement::SCHEMA {
+            let reader = (session.database_id, session.current_role());
+            let rows = rows(core, relation.name, &session.catalog, reader, held).await?;
+            return Ok(system::batches(relation.with_system_columns(rows), &self.columns, &self.types));
+        }
+        let cached = core.system_rows.borrow().get(session, relation, &self.columns);
+        if let Some(batches) = cached {
+            return Ok(batches);
+        }
+        let make = || Ok(relation.batches(&self.context));
+        let whole = core.shard.env().run_preemptible(make).await?;
+        Ok(core.system_rows.borrow_mut().insert(session, relation, whole, &self.columns))
     }
 }
 

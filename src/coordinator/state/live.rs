@@ -29,6 +29,8 @@ const CHANGED_PART: f64 = 0.1;
 #[derive(Default)]
 pub struct Live {
     totals: RefCell<HashMap<StorageId, Counts>>,
+    /// The part of them that the statistics views have not taken.
+    unreported: RefCell<HashMap<StorageId, Counts>>,
     /// The version of the statistics that were first seen with these totals.
     since: RefCell<HashMap<StorageId, (u64, Counts)>>,
     /// Storages from this one on were made while the node ran: all their rows were counted.
@@ -49,9 +51,15 @@ impl Live {
         let mut totals = self.totals.borrow_mut();
         for (storage, of_storage) in counts {
             totals.entry(*storage).or_default().add(*of_storage);
+            self.unreported.borrow_mut().entry(*storage).or_default().add(*of_storage);
         }
         drop(totals);
         self.reported.set();
+    }
+
+    /// The rows written since the last call.
+    pub fn take_unreported(&self) -> Vec<(StorageId, Counts)> {
+        self.unreported.take().into_iter().collect()
     }
 
     /// Rows written since the table was analyzed, or since the node started.

@@ -1,8 +1,10 @@
 //! State that the statements of a connection share, and that the connections of a core share. The other folders of
 //! `coordinator` build on it; it imports none of them.
 
+pub(crate) mod activity;
 pub mod audit;
 pub mod cancel;
+pub(crate) mod cluster_activity;
 pub mod connection;
 pub mod identity;
 pub mod live;
@@ -11,5 +13,6 @@ pub mod replicas;
 pub mod report;
 pub mod settings;
 pub mod shared;
+pub(crate) mod statements;
 pub mod transaction;
 pub mod visibility;

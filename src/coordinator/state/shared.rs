@@ -1,16 +1,22 @@
 //! What the sessions and background jobs of one core share: its shard, its metrics and the registry of sessions.
 
 use super::{
+    activity::{Activity, Client, SessionActivity},
     audit::AuditEvent,
     cancel::{Cancel, Reason},
+    cluster_activity,
     live::Live,
     node_access::NodeAccess,
 };
 use crate::{
-    base::ids::{ShardId, TabletId},
+    base::{
+        ids::{Seat, ShardId, TabletId},
+        sqlstate::SqlState,
+        time::Timestamp,
+    },
     catalog::Table,
     cluster::proto::{CoreMetrics, Latency, Metric},
-    error::Result,
+    error::{Error, Result},
     observe::metrics::{Counter, Gauge, Histogram, ShardRegistry},
     rpc::{Stop, calls},
     shard::Shard,
@@ -22,8 +28,9 @@ use std::{
     time::Duration,
 };
 
-/// Bits of a process id that count sessions; the bits above name the core.
-const SESSION_BITS: u32 = 20;
+/// The low bits of a process id number the sessions of a node: the number modulo the node's cores is the session's core.
+/// The ten bits above name the node, as they do in a timestamp, so process ids are unique in the cluster.
+const SESSION_BITS: u32 = 21;
 const SESSION_MASK: u32 = (1 << SESSION_BITS) - 1;
 
 /// What a coordinator counts.
@@ -80,9 +87,13 @@ impl Metrics {
 pub struct Core {
     pub shard: Shard,
     pub metrics: Metrics,
-    /// Sessions that can be cancelled, by their number on this core.
+    /// The open sessions, by their number on this node.
     sessions: RefCell<BTreeMap<u32, Canceller>>,
     next_session: Cell<u32>,
+    /// The counters of the statistics views.
+    pub activity: Activity,
+    /// The rows of system relations that were made last.
+    pub system_rows: RefCell<crate::sql::system::Cache>,
     /// About how many rows tables have.
     pub live: Rc<Live>,
     /// A tablet that this core has closed a partition of, to hand it over.
@@ -97,12 +108,13 @@ pub struct Core {
 struct Canceller {
     secret: i32,
     cancel: Weak<Cancel>,
+    activity: Rc<SessionActivity>,
 }
 
 impl Core {
     /// The shared state of a shard's core. It receives the cancel requests for the core's sessions.
     pub fn new(shard: Shard, metrics: Metrics) -> Rc<Core> {
-        // Not the same on every node: who names a session on the wrong one is not to meet another.
+        // A process id from before a restart should not name a new session.
         let first_session = shard.env().wall_micros() as u32 & SESSION_MASK;
         let core = Rc::new(Core {
             shard,
@@ -110,6 +122,8 @@ impl Core {
             sessions: RefCell::default(),
             next_session: Cell::new(first_session),
 
+            activity: Activity::default(),
+            system_rows: RefCell::default(),
             live: Rc::default(),
             closing: Cell::default(),
             sessions_max: Cell::new(None),
@@ -119,6 +133,10 @@ impl Core {
         let canceller = Rc::downgrade(&core);
         core.shard.on_cancel(Rc::new(move |number, how| {
             canceller.upgrade().is_some_and(|core: Rc<Core>| core.stop_here(number, how))
+        }));
+        let observer = Rc::downgrade(&core);
+        core.shard.on_activity(Rc::new(move |request| {
+            observer.upgrade().map(|core| cluster_activity::answer(&core, request)).unwrap_or_default()
         }));
         let (reporter, began) = (Rc::downgrade(&core), core.shard.env().now());
         core.shard.on_metrics(Rc::new(move || {
@@ -150,17 +168,22 @@ impl Core {
         }
     }
 
-    /// Stops the session with a process id of this node; false if there is none.
+    /// Where the session with this process id would be; `None` if its node is no member.
+    pub fn seat_of(&self, process_id: i32) -> Option<Seat> {
+        let process = u32::try_from(process_id).ok().filter(|process| process & SESSION_MASK != 0)?;
+        let topology = self.shard.control().topology();
+        let (node, member) = topology.members.iter().find(|(node, _)| node_bits(node.0) == process & !SESSION_MASK)?;
+        Some(Seat { node: *node, core: ShardId((process & SESSION_MASK).checked_rem(member.cores.into())? as u16) })
+    }
+
+    /// Stops a session of any node; false if there is none.
     pub async fn stop(&self, process_id: i32, how: Stop) -> Result<bool> {
-        let Ok(process) = u32::try_from(process_id) else { return Ok(false) };
-        let (core, number) = ((process >> SESSION_BITS) as u16, process & SESSION_MASK);
-        if core >= self.shard.count() {
-            return Ok(false);
+        let (Some(seat), router) = (self.seat_of(process_id), self.shard.router()) else { return Ok(false) };
+        if seat.node != router.node() {
+            // Older nodes number their sessions in another way.
+            router.require_feature(crate::base::features::Feature::ApplicationSql)?;
         }
-        if ShardId(core) == self.shard.id() {
-            return Ok(self.stop_here(number, how));
-        }
-        self.shard.router().call_core(ShardId(core), calls::CancelSession { session: number, how }).await
+        router.call_seat(seat, calls::CancelSession { session: process_id as u32 & SESSION_MASK, how }).await
     }
 
     fn stop_here(&self, number: u32, how: Stop) -> bool {
@@ -180,16 +203,35 @@ impl Core {
     }
 
     /// Enters a session and gives it its process id.
-    pub fn register(&self, secret: i32, cancel: &Rc<Cancel>) -> i32 {
-        let mut sessions = self.sessions.borrow_mut();
-        let mut number = self.next_session.get();
-        while sessions.contains_key(&number) || number == 0 {
-            number = (number + 1) & SESSION_MASK;
-        }
-        self.next_session.set((number + 1) & SESSION_MASK);
-        sessions.insert(number, Canceller { secret, cancel: Rc::downgrade(cancel) });
+    pub fn register_session(&self, secret: i32, cancel: &Rc<Cancel>, client: Client) -> Result<Rc<SessionActivity>> {
+        let (mut sessions, cores) = (self.sessions.borrow_mut(), u32::from(self.shard.count()).max(1));
+        let (slots, first) = (SESSION_MASK / cores, self.next_session.get());
+        let mut numbers = (first..first + slots).map(|slot| slot % slots * cores + u32::from(self.shard.id().0));
+        let Some(number) = numbers.find(|number| *number != 0 && !sessions.contains_key(number)) else {
+            return Err(Error::new(SqlState::TOO_MANY_CONNECTIONS, "sorry, too many clients already"));
+        };
+        self.next_session.set(number / cores + 1);
+        let process_id = (node_bits(self.shard.router().node().0) | number) as i32;
+        let activity = self.activity.open_session(process_id, client, self.shard.env());
+        sessions.insert(number, Canceller { secret, cancel: Rc::downgrade(cancel), activity: activity.clone() });
         self.metrics.sessions.set(sessions.len() as i64);
-        ((u32::from(self.shard.id().0) << SESSION_BITS) | number) as i32
+        Ok(activity)
+    }
+
+    pub fn register(&self, secret: i32, cancel: &Rc<Cancel>) -> i32 {
+        let (role, database) = (crate::base::ids::RoleId::ADMINISTRATOR, Default::default());
+        let client = Client { role, user: String::new(), database, remote: String::new() };
+        self.register_session(secret, cancel, client).map_or(0, |activity| activity.process_id)
+    }
+
+    /// The state of a session of this core.
+    pub fn session_activity(&self, process_id: i32) -> Option<Rc<SessionActivity>> {
+        self.sessions.borrow().get(&(process_id as u32 & SESSION_MASK)).map(|session| session.activity.clone())
+    }
+
+    /// That of all its sessions.
+    pub(super) fn session_activities(&self) -> Vec<Rc<SessionActivity>> {
+        self.sessions.borrow().values().map(|session| session.activity.clone()).collect()
     }
 
     pub fn unregister(&self, process_id: i32) {
@@ -197,4 +239,9 @@ impl Core {
         sessions.remove(&(process_id as u32 & SESSION_MASK));
         self.metrics.sessions.set(sessions.len() as i64);
     }
+}
+
+/// A node's part of its process ids.
+fn node_bits(node: u32) -> u32 {
+    (node % Timestamp::NODES_MAX as u32) << SESSION_BITS
 }

@@ -27,7 +27,6 @@ pub struct ActivityReport {
     pub statements: ::prost::alloc::vec::Vec<StatementReport>,
     #[prost(message, repeated, tag = "3")]
     pub scans: ::prost::alloc::vec::Vec<ScanReport>,
-    /// Only the first core reports these, for its whole node.
     #[prost(message, repeated, tag = "4")]
     pub writes: ::prost::alloc::vec::Vec<WriteReport>,
     #[prost(message, repeated, tag = "5")]

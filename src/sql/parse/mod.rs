@@ -23,6 +23,7 @@ mod grants;
 mod identifiers;
 pub(super) mod keywords;
 mod lists;
+pub(crate) mod normalize;
 mod operand;
 mod rewrite;
 mod roles;

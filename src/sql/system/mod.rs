@@ -3,6 +3,7 @@
 //! Each relation has its columns as in PostgreSQL 15 and a function that makes its rows; those of features that do not
 //! exist here are empty. Nothing is stored. Start with [`relation`] and [`rows`].
 
+mod cache;
 mod columns;
 mod constraints;
 mod database;
@@ -17,6 +18,8 @@ mod roles;
 pub(crate) mod show;
 mod statistics;
 mod types;
+
+pub(crate) use cache::Cache;
 
 use super::expr::Context;
 use crate::{
@@ -43,6 +46,20 @@ pub struct Relation {
 }
 
 impl Relation {
+    /// Appends `tableoid` and `xmin`. Rows have no versions, so all of them count as frozen.
+    pub(crate) fn with_system_columns(&self, mut rows: Vec<Vec<Value>>) -> Vec<Vec<Value>> {
+        rows.iter_mut().for_each(|row| row.extend([Value::Oid(self.oid), Value::Oid(2)]));
+        rows
+    }
+
+    /// All its rows and columns, with the system columns.
+    pub(crate) fn batches(&self, context: &Context) -> Vec<Batch> {
+        let session = &context.session;
+        let rows = (self.rows)(&View { catalog: &session.catalog, database: session.database_id, context });
+        let types: Vec<DataType> = self.columns.iter().map(|column| column.1).chain([words::OID; 2]).collect();
+        batches(self.with_system_columns(rows), &Vec::from_iter(0..types.len()), &types)
+    }
+
     /// Whether it shows password verifiers, or values of every table.
     pub fn is_for_superusers(&self) -> bool {
         matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
@@ -150,6 +167,12 @@ pub fn rows(relation: &str, catalog: &Catalog, database: DatabaseId, context: &C
         return Err(Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{relation}\" does not exist")));
     };
     Ok((found.rows)(&View { catalog, database, context }))
+}
+
+/// A system relation by its name as `schema.name`.
+pub(crate) fn find(name: &str) -> Result<&'static Relation> {
+    let found = name.split_once('.').and_then(|(schema, name)| relation(Some(schema), name));
+    found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
 }
 
 /// Rows as batches of the columns at `columns`, whose types are `types`.

@@ -1,0 +1,69 @@
+//! The rows of the system relations that a core has made last.
+//!
+//! Reflection queries read the same relation in a subquery for each column of each table. Its rows depend only on the
+//! session's facts, which are replaced whenever the catalog, the role or a setting changes.
+
+use super::Relation;
+use crate::{base::batch::Batch, sql::expr::SessionFacts};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Weak},
+};
+
+/// A core holds the rows of this many sessions, the most recent first.
+const SESSIONS_MAX: usize = 4;
+/// And no more bytes than this.
+const BYTES_MAX: usize = 16 << 20;
+
+/// See the module.
+#[derive(Default)]
+pub struct Cache {
+    sessions: Vec<Rows>,
+}
+
+struct Rows {
+    facts: Weak<SessionFacts>,
+    relations: BTreeMap<u32, Vec<Batch>>,
+    bytes: usize,
+}
+
+impl Cache {
+    /// These columns of a relation, if its rows are there.
+    pub fn get(&self, facts: &Arc<SessionFacts>, relation: &Relation, columns: &[usize]) -> Option<Vec<Batch>> {
+        let rows = self.sessions.iter().find(|rows| rows.facts.as_ptr() == Arc::as_ptr(facts))?;
+        rows.relations.get(&relation.oid).map(|whole| projected(whole, columns))
+    }
+
+    /// Stores all columns of a relation if there is room, and returns some of them.
+    pub fn insert(
+        &mut self,
+        facts: &Arc<SessionFacts>,
+        relation: &Relation,
+        whole: Vec<Batch>,
+        columns: &[usize],
+    ) -> Vec<Batch> {
+        let (wanted, bytes) = (projected(&whole, columns), whole.iter().map(Batch::bytes).sum::<usize>());
+        self.sessions.retain(|rows| rows.facts.strong_count() > 0);
+        let mut own = match self.sessions.iter().position(|rows| rows.facts.as_ptr() == Arc::as_ptr(facts)) {
+            Some(place) => self.sessions.remove(place),
+            None => Rows { facts: Arc::downgrade(facts), relations: BTreeMap::new(), bytes: 0 },
+        };
+        if own.bytes + bytes <= BYTES_MAX {
+            own.bytes += bytes;
+            own.relations.insert(relation.oid, whole);
+        }
+        self.sessions.insert(0, own);
+        while self.sessions.len() > SESSIONS_MAX || self.sessions.iter().map(|it| it.bytes).sum::<usize>() > BYTES_MAX {
+            self.sessions.pop();
+        }
+        wanted
+    }
+}
+
+fn projected(whole: &[Batch], columns: &[usize]) -> Vec<Batch> {
+    let project = |batch: &Batch| Batch {
+        rows: batch.rows,
+        columns: columns.iter().filter_map(|&column| batch.columns.get(column).cloned()).collect(),
+    };
+    whole.iter().map(project).collect()
+}
