@@ -146,6 +146,18 @@ impl Error {
         self
     }
 
+    /// Replaces its message, detail, hint and context where `replace` gives another text.
+    pub(crate) fn map_texts(mut self, replace: impl Fn(&str) -> Option<String>) -> Error {
+        let inner = &mut *self.0;
+        let optional = [&mut inner.detail, &mut inner.hint, &mut inner.context].into_iter().flatten();
+        for text in optional.chain([&mut inner.message]) {
+            if let Some(replaced) = replace(text) {
+                *text = replaced;
+            }
+        }
+        self
+    }
+
     /// Adds the CONTEXT line: what was being done where it happened.
     pub fn with_context(mut self, context: impl Into<String>) -> Error {
         self.0.context = Some(context.into());

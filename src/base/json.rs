@@ -1,8 +1,7 @@
 //! JSON: reading with PostgreSQL's strictness, and writing as `jsonb` shows it.
 //!
 //! A `json` value is the text that came in, checked; a `jsonb` value is the text that [`Json::write`] makes: members
-//! sorted by length and then bytes, the last of equal names kept, numbers as `numeric` writes them. Values are compared
-//! as these texts, so `1` and `1.0` differ, unlike in PostgreSQL.
+//! sorted by length and then bytes, the last of equal names kept, numbers as `numeric` writes them.
 
 use super::fiber;
 use super::limits::{JSON_DEPTH_MAX, NESTED_VALUE_BYTES_MAX};
@@ -293,6 +292,44 @@ impl Json {
         });
         members.dedup_by(|(a, _), (b, _)| a == b);
         Json::Object(members)
+    }
+
+    /// The position of a name among the members of an object, or where it would be inserted.
+    pub(crate) fn find_member(members: &[(String, Json)], name: &str) -> std::result::Result<usize, usize> {
+        members.binary_search_by(|(other, _)| (other.len(), other.as_str()).cmp(&(name.len(), name)))
+    }
+
+    /// The value of a member, if this is an object that has it.
+    pub(crate) fn member(&self, name: &str) -> Option<&Json> {
+        let Json::Object(members) = self else { return None };
+        Json::find_member(members, name).ok().map(|position| &members[position].1)
+    }
+
+    /// As `jsonb_typeof` gives it.
+    pub(crate) fn type_name(&self) -> &'static str {
+        match self {
+            Json::Null => "null",
+            Json::Bool(_) => "boolean",
+            Json::Number(_) => "number",
+            Json::String(_) => "string",
+            Json::Array(_) => "array",
+            Json::Object(_) => "object",
+        }
+    }
+
+    /// About how much memory it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        fiber::charge(20);
+        size_of::<(String, Json)>()
+            + match self {
+                Json::Null | Json::Bool(_) => 0,
+                Json::Number(number) => number.heap_bytes(),
+                Json::String(text) => text.len(),
+                Json::Array(values) => fiber::recurse(|| values.iter().map(Json::bytes).sum()),
+                Json::Object(members) => {
+                    fiber::recurse(|| members.iter().map(|(name, it)| name.len() + it.bytes()).sum())
+                }
+            }
     }
 
     /// Adds the text that jsonb shows.

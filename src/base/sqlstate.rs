@@ -27,6 +27,10 @@ impl SqlState {
     pub const INVALID_GRANT_OPERATION: SqlState = SqlState(*b"0LP01");
     /// `21000`
     pub const CARDINALITY_VIOLATION: SqlState = SqlState(*b"21000");
+    /// `2202G`
+    pub const INVALID_TABLESAMPLE_REPEAT: SqlState = SqlState(*b"2202G");
+    /// `2202H`
+    pub const INVALID_TABLESAMPLE_ARGUMENT: SqlState = SqlState(*b"2202H");
     /// `22000`
     pub const DATA_EXCEPTION: SqlState = SqlState(*b"22000");
     /// `22001`
