@@ -148,11 +148,12 @@ pub fn to_numeric(value: &Value) -> Result<Numeric> {
 ///
 /// An explicit cast cuts strings that are too long; an assignment refuses them with 22001.
 pub fn apply_modifier(value: Value, data_type: DataType, explicit: bool) -> Result<Value> {
-    if data_type.modifier < 0 {
+    if data_type.shown_modifier() < 0 {
         return Ok(value);
     }
     match value {
         Value::Text(text) => text::fit(&text, data_type, explicit).map(|fitted| Value::Text(Arc::from(fitted))),
+        Value::Bytea(bits) => text::bits::fit(bits, data_type, explicit),
         Value::Numeric(number) => number.fit(data_type).map(Value::Numeric),
         Value::Interval(interval) => Ok(Value::Interval(datetime::fit_interval(interval, data_type))),
         Value::Array(array) => {

@@ -1,6 +1,7 @@
 //! Random values for tests, from a seed. Values that sit on edges come often.
 
 use super::numeric::Numeric;
+use super::text::network::Network;
 use super::types::{DataType, KINDS, TypeKind};
 use super::value::{Array, Interval, Value};
 use bigdecimal::BigDecimal;
@@ -105,6 +106,23 @@ impl Generator {
             TypeKind::Uuid => Value::Uuid(std::array::from_fn(|_| self.next() as u8)),
             TypeKind::Json | TypeKind::Jsonb => Value::text(format!("{{\"a\": {}}}", self.below(100))),
             TypeKind::Char => Value::text("x"),
+            TypeKind::Inet | TypeKind::Cidr => {
+                let (high, low) = (u128::from(self.next()), u128::from(self.next()));
+                let address = match self.below(2) {
+                    0 => Network { is_v6: false, address: low >> 32, bits: self.below(33) as u8 },
+                    _ => Network {
+                        is_v6: true,
+                        address: (high << 64 | low) >> self.below(128),
+                        bits: self.below(129) as u8,
+                    },
+                };
+                if data_type.kind == TypeKind::Cidr { address.network().value() } else { address.value() }
+            }
+            TypeKind::Macaddr | TypeKind::Tid => Value::bytea(&self.next().to_be_bytes()[..6]),
+            TypeKind::Macaddr8 | TypeKind::PgLsn => Value::bytea(self.next().to_be_bytes()),
+            TypeKind::Bit | TypeKind::Varbit => {
+                Value::bytea(self.bytes(20).iter().map(|byte| b'0' + byte % 2).collect::<Vec<u8>>())
+            }
             kind if kind.is_oid() => Value::Oid(self.next() as u32),
             _ => Value::text(self.text()),
         }
@@ -128,6 +146,6 @@ impl Generator {
 
 /// Types that columns can have, and arrays of them.
 pub(crate) fn column_types() -> Vec<DataType> {
-    let kinds = KINDS.iter().filter(|kind| !matches!(kind, TypeKind::Unknown | TypeKind::Void | TypeKind::Record));
+    let kinds = KINDS.iter().filter(|kind| !kind.is_pseudo() && kind.array_oid() != 0);
     kinds.flat_map(|kind| [DataType::of(*kind), DataType::array_of(*kind)]).collect()
 }

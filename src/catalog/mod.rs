@@ -32,6 +32,7 @@ mod statistics;
 mod stored;
 mod stored_sql;
 pub(crate) mod trigger;
+pub(crate) mod user_type;
 mod verifier;
 
 pub use acl::{Acl, Grant, ObjectKind, Privileges};

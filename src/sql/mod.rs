@@ -25,6 +25,7 @@ pub(crate) mod settings;
 pub(crate) mod spans;
 pub mod statistics;
 pub mod system;
+pub(crate) mod types;
 pub mod utility;
 
 pub use bind::BindContext;

@@ -1,4 +1,4 @@
-//! Binary form of arrays and anonymous rows.
+//! Binary form of arrays and rows.
 //!
 //! ```text
 //! array:   dimensions i32 | has nulls i32 | element oid u32 | (length i32, lower bound i32) … | elements
@@ -6,8 +6,9 @@
 //! element: length i32, -1 for NULL | bytes
 //! ```
 
-use super::{decode, encode, malformed, too_short};
+use super::{decode_with, encode_with, malformed, too_short};
 use crate::base::sqlstate::SqlState;
+use crate::base::text::{Style, user::anonymous_input};
 use crate::base::types::{DataType, TypeKind};
 use crate::base::value::{ARRAY_DIMENSIONS_MAX, Array, ArrayBuilder, Value};
 use crate::error::{Error, Result};
@@ -36,7 +37,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-pub(super) fn decode_array(bytes: &[u8], data_type: DataType) -> Result<Array> {
+pub(super) fn decode_array(bytes: &[u8], data_type: DataType, style: &Style) -> Result<Array> {
     let mut reader = Reader { bytes };
     let count = reader.integer()?;
     let invalid = |message: String| Error::new(SqlState::INVALID_BINARY_REPRESENTATION, message);
@@ -51,7 +52,7 @@ pub(super) fn decode_array(bytes: &[u8], data_type: DataType) -> Result<Array> {
     }
     let element = data_type.element();
     let oid = reader.integer()? as u32;
-    if oid != element.kind.oid() {
+    if !style.types.is_oid_of(oid, element) {
         let message = format!("binary data has array element type {oid} but expected {}", element.kind.oid());
         return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
     }
@@ -72,7 +73,7 @@ pub(super) fn decode_array(bytes: &[u8], data_type: DataType) -> Result<Array> {
     let mut values = ArrayBuilder::default();
     for _ in 0..total {
         values.push(match reader.element(data_type)? {
-            Some(bytes) => decode(bytes, element)?,
+            Some(bytes) => decode_with(bytes, element, style)?,
             None => Value::Null,
         })?;
     }
@@ -85,18 +86,18 @@ fn put(number: i32, out: &mut Vec<u8>) {
 }
 
 /// An element with its length in front.
-fn put_element(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+fn put_element(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     if value.is_null() {
         return put(-1, out);
     }
     let at = out.len();
     put(0, out);
-    encode(value, data_type, out);
+    encode_with(value, data_type, style, out);
     let length = (out.len() - at - 4) as i32;
     out[at..at + 4].copy_from_slice(&length.to_be_bytes());
 }
 
-pub(super) fn encode_array(array: &Array, data_type: DataType, out: &mut Vec<u8>) {
+pub(super) fn encode_array(array: &Array, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     let element = data_type.element();
     put(array.dimensions.len() as i32, out);
     put(i32::from(array.values.iter().any(Value::is_null)), out);
@@ -106,18 +107,37 @@ pub(super) fn encode_array(array: &Array, data_type: DataType, out: &mut Vec<u8>
         put(*lower, out);
     }
     for value in &array.values {
-        put_element(value, element, out);
+        put_element(value, element, style, out);
     }
 }
 
-/// The fields of an anonymous row carry their types; they are taken from the values.
-pub(super) fn encode_record(values: &[Value], out: &mut Vec<u8>) {
-    put(values.len() as i32, out);
-    for value in values {
-        let data_type = value.natural_type();
-        put(data_type.oid() as i32, out);
-        put_element(value, data_type, out);
+pub(crate) fn encode_record(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
+    let Value::Record(values) = value else { return };
+    let fields = style.types.row(data_type, values);
+    put(fields.len() as i32, out);
+    for (field, value) in &fields {
+        put(field.declared().oid() as i32, out);
+        put_element(value, field.data_type, style, out);
     }
+}
+
+pub(crate) fn decode_record(bytes: &[u8], data_type: DataType, style: &Style) -> Result<Value> {
+    let fields = style.types.fields(data_type).ok_or_else(anonymous_input)?;
+    let mut reader = Reader { bytes };
+    let (count, expected) = (reader.integer()?, fields.iter().filter(|field| !field.dropped).count());
+    if usize::try_from(count) != Ok(expected) {
+        let message = format!("wrong number of columns: {count}, expected {expected}");
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    let row = style.types.build_row(data_type, |field| {
+        let oid = reader.integer()? as u32;
+        if !style.types.is_oid_of(oid, field.data_type) {
+            let message = format!("binary data has type {oid} instead of expected {}", field.declared().oid());
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+        }
+        reader.element(data_type)?.map_or(Ok(Value::Null), |bytes| decode_with(bytes, field.data_type, style))
+    })?;
+    if reader.bytes.is_empty() { Ok(row) } else { Err(malformed(data_type)) }
 }
 
 impl Value {

@@ -1,11 +1,12 @@
 //! Binary form straight from typed columns: the inner loop of every answer in binary format.
 
-use super::encode;
+use super::encode_with;
 use crate::base::batch::{Column, ColumnData};
+use crate::base::text::Style;
 use crate::base::types::{DataType, TypeKind};
 
 /// Adds the bytes of a row's value, without their length; nothing for NULL.
-pub fn write_column_value(column: &Column, row: usize, data_type: DataType, out: &mut Vec<u8>) {
+pub fn write_column_value(column: &Column, row: usize, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     if column.is_null(row) {
         return;
     }
@@ -17,10 +18,10 @@ pub fn write_column_value(column: &Column, row: usize, data_type: DataType, out:
             out.extend_from_slice(&vector[row].to_be_bytes());
         }
         ColumnData::Float8(vector) => out.extend_from_slice(&vector[row].to_be_bytes()),
-        ColumnData::Text(_) if matches!(data_type.kind, TypeKind::Jsonb | TypeKind::Char) => {
-            encode(&column.value(row), data_type, out);
+        ColumnData::Text(_) if matches!(data_type.kind, TypeKind::Jsonb | TypeKind::Jsonpath | TypeKind::Char) => {
+            encode_with(&column.value(row), data_type, style, out);
         }
         ColumnData::Text(strings) => out.extend_from_slice(strings.get_bytes(row)),
-        ColumnData::Values(values) => encode(&values[row], data_type, out),
+        ColumnData::Values(values) => encode_with(&values[row], data_type, style, out),
     }
 }

@@ -4,7 +4,7 @@
 //! small multiple of what came in. [`encode`] adds a value's bytes, without the length that stands before them on the
 //! wire.
 
-mod array;
+pub(crate) mod array;
 mod columns;
 mod numeric;
 
@@ -12,17 +12,27 @@ pub use columns::write_column_value;
 
 use crate::base::datetime::{self, range};
 use crate::base::sqlstate::SqlState;
-use crate::base::text;
+use crate::base::text::{self, Style};
 use crate::base::types::{DataType, TypeKind};
 use crate::base::value::{Interval, Value};
 use crate::error::{Error, Result};
 use std::sync::Arc;
 
-/// Reads a value.
+/// Reads a value of a built-in type.
 pub fn decode(bytes: &[u8], data_type: DataType) -> Result<Value> {
+    decode_with(bytes, data_type, &Style::default())
+}
+
+/// Reads a value.
+pub fn decode_with(bytes: &[u8], data_type: DataType, style: &Style) -> Result<Value> {
     if data_type.array {
-        return array::decode_array(bytes, data_type).map(|array| Value::Array(Arc::new(array)));
+        return array::decode_array(bytes, data_type, style).map(|array| Value::Array(Arc::new(array)));
     }
+    (data_type.kind.functions().receive)(bytes, data_type, style)
+}
+
+/// The receive function of the types that have a [`Value`] variant of their own.
+pub(crate) fn decode_scalar(bytes: &[u8], data_type: DataType, _: &Style) -> Result<Value> {
     Ok(match data_type.kind {
         TypeKind::Bool => Value::Bool(fixed::<1>(bytes, data_type)? != [0]),
         TypeKind::Int2 => Value::Int2(i16::from_be_bytes(fixed(bytes, data_type)?)),
@@ -38,9 +48,9 @@ pub fn decode(bytes: &[u8], data_type: DataType) -> Result<Value> {
         TypeKind::Uuid => Value::Uuid(fixed(bytes, data_type)?),
         kind if kind.is_oid() => Value::Oid(u32::from_be_bytes(fixed(bytes, data_type)?)),
         TypeKind::Numeric => Value::Numeric(numeric::decode(bytes)?.fit(data_type)?),
-        TypeKind::Json => return text::parse(utf8(bytes)?, data_type),
-        TypeKind::Jsonb => return text::parse(utf8(jsonb_text(bytes)?)?, data_type),
-        TypeKind::Void | TypeKind::Record => return Err(Error::unsupported(format!("input of type {data_type}"))),
+        TypeKind::Jsonb | TypeKind::Jsonpath => return text::parse(utf8(jsonb_text(bytes)?)?, data_type),
+        kind if kind.is_textual() => return text::parse(utf8(bytes)?, data_type),
+        kind if kind.is_pseudo() => return Err(Error::unsupported(format!("input of type {data_type}"))),
         _ => return decode_moment(bytes, data_type),
     })
 }
@@ -119,11 +129,11 @@ fn fixed<const N: usize>(bytes: &[u8], data_type: DataType) -> Result<[u8; N]> {
     bytes.try_into().map_err(|_| malformed(data_type))
 }
 
-fn malformed(data_type: DataType) -> Error {
+pub(crate) fn malformed(data_type: DataType) -> Error {
     Error::new(SqlState::INVALID_BINARY_REPRESENTATION, format!("incorrect binary data format for type {data_type}"))
 }
 
-fn utf8(bytes: &[u8]) -> Result<&str> {
+pub(crate) fn utf8(bytes: &[u8]) -> Result<&str> {
     std::str::from_utf8(bytes).map_err(|error| invalid_utf8(bytes, error.valid_up_to()))
 }
 
@@ -134,8 +144,21 @@ pub fn invalid_utf8(bytes: &[u8], at: usize) -> Error {
     Error::new(SqlState::CHARACTER_NOT_IN_REPERTOIRE, message)
 }
 
-/// Adds a value's bytes; nothing for NULL.
+/// Adds the bytes of a value of a built-in type; nothing for NULL.
 pub fn encode(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    encode_with(value, data_type, &Style::default(), out);
+}
+
+/// Adds a value's bytes; nothing for NULL.
+pub fn encode_with(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
+    match value {
+        Value::Bytea(_) => (data_type.kind.functions().send)(value, data_type, style, out),
+        _ => encode_scalar(value, data_type, style, out),
+    }
+}
+
+/// The send function of the types that have a [`Value`] variant of their own.
+pub(crate) fn encode_scalar(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     match value {
         Value::Null => {}
         Value::Bool(truth) => out.push(u8::from(*truth)),
@@ -149,7 +172,7 @@ pub fn encode(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
         Value::Float8(number) => out.extend_from_slice(&number.to_be_bytes()),
         Value::Text(text) if data_type.kind == TypeKind::Char => out.push(text::char_byte(text)),
         Value::Text(text) => {
-            if data_type.kind == TypeKind::Jsonb {
+            if matches!(data_type.kind, TypeKind::Jsonb | TypeKind::Jsonpath) {
                 out.push(JSONB_VERSION);
             }
             out.extend_from_slice(text.as_bytes());
@@ -166,8 +189,8 @@ pub fn encode(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
             out.extend_from_slice(&interval.days.to_be_bytes());
             out.extend_from_slice(&interval.months.to_be_bytes());
         }
-        Value::Array(values) => array::encode_array(values, data_type, out),
-        Value::Record(values) => array::encode_record(values, out),
+        Value::Array(values) => array::encode_array(values, data_type, style, out),
+        Value::Record(_) => array::encode_record(value, data_type, style, out),
     }
 }
 

@@ -17,7 +17,7 @@ fn bytes_read_back_as_the_same_value() {
             assert_eq!(to_text(&back, data_type), to_text(&value, data_type), "{data_type}");
             column.push(value);
             let mut again = Vec::new();
-            write_column_value(&column, row, data_type, &mut again);
+            write_column_value(&column, row, data_type, &Style::default(), &mut again);
             assert_eq!(again, bytes);
         }
     }

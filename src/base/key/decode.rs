@@ -2,7 +2,7 @@
 
 use super::encode::{
     ESCAPED_ZERO, NULL_FIRST, NULL_LAST, NUMERIC_INFINITY, NUMERIC_NAN, NUMERIC_NEGATIVE, NUMERIC_NEGATIVE_INFINITY,
-    NUMERIC_POSITIVE, NUMERIC_ZERO, PRESENT, SEQUENCE_END, TERMINATOR,
+    NUMERIC_POSITIVE, NUMERIC_ZERO, PRESENT, SEQUENCE_END, TERMINATOR, has_jsonb_keys,
 };
 use crate::base::numeric::Numeric;
 use crate::base::types::{DataType, TypeKind};
@@ -32,7 +32,7 @@ pub fn decode_value(input: &mut &[u8], data_type: DataType, descending: bool) ->
         _ => return Err(broken(data_type)),
     }
     let mut reader = Reader { bytes: rest, mask: if descending { 0xFF } else { 0x00 } };
-    let value = if data_type.array { reader.array(data_type) } else { reader.value(data_type) };
+    let value = if data_type.array { reader.array(|reader| reader.value(data_type)) } else { reader.value(data_type) };
     let value = value.ok_or_else(|| broken(data_type))?;
     *input = reader.bytes;
     Ok(value)
@@ -46,7 +46,7 @@ pub fn skip_value(mut input: &[u8], data_type: DataType, descending: bool) -> Op
             TypeKind::Int2 => return rest.get(2..),
             TypeKind::Int4 | TypeKind::Date => return rest.get(4..),
             TypeKind::Int8 | TypeKind::Timestamp | TypeKind::Timestamptz => return rest.get(8..),
-            kind if kind.is_textual() || kind == TypeKind::Bytea => loop {
+            kind if kind.is_textual() || kind.is_bytes() => loop {
                 let mask = if descending { 0xFF } else { 0x00 };
                 let zero = memchr::memchr(mask, rest)?;
                 let is_end = rest.get(zero + 1)? ^ mask != ESCAPED_ZERO;
@@ -65,20 +65,20 @@ fn broken(data_type: DataType) -> Error {
     Error::corrupt(format!("key column of type {data_type} cannot be decoded"))
 }
 
-struct Reader<'a> {
-    bytes: &'a [u8],
+pub(super) struct Reader<'a> {
+    pub bytes: &'a [u8],
     /// 0xFF when bytes are stored inverted.
-    mask: u8,
+    pub mask: u8,
 }
 
 impl Reader<'_> {
-    fn byte(&mut self) -> Option<u8> {
+    pub fn byte(&mut self) -> Option<u8> {
         let (first, rest) = self.bytes.split_first()?;
         self.bytes = rest;
         Some(first ^ self.mask)
     }
 
-    fn fixed<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub fn fixed<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (first, rest) = self.bytes.split_first_chunk::<N>()?;
         self.bytes = rest;
         Some(first.map(|byte| byte ^ self.mask))
@@ -92,7 +92,7 @@ impl Reader<'_> {
         self.fixed().map(|bytes| (u64::from_be_bytes(bytes) ^ (1 << 63)) as i64)
     }
 
-    fn value(&mut self, data_type: DataType) -> Option<Value> {
+    pub fn value(&mut self, data_type: DataType) -> Option<Value> {
         Some(match data_type.kind {
             TypeKind::Bool => match self.byte()? {
                 0 => Value::Bool(false),
@@ -105,6 +105,7 @@ impl Reader<'_> {
             TypeKind::Float4 => Value::Float4(self.float_32()?),
             TypeKind::Float8 => Value::Float8(self.float_64()?),
             TypeKind::Numeric => Value::Numeric(self.numeric(data_type)?),
+            TypeKind::Jsonb if has_jsonb_keys(data_type) => super::jsonb::decode(&self.escaped()?)?,
             kind if kind.is_textual() => {
                 let mut text = String::from_utf8(self.escaped()?).ok()?;
                 if kind == TypeKind::Bpchar {
@@ -114,7 +115,7 @@ impl Reader<'_> {
                 }
                 Value::Text(text.into())
             }
-            TypeKind::Bytea => Value::Bytea(Arc::from(self.escaped()?)),
+            kind if kind.is_bytes() => Value::Bytea(Arc::from(self.escaped()?)),
             TypeKind::Date => Value::Date(self.signed_32()?),
             TypeKind::Time => Value::Time(self.signed_64()?),
             TypeKind::Timetz => {
@@ -126,7 +127,7 @@ impl Reader<'_> {
             TypeKind::Interval => Value::Interval(self.interval()?),
             TypeKind::Uuid => Value::Uuid(self.fixed()?),
             kind if kind.is_oid() => Value::Oid(u32::from_be_bytes(self.fixed()?)),
-            // Anonymous rows carry no types to read them by, and stand in no key that is read back.
+            kind if kind.is_row() => super::row::decode(self, 0)?,
             _ => return None,
         })
     }
@@ -141,7 +142,7 @@ impl Reader<'_> {
         Some(f32::from_bits(if bits >> 31 == 1 { bits & !(1 << 31) } else { !bits }))
     }
 
-    fn escaped(&mut self) -> Option<Vec<u8>> {
+    pub fn escaped(&mut self) -> Option<Vec<u8>> {
         let mut found = Vec::new();
         loop {
             let zero = memchr::memchr(self.mask, self.bytes)?;
@@ -167,12 +168,12 @@ impl Reader<'_> {
         Interval::from_span_micros(span)
     }
 
-    fn array(&mut self, data_type: DataType) -> Option<Value> {
+    pub fn array(&mut self, element: impl Fn(&mut Self) -> Option<Value>) -> Option<Value> {
         let mut values = Vec::new();
         loop {
             match self.byte()? {
                 SEQUENCE_END => break,
-                PRESENT => values.push(self.value(data_type)?),
+                PRESENT => values.push(element(self)?),
                 NULL_LAST => values.push(Value::Null),
                 _ => return None,
             }
@@ -187,7 +188,7 @@ impl Reader<'_> {
         array.is_consistent().then(|| Value::Array(Arc::new(array)))
     }
 
-    fn numeric(&mut self, data_type: DataType) -> Option<Numeric> {
+    pub fn numeric(&mut self, data_type: DataType) -> Option<Numeric> {
         let number = match self.byte()? {
             NUMERIC_NEGATIVE_INFINITY => return Some(Numeric::NegativeInfinity),
             NUMERIC_INFINITY => return Some(Numeric::Infinity),

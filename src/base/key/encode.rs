@@ -41,7 +41,9 @@ pub fn encode_value(value: &Value, data_type: DataType, descending: bool, nulls_
     }
     out.push(PRESENT);
     let start = out.len();
-    if data_type.array {
+    if has_jsonb_keys(data_type) {
+        super::jsonb::encode(value, out);
+    } else if data_type.array {
         payload(value, data_type.kind, out);
     } else {
         typed_payload(value, data_type.kind, out);
@@ -49,6 +51,11 @@ pub fn encode_value(value: &Value, data_type: DataType, descending: bool, nulls_
     if descending {
         invert(&mut out[start..]);
     }
+}
+
+#[inline]
+pub(super) fn has_jsonb_keys(data_type: DataType) -> bool {
+    data_type.kind == TypeKind::Jsonb && data_type.has_ordered_keys()
 }
 
 /// Adds an ascending key column of text.
@@ -82,7 +89,7 @@ pub fn encode_column_value(
     out: &mut Vec<u8>,
 ) {
     let text = match &column.data {
-        ColumnData::Text(strings) if !column.is_null(row) => strings.get_bytes(row),
+        ColumnData::Text(strings) if !column.is_null(row) && !has_jsonb_keys(data_type) => strings.get_bytes(row),
         _ => return encode_value(&column.value(row), data_type, descending, nulls_first, out),
     };
     out.push(PRESENT);
@@ -113,7 +120,7 @@ fn typed_payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
     }
 }
 
-fn payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
+pub(super) fn payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
     match value {
         Value::Null => out.push(NULL_LAST),
         Value::Bool(truth) => out.push(u8::from(*truth)),
@@ -140,8 +147,8 @@ fn payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
         }
         Value::Uuid(bytes) => out.extend_from_slice(bytes),
         Value::Oid(number) => out.extend_from_slice(&number.to_be_bytes()),
-        Value::Array(array) => array_payload(array, kind, out),
-        Value::Record(values) => sequence(values, kind, out),
+        Value::Array(array) => array_payload(array, out, |value, out| payload(value, kind, out)),
+        Value::Record(values) => super::row::encode(values, out),
     }
 }
 
@@ -166,7 +173,7 @@ fn ordered_32(number: f32) -> u32 {
     if bits >> 31 == 1 { !bits } else { bits | (1 << 31) }
 }
 
-fn escaped(mut bytes: &[u8], out: &mut Vec<u8>) {
+pub(super) fn escaped(mut bytes: &[u8], out: &mut Vec<u8>) {
     while let Some(zero) = memchr::memchr(0, bytes) {
         out.extend_from_slice(&bytes[..=zero]);
         out.push(ESCAPED_ZERO);
@@ -176,18 +183,16 @@ fn escaped(mut bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&TERMINATOR);
 }
 
-fn sequence(values: &[Value], kind: TypeKind, out: &mut Vec<u8>) {
-    for value in values {
-        if !value.is_null() {
+pub(super) fn array_payload(array: &Array, out: &mut Vec<u8>, element: impl Fn(&Value, &mut Vec<u8>)) {
+    for value in &array.values {
+        if value.is_null() {
+            out.push(NULL_LAST);
+        } else {
             out.push(PRESENT);
+            element(value, out);
         }
-        payload(value, kind, out);
     }
     out.push(SEQUENCE_END);
-}
-
-fn array_payload(array: &Array, kind: TypeKind, out: &mut Vec<u8>) {
-    sequence(&array.values, kind, out);
     out.push(array.dimensions.len() as u8);
     for (length, _) in &array.dimensions {
         out.extend_from_slice(&length.to_be_bytes());
@@ -197,7 +202,7 @@ fn array_payload(array: &Array, kind: TypeKind, out: &mut Vec<u8>) {
     }
 }
 
-fn numeric(number: &Numeric, out: &mut Vec<u8>) {
+pub(super) fn numeric(number: &Numeric, out: &mut Vec<u8>) {
     match number {
         Numeric::NegativeInfinity => out.push(NUMERIC_NEGATIVE_INFINITY),
         Numeric::Infinity => out.push(NUMERIC_INFINITY),

@@ -19,6 +19,8 @@
 
 mod decode;
 mod encode;
+pub(crate) mod jsonb;
+mod row;
 
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,7 @@
 //! Rows to single values.
 
 use super::marker::Cursor;
+use crate::base::limits::VALUE_DEPTH_MAX;
 use crate::base::numeric::Numeric;
 use crate::base::types::{DataType, TypeKind};
 use crate::base::value::{Array, Interval, Value};
@@ -101,10 +102,27 @@ pub(super) fn broken() -> Error {
 }
 
 pub(super) fn value(cursor: &mut Cursor<'_>, data_type: DataType) -> Option<Value> {
-    if cursor.nil() {
-        return Some(Value::Null);
+    nested(cursor, data_type, 0)
+}
+
+#[inline]
+fn nested(cursor: &mut Cursor<'_>, data_type: DataType, depth: usize) -> Option<Value> {
+    match data_type.kind {
+        _ if cursor.nil() => Some(Value::Null),
+        _ if data_type.array => array(cursor, data_type, depth),
+        kind if kind.is_row() => record(cursor, depth),
+        kind => scalar(cursor, kind),
     }
-    if data_type.array { array(cursor, data_type) } else { scalar(cursor, data_type.kind) }
+}
+
+fn record(cursor: &mut Cursor<'_>, depth: usize) -> Option<Value> {
+    let count = cursor.array().filter(|count| count % 2 == 0 && depth <= VALUE_DEPTH_MAX)?;
+    let mut values = Vec::new();
+    for _ in 0..count / 2 {
+        let data_type = DataType::from_oid(u32::try_from(cursor.integer()?).ok()?)?;
+        values.push(nested(cursor, data_type, depth + 1)?);
+    }
+    Some(Value::Record(values.into()))
 }
 
 fn scalar(cursor: &mut Cursor<'_>, kind: TypeKind) -> Option<Value> {
@@ -117,7 +135,7 @@ fn scalar(cursor: &mut Cursor<'_>, kind: TypeKind) -> Option<Value> {
         TypeKind::Float8 => Value::Float8(cursor.float_64()?),
         TypeKind::Numeric => Value::Numeric(numeric(cursor.binary()?)?),
         kind if kind.is_textual() => Value::Text(Arc::from(cursor.string()?)),
-        TypeKind::Bytea => Value::Bytea(Arc::from(cursor.binary()?)),
+        kind if kind.is_bytes() => Value::Bytea(Arc::from(cursor.binary()?)),
         TypeKind::Date => Value::Date(i32::try_from(cursor.integer()?).ok()?),
         TypeKind::Time => Value::Time(cursor.integer()?),
         TypeKind::Timetz => {
@@ -158,7 +176,7 @@ fn numeric(bytes: &[u8]) -> Option<Numeric> {
     }
 }
 
-fn array(cursor: &mut Cursor<'_>, data_type: DataType) -> Option<Value> {
+fn array(cursor: &mut Cursor<'_>, data_type: DataType, depth: usize) -> Option<Value> {
     let count = cursor.array()?.checked_sub(1)?;
     let bounds = cursor.array()?;
     let mut dimensions = Vec::with_capacity(bounds.min(16) / 2);
@@ -169,7 +187,7 @@ fn array(cursor: &mut Cursor<'_>, data_type: DataType) -> Option<Value> {
     let element = data_type.element();
     let mut values = Vec::new();
     for _ in 0..count {
-        values.push(value(cursor, element)?);
+        values.push(nested(cursor, element, depth)?);
     }
     let array = Array { dimensions, values };
     (bounds % 2 == 0 && array.is_consistent()).then(|| Value::Array(Arc::new(array)))

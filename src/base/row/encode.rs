@@ -136,10 +136,16 @@ fn write(value: &Value, out: &mut Vec<u8>) {
             integers(&[i64::from(interval.months), i64::from(interval.days), interval.micros], out);
         }
         Value::Array(array) => write_array(array, out),
-        Value::Record(values) => {
-            array_header(values.len(), out);
-            values.iter().for_each(|value| write(value, out));
-        }
+        Value::Record(values) => write_record(values, out),
+    }
+}
+
+/// Each field follows the oid of its natural type, so that reading it needs no catalog.
+fn write_record(values: &[Value], out: &mut Vec<u8>) {
+    array_header(2 * values.len(), out);
+    for value in values {
+        integer(i64::from(value.natural_type().oid()), out);
+        write(value, out);
     }
 }
 

@@ -11,6 +11,8 @@
 //!   digits as a big-endian two's complement number (see [`encode()`])
 //! - interval: `[months, days, micros]`; timetz: `[micros, seconds west]`
 //! - array: `[[length, lower bound, …], value, value, …]`, row-major
+//! - enums, network addresses and bit strings: bytes
+//! - composite: `[type oid, value, type oid, value, …]`, with the built-in type that represents each field
 //!
 //! A row may be shorter than its table: columns that were added later have their `missing` value. Reading a column
 //! skips the others without decoding them. Stored bytes may be broken in any way: decoding gives XX001 and never

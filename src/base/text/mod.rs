@@ -9,10 +9,14 @@
 //! are not resolved here: only their numbers are.
 
 mod array;
+pub(crate) mod bits;
 mod columns;
+pub(crate) mod network;
 mod number;
 mod plain;
+pub(crate) mod positions;
 mod style;
+pub(crate) mod user;
 
 pub use columns::write_column_value;
 pub use style::{ByteaOutput, Style};
@@ -45,6 +49,11 @@ pub fn parse_with(text: &str, data_type: DataType, style: &Style) -> Result<Valu
         let array = array::parse(text, style.array_nulls, |item| parse_with(item, element, style))?;
         return Ok(Value::Array(Arc::new(array)));
     }
+    (data_type.kind.functions().input)(text, data_type, style)
+}
+
+/// The input function of the types that have a [`Value`] variant of their own.
+pub(crate) fn parse_scalar(text: &str, data_type: DataType, style: &Style) -> Result<Value> {
     Ok(match data_type.kind {
         TypeKind::Bool => Value::Bool(plain::parse_bool(text)?),
         TypeKind::Int2 => Value::Int2(parse_int(text, data_type.kind, i16::MIN.into(), i16::MAX.into())? as i16),
@@ -67,7 +76,9 @@ pub fn parse_with(text: &str, data_type: DataType, style: &Style) -> Result<Valu
             Value::Text(Arc::from(text))
         }
         TypeKind::Jsonb => Value::Text(Arc::from(json::canonical(text)?)),
-        TypeKind::Oid => Value::Oid(plain::parse_oid(text)?),
+        TypeKind::Oid | TypeKind::Xid | TypeKind::Cid => Value::Oid(plain::parse_oid(text)?),
+        kind if kind.is_textual() => Value::Text(Arc::from(plain::parse_text(text, data_type)?)),
+        TypeKind::Void => Value::Null,
         kind if kind.is_oid() => plain::parse_name_as_oid(text, kind).map(Value::Oid)?,
         _ => return Err(Error::unsupported(format!("input of type {data_type}"))),
     })
@@ -84,6 +95,14 @@ pub fn write(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
 
 /// Adds the text of a value; nothing for NULL.
 pub fn write_with(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
+    match value {
+        Value::Bytea(_) => (data_type.kind.functions().output)(value, data_type, style, out),
+        _ => write_scalar(value, data_type, style, out),
+    }
+}
+
+/// The output function of the types that have a [`Value`] variant of their own.
+pub(crate) fn write_scalar(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     match value {
         Value::Null => {}
         Value::Bool(truth) => out.push(if *truth { b't' } else { b'f' }),
@@ -116,14 +135,7 @@ pub fn write_with(value: &Value, data_type: DataType, style: &Style, out: &mut V
             let element = data_type.element();
             array::write(values, out, |value, out| write_with(value, element, style, out));
         }
-        Value::Record(values) => {
-            let field = |value: &Value| {
-                let mut text = Vec::new();
-                write_with(value, value.natural_type(), style, &mut text);
-                (!value.is_null()).then_some(text)
-            };
-            array::write_record(values.iter().map(field), out);
-        }
+        Value::Record(_) => user::write_row(value, data_type, style, out),
     }
 }
 

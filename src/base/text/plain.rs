@@ -209,7 +209,7 @@ pub(super) fn write_oid(oid: u32, kind: TypeKind, out: &mut Vec<u8>) {
             out.extend_from_slice(named.kind.shown().as_bytes());
             out.extend_from_slice(if named.array { b"[]" } else { b"" });
         }
-        _ if oid == 0 && kind != TypeKind::Oid => out.push(b'-'),
+        _ if oid == 0 && kind.is_object_name() => out.push(b'-'),
         _ => write_integer(oid, out),
     }
 }

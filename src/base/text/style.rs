@@ -1,6 +1,7 @@
 //! What of the text form a session may choose.
 
 use crate::base::datetime::{DateOrder, IntervalStyle, Zone};
+use crate::base::types::Types;
 
 /// How values are read and written. The default is what a new session has.
 #[derive(Clone, Debug)]
@@ -17,6 +18,8 @@ pub struct Style {
     pub zone: Zone,
     /// What `now` means: microseconds since 2000-01-01 UTC, the time at which the transaction began.
     pub now_micros: i64,
+    /// The labels and fields of user-defined types.
+    pub types: Types,
 }
 
 /// The setting `bytea_output`.
@@ -37,6 +40,7 @@ impl Default for Style {
             array_nulls: true,
             zone: Zone::Utc,
             now_micros: 0,
+            types: Types::default(),
         }
     }
 }

@@ -1,12 +1,22 @@
 //! SQL data types, with PostgreSQL's object ids and type modifiers.
 //!
-//! What users call a type, and what it is called when shown, is in [`names`]. Enums, domains and composite types are
-//! not here yet: a type is a [`TypeKind`] and nothing else.
+//! What users call a type, and what it is called when shown, is in [`names`]. Each kind has one row in [`facts`], which names its
+//! input, output and ordering in [`functions`]. An enum or composite type is a [`TypeKind`] with its oid; its labels and fields come
+//! from the catalog, through [`Types`]. A domain is its base type, plus checks that the binder adds.
 
+mod collation;
+mod facts;
+mod functions;
 pub mod interval;
 mod names;
+mod shapes;
+mod user;
 
+pub use collation::Collation;
+pub use facts::KINDS;
+pub(crate) use functions::Order;
 pub use names::{format_modifier, kind_from_name};
+pub use user::{DeclaredType, EnumLabel, RowField, TypeCatalog, Types, user_array_oid, user_element_oid};
 
 use serde::{Deserialize, Serialize};
 
@@ -50,6 +60,41 @@ pub enum TypeKind {
     Regtype,
     Regproc,
     Regnamespace,
+    Regrole,
+    Regprocedure,
+    Regoper,
+    Regoperator,
+    Regcollation,
+    Regconfig,
+    Xid,
+    Cid,
+    Tid,
+    PgLsn,
+    Aclitem,
+    PgNodeTree,
+    Refcursor,
+    Jsonpath,
+    Inet,
+    Cidr,
+    Macaddr,
+    Macaddr8,
+    Bit,
+    Varbit,
+    Cstring,
+    Trigger,
+    EventTrigger,
+    Internal,
+    Any,
+    AnyElement,
+    AnyArray,
+    AnyNonArray,
+    AnyEnum,
+    AnyCompatible,
+    AnyCompatibleArray,
+    /// The enum type with this oid. A value is the sort key of its label, so that renaming a label changes no row.
+    Enum(u32),
+    /// The composite type, or the row type of the table or view, with this oid.
+    Composite(u32),
 }
 
 /// A type as a column or expression has it. Arrays of any depth are one type, as in PostgreSQL.
@@ -59,7 +104,8 @@ pub struct DataType {
     pub kind: TypeKind,
     /// Whether it is an array.
     pub array: bool,
-    /// PostgreSQL's `atttypmod`: -1 for none, n+4 for varchar(n), ((p<<16)|s)+4 for numeric(p,s).
+    /// PostgreSQL's `atttypmod`: -1 for none, n+4 for varchar(n), ((p<<16)|s)+4 for numeric(p,s). It also holds the
+    /// collation of a string, the fields of an anonymous row, and the key encoding of `jsonb`.
     pub modifier: i32,
 }
 
@@ -86,83 +132,41 @@ impl DataType {
 
     /// The modifier as clients are told it.
     pub(crate) fn shown_modifier(&self) -> i32 {
-        if self.is_vector() { -1 } else { self.modifier }
+        match self.kind {
+            TypeKind::Record => -1,
+            _ => self.without_collation().modifier.max(-1),
+        }
+    }
+
+    /// The type without length, precision and collation. An anonymous row still has its fields.
+    pub fn bare(self) -> DataType {
+        if self.kind == TypeKind::Record { self } else { self.with_modifier(-1) }
+    }
+
+    /// The same type, whose keys are equal and ordered exactly as its values are. That changes only `jsonb`, whose keys were its
+    /// text in the first releases.
+    pub fn with_value_keys(self) -> DataType {
+        if self.kind == TypeKind::Jsonb { self.with_modifier(VALUE_KEYS_MODIFIER) } else { self }
+    }
+
+    /// Whether keys of this type are equal and ordered as the comparison operators have it, collations aside.
+    pub fn has_ordered_keys(&self) -> bool {
+        self.kind != TypeKind::Jsonb || self.modifier == VALUE_KEYS_MODIFIER
+    }
+
+    /// Whether nodes without the feature for application SQL can handle a column of this type.
+    pub fn is_released(&self) -> bool {
+        self.kind <= TypeKind::Regnamespace && self.modifier != VALUE_KEYS_MODIFIER && self.collation().is_none()
     }
 }
 
 /// Marks an array type as a vector; PostgreSQL has no modifier below -1.
 const VECTOR_MODIFIER: i32 = -2;
+const VALUE_KEYS_MODIFIER: i32 = -3;
 const INT2_VECTOR_OID: u32 = 22;
 const OID_VECTOR_OID: u32 = 30;
 
-/// What PostgreSQL's `pg_type` knows of a kind, in one row.
-struct Facts {
-    kind: TypeKind,
-    oid: u32,
-    /// 0 when there is no array of it.
-    array_oid: u32,
-    /// Bytes of a value; -1 when it varies.
-    length: i16,
-    /// `typcategory`.
-    category: u8,
-    preferred: bool,
-    /// `typname`.
-    name: &'static str,
-    /// What `format_type` shows.
-    shown: &'static str,
-}
-
-macro_rules! facts {
-    ($($kind:ident $oid:literal $array:literal $length:literal $category:literal $preferred:literal $name:literal $shown:literal;)*) => {
-        const FACTS: &[Facts] = &[$(Facts {
-            kind: TypeKind::$kind, oid: $oid, array_oid: $array, length: $length, category: $category,
-            preferred: $preferred == 1, name: $name, shown: $shown,
-        }),*];
-
-        /// Every kind there is.
-        pub const KINDS: &[TypeKind] = &[$(TypeKind::$kind),*];
-    };
-}
-
-// In the order of the declaration of `TypeKind`: `TypeKind::facts` indexes by it.
-facts! {
-    Unknown 705 0 -2 b'X' 0 "unknown" "unknown";
-    Void 2278 0 4 b'P' 0 "void" "void";
-    Record 2249 2287 -1 b'P' 0 "record" "record";
-    Bool 16 1000 1 b'B' 1 "bool" "boolean";
-    Int2 21 1005 2 b'N' 0 "int2" "smallint";
-    Int4 23 1007 4 b'N' 0 "int4" "integer";
-    Int8 20 1016 8 b'N' 0 "int8" "bigint";
-    Float4 700 1021 4 b'N' 0 "float4" "real";
-    Float8 701 1022 8 b'N' 1 "float8" "double precision";
-    Numeric 1700 1231 -1 b'N' 0 "numeric" "numeric";
-    Text 25 1009 -1 b'S' 1 "text" "text";
-    Varchar 1043 1015 -1 b'S' 0 "varchar" "character varying";
-    Bpchar 1042 1014 -1 b'S' 0 "bpchar" "character";
-    Char 18 1002 1 b'Z' 0 "char" "\"char\"";
-    Name 19 1003 64 b'S' 0 "name" "name";
-    Bytea 17 1001 -1 b'U' 0 "bytea" "bytea";
-    Date 1082 1182 4 b'D' 0 "date" "date";
-    Time 1083 1183 8 b'D' 0 "time" "time without time zone";
-    Timetz 1266 1270 12 b'D' 0 "timetz" "time with time zone";
-    Timestamp 1114 1115 8 b'D' 0 "timestamp" "timestamp without time zone";
-    Timestamptz 1184 1185 8 b'D' 1 "timestamptz" "timestamp with time zone";
-    Interval 1186 1187 16 b'T' 1 "interval" "interval";
-    Uuid 2950 2951 16 b'U' 0 "uuid" "uuid";
-    Json 114 199 -1 b'U' 0 "json" "json";
-    Jsonb 3802 3807 -1 b'U' 0 "jsonb" "jsonb";
-    Oid 26 1028 4 b'N' 1 "oid" "oid";
-    Regclass 2205 2210 4 b'N' 0 "regclass" "regclass";
-    Regtype 2206 2211 4 b'N' 0 "regtype" "regtype";
-    Regproc 24 1008 4 b'N' 0 "regproc" "regproc";
-    Regnamespace 4089 4090 4 b'N' 0 "regnamespace" "regnamespace";
-}
-
 impl TypeKind {
-    fn facts(self) -> &'static Facts {
-        &FACTS[self as usize]
-    }
-
     /// `typname`: `int4`.
     pub fn name(self) -> &'static str {
         self.facts().name
@@ -175,12 +179,56 @@ impl TypeKind {
 
     /// Object id of the type.
     pub fn oid(self) -> u32 {
-        self.facts().oid
+        self.user_oid().unwrap_or_else(|| self.facts().oid)
     }
 
     /// Object id of the array of it; 0 when there is none.
     pub fn array_oid(self) -> u32 {
-        self.facts().array_oid
+        self.user_oid().map_or_else(|| self.facts().array_oid, user_array_oid)
+    }
+
+    /// The oid of an enum or composite type.
+    pub fn user_oid(self) -> Option<u32> {
+        match self {
+            TypeKind::Enum(oid) | TypeKind::Composite(oid) => Some(oid),
+            _ => None,
+        }
+    }
+
+    /// Types whose values are [`Value::Record`](super::value::Value::Record).
+    pub fn is_row(self) -> bool {
+        matches!(self, TypeKind::Record | TypeKind::Composite(_))
+    }
+
+    /// Whether it is an enum type.
+    pub fn is_enum(self) -> bool {
+        matches!(self, TypeKind::Enum(_))
+    }
+
+    /// Types that no column can have.
+    pub fn is_pseudo(self) -> bool {
+        matches!(self.facts().category, b'P' | b'X')
+    }
+
+    /// Types that stand for the type of an argument.
+    pub fn is_polymorphic(self) -> bool {
+        (TypeKind::AnyElement..=TypeKind::AnyCompatibleArray).contains(&self)
+    }
+
+    /// Types whose values are [`Value::Bytea`](super::value::Value::Bytea), with bytes that sort as the values do.
+    pub fn is_bytes(self) -> bool {
+        use TypeKind as K;
+        matches!(self, K::Bytea | K::Enum(_) | K::Tid | K::PgLsn) || (K::Inet..=K::Varbit).contains(&self)
+    }
+
+    /// The reg* types, whose text is the name of an object.
+    pub fn is_object_name(self) -> bool {
+        (TypeKind::Regclass..=TypeKind::Regconfig).contains(&self)
+    }
+
+    /// Types that can have a collation.
+    pub fn is_collatable(self) -> bool {
+        matches!(self, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name)
     }
 
     /// Integer types of any width.
@@ -205,15 +253,17 @@ impl TypeKind {
                 | TypeKind::Name
                 | TypeKind::Json
                 | TypeKind::Jsonb
+                | TypeKind::Aclitem
+                | TypeKind::PgNodeTree
+                | TypeKind::Refcursor
+                | TypeKind::Jsonpath
+                | TypeKind::Cstring
         )
     }
 
-    /// oid and the reg* types: [`Value::Oid`](super::value::Value::Oid).
+    /// oid, the reg* types, xid and cid: [`Value::Oid`](super::value::Value::Oid).
     pub fn is_oid(self) -> bool {
-        matches!(
-            self,
-            TypeKind::Oid | TypeKind::Regclass | TypeKind::Regtype | TypeKind::Regproc | TypeKind::Regnamespace
-        )
+        self.is_object_name() || matches!(self, TypeKind::Oid | TypeKind::Xid | TypeKind::Cid)
     }
 }
 
@@ -245,7 +295,7 @@ impl DataType {
     pub fn length(&self) -> Option<usize> {
         match self.kind {
             TypeKind::Varchar | TypeKind::Bpchar if self.modifier >= MODIFIER_HEADER => {
-                usize::try_from(self.modifier - MODIFIER_HEADER).ok()
+                usize::try_from(self.without_collation().modifier - MODIFIER_HEADER).ok()
             }
             _ => None,
         }
@@ -283,14 +333,14 @@ impl DataType {
         }
     }
 
-    /// The type of an object id, without a modifier.
+    /// The built-in type of an object id, without a modifier.
     pub fn from_oid(oid: u32) -> Option<DataType> {
-        FACTS.iter().find_map(|facts| match oid {
+        KINDS.iter().find_map(|&kind| match oid {
             0 => None,
             INT2_VECTOR_OID => Some(DataType::vector_of(TypeKind::Int2)),
             OID_VECTOR_OID => Some(DataType::vector_of(TypeKind::Oid)),
-            _ if facts.oid == oid => Some(DataType::of(facts.kind)),
-            _ if facts.array_oid == oid => Some(DataType::array_of(facts.kind)),
+            _ if kind.oid() == oid => Some(DataType::of(kind)),
+            _ if kind.array_oid() == oid => Some(DataType::array_of(kind)),
             _ => None,
         })
     }
@@ -312,7 +362,7 @@ impl DataType {
 
     /// The type of the elements of an array; of anything else, the type itself.
     pub fn element(&self) -> DataType {
-        DataType { kind: self.kind, array: false, modifier: self.shown_modifier() }
+        DataType { kind: self.kind, array: false, modifier: if self.is_vector() { -1 } else { self.modifier } }
     }
 
     /// `typname`: `int4`, `_int4`.
@@ -328,13 +378,6 @@ impl DataType {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn facts_stand_in_order() {
-        for (position, facts) in FACTS.iter().enumerate() {
-            assert_eq!(facts.kind as usize, position);
-        }
-    }
 
     #[test]
     fn oids_lead_back() {

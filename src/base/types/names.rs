@@ -8,6 +8,7 @@ const ALIASES: &[(&str, TypeKind)] = &[
     ("bigint", TypeKind::Int8),
     ("bool", TypeKind::Bool),
     ("boolean", TypeKind::Bool),
+    ("bit varying", TypeKind::Varbit),
     ("blob", TypeKind::Bytea),
     ("bpchar", TypeKind::Bpchar),
     ("bytea", TypeKind::Bytea),
@@ -66,7 +67,8 @@ const ALIASES: &[(&str, TypeKind)] = &[
 /// The kind of a name without modifiers, in any case: `INT`, `character varying`, `STRING`.
 pub fn kind_from_name(name: &str) -> Option<TypeKind> {
     let lower = name.to_ascii_lowercase();
-    ALIASES.iter().find(|(alias, _)| *alias == lower).map(|(_, kind)| *kind)
+    let alias = ALIASES.iter().find(|(alias, _)| *alias == lower).map(|(_, kind)| *kind);
+    alias.or_else(|| super::KINDS.iter().copied().find(|kind| kind.name() == lower))
 }
 
 impl DataType {
@@ -103,6 +105,9 @@ impl DataType {
 fn without_modifier(name: &str) -> Option<DataType> {
     let words = name.split_ascii_whitespace().collect::<Vec<_>>().join(" ").to_ascii_lowercase();
     let kind = kind_from_name(&words)?;
+    if kind == TypeKind::Bit {
+        return Some(DataType::of(kind).with_modifier(1));
+    }
     let bounded = kind == TypeKind::Bpchar && words != "bpchar";
     Some(if bounded { DataType::with_length(kind, 1) } else { DataType::of(kind) })
 }
@@ -111,6 +116,9 @@ fn with_numbers(kind: TypeKind, numbers: &[i32]) -> Option<DataType> {
     match (kind, numbers) {
         (TypeKind::Varchar | TypeKind::Bpchar, [length]) if (1..=super::TEXT_LENGTH_MAX).contains(length) => {
             Some(DataType::with_length(kind, *length))
+        }
+        (TypeKind::Bit | TypeKind::Varbit, [length]) if (1..=super::TEXT_LENGTH_MAX).contains(length) => {
+            Some(DataType::of(kind).with_modifier(*length))
         }
         (TypeKind::Numeric, [precision]) => with_numbers(kind, &[*precision, 0]),
         (TypeKind::Numeric, [precision, scale])
@@ -134,6 +142,9 @@ pub fn format_modifier(data_type: DataType) -> String {
     if let Some(length) = data_type.length() {
         return format!("({length})");
     }
+    if matches!(data_type.kind, TypeKind::Bit | TypeKind::Varbit) && data_type.modifier > 0 {
+        return format!("({})", data_type.modifier);
+    }
     if let Some((precision, scale)) = data_type.precision_and_scale() {
         return format!("({precision},{scale})");
     }
@@ -154,6 +165,7 @@ impl fmt::Display for DataType {
         let modifier = format_modifier(*self);
         match self.kind {
             TypeKind::Bpchar if modifier.is_empty() => f.write_str("bpchar")?,
+            TypeKind::Enum(oid) | TypeKind::Composite(oid) => f.write_str(&super::user::type_placeholder(oid))?,
             TypeKind::Time | TypeKind::Timetz | TypeKind::Timestamp | TypeKind::Timestamptz => {
                 let (word, rest) = shown.split_once(' ').unwrap_or((shown, ""));
                 write!(f, "{word}{modifier} {rest}")?;

@@ -8,6 +8,7 @@
 
 use super::{Array, Interval, Value};
 use crate::base::numeric::Numeric;
+use crate::base::types::{DataType, Order};
 use std::cmp::Ordering;
 use std::hash::{Hash, Hasher};
 
@@ -33,7 +34,7 @@ impl Value {
             (Value::Uuid(a), Value::Uuid(b)) => a.cmp(b),
             (Value::Oid(a), Value::Oid(b)) => a.cmp(b),
             (Value::Array(a), Value::Array(b)) => compare_arrays(a, b, Value::compare),
-            (Value::Record(a), Value::Record(b)) => compare_sequences(a, b, Value::compare),
+            (Value::Record(a), Value::Record(b)) => compare_rows(a, b),
             _ => match (self.rank(), other.rank()) {
                 (Rank::NUMBER, Rank::NUMBER) => compare_numbers(self, other),
                 (a, b) => a.0.cmp(&b.0),
@@ -43,9 +44,18 @@ impl Value {
 
     /// The order of `char(n)` and of arrays of it: blanks at the end do not count.
     pub fn compare_padded(&self, other: &Value) -> Ordering {
+        self.compare_by(other, Order::Padded)
+    }
+
+    /// The order of the values of a type, or of arrays of it, under the type's collation.
+    pub fn compare_as(&self, other: &Value, data_type: DataType) -> Ordering {
+        Order::of(data_type).compare_values(self, other)
+    }
+
+    pub(crate) fn compare_by(&self, other: &Value, order: Order) -> Ordering {
         match (self, other) {
-            (Value::Text(a), Value::Text(b)) => trim_blanks(a.as_bytes()).cmp(trim_blanks(b.as_bytes())),
-            (Value::Array(a), Value::Array(b)) => compare_arrays(a, b, Value::compare_padded),
+            (Value::Text(a), Value::Text(b)) => order.compare(a.as_bytes(), b.as_bytes()),
+            (Value::Array(a), Value::Array(b)) => compare_arrays(a, b, |a, b| a.compare_by(b, order)),
             _ => self.compare(other),
         }
     }
@@ -174,12 +184,23 @@ fn integer_as_numeric(value: &Value) -> Numeric {
     value.as_integer().map_or(Numeric::NaN, Numeric::from)
 }
 
-fn compare_sequences(a: &[Value], b: &[Value], compare: fn(&Value, &Value) -> Ordering) -> Ordering {
+fn compare_sequences(a: &[Value], b: &[Value], compare: impl Fn(&Value, &Value) -> Ordering) -> Ordering {
     let different = a.iter().zip(b).map(|(a, b)| compare(a, b)).find(|order| order.is_ne());
     different.unwrap_or_else(|| a.len().cmp(&b.len()))
 }
 
-fn compare_arrays(a: &Array, b: &Array, compare: fn(&Value, &Value) -> Ordering) -> Ordering {
+/// A row that was stored before its type got more attributes has NULL in those.
+fn compare_rows(a: &[Value], b: &[Value]) -> Ordering {
+    let order = |at: usize| a.get(at).unwrap_or(&Value::Null).compare(b.get(at).unwrap_or(&Value::Null));
+    (0..a.len().max(b.len())).map(order).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
+}
+
+/// The fields of a row up to the last one that is not NULL.
+pub(crate) fn without_trailing_nulls(fields: &[Value]) -> &[Value] {
+    &fields[..fields.iter().rposition(|field| !field.is_null()).map_or(0, |last| last + 1)]
+}
+
+fn compare_arrays(a: &Array, b: &Array, compare: impl Fn(&Value, &Value) -> Ordering) -> Ordering {
     compare_sequences(&a.values, &b.values, compare)
         .then_with(|| a.dimensions.len().cmp(&b.dimensions.len()))
         .then_with(|| a.dimensions.iter().map(|d| d.0).cmp(b.dimensions.iter().map(|d| d.0)))
@@ -210,7 +231,7 @@ impl Hash for Value {
             Value::Interval(interval) => state.write(&interval.span_micros().to_le_bytes()),
             Value::Uuid(bytes) => state.write(bytes),
             Value::Array(array) => hash_sequence(&array.values, state),
-            Value::Record(values) => hash_sequence(values, state),
+            Value::Record(values) => hash_sequence(without_trailing_nulls(values), state),
         }
     }
 }

@@ -4,8 +4,8 @@ mod compare;
 mod rust;
 mod size;
 
-pub(crate) use compare::timetz_order;
 pub use compare::{compare_floats, trim_blanks};
+pub(crate) use compare::{timetz_order, without_trailing_nulls};
 pub use rust::FromValue;
 pub(crate) use size::ArrayBuilder;
 

@@ -5,7 +5,13 @@
 
 use super::Value;
 use crate::{
-    base::{convert, numeric::Numeric, sqlstate::SqlState, text, types::DataType},
+    base::{
+        convert,
+        numeric::Numeric,
+        sqlstate::SqlState,
+        text,
+        types::{DataType, TypeKind},
+    },
     error::{Error, Result},
 };
 
@@ -114,7 +120,7 @@ impl FromValue for String {
 impl FromValue for Vec<u8> {
     fn from_value(value: &Value, data_type: DataType) -> Result<Vec<u8>> {
         match value {
-            Value::Bytea(bytes) => Ok(bytes.to_vec()),
+            Value::Bytea(bytes) if data_type.kind == TypeKind::Bytea => Ok(bytes.to_vec()),
             value => Err(unreadable(value, data_type, "Vec<u8>")),
         }
     }

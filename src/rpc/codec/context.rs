@@ -13,6 +13,7 @@ use crate::{
     base::{
         datetime::{DateOrder, IntervalStyle, Zone},
         text::{ByteaOutput, Style},
+        types::Types,
     },
     catalog::{self, Catalog},
     error::Result,
@@ -213,7 +214,16 @@ impl Form for Arc<Catalog> {
     }
 }
 
-record!(Style { bytea, extra_float_digits, date_order, interval, array_nulls, zone, now_micros });
+record!(Style { bytea, extra_float_digits, date_order, interval, array_nulls, zone, now_micros, types });
+
+/// They are not sent: the reader takes them from the catalog that follows.
+impl Form for Types {
+    fn write(&self, _: &mut Writer<'_>) {}
+
+    fn read(_: &mut Reader<'_>) -> Result<Types> {
+        Ok(Types::default())
+    }
+}
 
 choice!(ByteaOutput, "form of bytea":
     1 Hexadecimal,

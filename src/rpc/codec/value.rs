@@ -1,4 +1,4 @@
-//! The form of single values.
+//! The form of single values and of their types.
 
 use super::{
     form::{Form, choice, record},
@@ -8,6 +8,7 @@ use super::{
 use crate::{
     base::{
         numeric::{Numeric, SCALE_MAX, WHOLE_DIGITS_MAX},
+        types::{DataType, RowField, TypeKind},
         value::{Array, Interval, Value},
     },
     error::Result,
@@ -37,6 +38,106 @@ choice!(Value, "value":
     18 Array(array),
     19 Record(values),
 );
+
+choice!(TypeKind, "type":
+    0 Unknown,
+    1 Void,
+    2 Record,
+    3 Bool,
+    4 Int2,
+    5 Int4,
+    6 Int8,
+    7 Float4,
+    8 Float8,
+    9 Numeric,
+    10 Text,
+    11 Varchar,
+    12 Bpchar,
+    13 Char,
+    14 Name,
+    15 Bytea,
+    16 Date,
+    17 Time,
+    18 Timetz,
+    19 Timestamp,
+    20 Timestamptz,
+    21 Interval,
+    22 Uuid,
+    23 Json,
+    24 Jsonb,
+    25 Oid,
+    26 Regclass,
+    27 Regtype,
+    28 Regproc,
+    29 Regnamespace,
+    30 Regrole,
+    31 Regprocedure,
+    32 Regoper,
+    33 Regoperator,
+    34 Regcollation,
+    35 Regconfig,
+    36 Xid,
+    37 Cid,
+    38 Tid,
+    39 PgLsn,
+    40 Aclitem,
+    41 PgNodeTree,
+    42 Refcursor,
+    43 Jsonpath,
+    44 Inet,
+    45 Cidr,
+    46 Macaddr,
+    47 Macaddr8,
+    48 Bit,
+    49 Varbit,
+    50 Cstring,
+    51 Trigger,
+    52 EventTrigger,
+    53 Internal,
+    54 Any,
+    55 AnyElement,
+    56 AnyArray,
+    57 AnyNonArray,
+    58 AnyEnum,
+    59 AnyCompatible,
+    60 AnyCompatibleArray,
+    61 Enum(oid),
+    62 Composite(oid),
+);
+
+record!(RowField { name, data_type, domain, dropped });
+
+/// Stands for the modifier of an anonymous row whose fields follow. The number of its shape means nothing on another node.
+const FIELDS_FOLLOW: i32 = 0;
+
+impl Form for DataType {
+    fn write(&self, to: &mut Writer<'_>) {
+        self.kind.write(to);
+        self.array.write(to);
+        to.needs().catalog |= self.kind.user_oid().is_some();
+        if self.kind != TypeKind::Record {
+            return self.modifier.write(to);
+        }
+        match self.shape().filter(|fields| !RowField::are_implied(fields)) {
+            Some(fields) => {
+                FIELDS_FOLLOW.write(to);
+                to.nested(|to| fields.to_vec().write(to));
+            }
+            None => (-1_i32).write(to),
+        }
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<DataType> {
+        let plain = DataType { kind: Form::read(from)?, array: Form::read(from)?, modifier: Form::read(from)? };
+        match (plain.kind, plain.modifier) {
+            (TypeKind::Record, FIELDS_FOLLOW) => {
+                Ok(DataType { array: plain.array, ..DataType::record(from.nested(Vec::<RowField>::read)?) })
+            }
+            (TypeKind::Record, _) => Ok(plain.with_modifier(-1)),
+            _ => Ok(plain),
+        }
+    }
+}
 
 record!(Interval { months, days, micros });
 

@@ -10,7 +10,6 @@ use crate::{
         ids::{DatabaseId, IndexId, NodeId, PartitionId, ShardId, StorageId, TableId, TabletId, TransactionId},
         pack::Pack,
         time::Timestamp,
-        types::{DataType, TypeKind},
         write::{Write, WriteKind},
     },
     error::Result,
@@ -76,38 +75,3 @@ impl Form for Pack {
         Pack::from_bytes(from.bytes()?.to_vec()).ok_or_else(|| broken("a pack holds something that is no write"))
     }
 }
-
-record!(DataType { kind, array, modifier });
-
-choice!(TypeKind, "type":
-    0 Unknown,
-    1 Void,
-    2 Record,
-    3 Bool,
-    4 Int2,
-    5 Int4,
-    6 Int8,
-    7 Float4,
-    8 Float8,
-    9 Numeric,
-    10 Text,
-    11 Varchar,
-    12 Bpchar,
-    13 Char,
-    14 Name,
-    15 Bytea,
-    16 Date,
-    17 Time,
-    18 Timetz,
-    19 Timestamp,
-    20 Timestamptz,
-    21 Interval,
-    22 Uuid,
-    23 Json,
-    24 Jsonb,
-    25 Oid,
-    26 Regclass,
-    27 Regtype,
-    28 Regproc,
-    29 Regnamespace,
-);

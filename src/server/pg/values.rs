@@ -73,7 +73,7 @@ fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -
     fiber::charge(bytes.len() + if data_type.kind == TypeKind::Numeric { 10_000 } else { 100 });
     match format {
         Format::Text => text::parse_with(utf8(bytes)?, data_type, style),
-        Format::Binary => binary::decode(bytes, data_type),
+        Format::Binary => binary::decode_with(bytes, data_type, style),
     }
 }
 
@@ -113,7 +113,7 @@ fn write_value(bytes: &mut Vec<u8>, column: &Column, row: usize, field: &Field, 
     bytes.extend_from_slice(&[0; 4]);
     match format {
         Format::Text => text::write_column_value(column, row, field.data_type, style, bytes),
-        Format::Binary => binary::write_column_value(column, row, field.data_type, bytes),
+        Format::Binary => binary::write_column_value(column, row, field.data_type, style, bytes),
     }
     let length = i32::try_from(bytes.len() - start - 4).unwrap_or(i32::MAX); // the row's own length check refuses it
     bytes[start..start + 4].copy_from_slice(&length.to_be_bytes());

@@ -1,10 +1,10 @@
-//! Collations, and the types that can be compared at all. Text is always compared byte by byte.
+//! Collations, and the types that can be compared at all.
 
 use super::Binder;
 use crate::{
     base::{
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{Collation, DataType, TypeKind},
     },
     error::Result,
     sql::{expr::function::type_name, names},
@@ -15,26 +15,33 @@ use sqlparser::{
 };
 
 impl Binder<'_> {
-    /// Checks `COLLATE name` on an expression, column or index key of a type.
-    pub(super) fn check_collation(&self, name: &ast::ObjectName, data_type: DataType) -> Result<()> {
-        use TypeKind as K;
+    /// The collation that `COLLATE name` gives an expression, column or index key of a type.
+    pub(in crate::sql) fn collation_named(&self, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
         let span = name.span();
-        if !matches!(data_type.kind, K::Text | K::Varchar | K::Bpchar | K::Name | K::Unknown) {
+        if !data_type.kind.is_collatable() && data_type.kind != TypeKind::Unknown {
             let message = format!("collations are not supported by type {}", type_name(data_type));
             return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span));
         }
         let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
-        let hint = "The collations are \"C\", \"POSIX\" and \"default\", which all compare bytes.";
         let name = parts.join(".");
-        match name.strip_prefix("pg_catalog.").unwrap_or(&name) {
-            "C" | "POSIX" | "default" | "ucs_basic" => Ok(()),
-            locale if is_locale(locale) => {
-                Err(self.unsupported(&format!("collation \"{name}\""), span).with_hint(hint))
-            }
-            _ => {
-                let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-                Err(self.error(SqlState::UNDEFINED_OBJECT, message, span).with_hint(hint))
-            }
+        Collation::named(name.strip_prefix("pg_catalog.").unwrap_or(&name)).ok_or_else(|| {
+            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+            self.error(SqlState::UNDEFINED_OBJECT, message, span).with_hint("pg_collation lists the collations.")
+        })
+    }
+
+    /// Checks `COLLATE name` on an index key, whose entries are in byte order whatever it says.
+    pub(in crate::sql) fn check_collation(&self, name: &ast::ObjectName, data_type: DataType) -> Result<()> {
+        self.collation_named(name, data_type).map(drop)
+    }
+
+    /// The type of a column that is declared with `COLLATE name`.
+    pub(in crate::sql) fn with_collation(&self, data_type: DataType, name: &ast::ObjectName) -> Result<DataType> {
+        let collation = self.collation_named(name, data_type)?;
+        match data_type.with_collation(collation).filter(|_| collation != Collation::DEFAULT) {
+            Some(collated) => Ok(collated),
+            None if collation.locale().is_none() => Ok(data_type.without_collation()),
+            None => Err(self.unsupported("a collation for strings with a length above 1048571", name.span())),
         }
     }
 
@@ -55,16 +62,4 @@ impl Binder<'_> {
         let message = format!("could not identify an {which} operator for type {}", type_name(data_type));
         Err(self.error(SqlState::UNDEFINED_FUNCTION, message, span).with_hint("Cast the value to jsonb or text."))
     }
-}
-
-/// Whether a name looks like those that PostgreSQL takes from ICU and the C library: `de-x-icu`, `en_US.utf8`, `C.utf8`.
-fn is_locale(name: &str) -> bool {
-    let locale = name.split(['.', '@']).next().unwrap_or(name);
-    let is_regional = locale.split_once('_').is_some_and(|(language, region)| {
-        (2..=3).contains(&language.len())
-            && language.bytes().all(|byte| byte.is_ascii_lowercase())
-            && region.len() == 2
-            && region.bytes().all(|byte| byte.is_ascii_uppercase())
-    });
-    is_regional || locale == "C" || name.ends_with("-x-icu")
 }

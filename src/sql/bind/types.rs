@@ -1,13 +1,14 @@
 //! Type names in the syntax tree → types.
 
+use super::Binder;
 use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, DeclaredType, TypeKind},
     },
     error::{Error, Result},
-    sql::names,
+    sql::{self, names},
 };
 use sqlparser::ast::{self, ArrayElemTypeDef, CharacterLength, ExactNumberInfo, TimezoneInfo};
 
@@ -20,10 +21,18 @@ const FRACTION_DIGITS_MAX: u64 = 6;
 /// What a type modifier of a length or precision is more than the number.
 const MODIFIER_OFFSET: i32 = 4;
 /// Types that PostgreSQL has and distdb lacks.
-const MISSING_TYPES: &str = "bit,bit varying,varbit,money,xml,inet,cidr,macaddr,macaddr8,tsvector,tsquery,jsonpath,pg_lsn,\
-    point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,tsrange,tstzrange,daterange";
+const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path,polygon,circle,int4range,int8range,numrange,\
+    tsrange,tstzrange,daterange,int4multirange,int8multirange,nummultirange,tsmultirange,tstzmultirange,datemultirange";
 
-/// The type that a type name means.
+impl Binder<'_> {
+    /// The type that a type name means, built in or user-defined.
+    pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
+        let context = self.context;
+        sql::types::resolve(context.catalog, context.database, context.search_path, tree)
+    }
+}
+
+/// The built-in type that a type name means.
 pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
     use ast::DataType as T;
     if let Some(plain) = without_foreign_modifier(tree) {
@@ -54,6 +63,9 @@ pub fn data_type(tree: &ast::DataType) -> Result<DataType> {
         T::JSON => TypeKind::Json,
         T::JSONB => TypeKind::Jsonb,
         T::Regclass => TypeKind::Regclass,
+        T::Trigger => TypeKind::Trigger,
+        T::Bit(length) => return bits(TypeKind::Bit, Some(length.unwrap_or(1))),
+        T::BitVarying(length) | T::VarBit(length) => return bits(TypeKind::Varbit, *length),
         T::Custom(name, modifiers) => return custom(name, modifiers),
         other => return alias(other),
     };
@@ -142,6 +154,16 @@ fn characters(kind: TypeKind, length: Option<&CharacterLength>, default: Option<
     Ok(DataType { modifier: length as i32 + MODIFIER_OFFSET, ..DataType::of(kind) })
 }
 
+fn bits(kind: TypeKind, length: Option<u64>) -> Result<DataType> {
+    let problem = match length {
+        None => return Ok(DataType::of(kind)),
+        Some(0) => "must be at least 1".to_owned(),
+        Some(length @ ..=CHARACTERS_MAX) => return Ok(DataType::of(kind).with_modifier(length as i32)),
+        Some(_) => format!("cannot exceed {CHARACTERS_MAX}"),
+    };
+    Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("length for type {} {problem}", kind.name())))
+}
+
 fn numeric(info: ExactNumberInfo) -> Result<DataType> {
     let (precision, scale) = match info {
         ExactNumberInfo::None => return Ok(DataType::of(TypeKind::Numeric)),
@@ -205,12 +227,14 @@ fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
     if schema.is_some_and(|schema| schema != "pg_catalog") {
         return Err(unknown_type(&parts.join(".")));
     }
-    if matches!(name.as_str(), "serial" | "bigserial" | "smallserial" | "serial4" | "serial8" | "serial2") {
-        return Err(Error::unsupported(format_args!("type \"{name}\""))
-            .with_hint("Use an integer column and give its values, or uuid DEFAULT gen_random_uuid()."));
-    }
     // Without quotes it is `character(1)`, and the grammar knows it.
-    let found = if name == "char" { Some(DataType::of(TypeKind::Char)) } else { DataType::from_name(name) };
+    let found = match name.as_str() {
+        "char" => Some(DataType::of(TypeKind::Char)),
+        "bit" => Some(DataType::of(TypeKind::Bit)),
+        "int2vector" => Some(DataType::vector_of(TypeKind::Int2)),
+        "oidvector" => Some(DataType::vector_of(TypeKind::Oid)),
+        name => DataType::from_name(name),
+    };
     let Some(found) = found else { return Err(unknown_type(&parts.join("."))) };
     let numbers: Option<Vec<u64>> = modifiers.iter().map(|modifier| modifier.trim().parse().ok()).collect();
     match (found.kind, numbers.as_deref()) {
@@ -218,6 +242,7 @@ fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
         (TypeKind::Varchar | TypeKind::Bpchar, Some([length])) => {
             characters(found.kind, Some(&CharacterLength::IntegerLength { length: *length, unit: None }), None)
         }
+        (TypeKind::Bit | TypeKind::Varbit, Some([length])) => bits(found.kind, Some(*length)),
         (TypeKind::Numeric, Some([precision])) => numeric(ExactNumberInfo::Precision(*precision)),
         (TypeKind::Numeric, Some([precision, scale])) => {
             numeric(ExactNumberInfo::PrecisionAndScale(*precision, i64::try_from(*scale).unwrap_or(i64::MAX)))

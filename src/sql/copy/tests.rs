@@ -186,17 +186,7 @@ fn noise_never_panics() {
 
 fn column(number: u16, data_type: DataType, not_null: bool, dropped: bool) -> Column {
     let name = format!("c{number}");
-    Column {
-        id: ColumnId(number),
-        name,
-        data_type,
-        not_null,
-        default: None,
-        missing: None,
-        dropped,
-        crdt: None,
-        hidden: None,
-    }
+    Column { not_null, dropped, ..Column::new(ColumnId(number), &name, data_type) }
 }
 
 /// A table with a column of each kind that matters, a dropped one among them.
@@ -208,7 +198,7 @@ fn table(key: &[u16]) -> Table {
         (0..).zip(types).map(|(number, data_type)| column(number, data_type, number < 2, false)).collect();
     columns.insert(3, column(3, of(TypeKind::Bool), true, true));
     let key_columns = key.iter().map(|&number| ColumnId(number)).collect();
-    let primary_key = PrimaryKey { name: "t_pkey".into(), oid: 1, columns: key_columns };
+    let primary_key = PrimaryKey::new("t_pkey", 1, key_columns);
     Table {
         id: TableId(1),
         schema: SchemaId(1),
@@ -239,16 +229,7 @@ fn index(number: u16, unique: bool, columns: &[(u16, bool, bool)]) -> Index {
         nulls_first,
     };
     let columns = columns.iter().map(part).collect();
-    Index {
-        id: IndexId(number),
-        name: format!("i{number}"),
-        oid: 10 + u32::from(number),
-        unique,
-        constraint: false,
-        hash: false,
-        expression: None,
-        columns,
-    }
+    Index { unique, ..Index::new(IndexId(number), 10 + u32::from(number), &format!("i{number}"), columns) }
 }
 
 /// The short way gives what the long way gives, or nothing.

@@ -153,7 +153,7 @@ impl Writer {
             }
             let at = out.len();
             out.extend_from_slice(&[0; 4]);
-            binary::write_column_value(column, row, data_type, out);
+            binary::write_column_value(column, row, data_type, &self.style, out);
             let length = (out.len() - at - 4) as i32;
             out[at..at + 4].copy_from_slice(&length.to_be_bytes());
         }

@@ -103,32 +103,12 @@ fn listed_context(from: TypeKind, to: TypeKind) -> Option<CastContext> {
 
 /// PostgreSQL's `typcategory`.
 pub fn category(data_type: DataType) -> char {
-    if data_type.array {
-        return 'A';
-    }
-    match data_type.kind {
-        TypeKind::Bool => 'B',
-        TypeKind::Int2 | TypeKind::Int4 | TypeKind::Int8 | TypeKind::Float4 | TypeKind::Float8 | TypeKind::Numeric => {
-            'N'
-        }
-        TypeKind::Oid | TypeKind::Regclass | TypeKind::Regtype | TypeKind::Regproc | TypeKind::Regnamespace => 'N',
-        TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name => 'S',
-        TypeKind::Char => 'Z',
-        TypeKind::Date | TypeKind::Time | TypeKind::Timetz | TypeKind::Timestamp | TypeKind::Timestamptz => 'D',
-        TypeKind::Interval => 'T',
-        TypeKind::Bytea | TypeKind::Uuid | TypeKind::Json | TypeKind::Jsonb => 'U',
-        TypeKind::Unknown => 'X',
-        TypeKind::Void | TypeKind::Record => 'P',
-    }
+    char::from(data_type.category())
 }
 
 /// PostgreSQL's `typispreferred`.
 pub fn is_preferred(data_type: DataType) -> bool {
-    let preferred = matches!(
-        data_type.kind,
-        TypeKind::Bool | TypeKind::Float8 | TypeKind::Oid | TypeKind::Text | TypeKind::Timestamptz | TypeKind::Interval
-    );
-    preferred && !data_type.array
+    data_type.is_preferred()
 }
 
 /// Whether values of the two types are the same bytes, so that a cast without a modifier changes nothing.

@@ -29,6 +29,12 @@ pub const UUID: Slot = of(TypeKind::Uuid);
 pub const OID: Slot = of(TypeKind::Oid);
 pub const REGCLASS: Slot = of(TypeKind::Regclass);
 pub const REGTYPE: Slot = of(TypeKind::Regtype);
+pub const INET: Slot = of(TypeKind::Inet);
+pub const CIDR: Slot = of(TypeKind::Cidr);
+pub const MACADDR: Slot = of(TypeKind::Macaddr);
+pub const MACADDR8: Slot = of(TypeKind::Macaddr8);
+pub const BIT: Slot = of(TypeKind::Bit);
+pub const VARBIT: Slot = of(TypeKind::Varbit);
 pub const TEXT_ARRAY: Slot = Slot::Exact(DataType::array_of(TypeKind::Text));
 pub const NAME_ARRAY: Slot = Slot::Exact(DataType::array_of(TypeKind::Name));
 pub const INT4_ARRAY: Slot = Slot::Exact(DataType::array_of(TypeKind::Int4));
@@ -39,37 +45,9 @@ pub const COMPATIBLE: Slot = Slot::AnyCompatible;
 
 /// A type's name as messages have it (`integer`, `character varying`, `text[]`).
 pub fn name(data_type: DataType) -> String {
-    let name = match data_type.kind {
-        TypeKind::Unknown => "unknown",
-        TypeKind::Void => "void",
-        TypeKind::Record => "record",
-        TypeKind::Bool => "boolean",
-        TypeKind::Int2 => "smallint",
-        TypeKind::Int4 => "integer",
-        TypeKind::Int8 => "bigint",
-        TypeKind::Float4 => "real",
-        TypeKind::Float8 => "double precision",
-        TypeKind::Numeric => "numeric",
-        TypeKind::Text => "text",
-        TypeKind::Varchar => "character varying",
-        TypeKind::Bpchar => "character",
-        TypeKind::Char => "\"char\"",
-        TypeKind::Name => "name",
-        TypeKind::Bytea => "bytea",
-        TypeKind::Date => "date",
-        TypeKind::Time => "time without time zone",
-        TypeKind::Timetz => "time with time zone",
-        TypeKind::Timestamp => "timestamp without time zone",
-        TypeKind::Timestamptz => "timestamp with time zone",
-        TypeKind::Interval => "interval",
-        TypeKind::Uuid => "uuid",
-        TypeKind::Json => "json",
-        TypeKind::Jsonb => "jsonb",
-        TypeKind::Oid => "oid",
-        TypeKind::Regclass => "regclass",
-        TypeKind::Regtype => "regtype",
-        TypeKind::Regproc => "regproc",
-        TypeKind::Regnamespace => "regnamespace",
-    };
+    if data_type.kind.user_oid().is_some() {
+        return data_type.to_string();
+    }
+    let name = data_type.kind.shown();
     if data_type.array { format!("{name}[]") } else { name.to_owned() }
 }

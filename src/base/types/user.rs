@@ -1,0 +1,235 @@
+//! User-defined types, as far as values need them: the labels of enums and the fields of composite types.
+//!
+//! Code without a catalog, such as a tablet that reports a duplicate key, writes placeholders in place of names and labels.
+//! [`Types::resolve_error`] replaces them before a client sees the message.
+
+use super::{DataType, TypeKind};
+use crate::{
+    base::{sqlstate::SqlState, value::Value},
+    error::{Error, Result},
+};
+use serde::{Deserialize, Serialize};
+use std::{fmt, sync::Arc};
+
+/// Set in the oid of the array type of a user-defined type. Oids that the catalog allocates stay below it.
+const ARRAY_OID_BIT: u32 = 1 << 30;
+
+/// The oid of the array type of a user-defined type.
+pub fn user_array_oid(oid: u32) -> u32 {
+    oid | ARRAY_OID_BIT
+}
+
+/// The oid of the element type, if this is the oid of an array of a user-defined type; else the oid itself.
+pub fn user_element_oid(oid: u32) -> u32 {
+    oid & !ARRAY_OID_BIT
+}
+
+/// A type as a column, attribute or argument was declared with it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct DeclaredType {
+    /// The type of its values: for a domain, the base type.
+    pub data_type: DataType,
+    /// The oid of the domain, or of the domain's array type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<u32>,
+}
+
+impl DeclaredType {
+    /// Its oid in `pg_type`.
+    pub fn oid(&self) -> u32 {
+        self.domain.unwrap_or_else(|| self.data_type.oid())
+    }
+
+    /// The user-defined type, table or view that it depends on.
+    pub fn dependency(&self) -> Option<u32> {
+        self.domain.map(user_element_oid).or(self.data_type.kind.user_oid())
+    }
+}
+
+impl From<DataType> for DeclaredType {
+    fn from(data_type: DataType) -> DeclaredType {
+        DeclaredType { data_type, domain: None }
+    }
+}
+
+/// A label of an enum type.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EnumLabel {
+    pub oid: u32,
+    pub label: String,
+    /// What rows and keys hold. It never changes, and sorts as the label does.
+    pub key: Vec<u8>,
+}
+
+/// A field of a row type.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct RowField {
+    pub name: String,
+    pub data_type: DataType,
+    /// As [`DeclaredType::domain`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub domain: Option<u32>,
+    /// A dropped field keeps its place in values.
+    #[serde(default)]
+    pub dropped: bool,
+}
+
+impl RowField {
+    /// A field that is not of a domain.
+    pub fn new(name: impl Into<String>, data_type: DataType) -> RowField {
+        RowField { name: name.into(), data_type, domain: None, dropped: false }
+    }
+
+    /// The field of a row constructor at a position, from 0.
+    pub fn numbered(position: usize, data_type: DataType) -> RowField {
+        let is_unknown = data_type.kind == TypeKind::Unknown;
+        let data_type = if is_unknown { DataType { kind: TypeKind::Text, ..data_type } } else { data_type };
+        RowField::new(format!("f{}", position + 1), data_type)
+    }
+
+    /// Its declared type.
+    pub fn declared(&self) -> DeclaredType {
+        DeclaredType { data_type: self.data_type, domain: self.domain }
+    }
+
+    /// Whether a row of these fields prints the same without knowing them.
+    pub(crate) fn are_implied(fields: &[RowField]) -> bool {
+        fields.iter().enumerate().all(|(position, field)| {
+            let kind = field.data_type.kind;
+            let is_natural = (TypeKind::Bool..=TypeKind::Uuid).contains(&kind) || kind == TypeKind::Oid;
+            is_natural && *field == RowField::numbered(position, field.data_type)
+        })
+    }
+}
+
+/// What a catalog knows of user-defined types.
+pub trait TypeCatalog: Send + Sync {
+    /// The unqualified name of a type, quoted where SQL needs it.
+    fn type_name(&self, oid: u32) -> Option<String>;
+
+    /// The labels of an enum, in order.
+    fn labels(&self, oid: u32) -> Option<&[EnumLabel]>;
+
+    /// The fields of a composite type, table or view.
+    fn composite_fields(&self, oid: u32) -> Option<Arc<[RowField]>>;
+
+    /// The type of the values of any type.
+    fn base_type(&self, oid: u32) -> Option<DataType>;
+}
+
+/// The user-defined types that a session sees. The default has none.
+#[derive(Clone, Default)]
+pub struct Types(Option<Arc<dyn TypeCatalog>>);
+
+impl fmt::Debug for Types {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Types")
+    }
+}
+
+const TYPE_PLACEHOLDER: &str = "<type ";
+const LABEL_PLACEHOLDER: &str = "<label ";
+
+pub(super) fn type_placeholder(oid: u32) -> String {
+    format!("{TYPE_PLACEHOLDER}{oid}>")
+}
+
+fn hexadecimal(key: &[u8]) -> String {
+    key.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+impl Types {
+    /// The types of a catalog.
+    pub fn new(catalog: Arc<dyn TypeCatalog>) -> Types {
+        Types(Some(catalog))
+    }
+
+    /// The name of a type, for a client.
+    pub fn name(&self, data_type: DataType) -> String {
+        self.resolve(&data_type.to_string())
+    }
+
+    /// The labels of an enum type, or of the elements of an array of it.
+    pub fn labels(&self, data_type: DataType) -> Result<&[EnumLabel]> {
+        let labels = self.0.as_ref().and_then(|catalog| catalog.labels(data_type.kind.oid()));
+        labels.ok_or_else(|| missing(data_type))
+    }
+
+    /// Adds the label of an enum value.
+    pub(crate) fn write_label(&self, data_type: DataType, key: &[u8], out: &mut Vec<u8>) {
+        let labels = self.labels(data_type).unwrap_or_default();
+        match labels.binary_search_by(|label| label.key.as_slice().cmp(key)) {
+            Ok(found) => out.extend_from_slice(labels[found].label.as_bytes()),
+            Err(_) => out.extend(format!("{LABEL_PLACEHOLDER}{}:{}>", data_type.kind.oid(), hexadecimal(key)).bytes()),
+        }
+    }
+
+    /// The fields of a row type, or of the elements of an array of it, dropped ones included.
+    pub fn fields(&self, data_type: DataType) -> Option<Arc<[RowField]>> {
+        match data_type.kind {
+            TypeKind::Composite(oid) => self.0.as_ref()?.composite_fields(oid),
+            _ => data_type.shape(),
+        }
+    }
+
+    /// The fields of a row value that are not dropped, each with its value.
+    pub fn row(&self, data_type: DataType, values: &[Value]) -> Vec<(RowField, Value)> {
+        let fits = |fields: &Arc<[RowField]>| data_type.kind != TypeKind::Record || fields.len() == values.len();
+        let Some(fields) = self.fields(data_type).filter(fits) else {
+            let natural = |(at, value): (usize, &Value)| (RowField::numbered(at, value.natural_type()), value.clone());
+            return values.iter().enumerate().map(natural).collect();
+        };
+        let values = values.iter().cloned().chain(std::iter::repeat(Value::Null));
+        fields.iter().cloned().zip(values).filter(|(field, _)| !field.dropped).collect()
+    }
+
+    /// A row value from the value of each field that is not dropped.
+    pub fn build_row(&self, data_type: DataType, mut value: impl FnMut(&RowField) -> Result<Value>) -> Result<Value> {
+        let fields = self.fields(data_type).ok_or_else(|| missing(data_type))?;
+        let values = fields.iter().map(|field| if field.dropped { Ok(Value::Null) } else { value(field) });
+        values.collect::<Result<_>>().map(Value::Record)
+    }
+
+    /// Whether an oid that a client sent names this type, or a domain over it.
+    pub(crate) fn is_oid_of(&self, oid: u32, data_type: DataType) -> bool {
+        let base = || self.0.as_ref()?.base_type(oid);
+        oid == data_type.oid() || base().is_some_and(|base| base.oid() == data_type.oid())
+    }
+
+    /// The error with names and labels in place of their placeholders.
+    pub fn resolve_error(&self, error: Error) -> Error {
+        error.map_texts(|text| {
+            (text.contains(TYPE_PLACEHOLDER) || text.contains(LABEL_PLACEHOLDER)).then(|| self.resolve(text))
+        })
+    }
+
+    /// The text with names and labels in place of their placeholders.
+    pub fn resolve(&self, text: &str) -> String {
+        let mut resolved = String::with_capacity(text.len());
+        for (position, part) in text.split('<').enumerate() {
+            let found = part.split_once('>').filter(|_| position > 0);
+            match found.and_then(|(inside, rest)| Some((self.meaning(inside)?, rest))) {
+                Some((meaning, rest)) => resolved.extend([meaning.as_str(), rest]),
+                None => resolved.extend([if position > 0 { "<" } else { "" }, part]),
+            }
+        }
+        resolved
+    }
+
+    fn meaning(&self, placeholder: &str) -> Option<String> {
+        let catalog = self.0.as_ref()?;
+        if let Some(oid) = placeholder.strip_prefix(&TYPE_PLACEHOLDER[1..]) {
+            return catalog.type_name(oid.parse().ok()?);
+        }
+        let (oid, key) = placeholder.strip_prefix(&LABEL_PLACEHOLDER[1..])?.split_once(':')?;
+        let mut labels = catalog.labels(oid.parse().ok()?)?.iter();
+        labels.find(|label| hexadecimal(&label.key) == key).map(|label| label.label.clone())
+    }
+}
+
+fn missing(data_type: DataType) -> Error {
+    match data_type.kind.user_oid() {
+        Some(oid) => Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {oid} does not exist")),
+        None => Error::new(SqlState::WRONG_OBJECT_TYPE, "record type has not been registered"),
+    }
+}
