@@ -262,7 +262,9 @@ impl Multi {
     ) -> Option<Option<Vec<u8>>> {
         let replica = self.replicas.borrow().get(&tablet).cloned()?;
         let is_current = Replica::name_in(&self.host, tablet).is_ok_and(|name| name == replica.name);
-        self.storage.transactions(tablet).filter(|_| is_current)?;
+        // A withdrawn replica has stopped pulling. The call that follows `None` is refused by `Host::admit`, and goes to another.
+        let is_withdrawn = matches!(self.host.damage(tablet), Some((_, Service::Withdrawn)));
+        self.storage.transactions(tablet).filter(|_| is_current && !is_withdrawn)?;
         read::point(&replica, table, key, session).await
     }
 
