@@ -146,6 +146,12 @@ impl Error {
         self
     }
 
+    /// The same error without a position, for one that lies in another text than the statement's.
+    pub(crate) fn without_position(mut self) -> Error {
+        self.0.position = None;
+        self
+    }
+
     /// Replaces its message, detail, hint and context where `replace` gives another text.
     pub(crate) fn map_texts(mut self, replace: impl Fn(&str) -> Option<String>) -> Error {
         let inner = &mut *self.0;
