@@ -1,7 +1,7 @@
 //! Calls of functions and aggregates.
 
 use super::{
-    Binder,
+    Binder, arguments,
     composite::Argument,
     position::Start,
     scope::{Clause, Scope, nearest},
@@ -10,7 +10,7 @@ use super::{
 use crate::{
     base::{
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, RowField, TypeKind},
         value::Value,
     },
     error::{Error, Result},
@@ -19,7 +19,8 @@ use crate::{
             Aggregate, Comparison, Expr, aggregate,
             function::{self, Function, Volatility},
             operator,
-            resolve::is_unknown,
+            registry::{self, Kind},
+            resolve::{Slot, is_unknown},
         },
         names,
         plan::{
@@ -39,13 +40,28 @@ pub(super) const AGGREGATE_BASE: usize = 1 << 32;
 
 /// What stands between and behind the brackets of a call.
 #[derive(Default)]
-struct CallParts<'t> {
-    arguments: Vec<Argument<'t>>,
+pub(super) struct CallParts<'t> {
+    pub arguments: Vec<Argument<'t>>,
+    /// For each argument, the name of its parameter if it was given.
+    pub names: Vec<Option<String>>,
+    /// The last argument is written `VARIADIC array`.
+    pub variadic: bool,
     /// `(*)`
-    star: bool,
-    distinct: bool,
-    order_by: Vec<&'t ast::OrderByExpr>,
-    filter: Option<&'t ast::Expr>,
+    pub star: bool,
+    pub distinct: bool,
+    pub order_by: Vec<&'t ast::OrderByExpr>,
+    pub filter: Option<&'t ast::Expr>,
+}
+
+impl<'t> CallParts<'t> {
+    /// The arguments as expressions, in which `table.*` is the table's whole row.
+    pub fn trees(&self) -> Vec<Cow<'t, ast::Expr>> {
+        let tree = |argument: &Argument<'t>| match *argument {
+            Argument::Value(tree) => Cow::Borrowed(tree),
+            Argument::Columns(table) => Cow::Owned(ast::Expr::QualifiedWildcard(table.clone(), AttachedToken::empty())),
+        };
+        self.arguments.iter().map(tree).collect()
+    }
 }
 
 impl Binder<'_> {
@@ -63,35 +79,35 @@ impl Binder<'_> {
         if over.is_some() {
             return Err(self.unsupported("a window function", span));
         }
-        if !within_group.is_empty() {
-            return Err(self.unsupported("ordered-set aggregates", span));
-        }
         if name == "grouping" {
             return Err(self
                 .unsupported("GROUPING", span)
                 .with_hint("There are no grouping sets: without them every column of GROUP BY is grouped by."));
         }
-        let parts = match args {
-            FunctionArguments::None => CallParts::default(),
-            FunctionArguments::List(list) => self.call_parts(list, span)?,
-            FunctionArguments::Subquery(query) if name == "array" && filter.is_none() => {
-                return self.array_subplan(query, scope);
-            }
-            FunctionArguments::Subquery(_) => {
-                return Err(self.other_dialect("a subquery as an argument without brackets of its own", span));
-            }
-        };
-        let parts = CallParts { filter: filter.as_deref(), ..parts };
+        if let (FunctionArguments::Subquery(query), "array", None) = (args, name.as_str(), filter) {
+            return self.array_subplan(query, scope);
+        }
+        let parts = self.call_parts(call)?;
+        if !within_group.is_empty() {
+            return self.ordered_set_call(&name, &parts, within_group, scope, span);
+        }
         if aggregate::exists(&name) {
-            return self.aggregate_call(&name, &parts, scope, span);
+            return self.within_aggregate(&name, scope, span, |binder| binder.aggregate_of(&name, &parts, scope, span));
         }
         self.scalar_call(&name, parts, scope, span)
     }
 
-    fn call_parts<'t>(&self, list: &'t ast::FunctionArgumentList, span: Span) -> Result<CallParts<'t>> {
-        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = list;
+    pub(super) fn call_parts<'t>(&self, call: &'t ast::Function) -> Result<CallParts<'t>> {
+        let (span, filter) = (call.name.span(), call.filter.as_deref());
+        let ast::FunctionArgumentList { duplicate_treatment, args, clauses } = match &call.args {
+            FunctionArguments::None => return Ok(CallParts { filter, ..CallParts::default() }),
+            FunctionArguments::List(list) => list,
+            FunctionArguments::Subquery(_) => {
+                return Err(self.other_dialect("a subquery as an argument without brackets of its own", span));
+            }
+        };
         let distinct = matches!(duplicate_treatment, Some(ast::DuplicateTreatment::Distinct));
-        let mut parts = CallParts { distinct, ..CallParts::default() };
+        let mut parts = CallParts { distinct, filter, ..CallParts::default() };
         for clause in clauses {
             match clause {
                 ast::FunctionArgumentClause::OrderBy(keys) => parts.order_by.extend(keys),
@@ -100,19 +116,49 @@ impl Binder<'_> {
         }
         let is_alone = args.len() == 1 && duplicate_treatment.is_none() && clauses.is_empty();
         for argument in args {
-            let FunctionArg::Unnamed(argument) = argument else {
-                return Err(self.unsupported("a named argument", span));
-            };
+            let (name, argument) = self.named_argument(argument, &parts, span)?;
             match argument {
-                FunctionArgExpr::Expr(tree) => parts.arguments.push(Argument::of(tree)),
+                FunctionArgExpr::Expr(tree) => {
+                    let array = arguments::variadic_operand(tree);
+                    parts.variadic = array.is_some();
+                    parts.arguments.push(Argument::of(array.unwrap_or(tree)));
+                }
                 FunctionArgExpr::QualifiedWildcard(table) => parts.arguments.push(Argument::Columns(table)),
-                FunctionArgExpr::Wildcard if is_alone => parts.star = true,
+                FunctionArgExpr::Wildcard if is_alone => return Ok(CallParts { star: true, ..parts }),
                 FunctionArgExpr::Wildcard | FunctionArgExpr::WildcardWithOptions(_) => {
                     return Err(self.stray_star(span));
                 }
             }
+            parts.names.push(name);
         }
         Ok(parts)
+    }
+
+    /// An argument and its name, if it may follow those before it.
+    fn named_argument<'t>(
+        &self,
+        argument: &'t FunctionArg,
+        before: &CallParts<'_>,
+        span: Span,
+    ) -> Result<(Option<String>, &'t FunctionArgExpr)> {
+        use ast::FunctionArgOperator::{Assignment, RightArrow};
+        let (name, argument) = match argument {
+            FunctionArg::Unnamed(argument) => (None, argument),
+            FunctionArg::Named { name, arg, operator: RightArrow | Assignment }
+            | FunctionArg::ExprNamed { name: ast::Expr::Identifier(name), arg, operator: RightArrow | Assignment } => {
+                (Some(names::fold(name)), arg)
+            }
+            _ => return Err(self.other_dialect("this form of an argument", span)),
+        };
+        let message = match &name {
+            _ if before.variadic => "VARIADIC must be the last argument".to_owned(),
+            None if before.names.last().is_some_and(Option::is_some) => {
+                "positional argument cannot follow named argument".to_owned()
+            }
+            Some(text) if before.names.contains(&name) => format!("argument name \"{text}\" used more than once"),
+            _ => return Ok((name, argument)),
+        };
+        Err(self.error(SqlState::SYNTAX_ERROR, message, span))
     }
 
     pub(super) fn stray_star(&self, span: Span) -> Error {
@@ -120,7 +166,8 @@ impl Binder<'_> {
     }
 
     fn scalar_call(&mut self, name: &str, parts: CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Expr> {
-        let CallParts { arguments, star, distinct, order_by, filter } = parts;
+        let trees = parts.trees();
+        let CallParts { arguments, names, variadic, star, distinct, order_by, filter } = parts;
         let clauses = [("DISTINCT", distinct), ("ORDER BY", !order_by.is_empty()), ("FILTER", filter.is_some())];
         if let Some((clause, _)) = clauses.into_iter().find(|(_, is_written)| *is_written) {
             let message = format!("{clause} specified, but {name} is not an aggregate function");
@@ -132,22 +179,43 @@ impl Binder<'_> {
         if name == "row" {
             return self.row(&arguments, scope);
         }
-        let trees = trees_of(&arguments);
         let trees: Vec<&ast::Expr> = trees.iter().map(AsRef::as_ref).collect();
         match (name, trees.as_slice()) {
             ("coalesce", _) => self.coalesce(&trees, scope, span),
             ("nullif", _) => self.null_if(&trees, scope, span),
             ("pg_cancel_backend", [id]) => self.stopped_session(id, SubplanKind::Cancel, scope),
             ("pg_terminate_backend", [id]) => self.stopped_session(id, SubplanKind::Terminate, scope),
-            _ => self.call(name, &trees, scope, span),
+            _ => {
+                let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
+                let bound = bound.collect::<Result<Vec<_>>>()?;
+                self.built_in_call(name, bound, (&names, variadic), span)
+            }
         }
     }
 
-    fn function_name(&self, name: &ast::ObjectName, span: Span) -> Result<String> {
+    fn built_in_call(
+        &mut self,
+        name: &str,
+        mut bound: Vec<(Expr, &ast::Expr)>,
+        (names, is_variadic): (&[Option<String>], bool),
+        span: Span,
+    ) -> Result<Expr> {
+        if names.iter().any(Option::is_some) {
+            bound = arguments::in_order(name, bound, names).ok_or_else(|| {
+                let message = format!("function {name} with these named arguments does not exist");
+                self.error(SqlState::UNDEFINED_FUNCTION, message, span)
+            })?;
+        }
+        if is_variadic { self.variadic_call(name, bound, span) } else { self.call_bound(name, bound, span) }
+    }
+
+    /// The name of a built-in function without its schema. The functions of an extension lie in the schema that it was created in.
+    pub(super) fn function_name(&self, name: &ast::ObjectName, span: Span) -> Result<String> {
         let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
         match parts.as_slice() {
             [name] => Ok(name.clone()),
-            [schema, name] if schema == "pg_catalog" => Ok(name.clone()),
+            [schema, name] if schema == "pg_catalog" || extension_of(name).is_some() => Ok(name.clone()),
+            [schema, name] if schema == "information_schema" && name.starts_with("_pg_") => Ok(name.clone()),
             _ => {
                 let message = format!("function {} does not exist", parts.join("."));
                 Err(self.error(SqlState::UNDEFINED_FUNCTION, message, span))
@@ -185,6 +253,10 @@ impl Binder<'_> {
         }
         if super::generate::is_generator(name) {
             return Err(self.unsupported(&format!("{name} here"), span).with_hint("Call it in FROM."));
+        }
+        if registry::candidates(name, Kind::OrderedSet).next().is_some() {
+            let message = format!("function {name} requires WITHIN GROUP or OVER");
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
         let mut resolved = match function::resolve(name, &types) {
             Ok(resolved) => resolved,
@@ -226,7 +298,8 @@ impl Binder<'_> {
         for ((argument, tree), &to) in arguments.into_iter().zip(&resolved.arguments) {
             converted.push(self.argument(argument, to, tree)?);
         }
-        Ok(Expr::Call { function: resolved.function, arguments: converted, data_type: resolved.result })
+        let data_type = result_type(resolved.function, resolved.result, &converted);
+        Ok(Expr::Call { function: resolved.function, arguments: converted, data_type })
     }
 
     /// The plan is made anew when the session's user changes, so fragments need not know it.
@@ -291,12 +364,19 @@ impl Binder<'_> {
         operator::comparison("=", left, right).map_err(|error| self.at(error, span))
     }
 
-    fn aggregate_call(&mut self, name: &str, call: &CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Expr> {
+    /// Binds an aggregate call by `bind`, and gives the column that stands for it.
+    pub(super) fn within_aggregate(
+        &mut self,
+        name: &str,
+        scope: Scope<'_>,
+        span: Span,
+        bind: impl FnOnce(&mut Self) -> Result<Aggregate>,
+    ) -> Result<Expr> {
         // While the arguments are bound there is no list to put aggregates in, and columns read are not "outside".
         let calls = self.aggregates.take();
         let read = std::mem::take(&mut self.read);
         let named = self.named_around();
-        let bound = self.aggregate_of(name, call, scope, span);
+        let bound = bind(self);
         self.read = read;
         self.aggregates = calls;
         let aggregate = bound?;
@@ -315,14 +395,28 @@ impl Binder<'_> {
         self.error(SqlState::GROUPING_ERROR, message, span)
     }
 
+    /// The aggregate of a call with OVER, which is not one of its SELECT's.
+    pub(super) fn plain_aggregate(
+        &mut self,
+        call: &ast::Function,
+        name: &str,
+        scope: Scope<'_>,
+        span: Span,
+    ) -> Result<Aggregate> {
+        self.aggregate_of(name, &self.call_parts(call)?, scope, span)
+    }
+
     fn aggregate_of(&mut self, name: &str, call: &CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Aggregate> {
-        let CallParts { ref arguments, star, distinct, ref order_by, filter } = *call;
+        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter } = *call;
+        if variadic || names.iter().any(Option::is_some) {
+            return Err(self.unsupported("a named or VARIADIC argument of an aggregate", span));
+        }
         if name == "count" && arguments.is_empty() && !star {
             let message = "count(*) must be used to call a parameterless aggregate function";
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
         let keys = order_by.iter().map(|key| self.sort_key_of(key, scope)).collect::<Result<Vec<_>>>()?;
-        let trees = trees_of(arguments);
+        let trees = call.trees();
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
         let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
@@ -346,6 +440,9 @@ impl Binder<'_> {
             None => None,
         };
         let data_type = aggregate_type(resolved.result, &arguments);
+        if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
+            arguments.extend(as_json(&arguments)?);
+        }
         Ok(Aggregate { function: resolved.function, arguments, distinct, filter, order_by: keys, data_type })
     }
 
@@ -369,19 +466,50 @@ impl Binder<'_> {
         let descending = match sort {
             None | Some(ast::OrderBySort::Asc) => false,
             Some(ast::OrderBySort::Desc) => true,
-            Some(ast::OrderBySort::Using(_)) => return Err(self.unsupported("ORDER BY … USING", expr.start())),
+            Some(ast::OrderBySort::Using(operator)) => match operator.to_string().trim_start_matches("pg_catalog.") {
+                "<" | "~<~" => false,
+                ">" | "~>~" => true,
+                other => {
+                    let message = format!("operator {other} is not a valid ordering operator");
+                    return Err(self
+                        .error(SqlState::WRONG_OBJECT_TYPE, message, expr.start())
+                        .with_hint("Use < or >."));
+                }
+            },
         };
         Ok((descending, nulls_first.unwrap_or(descending)))
     }
 }
 
-/// The arguments as expressions, in which `table.*` is the table's whole row.
-fn trees_of<'t>(arguments: &[Argument<'t>]) -> Vec<Cow<'t, ast::Expr>> {
-    let tree = |argument: &Argument<'t>| match *argument {
-        Argument::Value(tree) => Cow::Borrowed(tree),
-        Argument::Columns(table) => Cow::Owned(ast::Expr::QualifiedWildcard(table.clone(), AttachedToken::empty())),
+fn extension_of(function: &str) -> Option<&'static str> {
+    registry::named(function).find_map(|found| found.0.extension)
+}
+
+/// A function with several OUT parameters returns a row with their names and types.
+fn result_type(function: Function, declared: DataType, arguments: &[Expr]) -> DataType {
+    let columns = function.entry().map_or(&[][..], |entry| entry.columns);
+    let field = |(name, slot): &(&str, Slot)| match slot {
+        Slot::Exact(data_type) => RowField::new(*name, *data_type),
+        _ => RowField::new(*name, arguments.first().map_or(declared, |first| first.data_type().element())),
     };
-    arguments.iter().map(tree).collect()
+    if columns.len() > 1 { DataType::record(columns.iter().map(field).collect()) } else { declared }
+}
+
+/// What the JSON aggregates add up: the text of the key, if there is one, and the value as JSON.
+fn as_json(arguments: &[Expr]) -> Result<Vec<Expr>> {
+    let call = |function, argument: &Expr, kind| Expr::Call {
+        function,
+        arguments: vec![argument.clone()],
+        data_type: DataType::of(kind),
+    };
+    let Some((value, keys)) = arguments.split_last() else { return Ok(Vec::new()) };
+    let (key_text, to_json) =
+        (registry::find_internal("json_key")?, function::resolve("to_json", &[value.data_type()])?);
+    Ok(keys
+        .iter()
+        .map(|key| call(key_text, key, TypeKind::Text))
+        .chain([call(to_json.function, value, TypeKind::Json)])
+        .collect())
 }
 
 /// Whether the first argument alone says of which type the array is. Other array functions take text if nothing says so.

@@ -80,8 +80,10 @@ impl Binder<'_> {
                 self.quantified_subquery(expr, subquery, comparison, *negated, scope)
             }
             E::Between { expr, negated, low, high } => self.between(expr, low, high, *negated, scope),
-            E::AnyOp { left, compare_op, right, is_some: _ } => self.quantified(left, compare_op, right, false, scope),
-            E::AllOp { left, compare_op, right } => self.quantified(left, compare_op, right, true, scope),
+            E::AnyOp { left, compare_op, right, is_some: _ } => {
+                self.any_or_all((left, right), compare_op, false, scope)
+            }
+            E::AllOp { left, compare_op, right } => self.any_or_all((left, right), compare_op, true, scope),
             E::Case { case_token: _, end_token: _, operand, conditions, else_result } => {
                 self.case(operand.as_deref(), conditions, else_result.as_deref(), scope)
             }
@@ -216,15 +218,7 @@ impl Binder<'_> {
         before: &ast::Expr,
     ) -> Result<Expr> {
         let types: Vec<DataType> = operands.iter().map(|(operand, _)| data_type(operand)).collect();
-        // As text it would be something else.
-        let is_jsonb = |data_type: &DataType| *data_type == DataType::of(TypeKind::Jsonb);
         fiber::charge(NODE_UNITS);
-        if symbol == "||"
-            && types.iter().any(is_jsonb)
-            && types.iter().all(|data_type| is_jsonb(data_type) || is_unknown(*data_type))
-        {
-            return Err(self.unsupported("|| of jsonb", before.start()));
-        }
         let resolved = match operator::resolve(symbol, &types) {
             Ok(resolved) => resolved,
             Err(error) => {

@@ -12,6 +12,7 @@
 
 mod aggregate;
 mod alter;
+pub(crate) mod arguments;
 mod call;
 mod clauses;
 mod coerce;
@@ -40,6 +41,7 @@ mod modes;
 mod modify;
 mod multi;
 mod order;
+pub(crate) mod ordered_set;
 mod output_name;
 mod placement;
 mod position;

@@ -65,14 +65,19 @@ impl Binder<'_> {
             E::CompoundFieldAccess { root, access_chain } => self.access(root, access_chain, scope),
             E::Wildcard(_) => Err(self.stray_star(span)),
             E::GroupingSets(_) | E::Cube(_) | E::Rollup(_) => Err(self.unsupported("GROUPING SETS", span)),
-            E::IsNormalized { expr: _, form: _, negated: _ } => Err(self.unsupported("IS NORMALIZED", span)),
+            E::IsNormalized { expr, form, negated } => {
+                let form = form.map_or_else(|| "NFC".to_owned(), |form| form.to_string());
+                let form = E::Value(ast::Value::SingleQuotedString(form).with_empty_span());
+                let test = self.call("is_normalized", &[expr, &form], scope, span)?;
+                Ok(if *negated { Expr::Not(Box::new(test)) } else { test })
+            }
             E::IsJson { expr: _, kind: _, unique_keys: _, negated: _ } => Err(self.unsupported("IS JSON", span)),
             _ => Err(self.other_dialect("this expression", span)),
         }
     }
 
     fn extract(&mut self, field: &str, operand: &ast::Expr, scope: Scope<'_>, span: Span) -> Result<Expr> {
-        let name = field.trim_matches('\'').to_lowercase();
+        let name = field.trim_matches(['\'', '"']).to_lowercase();
         let field = Expr::Literal { value: Value::Text(name.into()), data_type: DataType::of(TypeKind::Text) };
         let bound = self.expression(operand, scope)?;
         self.call_bound("extract", vec![(field, operand), (bound, operand)], span)

@@ -12,6 +12,7 @@ use super::{
         ANY, ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NUMERIC, OID, TEXT,
         TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
     },
+    registry::{self, Kind, Registered},
     resolve::{Resolved, Signature, select, signature},
 };
 use crate::{
@@ -42,6 +43,8 @@ pub enum AggregateFunction {
     StddevSample,
     VariancePopulation,
     VarianceSample,
+    /// An entry of the [`registry`].
+    Registered(Registered),
 }
 
 use AggregateFunction as A;
@@ -151,7 +154,13 @@ pub const SIGNATURES: &[Signature<AggregateFunction>] = &[
 
 /// Whether a name is an aggregate's.
 pub fn exists(name: &str) -> bool {
-    SIGNATURES.iter().any(|signature| signature.name == name)
+    candidates(name).next().is_some()
+}
+
+fn candidates(name: &str) -> impl Iterator<Item = Signature<AggregateFunction>> {
+    let registered = registry::named(name).filter(|found| found.0.kind == Kind::Aggregate);
+    let older = SIGNATURES.iter().filter(move |signature| signature.name == name).copied();
+    older.chain(registered.map(|found| found.signature(A::Registered(found))))
 }
 
 /// All aggregate names, for suggestions.
@@ -161,8 +170,7 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 
 /// The overload that a call of an aggregate means; `count(*)` has no arguments.
 pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<AggregateFunction>> {
-    let candidates = SIGNATURES.iter().filter(|signature| signature.name == name).copied();
-    select(candidates, arguments, false).map_err(|failure| unresolved(name, arguments, failure))
+    select(candidates(name), arguments, false).map_err(|failure| unresolved(name, arguments, failure))
 }
 
 impl Aggregate {
@@ -170,7 +178,9 @@ impl Aggregate {
     ///
     /// DISTINCT needs all rows in one place; so does an aggregate whose result depends on the order of rows.
     pub fn is_splittable(&self) -> bool {
-        !self.distinct && self.order_by.is_empty() && !matches!(self.function, A::StringAgg | A::ArrayAgg)
+        !self.distinct
+            && self.order_by.is_empty()
+            && !matches!(self.function, A::StringAgg | A::ArrayAgg | A::Registered(_))
     }
 
     /// The type of its partial state: what a `Partial` aggregate node puts out in its place.
@@ -183,7 +193,7 @@ impl Aggregate {
             A::Average | A::StddevPopulation | A::StddevSample | A::VariancePopulation | A::VarianceSample => {
                 DataType::of(TypeKind::Record)
             }
-            A::StringAgg | A::ArrayAgg => self.data_type,
+            A::StringAgg | A::ArrayAgg | A::Registered(_) => self.data_type,
         }
     }
 }

@@ -7,7 +7,7 @@
 use super::{
     aggregate,
     function::{self, Function},
-    functions::Call,
+    functions::{self, Call},
     kinds, operator,
     resolve::{Signature, Slot, signature},
 };
@@ -27,7 +27,22 @@ use std::{
 };
 
 /// The entries of every module that has some.
-const MODULES: &[&[Entry]] = &[];
+const MODULES: &[&[Entry]] = &[
+    functions::assign::ENTRIES,
+    functions::bits_of_bytes::ENTRIES,
+    functions::degrees::ENTRIES,
+    functions::indirect::ENTRIES,
+    functions::json::access::ENTRIES,
+    functions::json::build::ENTRIES,
+    functions::json::edit::ENTRIES,
+    functions::json::path::ENTRIES,
+    functions::json::record::ENTRIES,
+    functions::ordered_set::ENTRIES,
+    functions::regexp::entries::ENTRIES,
+    functions::sequences::ENTRIES,
+    functions::statistics::ENTRIES,
+    functions::unicode::ENTRIES,
+];
 
 /// Computes one value. A strict function gets no NULL.
 pub(crate) type ScalarKernel = fn(&Call<'_>, &[Value]) -> Result<Value>;

@@ -139,8 +139,8 @@ impl Postgres {
                 self.expect(parser, "]")?;
             } else if accept(parser, ".") {
                 if peek(parser, 0) == "*" {
-                    let error = Error::unsupported("(…).*").with_hint("Name the fields one by one.");
-                    return self.refuse(parser, error);
+                    access_chain.push(AccessExpr::Dot(Expr::Wildcard(AttachedToken(parser.next_token()))));
+                    return Ok(Expr::CompoundFieldAccess { root: Box::new(root), access_chain });
                 }
                 access_chain.push(AccessExpr::Dot(Expr::Identifier(self.label(parser)?)));
             } else if access_chain.is_empty() {

@@ -33,8 +33,10 @@ impl Postgres {
             ("current_schema" | "current_role", _) => operand::call(upper_case(self.label(parser)?), None),
             ("default" | "on", _) if stands_alone(parser) => Expr::Identifier(self.label(parser)?),
             ("collation", "for") => return self.refuse(parser, Error::unsupported("COLLATION FOR")),
-            ("variadic", _) => {
-                return self.refuse(parser, Error::unsupported("VARIADIC").with_hint("Pass the arguments one by one."));
+            // It becomes a call of that name, which no function has, since the word is reserved.
+            ("variadic", _) if matches!(tokens::text(parser.get_current_token()), "(" | ",") => {
+                let marker = upper_case(self.label(parser)?);
+                operand::call(marker, Some(vec![self.expression(parser)?]))
             }
             (_, "(") => return self.special_call(parser),
             _ => return Ok(None),
@@ -50,7 +52,8 @@ impl Postgres {
             "coalesce" | "nullif" | "greatest" | "least" => {
                 |dialect, parser, name| dialect.plain_call(parser, upper_case(name))
             }
-            "grouping" | "normalize" => Postgres::plain_call,
+            "grouping" => Postgres::plain_call,
+            "normalize" => Postgres::normalize,
             "exists" => |dialect, parser, _| Ok(Expr::Exists { subquery: dialect.subquery(parser)?, negated: false }),
             "extract" => |_, parser, _| parser.parse_extract_expr(),
             "overlay" => Postgres::overlay,
@@ -133,6 +136,19 @@ impl Postgres {
         let mut arguments = vec![first];
         while accept(parser, ",") {
             arguments.push(self.expression(parser)?);
+        }
+        self.close(parser, operand::call(name, Some(arguments)))
+    }
+
+    /// `NORMALIZE(text [, form])`, whose form is a keyword.
+    fn normalize(&self, parser: &mut Parser<'_>, name: ast::Ident) -> Step<Expr> {
+        let mut arguments = vec![*self.required_after(parser, "(")?];
+        if accept(parser, ",") {
+            if !matches!(peek(parser, 0), "nfc" | "nfd" | "nfkc" | "nfkd") {
+                return self.syntax_error(parser);
+            }
+            let form = upper_case(self.label(parser)?);
+            arguments.push(Expr::Value(ast::Value::SingleQuotedString(form.value).with_span(form.span)));
         }
         self.close(parser, operand::call(name, Some(arguments)))
     }

@@ -10,6 +10,7 @@ use super::{
     extremes::{Extremes, TextExtremes, WordExtremes},
     flags::{Bits, Flags},
     moments::{FloatMoments, NumericMoments},
+    registered::RegisteredStates,
     sums::{Counts, FloatSums, IntervalSums, NumericSums, WholeSums},
 };
 use crate::{
@@ -18,7 +19,7 @@ use crate::{
         types::{DataType, TypeKind},
     },
     error::{Error, Result},
-    sql::expr::{Aggregate, Expr, function::AggregateFunction as A},
+    sql::expr::{Aggregate, Expr, function::AggregateFunction as A, registry::Kernel},
 };
 use std::borrow::Cow;
 
@@ -41,6 +42,7 @@ pub(super) enum Accumulator {
     NumericMoments(NumericMoments),
     StringAgg(StringAgg),
     ArrayAgg(ArrayAgg),
+    Registered(RegisteredStates),
 }
 
 /// Calls the same method of whichever accumulator it is.
@@ -61,6 +63,7 @@ macro_rules! each {
             Accumulator::NumericMoments($inner) => $call,
             Accumulator::StringAgg($inner) => $call,
             Accumulator::ArrayAgg($inner) => $call,
+            Accumulator::Registered($inner) => $call,
         }
     };
 }
@@ -110,6 +113,10 @@ impl Accumulator {
             }
             (A::StringAgg, _) => Accumulator::StringAgg(StringAgg::new(result)),
             (A::ArrayAgg, _) => Accumulator::ArrayAgg(ArrayAgg::new(argument.is_some_and(|data_type| data_type.array))),
+            (A::Registered(found), _) => match found.0.kernel {
+                Kernel::Aggregate(kernel) => Accumulator::Registered(RegisteredStates::new(kernel, result)),
+                Kernel::Scalar(_) | Kernel::Table(_) => return Err(unknown()),
+            },
             _ => return Err(unknown()),
         })
     }

@@ -18,6 +18,7 @@ mod extremes;
 mod flags;
 pub(super) mod groups;
 mod moments;
+mod registered;
 mod state;
 mod sums;
 

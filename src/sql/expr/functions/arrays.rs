@@ -94,6 +94,11 @@ fn array(arguments: &[Value], position: usize) -> Result<&Array> {
     }
 }
 
+/// The elements of an array; none for NULL.
+pub(super) fn elements(array: Value) -> Vec<Value> {
+    if let Value::Array(array) = array { Arc::unwrap_or_clone(array).values } else { Vec::new() }
+}
+
 fn compare(left: &Value, right: &Value, padded: bool) -> Ordering {
     fiber::charge(10 + left.heap_bytes().min(right.heap_bytes()) / 4);
     compare_values(left, right, padded)
@@ -364,7 +369,7 @@ fn array_to_string(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// A NULL delimiter splits between all characters, an empty one not at all.
-fn string_to_array(arguments: &[Value]) -> Result<Value> {
+pub(super) fn string_to_array(arguments: &[Value]) -> Result<Value> {
     let Value::Text(whole) = &arguments[0] else { return Ok(Value::Null) };
     let null_text = arguments.get(2).and_then(Value::as_text);
     let element = |part: &str| if Some(part) == null_text { Value::Null } else { Value::text(part) };

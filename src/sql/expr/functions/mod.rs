@@ -6,18 +6,26 @@
 
 pub mod arithmetic;
 pub mod arrays;
+pub(crate) mod assign;
+pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub mod catalog;
 pub mod datetime;
 mod datetime_operators;
+pub(crate) mod degrees;
 mod format;
 mod hash;
+pub(crate) mod indirect;
+pub(crate) mod json;
 pub mod math;
+pub(crate) mod ordered_set;
 pub mod quote;
 pub mod regexp;
 pub(crate) mod sequences;
 pub mod session;
+pub(crate) mod statistics;
 pub mod strings;
+pub(crate) mod unicode;
 
 use super::registry::{Entry, Kernel, Rows};
 use super::{Context, function::Function};

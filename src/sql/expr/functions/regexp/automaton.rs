@@ -150,6 +150,8 @@ fn translate(tree: &Tree, part: Part) -> Hir {
         Kind::Sequence(parts) => Hir::concat(each(&parts[skipped..])),
         Kind::Alternation(branches) => Hir::alternation(each(branches)),
         Kind::Repeat(repeat) => inner(Part::Repeat(*repeat)),
+        // A pattern with these gets no automaton.
+        Kind::BackReference { .. } | Kind::LookAround { .. } => Hir::fail(),
         Kind::Group { index: _, body } => inner(Part::Node(*body)),
     }
 }

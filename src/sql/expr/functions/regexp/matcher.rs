@@ -6,6 +6,7 @@
 
 use super::{
     automaton::{Automaton, Mode, Part},
+    backtrack,
     tree::{Kind, NodeId, Repeat, Tree},
 };
 use crate::{
@@ -35,12 +36,18 @@ impl Regex {
     }
 
     pub fn is_match(&mut self, text: &str) -> Result<bool> {
+        if self.tree.needs_backtracking {
+            return Ok(backtrack::find(&self.tree, text, 0, true)?.is_some());
+        }
         let whole = Part::Node(self.tree.root);
         Ok(self.searcher(text).pick(whole, Mode::Search, 0..text.len(), true, |_| true)?.is_some())
     }
 
     /// The first match that starts at `from` or later.
     pub fn find(&mut self, text: &str, from: usize) -> Result<Option<Span>> {
+        if self.tree.needs_backtracking {
+            return Ok(backtrack::find(&self.tree, text, from, false)?.map(|(found, _)| found));
+        }
         let whole = Part::Node(self.tree.root);
         let shortest = self.tree.nodes[self.tree.root].traits.prefers_shortest();
         let mut searcher = self.searcher(text);
@@ -54,6 +61,9 @@ impl Regex {
 
     /// What each group captures within a match.
     pub fn captures(&mut self, text: &str, found: Span) -> Result<Vec<Option<Span>>> {
+        if self.tree.needs_backtracking {
+            return Ok(backtrack::find(&self.tree, text, found.start, false)?.ok_or_else(lost)?.1);
+        }
         let (root, count) = (self.tree.root, self.tree.groups);
         fiber::charge(count);
         let mut searcher = self.searcher(text);
@@ -73,6 +83,16 @@ pub(super) struct Matches<'t> {
 impl<'t> Matches<'t> {
     pub fn new(text: &'t str, from: Option<usize>) -> Matches<'t> {
         Matches { text, from }
+    }
+
+    /// Passes over so many matches.
+    pub fn skip(&mut self, regex: &mut Regex, count: usize) -> Result<()> {
+        for _ in 0..count {
+            if self.next(regex)?.is_none() {
+                break;
+            }
+        }
+        Ok(())
     }
 
     pub fn next(&mut self, regex: &mut Regex) -> Result<Option<Span>> {
@@ -208,7 +228,11 @@ impl Searcher<'_> {
                 let start = self.boundary(earlier, last, span.clone(), traits.prefers_shortest())?;
                 self.divide(repeat.body, start..span.end)
             }
-            Kind::Character(_) | Kind::Set(_) | Kind::Assertion(_) => Ok(()),
+            Kind::Character(_)
+            | Kind::Set(_)
+            | Kind::Assertion(_)
+            | Kind::BackReference { .. }
+            | Kind::LookAround { .. } => Ok(()),
         })
     }
 

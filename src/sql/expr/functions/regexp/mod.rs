@@ -1,11 +1,13 @@
 //! The SQL functions and operators on regular expressions. Their signatures stand with the other string functions.
 //!
 //! [`parse`] reads PostgreSQL's syntax into a [`tree`], [`automaton`] compiles parts of that tree to lazy DFAs, and [`matcher`]
-//! chooses among the possible matches by PostgreSQL's rules. Back references and look-around, which no DFA can match, are refused.
+//! chooses among the possible matches by PostgreSQL's rules. Back references and look-around, which no DFA can match, go to [`backtrack`].
 
 mod automaton;
+mod backtrack;
 mod bracket;
 mod cursor;
+pub(crate) mod entries;
 mod matcher;
 mod options;
 mod parse;
@@ -38,7 +40,7 @@ struct Compiled {
 
 impl Cache {
     /// Runs `work` with the compiled pattern, which is out of the cache meanwhile.
-    fn with(&self, pattern: &Value, options: Options, work: impl FnOnce(&mut Regex) -> Result<Value>) -> Result<Value> {
+    fn with<T>(&self, pattern: &Value, options: Options, work: impl FnOnce(&mut Regex) -> Result<T>) -> Result<T> {
         let Value::Text(pattern) = pattern else { return Err(Error::internal("a pattern is not text")) };
         let mut compiled = match self.0.take() {
             Some(last) if last.options == options && last.pattern == *pattern => last,
@@ -74,10 +76,7 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         _ => return Ok(None),
     };
     let options = Options::from_flags(flags)?;
-    let global = flags.contains('g');
-    if global {
-        check_global(function)?;
-    }
+    check_global(function, flags)?;
     let pattern = match arguments {
         [_, _, _] if function == F::SubstringPattern => similar_to_escape(&arguments[1..])?,
         _ => arguments.get(1).cloned().unwrap_or(Value::Null),
@@ -90,8 +89,8 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
             Some(groups) => members(groups).map(Value::array),
             None => Ok(Value::Null),
         },
-        F::RegexpReplace => replace(regex, whole, text(arguments, 2)?, global),
-        F::RegexpCount => count(regex, whole, start(arguments)?),
+        F::RegexpReplace => replace(regex, whole, text(arguments, 2)?, Some(0), (!flags.contains('g')).then_some(0)),
+        F::RegexpCount => count(regex, whole, start(arguments, 2)?),
         F::RegexpSubstr => Ok(nth(regex, arguments)?.map_or(Value::Null, |found| Value::text(&whole[found]))),
         F::RegexpInstr => {
             Ok(Value::Int4(nth(regex, arguments)?.map_or(0, |found| whole[..found.start].chars().count() as i32 + 1)))
@@ -100,6 +99,11 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         _ => regex.is_match(whole).map(Value::Bool),
     };
     call.scratch.regexp.with(&pattern, options, compute).map(Some)
+}
+
+/// Whether a pattern with some flags matches a text.
+pub(super) fn is_match(scratch: &super::Scratch, text: &str, pattern: &str, flags: &str) -> Result<bool> {
+    scratch.regexp.with(&Value::text(pattern), Options::from_flags(flags)?, |regex| regex.is_match(text))
 }
 
 fn optional_text(arguments: &[Value], position: usize) -> Result<&str> {
@@ -111,8 +115,10 @@ fn similar_to_escape(arguments: &[Value]) -> Result<Value> {
     similar::to_regex(text(arguments, 0)?, escape).map(Value::text)
 }
 
-fn check_global(function: F) -> Result<()> {
+fn check_global(function: F, flags: &str) -> Result<()> {
     let name = match function {
+        _ if !flags.contains('g') => return Ok(()),
+        F::RegexpInstr => "regexp_instr",
         F::RegexpLike => "regexp_like",
         F::RegexpMatch => "regexp_match",
         F::RegexpCount => "regexp_count",
@@ -123,10 +129,10 @@ fn check_global(function: F) -> Result<()> {
     Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Leave out the flag \"g\"."))
 }
 
-/// The byte offset of the start position (in characters, from 1) that argument 3 gives; `None` past the end.
-fn start(arguments: &[Value]) -> Result<Option<usize>> {
+/// The byte offset of the start position (in characters, from 1) that an argument gives; `None` past the end.
+fn start(arguments: &[Value], position: usize) -> Result<Option<usize>> {
     let whole = text(arguments, 0)?;
-    let skipped = ordinal(arguments, 2, "start")?;
+    let skipped = ordinal(arguments, position, "start")?;
     Ok(whole.char_indices().map(|(at, _)| at).chain([whole.len()]).nth(skipped))
 }
 
@@ -142,12 +148,8 @@ fn ordinal(arguments: &[Value], position: usize, name: &str) -> Result<usize> {
 
 /// The match that the arguments `start` and `n` select.
 fn nth(regex: &mut Regex, arguments: &[Value]) -> Result<Option<Range<usize>>> {
-    let mut matches = Matches::new(text(arguments, 0)?, start(arguments)?);
-    for _ in 0..ordinal(arguments, 3, "n")? {
-        if matches.next(regex)?.is_none() {
-            break;
-        }
-    }
+    let mut matches = Matches::new(text(arguments, 0)?, start(arguments, 2)?);
+    matches.skip(regex, ordinal(arguments, 3, "n")?)?;
     matches.next(regex)
 }
 
@@ -161,19 +163,35 @@ fn count(regex: &mut Regex, whole: &str, from: Option<usize>) -> Result<Value> {
 
 /// What the groups capture in the first match; the whole match if the pattern has no group.
 fn groups<'t>(regex: &mut Regex, whole: &'t str) -> Result<Option<impl Iterator<Item = Value> + use<'t>>> {
-    let Some(found) = regex.find(whole, 0)? else { return Ok(None) };
+    regex.find(whole, 0)?.map(|found| captured(regex, whole, found)).transpose()
+}
+
+/// The same for a given match.
+fn captured<'t>(
+    regex: &mut Regex,
+    whole: &'t str,
+    found: Range<usize>,
+) -> Result<impl Iterator<Item = Value> + use<'t>> {
     let mut groups = regex.captures(whole, found.clone())?;
     if groups.is_empty() {
         groups.push(Some(found));
     }
-    Ok(Some(groups.into_iter().map(move |group| group.map_or(Value::Null, |group| Value::text(&whole[group])))))
+    Ok(groups.into_iter().map(move |group| group.map_or(Value::Null, |group| Value::text(&whole[group]))))
 }
 
-/// `regexp_replace`; in the replacement, `\&` stands for the match and `\1` to `\9` for its groups.
-fn replace(regex: &mut Regex, whole: &str, replacement: &str, global: bool) -> Result<Value> {
+/// `regexp_replace`; in the replacement, `\&` stands for the match and `\1` to `\9` for its groups. With `only`, it
+/// skips so many matches and replaces one.
+fn replace(
+    regex: &mut Regex,
+    whole: &str,
+    replacement: &str,
+    from: Option<usize>,
+    only: Option<usize>,
+) -> Result<Value> {
     let needs_groups = replacement.as_bytes().windows(2).any(|pair| matches!(pair, [b'\\', b'1'..=b'9']));
     let (mut out, mut copied) = (String::new(), 0);
-    let mut matches = Matches::new(whole, Some(0));
+    let mut matches = Matches::new(whole, from);
+    matches.skip(regex, only.unwrap_or(0))?;
     while let Some(found) = matches.next(regex)? {
         let groups = if needs_groups { regex.captures(whole, found.clone())? } else { Vec::new() };
         append(&mut out, &whole[copied..found.start])?;
@@ -195,7 +213,7 @@ fn replace(regex: &mut Regex, whole: &str, replacement: &str, global: bool) -> R
             rest = &escaped[used..];
         }
         append(&mut out, rest)?;
-        if !global {
+        if only.is_some() {
             break;
         }
     }

@@ -26,10 +26,18 @@ pub(super) fn parse(pattern: &str, options: Options) -> Result<Tree> {
     }
     let mut cursor = Cursor { rest: pattern, options, groups: 0 };
     prefixes(&mut cursor)?;
-    let mut parser = Parser { cursor, token: Token::Open { captures: false }, nodes: Vec::new() };
+    let mut parser = Parser {
+        cursor,
+        token: Token::Open { captures: false },
+        nodes: Vec::new(),
+        look_arounds: 0,
+        closed_groups: Vec::new(),
+    };
     parser.advance()?;
     let root = parser.alternation(0)?;
-    Ok(Tree { nodes: parser.nodes, root, groups: parser.cursor.groups })
+    let needs_backtracking =
+        parser.nodes.iter().any(|node| matches!(node.kind, Kind::BackReference { .. } | Kind::LookAround { .. }));
+    Ok(Tree { nodes: parser.nodes, root, groups: parser.cursor.groups, needs_backtracking })
 }
 
 /// Reads the director (`***:`, `***=`) and the embedded options that a pattern may start with.
@@ -74,6 +82,8 @@ enum Token {
     Assertion(Look),
     Quantifier { min: u32, max: Option<u32>, preference: Option<Preference> },
     Open { captures: bool },
+    OpenLookAround { is_behind: bool, is_negated: bool },
+    BackReference(usize),
     Close,
     Bar,
     End,
@@ -84,6 +94,10 @@ struct Parser<'a> {
     /// The next token, which the cursor has passed.
     token: Token,
     nodes: Vec<Node>,
+    /// How many look-arounds enclose the position. Groups do not capture within one.
+    look_arounds: usize,
+    /// The indexes that a back reference may name.
+    closed_groups: Vec<usize>,
 }
 
 /// Tokens.
@@ -126,12 +140,11 @@ impl Parser<'_> {
                 if self.cursor.take(":") {
                     return Ok(Token::Open { captures: false });
                 }
-                let looks_around = ["=", "!", "<=", "<!"].iter().any(|start| self.cursor.rest.starts_with(start));
-                return Err(match looks_around {
-                    true => Error::unsupported("look-around in regular expressions")
-                        .with_hint("Match the context too and capture the rest in a group, or use \\m, \\M or \\y."),
-                    false => bad_operand(),
-                });
+                let is_behind = self.cursor.take("<");
+                match self.cursor.next() {
+                    Some(sign @ ('=' | '!')) => Token::OpenLookAround { is_behind, is_negated: sign == '!' },
+                    _ => return Err(bad_operand()),
+                }
             }
             '(' => Token::Open { captures: true },
             ')' => Token::Close,
@@ -139,7 +152,7 @@ impl Parser<'_> {
                 Escape::Code(code) => Token::Code(code),
                 Escape::Class(class) => Token::Set(class),
                 Escape::Assertion(look) => Token::Assertion(look),
-                Escape::BackReference(group) => return Err(self.back_reference(group)),
+                Escape::BackReference(group) => Token::BackReference(group),
             },
             '\\' => Token::Code(u32::from(self.cursor.next().ok_or_else(bad_escape)?)),
             other => Token::Code(u32::from(other)),
@@ -164,19 +177,11 @@ impl Parser<'_> {
                 ')' => Token::Close,
                 '<' => Token::Assertion(Look::WordStartAscii),
                 '>' => Token::Assertion(Look::WordEndAscii),
-                digit @ '1'..='9' => return Err(self.back_reference(digit as usize - '0' as usize)),
+                digit @ '1'..='9' => Token::BackReference(digit as usize - '0' as usize),
                 other => Token::Code(u32::from(other)),
             },
             other => Token::Code(u32::from(other)),
         })
-    }
-
-    fn back_reference(&self, group: usize) -> Error {
-        if group > self.cursor.groups {
-            return invalid("invalid backreference number");
-        }
-        Error::unsupported("back references in regular expressions")
-            .with_hint("Capture both parts with regexp_match() and compare them.")
     }
 
     fn anchor(&self, character: char) -> Token {
@@ -284,12 +289,20 @@ impl Parser<'_> {
     /// An atom with its quantifier; `None` if that is `{0}`.
     fn quantified(&mut self, depth: usize) -> Result<Option<NodeId>> {
         let index = self.cursor.groups;
-        self.cursor.groups += usize::from(matches!(self.token, Token::Open { captures: true }));
+        let captures = matches!(self.token, Token::Open { captures: true }) && self.look_arounds == 0;
+        self.cursor.groups += usize::from(captures);
         let body = match self.advance()? {
             Token::Assertion(look) => return Ok(Some(self.add(Kind::Assertion(look), Traits::default()))),
             Token::Code(code) => self.code(code),
             Token::Set(set) => self.add(Kind::Set(set), Traits::default()),
-            Token::Open { captures } => self.group(captures.then_some(index), depth)?,
+            Token::Open { .. } => self.group(captures.then_some(index), depth)?,
+            Token::OpenLookAround { is_behind, is_negated } => {
+                self.look_arounds += 1;
+                let body = self.group(None, depth)?;
+                self.look_arounds -= 1;
+                return Ok(Some(self.add(Kind::LookAround { body, is_behind, is_negated }, Traits::default())));
+            }
+            Token::BackReference(number) => self.back_reference(number)?,
             Token::Close if self.cursor.options.flavor == Flavor::Extended => self.code(u32::from(')')),
             Token::Close => return Err(unbalanced()),
             Token::Quantifier { .. } | Token::Bar | Token::End => return Err(bad_operand()),
@@ -305,8 +318,16 @@ impl Parser<'_> {
         if !matches!(self.advance()?, Token::Close) {
             return Err(unbalanced());
         }
+        self.closed_groups.extend(index);
         let traits = Traits { captures: true, ..self.nodes[body].traits };
         Ok(index.map_or(body, |index| self.add(Kind::Group { index, body }, traits)))
+    }
+
+    fn back_reference(&mut self, number: usize) -> Result<NodeId> {
+        fiber::charge(self.closed_groups.len());
+        let index = number.checked_sub(1).filter(|index| self.look_arounds == 0 && self.closed_groups.contains(index));
+        let index = index.ok_or_else(|| invalid("invalid backreference number"))?;
+        Ok(self.add(Kind::BackReference { index, ignores_case: self.cursor.options.ignore_case }, Traits::default()))
     }
 
     fn code(&mut self, code: u32) -> NodeId {

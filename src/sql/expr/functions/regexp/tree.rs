@@ -1,6 +1,7 @@
 //! The syntax tree of a regular expression, with the greediness that PostgreSQL derives for each node.
 
 use super::bracket::Set;
+use crate::base::fiber;
 use regex_syntax::hir::Look;
 
 /// The position of a node in [`Tree::nodes`].
@@ -11,6 +12,25 @@ pub(super) struct Tree {
     pub root: NodeId,
     /// The number of capturing groups.
     pub groups: usize,
+    /// It has a back reference or look-around.
+    pub needs_backtracking: bool,
+}
+
+impl Tree {
+    /// The most bytes that a node can match.
+    pub fn bytes_max(&self, node: NodeId) -> usize {
+        fiber::charge(10);
+        let inner = |node: &NodeId| fiber::recurse(|| self.bytes_max(*node));
+        match &self.nodes[node].kind {
+            Kind::Character(_) | Kind::Set(_) => char::MAX.len_utf8(),
+            Kind::Assertion(_) | Kind::LookAround { .. } => 0,
+            Kind::Sequence(parts) => parts.iter().map(inner).fold(0, usize::saturating_add),
+            Kind::Alternation(branches) => branches.iter().map(inner).max().unwrap_or(0),
+            Kind::Repeat(Repeat { body, max: Some(max), .. }) => inner(body).saturating_mul(*max as usize),
+            Kind::Repeat(_) | Kind::BackReference { .. } => usize::MAX,
+            Kind::Group { body, .. } => inner(body),
+        }
+    }
 }
 
 pub(super) struct Node {
@@ -30,6 +50,15 @@ pub(super) enum Kind {
     Group {
         index: usize,
         body: NodeId,
+    },
+    BackReference {
+        index: usize,
+        ignores_case: bool,
+    },
+    LookAround {
+        body: NodeId,
+        is_behind: bool,
+        is_negated: bool,
     },
 }
 

@@ -1,0 +1,83 @@
+//! The SQL/JSON path language: `jsonb_path_query` and its relatives, `@?` and `@@`.
+//!
+//! A `jsonpath` value is the text that came in. [`parse`] reads it, and [`evaluate`] runs it over a parsed document.
+
+mod evaluate;
+mod parse;
+
+use super::{JSONB, invalid, jsonb, parsed};
+use crate::{
+    base::{
+        json::Json,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::{ArrayBuilder, Value},
+    },
+    error::{Error, Result},
+    sql::expr::{
+        functions::{Call, rows_of, text},
+        kinds::BOOL,
+        registry::{Entry, Rows, operator, scalar, set_of},
+        resolve::Slot,
+    },
+};
+
+const PATH: Slot = Slot::Exact(DataType::of(TypeKind::Jsonpath));
+/// The document, the path, its variables, and whether errors of the data are suppressed.
+const ARGUMENTS: &[Slot] = &[JSONB, PATH, JSONB, BOOL];
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    operator("@?", &[JSONB, PATH], BOOL, |call, arguments| exists(call, arguments, true)),
+    operator("@@", &[JSONB, PATH], BOOL, |call, arguments| matches(call, arguments, true)),
+    scalar("jsonb_path_exists", ARGUMENTS, BOOL, |call, it| exists(call, it, is_silent(it))).optional(2),
+    scalar("jsonb_path_match", ARGUMENTS, BOOL, |call, it| matches(call, it, is_silent(it))).optional(2),
+    scalar("jsonb_path_query_array", ARGUMENTS, JSONB, query_array).optional(2),
+    scalar("jsonb_path_query_first", ARGUMENTS, JSONB, query_first).optional(2),
+    set_of("jsonb_path_query", ARGUMENTS, JSONB, query).optional(2),
+];
+
+fn is_silent(arguments: &[Value]) -> bool {
+    matches!(arguments.get(3), Some(Value::Bool(true)))
+}
+
+/// The items that the path selects; `None` after an error that is suppressed.
+fn items(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Option<Vec<Json>>> {
+    let (document, path) = (parsed(arguments, 0)?, parse::parse(text(arguments, 1)?)?);
+    let variables = if arguments.len() > 2 { parsed(arguments, 2)? } else { Json::Object(Vec::new()) };
+    if !matches!(variables, Json::Object(_)) {
+        return Err(invalid("\"vars\" argument is not an object"));
+    }
+    match evaluate::run(&path, &document, &variables, call.scratch) {
+        Err(error) if is_silent && evaluate::is_of_data(&error) => Ok(None),
+        found => found.map(Some),
+    }
+}
+
+fn exists(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Value> {
+    Ok(items(call, arguments, is_silent)?.map_or(Value::Null, |found| Value::Bool(!found.is_empty())))
+}
+
+fn matches(call: &Call<'_>, arguments: &[Value], is_silent: bool) -> Result<Value> {
+    match items(call, arguments, is_silent)?.as_deref() {
+        Some([Json::Bool(truth)]) => Ok(Value::Bool(*truth)),
+        Some([Json::Null]) => Ok(Value::Null),
+        _ if is_silent => Ok(Value::Null),
+        _ => Err(Error::new(SqlState::SINGLETON_SQL_JSON_ITEM_REQUIRED, "single boolean result is expected")),
+    }
+}
+
+fn found(call: &Call<'_>, arguments: &[Value]) -> Result<Vec<Json>> {
+    Ok(items(call, arguments, is_silent(arguments))?.unwrap_or_default())
+}
+
+fn query_array(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    jsonb(&Json::Array(found(call, arguments)?))
+}
+
+fn query_first(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    found(call, arguments)?.first().map_or(Ok(Value::Null), jsonb)
+}
+
+fn query(call: &Call<'_>, arguments: &[Value]) -> Result<Rows> {
+    ArrayBuilder::collect(found(call, arguments)?.iter().map(jsonb)).map(rows_of)
+}
