@@ -13,7 +13,7 @@ use std::{
 pub struct Privileges(u16);
 
 /// Each privilege with its name and its letter in an ACL, in the order in which PostgreSQL shows them.
-const NAMES: [(Privileges, &str, char); 11] = [
+const NAMES: [(Privileges, &str, char); 12] = [
     (Privileges::INSERT, "INSERT", 'a'),
     (Privileges::SELECT, "SELECT", 'r'),
     (Privileges::UPDATE, "UPDATE", 'w'),
@@ -21,6 +21,7 @@ const NAMES: [(Privileges, &str, char); 11] = [
     (Privileges::TRUNCATE, "TRUNCATE", 'D'),
     (Privileges::REFERENCES, "REFERENCES", 'x'),
     (Privileges::TRIGGER, "TRIGGER", 't'),
+    (Privileges::EXECUTE, "EXECUTE", 'X'),
     (Privileges::USAGE, "USAGE", 'U'),
     (Privileges::CREATE, "CREATE", 'C'),
     (Privileges::TEMPORARY, "TEMPORARY", 'T'),
@@ -44,7 +45,9 @@ impl Privileges {
     pub const REFERENCES: Privileges = Privileges(1 << 5);
     /// Create triggers on a table.
     pub const TRIGGER: Privileges = Privileges(1 << 6);
-    /// Use the objects of a schema, or a sequence.
+    /// Call a function or procedure.
+    pub const EXECUTE: Privileges = Privileges(1 << 7);
+    /// Use the objects of a schema, a sequence or a type.
     pub const USAGE: Privileges = Privileges(1 << 8);
     /// Create schemas in a database, or tables in a schema.
     pub const CREATE: Privileges = Privileges(1 << 9);
@@ -111,6 +114,9 @@ pub enum ObjectKind {
     Schema,
     Table,
     Sequence,
+    Function,
+    Type,
+    Extension,
 }
 
 impl ObjectKind {
@@ -121,6 +127,18 @@ impl ObjectKind {
             ObjectKind::Schema => "schema",
             ObjectKind::Table => "table",
             ObjectKind::Sequence => "sequence",
+            ObjectKind::Function => "function",
+            ObjectKind::Type => "type",
+            ObjectKind::Extension => "extension",
+        }
+    }
+
+    /// What every role holds on a new object of this kind.
+    pub fn public_privileges(self) -> Privileges {
+        match self {
+            ObjectKind::Database => Privileges::CONNECT | Privileges::TEMPORARY,
+            ObjectKind::Function | ObjectKind::Type => self.all_privileges(),
+            _ => Privileges::NONE,
         }
     }
 
@@ -131,6 +149,9 @@ impl ObjectKind {
             ObjectKind::Schema => Privileges::USAGE | Privileges::CREATE,
             ObjectKind::Table => Privileges(0x7f),
             ObjectKind::Sequence => Privileges::USAGE | Privileges::SELECT | Privileges::UPDATE,
+            ObjectKind::Function => Privileges::EXECUTE,
+            ObjectKind::Type => Privileges::USAGE,
+            ObjectKind::Extension => Privileges::NONE,
         }
     }
 }

@@ -13,11 +13,13 @@ pub(crate) mod constraint;
 mod descriptor;
 mod divergent;
 mod duplicate;
+mod edges;
 pub(crate) mod index;
 pub mod key_text;
 mod keyspace;
 mod map;
 mod multi;
+mod objects;
 mod partitioner;
 mod records;
 pub mod repartition;
@@ -34,25 +36,35 @@ mod stored_sql;
 pub(crate) mod trigger;
 pub(crate) mod user_type;
 mod verifier;
+mod view;
 
 pub use acl::{Acl, Grant, ObjectKind, Privileges};
 pub use address::{Address, Dependency, DependencyKind};
-pub use descriptor::{Column, Database, Engine, Index, IndexColumn, IndexExpression, PrimaryKey, Schema, Table};
+pub use constraint::{CheckConstraint, Deferral, ForeignKey, ReferentialAction};
+pub use descriptor::*;
 pub use divergent::{DIVERGENT_OPS, DIVERGENT_OPS_COLUMNS};
 pub use duplicate::{duplicate_key, show_value};
+pub use edges::{Edge, Node, Part, PartKind, key_constraint_oid};
+pub use index::*;
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions};
+pub use objects::TEMPORARY_PREFIX;
 pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
 pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles};
+pub use routine::*;
 pub use salting::{SaltedKey, Salting};
 pub use security::{HeldPrivileges, Object, Security};
+pub use sequence::*;
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 pub use stored_sql::{Meanings, NamedObject, StoredLiteral, StoredSql};
+pub use trigger::*;
+pub use user_type::*;
 pub use verifier::Verifier;
+pub use view::{CheckOption, Extension, View, ViewColumn};
 
 use map::Map;
 use stored::Header;
@@ -100,7 +112,10 @@ pub struct Catalog {
     roles: Roles,
     /// Owners and grants, by the oid of their object.
     security: Map<u32, Arc<Security>>,
-    /// Derived: tables and their indexes by name.
+    objects: objects::Objects,
+    /// Whether it has ever had something that only builds with `Feature::ApplicationSql` understand.
+    has_application_sql: bool,
+    /// Derived: tables, indexes, views, sequences and composite types by name.
     relations: Map<SchemaId, Map<Arc<str>, Relation>>,
     /// Derived: schemas by name.
     schema_names: Map<DatabaseId, Map<Arc<str>, SchemaId>>,
@@ -117,6 +132,10 @@ pub enum Relation {
     Table(TableId),
     /// An index of a table, by its position in `Table::indexes`; `None` is the primary key's.
     Index(TableId, Option<IndexId>),
+    Sequence(u32),
+    /// One that is not materialized.
+    View(u32),
+    Composite(u32),
 }
 
 impl Catalog {
@@ -272,7 +291,7 @@ impl Catalog {
         let relations = self.relations.get(&schema).into_iter().flat_map(|names| names.values());
         let tables = relations.filter_map(|relation| match relation {
             Relation::Table(id) => self.table(*id).filter(|table| !self.is_built_in(table)).map(|table| table.id),
-            Relation::Index(..) => None,
+            _ => None,
         });
         let mut tables: Vec<TableId> = tables.collect();
         tables.sort_unstable();
@@ -307,7 +326,7 @@ impl Catalog {
     ) -> Option<Relation> {
         let find = |schema: &str| self.relation(self.resolve_schema(database, schema)?.id, name);
         match schema {
-            Some(schema) => find(schema),
+            Some(schema) => find(temporary_alias(schema, search_path)),
             None => search_path.iter().find_map(|schema| find(schema)),
         }
     }
@@ -322,7 +341,7 @@ impl Catalog {
     ) -> Option<&Arc<Table>> {
         match self.resolve_relation(database, search_path, schema, name)? {
             Relation::Table(id) => self.table(id),
-            Relation::Index(..) => None,
+            _ => None,
         }
     }
 
@@ -372,6 +391,7 @@ impl Catalog {
         schemas.into_iter().for_each(|schema| self.remove_schema(schema));
         self.databases.remove(&id);
         self.security.remove(&id.0);
+        self.objects.comments.remove(&id.0);
         self.roles.remove_defaults(|defaults| defaults.database == id);
         self.rehome_records(id);
     }
@@ -383,9 +403,10 @@ impl Catalog {
         self.schemas.insert(schema.id, Arc::new(schema));
     }
 
-    /// Removes a schema and its tables. The built-in table stays, and so does its schema.
+    /// Removes a schema and all that is in it. The built-in table stays, and so does its schema.
     pub fn remove_schema(&mut self, id: SchemaId) {
-        self.tables_of(id).into_iter().for_each(|table| self.remove_table(table));
+        self.members_of(id).into_iter().for_each(|member| self.remove_object(member));
+        self.objects.comments.remove(&id.0);
         self.security.remove(&id.0);
         self.roles.remove_defaults(|defaults| defaults.schema == Some(id));
         if !self.release_schema(id) {
@@ -413,13 +434,49 @@ impl Catalog {
 
     /// Adds a table, or replaces the one with its id. The caller has seen to it that its names are free.
     pub fn put_table(&mut self, table: Table) {
-        self.forget_table(table.id);
-        for (name, relation) in relations_of(&table) {
-            add_name(&mut self.relations, table.schema, name, relation);
-        }
-        self.storages.insert(table.storage, table.id);
-        count_up(&mut self.keyspace_tables, table.keyspace);
-        self.tables.insert(table.id, Arc::new(table));
+        self.relinked(table.id.0, |catalog| {
+            catalog.forget_table(table.id);
+            for (name, relation) in relations_of(&table) {
+                add_name(&mut catalog.relations, table.schema, name, relation);
+            }
+            catalog.storages.insert(table.storage, table.id);
+            count_up(&mut catalog.keyspace_tables, table.keyspace);
+            catalog.tables.insert(table.id, Arc::new(table));
+        });
+    }
+
+    /// The tables that `base`, from which this catalog was made, has otherwise or not at all; and those that only it has.
+    pub fn tables_changed_since(&self, base: &Catalog) -> BTreeSet<TableId> {
+        let [old, new] = base.tables.unshared(&self.tables);
+        let differs = |id: &&TableId| match (old.get(*id), new.get(*id)) {
+            (Some(old), Some(new)) => !Arc::ptr_eq(old, new) && old != new,
+            _ => true,
+        };
+        old.keys().chain(new.keys()).copied().filter(differs).copied().collect()
+    }
+
+    /// Whether builds without `Feature::ApplicationSql` refuse it.
+    pub fn has_application_sql(&self) -> bool {
+        self.has_application_sql
+    }
+
+    /// Whether it has got something since `base` that such builds would ignore or misread.
+    pub fn needs_application_sql(&self, base: &Catalog) -> bool {
+        let is_new = |table: &Arc<Table>| {
+            let is_new = |it: &Column| !it.data_type.is_released() || it.default.iter().any(|sql| !sql.is_plain());
+            table.needs_application_sql() || table.columns.iter().any(is_new)
+        };
+        let [_, roles] = base.roles.stored.unshared(&self.roles.stored);
+        let mut defaults = roles.into_values().flat_map(|role| &role.default_privileges);
+        self.objects.entries.iter().next().is_some()
+            || self.objects.comments.iter().next().is_some()
+            || defaults.any(|it| matches!(it.kind, ObjectKind::Function | ObjectKind::Type))
+            || self.tables_changed_since(base).into_iter().filter_map(|id| self.table(id)).any(is_new)
+    }
+
+    /// Adds the row that makes such builds refuse it. The caller has checked that the feature is enabled.
+    pub fn mark_application_sql(&mut self) {
+        self.has_application_sql = true;
     }
 
     /// Removes a table with its indexes and statistics, and its keyspace unless that is built in or has other tables.
@@ -429,7 +486,11 @@ impl Catalog {
             self.security.remove(&companion.0);
         }
         let keyspace = self.table(id).map(|table| table.keyspace).filter(|keyspace| keyspace.0 >= FIRST_USER_OID);
-        self.forget_table(id);
+        self.relinked(id.0, |catalog| {
+            catalog.forget_table(id);
+            catalog.forget_entry(id.0);
+        });
+        self.objects.comments.remove(&id.0);
         if let Some(unused) = keyspace.filter(|keyspace| self.keyspace_tables.get(keyspace).is_none()) {
             self.remove_keyspace(unused);
         }
@@ -455,6 +516,12 @@ impl Catalog {
         self.storages.remove(&table.storage);
         count_down(&mut self.keyspace_tables, table.keyspace);
     }
+}
+
+/// The schema that a qualifier means: `pg_temp` is the session's temporary schema, which is in its search path.
+pub fn temporary_alias<'n>(schema: &'n str, search_path: &'n [String]) -> &'n str {
+    let own = || search_path.iter().find(|name| name.starts_with(TEMPORARY_PREFIX));
+    if schema == "pg_temp" { own().map_or(schema, String::as_str) } else { schema }
 }
 
 /// The tablet of the system keyspace.

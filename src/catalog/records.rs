@@ -8,11 +8,11 @@
 //! Its ids are fixed, so users' objects are numbered alike in new and in upgraded catalogs.
 
 use super::{
-    Catalog, Column, Engine, KEY_VALUE_KEYSPACE, KEY_VALUE_STORAGE, Keyspace, PrimaryKey, SQL_KEYSPACE, Schema, Table,
+    Catalog, Column, KEY_VALUE_KEYSPACE, KEY_VALUE_STORAGE, Keyspace, PrimaryKey, SQL_KEYSPACE, Schema, Table,
 };
 use crate::{
     base::{
-        ids::{ColumnId, DatabaseId, IndexId, SchemaId, StorageId, TableId, TabletId},
+        ids::{ColumnId, DatabaseId, SchemaId, StorageId, TableId, TabletId},
         types::{DataType, TypeKind},
     },
     error::{Error, Result},
@@ -83,7 +83,7 @@ impl Catalog {
         let entry = self.records_entry()?;
         match self.relation(entry.schema, &entry.name)? {
             super::Relation::Table(id) => self.table(id),
-            super::Relation::Index(..) => None,
+            _ => None,
         }
     }
 
@@ -100,7 +100,7 @@ impl Catalog {
     /// Whether a schema exists only to hold the built-in table.
     pub fn is_built_in_schema(&self, id: SchemaId) -> bool {
         self.records_entry().is_some_and(|entry| entry.schema == id && !entry.is_schema_claimed)
-            && self.tables_of(id).is_empty()
+            && self.members_of(id).is_empty()
     }
 
     /// Gives a catalog of format 1 the table. With `is_copying`, the old keys are kept until [`Catalog::finish_copying_records`].
@@ -228,19 +228,10 @@ fn built_in_table(schema: SchemaId, name: &str) -> Table {
         ..Column::new(id, name, DataType::of(TypeKind::Bytea))
     };
     Table {
-        id: TABLE,
-        schema,
-        name: name.into(),
-        keyspace: KEY_VALUE_KEYSPACE,
-        storage: RECORDS_STORAGE,
-        version: 1,
         columns: (0..).map(ColumnId).zip(RECORDS_COLUMNS).map(column).collect(),
-        primary_key: Some(PrimaryKey { name: format!("{name}_pkey"), oid: PRIMARY_KEY_OID, columns: key }),
-        indexes: Vec::new(),
-        next_index: IndexId(1),
+        primary_key: Some(PrimaryKey::new(format!("{name}_pkey"), PRIMARY_KEY_OID, key)),
         partition_columns: Some(1),
-        engine: Engine::default(),
-        multi: None,
+        ..Table::new(TABLE, schema, name, KEY_VALUE_KEYSPACE, RECORDS_STORAGE)
     }
 }
 

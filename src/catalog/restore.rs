@@ -72,7 +72,9 @@ impl Catalog {
         let schema = self.schemas.values().find(|schema| {
             schema.name != "public" && !self.is_built_in_schema(schema.id) && !self.is_divergent_ops_schema(schema)
         });
+        let object = self.objects.entries.iter().find_map(|(oid, _)| self.object(*oid));
         table
+            .or(object.map(|it| format!("{} \"{}\"", self.kind_name(it), self.name_of(it).unwrap_or_default())))
             .or(database.map(|database| format!("database \"{}\"", database.name)))
             .or(schema.map(|schema| format!("schema \"{}\"", schema.name)))
             .or(self.roles.iter().nth(1).map(|role| format!("role \"{}\"", role.name)))
@@ -140,6 +142,9 @@ impl Catalog {
             });
         }
         restored.security = backup.security.clone();
+        restored.objects.comments = backup.objects.comments.clone();
+        backup.views().filter(|view| view.is_materialized).for_each(|view| restored.put_view((**view).clone()));
+        restored.has_application_sql |= self.has_application_sql;
         // A restore neither turns authentication off, nor changes the password that its operator has used.
         if let Some(verifier) = self.roles.administrator_verifier() {
             restored.roles.edit(RoleId::ADMINISTRATOR, |role| role.verifier = Some(verifier.clone()));

@@ -1,4 +1,4 @@
-//! Who owns a database, schema or table, and who holds which privileges on it.
+//! Who owns an object, and who holds which privileges on it.
 //!
 //! This lies beside the object's descriptor, under its oid, so a grant changes no table version and disturbs no writer. Oids are
 //! never used twice: an object that is created under an old name has none of the old grants.
@@ -19,7 +19,13 @@ use std::{borrow::Cow, sync::Arc};
 pub enum Object {
     Database(DatabaseId),
     Schema(SchemaId),
+    /// Also a materialized view.
     Table(TableId),
+    View(u32),
+    Sequence(u32),
+    Routine(u32),
+    Type(u32),
+    Extension(u32),
 }
 
 impl Object {
@@ -28,7 +34,11 @@ impl Object {
         match self {
             Object::Database(_) => ObjectKind::Database,
             Object::Schema(_) => ObjectKind::Schema,
-            Object::Table(_) => ObjectKind::Table,
+            Object::Table(_) | Object::View(_) => ObjectKind::Table,
+            Object::Sequence(_) => ObjectKind::Sequence,
+            Object::Routine(_) => ObjectKind::Function,
+            Object::Type(_) => ObjectKind::Type,
+            Object::Extension(_) => ObjectKind::Extension,
         }
     }
 
@@ -36,6 +46,11 @@ impl Object {
     pub fn oid(self) -> u32 {
         match self {
             Object::Database(DatabaseId(oid)) | Object::Schema(SchemaId(oid)) | Object::Table(TableId(oid)) => oid,
+            Object::View(oid)
+            | Object::Sequence(oid)
+            | Object::Routine(oid)
+            | Object::Type(oid)
+            | Object::Extension(oid) => oid,
         }
     }
 }
@@ -91,9 +106,8 @@ impl Catalog {
                 || self.records_entry().is_some_and(|entry| entry.schema == id)
         };
         match object {
-            Object::Database(_) => Privileges::CONNECT | Privileges::TEMPORARY,
             Object::Schema(id) if is_shared(id) => Privileges::USAGE,
-            Object::Schema(_) | Object::Table(_) => Privileges::NONE,
+            _ => object.kind().public_privileges(),
         }
     }
 
@@ -102,7 +116,16 @@ impl Catalog {
         match object {
             Object::Database(id) => self.databases.get(&id).map(|database| database.name.as_str()),
             Object::Schema(id) => self.schema(id).map(|schema| schema.name.as_str()),
-            Object::Table(id) => self.table(id).map(|table| table.name.as_str()),
+            _ => self.schema_and_name(object.oid()).map(|(_, name)| name),
+        }
+    }
+
+    /// What messages call an object.
+    pub fn kind_name(&self, object: Object) -> &'static str {
+        match object {
+            Object::View(_) => "view",
+            Object::Table(id) if self.materialized_view(id).is_some() => "materialized view",
+            _ => object.kind().name(),
         }
     }
 
@@ -111,7 +134,7 @@ impl Catalog {
         match object {
             Object::Database(_) => None,
             Object::Schema(id) => self.schema(id).map(|schema| Object::Database(schema.database)),
-            Object::Table(id) => self.table(id).map(|table| Object::Schema(table.schema)),
+            _ => self.schema_and_name(object.oid()).map(|(schema, _)| Object::Schema(schema)),
         }
     }
 
@@ -141,8 +164,10 @@ impl Catalog {
         }
         let write = Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE;
         for (predefined, privileges) in [(RoleId::READ_ALL_DATA, Privileges::SELECT), (RoleId::WRITE_ALL_DATA, write)] {
-            if roles.contains(&predefined) {
-                held.privileges = held.privileges | ((privileges | Privileges::USAGE) & all);
+            if roles.contains(&predefined) && !matches!(object, Object::Routine(_) | Object::Type(_)) {
+                // On a sequence USAGE would allow `nextval`.
+                let usage = if object.kind() == ObjectKind::Schema { Privileges::USAGE } else { Privileges::NONE };
+                held.privileges = held.privileges | ((privileges | usage) & all);
             }
         }
         held
@@ -158,7 +183,7 @@ impl Catalog {
         if self.allows(role, object, privileges) {
             return Ok(());
         }
-        let (kind, missing) = (object.kind().name(), privileges - self.held(role, object).privileges);
+        let (kind, missing) = (self.kind_name(object), privileges - self.held(role, object).privileges);
         let message = format!("permission denied for {kind} {}", self.name_of(object).unwrap_or_default());
         let hint = format!("Ask the owner of the {kind} to grant {}.", missing.names());
         Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint(hint))
@@ -182,7 +207,8 @@ impl Catalog {
         if self.is_owned_by(object, role) {
             return Ok(());
         }
-        let message = format!("must be owner of {} {}", object.kind().name(), self.name_of(object).unwrap_or_default());
+        let message =
+            format!("must be owner of {} {}", self.kind_name(object), self.name_of(object).unwrap_or_default());
         Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message).with_hint("Ask its owner or an administrator."))
     }
 
@@ -194,16 +220,19 @@ impl Catalog {
             defaults.filter(|it| it.kind == object.kind() && ancestry.contains(&Object::Database(it.database)));
         let mut acl = defaults.clone().find(|it| it.schema.is_none()).map(|it| it.acl.clone());
         for added in defaults.filter(|it| it.schema.is_some_and(|id| ancestry.contains(&Object::Schema(id)))) {
-            let acl = acl.get_or_insert_with(|| Acl::initial(object.kind(), owner, Privileges::NONE));
+            let acl = acl.get_or_insert_with(|| Acl::initial(object.kind(), owner, object.kind().public_privileges()));
             added.acl.grants().iter().for_each(|grant| acl.grant(*grant));
         }
         self.put_security(Security { object, owner, acl });
     }
 
-    /// Changes the owner of an object.
+    /// Changes the owner of an object, and of the sequences that belong to it.
     pub fn set_owner(&mut self, object: Object, owner: RoleId) {
         let acl = self.changed_acl(object).map(|acl| acl.with_owner(self.owner(object), owner));
         self.put_security(Security { object, owner, acl });
+        if let Object::Table(table) = object {
+            self.owned_sequences(table).into_iter().for_each(|oid| self.set_owner(Object::Sequence(oid), owner));
+        }
     }
 
     /// Replaces the list of an object.

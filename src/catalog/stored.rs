@@ -43,6 +43,12 @@ enum Kind {
     Role = 7,
     /// With the oid of its object.
     Security = 8,
+    /// One empty row, which makes builds refuse the catalog that would ignore fields of its descriptors.
+    ApplicationSql = 9,
+    /// A sequence, routine, type, view or extension.
+    Object = 10,
+    /// With the oid of their object.
+    Comments = 11,
 }
 
 /// Every key of the stored catalog starts with these bytes.
@@ -64,6 +70,11 @@ pub fn differences(old: Option<&Catalog>, new: &Catalog) -> Result<Vec<(Vec<u8>,
     compare(&mut rows, Kind::Statistics, &old.statistics, &new.statistics, |id: &TableId| id.0)?;
     compare(&mut rows, Kind::Role, &old.roles.stored, &new.roles.stored, |id| id.0)?;
     compare(&mut rows, Kind::Security, &old.security, &new.security, |oid| *oid)?;
+    compare(&mut rows, Kind::Object, &old.objects.entries, &new.objects.entries, |oid| *oid)?;
+    compare(&mut rows, Kind::Comments, &old.objects.comments, &new.objects.comments, |oid| *oid)?;
+    if old.has_application_sql != new.has_application_sql {
+        rows.push((row_key(Kind::ApplicationSql, 0), new.has_application_sql.then(|| encode(&())).transpose()?));
+    }
     if old.records != new.records {
         rows.push((row_key(Kind::Records, 0), new.records.as_deref().map(encode).transpose()?));
     }
@@ -107,6 +118,12 @@ pub fn from_rows(rows: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Result<C
             kind if kind == Kind::Records as u8 => catalog.records = Some(Arc::new(decode(&value)?)),
             kind if kind == Kind::Role as u8 => catalog.roles.put(decode(&value)?),
             kind if kind == Kind::Security as u8 => catalog.put_security(decode(&value)?),
+            kind if kind == Kind::ApplicationSql as u8 => catalog.has_application_sql = true,
+            kind if kind == Kind::Object as u8 => catalog.put_entry(decode(&value)?),
+            kind if kind == Kind::Comments as u8 => {
+                let comments: super::objects::Comments = decode(&value)?;
+                catalog.objects.comments.insert(comments.oid, Arc::new(comments));
+            }
             other => return Err(Error::corrupt(format!("catalog row of unknown kind {other}"))),
         }
     }

@@ -8,6 +8,8 @@ pub mod bind;
 pub mod bounds;
 pub mod copy;
 pub mod define;
+pub(crate) mod deparse;
+pub(crate) mod edit;
 pub mod execute;
 pub mod explain;
 pub mod expr;

@@ -16,6 +16,7 @@ pub fn tables_changed(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> V
         Define::CreateDatabase { .. }
         | Define::CreateSchema { .. }
         | Define::CreateTable(_)
+        | Define::Edit(_)
         | Define::DropAbsent { .. }
         | Define::AlterMissingTable { .. } => Vec::new(),
         Define::Access(statement) => dropped_tables(statement, catalog, scope),

@@ -7,6 +7,7 @@
 
 mod access;
 mod alter;
+pub(crate) mod catalog_edit;
 mod edit;
 mod fill;
 mod index;
@@ -17,7 +18,7 @@ mod schema;
 mod table;
 
 use crate::{
-    base::sqlstate::SqlState,
+    base::{features::Feature, sqlstate::SqlState},
     catalog::Catalog,
     coordinator::execution::{Execution, plan::CachedPlan},
     error::{Error, Result},
@@ -38,8 +39,10 @@ use table::{create_table, drop_tables, truncate};
 pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
     let statement = lock_for(execution, plan).await?;
     let define = as_define(&statement)?;
+    let before = execution.connection.catalog();
     check_not_built_in(define, &execution.connection.catalog())?;
     match define {
+        Define::Edit(statement) => catalog_edit::edit_catalog(execution, |edit| statement.apply(edit)).await?,
         Define::Access(statement) => access::change_access(execution, statement).await?,
         Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
@@ -60,6 +63,7 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
         }
     }
     access::check_readable_by_all_nodes(execution)?;
+    require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
     Ok(tag_of(define).to_string())
 }
@@ -75,6 +79,10 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
         let tables = execution.connection.with_scope(&catalog, |scope| tables_changed(define, &catalog, scope));
         // Fences carry the number of their statement, by which a savepoint tells those that came after it.
         execution.connection.begin_statement();
+        if matches!(define, Define::Edit(_)) {
+            // It finds and locks its tables itself.
+            return Ok(statement);
+        }
         for &table in &tables {
             execution.connection.lock_table(table).await?;
         }
@@ -105,6 +113,17 @@ fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
     Err(error.with_hint("Remove its rows with DELETE."))
 }
 
+/// Fails if the statement has added something that a node of the cluster cannot read. Otherwise the catalog gets the row that
+/// older builds refuse.
+fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    if !catalog.has_application_sql() && catalog.needs_application_sql(before) {
+        execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        execution.connection.catalog_mut()?.mark_application_sql();
+    }
+    Ok(())
+}
+
 fn as_define(statement: &Statement) -> Result<&Define> {
     match &statement.body {
         Body::Define(define) => Ok(define),
@@ -115,6 +134,7 @@ fn as_define(statement: &Statement) -> Result<&Define> {
 fn tag_of(define: &Define) -> &'static str {
     match define {
         Define::Access(statement) => statement.tag(),
+        Define::Edit(statement) => statement.tag(),
         Define::CreateDatabase { .. } => "CREATE DATABASE",
         Define::DropDatabase { .. } => "DROP DATABASE",
         Define::CreateSchema { .. } => "CREATE SCHEMA",

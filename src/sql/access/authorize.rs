@@ -24,6 +24,12 @@ use crate::{
 pub enum Need {
     /// These privileges, and USAGE on the table's schema.
     Table(TableId, Privileges),
+    /// The same for a view.
+    Named(Object, Privileges),
+    /// These privileges on what a view uses, of its owner or else of the role itself.
+    ThroughView(Option<RoleId>, Object, Privileges),
+    /// EXECUTE on a routine that the statement calls.
+    Routine { oid: u32, may_write: bool },
     /// The name of a system catalog that only superusers may read.
     Superuser(&'static str),
 }
@@ -31,6 +37,11 @@ pub enum Need {
 /// Fails with 42501 unless the session's role may run the statement.
 pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Result<()> {
     let role = scope.actor.role;
+    for need in &statement.needs {
+        if let Need::ThroughView(owner, object, privileges) = *need {
+            catalog.require(owner.unwrap_or(role), object, privileges)?;
+        }
+    }
     if catalog.roles().is_superuser(role) {
         return Ok(());
     }
@@ -41,6 +52,12 @@ pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Resu
     for need in &statement.needs {
         match *need {
             Need::Table(table, privileges) => catalog.require_on_table(role, table, privileges)?,
+            Need::Named(object, privileges) => {
+                catalog.parent_of(object).map_or(Ok(()), |schema| catalog.require(role, schema, Privileges::USAGE))?;
+                catalog.require(role, object, privileges)?;
+            }
+            Need::Routine { oid, .. } => catalog.require(role, Object::Routine(oid), Privileges::EXECUTE)?,
+            Need::ThroughView(..) => {}
             Need::Superuser(name) => return Err(denied(format!("permission denied for table {name}"))),
         }
     }
@@ -110,7 +127,7 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
         Define::DropSchema { names, .. } => names.iter().try_for_each(|name| {
             require_owner(catalog.resolve_schema(scope.database, name).map(|schema| Object::Schema(schema.id)))
         }),
-        Define::CreateTable(create) => check_create_table(create, catalog, role),
+        Define::CreateTable(create) => check_create_table(create, catalog, scope),
         Define::DropTable { tables, .. } => tables.iter().try_for_each(|table| check_drop(catalog, role, *table)),
         Define::DropIndex { indexes, .. } => {
             indexes.iter().try_for_each(|(table, _)| check_drop(catalog, role, *table))
@@ -134,12 +151,15 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
             Err(error) if error.state() == SqlState::INSUFFICIENT_PRIVILEGE => Err(error),
             _ => Ok(()),
         },
+        // It checks as it runs.
+        Define::Edit(_) => Ok(()),
         Define::Truncate { .. } | Define::DropAbsent { .. } | Define::AlterMissingTable { .. } => Ok(()),
     }
 }
 
-fn check_create_table(create: &CreateTable, catalog: &Catalog, role: RoleId) -> Result<()> {
-    catalog.require(role, Object::Schema(create.schema), Privileges::CREATE)?;
+fn check_create_table(create: &CreateTable, catalog: &Catalog, scope: Scope<'_>) -> Result<()> {
+    crate::sql::edit::require_create(catalog, scope, create.schema)?;
+    let role = scope.actor.role;
     let columns = create.columns.iter().map(|column| column.name.as_str());
     match catalog.records_table().filter(|_| catalog.displaces_records(create.schema, &create.name, columns)) {
         Some(renamed) => catalog.require_owner(role, Object::Table(renamed.id)),

@@ -160,10 +160,10 @@ pub(super) fn find_object(edit: &Edit<'_>, kind: ObjectKind, parts: &[String]) -
     let wrong_kind = |what: &str| Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is {what}")));
     match catalog.resolve_relation(scope.database, scope.search_path, schema, name) {
         Some(_) if kind == ObjectKind::Sequence => wrong_kind("not a sequence"),
-        Some(Relation::Index(..)) => wrong_kind("an index"),
         Some(Relation::Table(id)) => {
             catalog.require_on_table(scope.actor.role, id, Privileges::NONE).map(|()| Object::Table(id))
         }
+        Some(_) => wrong_kind("an index"),
         None if system::relation(schema, name).is_some() => Err(of_the_system(name)),
         None => {
             schema.map(|schema| find_schema(edit, schema)).transpose()?;

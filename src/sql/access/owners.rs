@@ -89,6 +89,11 @@ pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool)
 fn drop_object(catalog: &mut Catalog, object: Object, cascade: bool) -> Result<()> {
     match object {
         Object::Database(_) => {}
+        Object::View(oid)
+        | Object::Sequence(oid)
+        | Object::Routine(oid)
+        | Object::Type(oid)
+        | Object::Extension(oid) => catalog.remove_object(oid),
         Object::Table(id) => {
             match catalog.table(id).is_some_and(|it| catalog.is_built_in(it) || catalog.is_divergent_ops(it)) {
                 true => catalog.set_owner(object, RoleId::ADMINISTRATOR),

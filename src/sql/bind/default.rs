@@ -61,12 +61,10 @@ pub fn stored_default(text: &str, to: DataType, bind: &BindContext<'_>, context:
 impl Binder<'_> {
     /// The default of a column in its type; NULL if it has none.
     pub(super) fn default_of(&mut self, column: &Column) -> Result<Expr> {
-        let Some(text) = &column.default else {
+        let Some(stored) = &column.default else {
             return Ok(Expr::Literal { value: Value::Null, data_type: column.data_type });
         };
-        parse::with_expression(text, |tree, source| {
-            Binder::new(self.context, source).default(tree, &column.name, column.data_type)
-        })
+        self.stored_expression(stored, super::stored::Row::None, Some(column.data_type))
     }
 
     /// Checks a DEFAULT and gives a text that parses into the same tree.

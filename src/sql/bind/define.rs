@@ -7,7 +7,7 @@ use crate::{
         sqlstate::SqlState,
     },
     error::{Error, Result},
-    sql::{access::statement::RoleName, define::Define, names, system},
+    sql::{access::statement::RoleName, define::Define, edit, names},
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -139,22 +139,13 @@ impl Binder<'_> {
 
     /// The schema that a new object goes to.
     pub(super) fn schema_for(&self, name: &Name) -> Result<SchemaId> {
-        let context = self.context;
-        if let Some(schema) = &name.schema {
-            if system::namespace_oid(schema).is_some() {
-                let message = format!("permission denied to create \"{}\"", name.shown());
-                return Err(self.error(SqlState::INSUFFICIENT_PRIVILEGE, message, name.span));
-            }
-            let found = context.catalog.resolve_schema(context.database, schema);
-            return found.map(|schema| schema.id).ok_or_else(|| {
-                self.error(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist"), name.span)
-            });
-        }
-        let mut searched = context.search_path.iter();
-        let found = searched.find_map(|schema| context.catalog.resolve_schema(context.database, schema));
-        found.map(|schema| schema.id).ok_or_else(|| {
-            self.error(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in", name.span)
-        })
+        self.schema_for_new(name, false)
+    }
+
+    /// The same for one that may be declared temporary.
+    pub(super) fn schema_for_new(&self, name: &Name, is_temporary: bool) -> Result<SchemaId> {
+        edit::creation_schema(self.context, name.schema.as_deref(), &name.name, is_temporary)
+            .map_err(|error| self.at(error, name.span))
     }
 }
 

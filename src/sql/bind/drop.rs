@@ -109,8 +109,8 @@ impl Binder<'_> {
                     let error = no_relation("index", name).with_detail("The index belongs to another table.");
                     return Err(error.with_hint("Name that table after ON, or leave out ON."));
                 }
-                Some(table @ Relation::Table(_)) => return Err(wrong_kind(name, "an index", table)),
                 Some(Relation::Index(_, _)) | None => missing.push(name.shown()),
+                Some(other) => return Err(wrong_kind(name, "an index", other)),
             }
         }
         indexes.sort_unstable();
@@ -144,7 +144,7 @@ fn no_relation(kind: &str, name: &Name) -> Error {
 fn wrong_kind(name: &Name, wanted: &str, found: Relation) -> Error {
     let hint = match found {
         Relation::Table(_) => "Use DROP TABLE to remove a table.",
-        Relation::Index(_, _) => "Use DROP INDEX to remove an index.",
+        _ => "Use DROP INDEX to remove an index.",
     };
     Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not {wanted}", name.name)).with_hint(hint)
 }

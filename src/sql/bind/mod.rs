@@ -37,6 +37,7 @@ mod insert;
 mod join;
 mod like;
 mod literal;
+pub(crate) mod lookup;
 mod modes;
 mod modify;
 mod multi;
@@ -56,9 +57,11 @@ mod share;
 mod size;
 mod special;
 mod storage;
+pub(crate) mod stored;
 mod subquery;
 mod types;
 mod utility;
+pub(crate) mod view;
 mod with;
 
 use super::{

@@ -73,6 +73,9 @@ impl Binder<'_> {
             Some(Relation::Index(..)) => {
                 Err(self.error(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is an index", name.name), name.span))
             }
+            Some(_) => {
+                Err(self.error(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name), name.span))
+            }
             None if system::relation(name.schema.as_deref(), &name.name).is_some() => {
                 let message = format!("permission denied: \"{}\" is a system catalog", name.name);
                 Err(self.error(SqlState::INSUFFICIENT_PRIVILEGE, message, name.span))
@@ -87,12 +90,6 @@ impl Binder<'_> {
             None => Ok(None),
             Some(_) => self.table(name, Privileges::NONE).map(Some),
         }
-    }
-
-    /// What the catalog has by a name.
-    pub(super) fn relation(&self, name: &Name) -> Option<Relation> {
-        let context = self.context;
-        context.catalog.resolve_relation(context.database, context.search_path, name.schema.as_deref(), &name.name)
     }
 
     /// 42P01, with the nearest name.
@@ -153,11 +150,7 @@ impl Binder<'_> {
         };
         let name = Name { schema, name, span };
         Ok(match self.relation(&name) {
-            Some(Relation::Table(id)) => Some(id.0),
-            Some(Relation::Index(id, index)) => self.context.catalog.table(id).and_then(|table| match index {
-                Some(index) => table.index(index).map(|index| index.oid),
-                None => table.primary_key.as_ref().map(|key| key.oid),
-            }),
+            Some(relation) => self.context.catalog.relation_oid(relation),
             None => system::relation(name.schema.as_deref(), &name.name).map(|relation| relation.oid),
         })
     }

@@ -25,13 +25,15 @@ pub(super) mod keywords;
 mod lists;
 pub(crate) mod normalize;
 mod operand;
+pub(crate) mod reader;
 mod rewrite;
 mod roles;
 mod scan;
 mod script;
 mod session;
 mod source;
-mod special;
+pub(super) mod special;
+pub(crate) mod statements;
 mod strings;
 mod tokens;
 mod unsupported;
@@ -42,7 +44,7 @@ mod weight;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::access::statement::AccessStatement,
+    sql::{access::statement::AccessStatement, edit::CatalogEdit},
 };
 use scan::Scanner;
 use source::Source;
@@ -82,6 +84,8 @@ pub enum Tree {
     /// CREATE DATABASE with an OWNER, for which `sqlparser` has no place.
     OwnedDatabase(Box<ast::Statement>, String),
     Access(Arc<AccessStatement>),
+    /// A statement that only edits the catalog.
+    Edit(Arc<dyn CatalogEdit>),
     Utility(UtilityTree),
     Explain(ExplainTree),
     Copy(Box<CopyTree>),
@@ -89,6 +93,13 @@ pub enum Tree {
     Unsupported(Error),
     /// Nothing but space and comments.
     Empty,
+}
+
+impl Tree {
+    /// The tree of a statement that only edits the catalog.
+    pub fn edit(statement: impl CatalogEdit + 'static) -> Tree {
+        Tree::Edit(Arc::new(statement))
+    }
 }
 
 impl Parsed {
@@ -224,6 +235,29 @@ pub fn with_expression<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source) -> 
         Err(error) => released_expression(text).ok_or(error)?,
     };
     on_stack(false, || walk(&tree, &source))
+}
+
+/// Parses a stored query, and shows it to `walk`, which recurses over it.
+pub fn with_query<T>(text: &str, walk: impl FnOnce(&mut ast::Query, &Source) -> Result<T>) -> Result<T> {
+    let source = Source::new(text);
+    let tokens = tokens::read(&source, &mut Scanner::new(text, 0..text.len()))?;
+    let (mut tree, height) = dialect::parse(&source, tokens, |dialect, parser| {
+        utility::Reader { source: &source, dialect, parser, end: None }.checked(Parser::parse_query)
+    })?;
+    let source = &source;
+    on_stack(height.is_deep(), move || match height.is_deep() {
+        true => Err(crate::sql::expr::too_deep()),
+        false => walk(&mut tree, source),
+    })
+}
+
+/// The words and quoted names of a text, as names.
+pub fn names_in(text: &str) -> BTreeSet<String> {
+    let (mut scanner, mut names) = (Scanner::new(text, 0..text.len()), BTreeSet::new());
+    while let Ok(Some(lexeme)) = scanner.next() {
+        names.insert(super::names::cut(super::names::unquoted(lexeme.text)));
+    }
+    names
 }
 
 /// Release 0.1.0 stored what `sqlparser`'s own dialect had read, such as `[1, 2]` or `1 = 1 = true`, if it was shallow.

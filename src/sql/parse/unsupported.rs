@@ -44,9 +44,6 @@ const STATEMENTS: &[(&str, &str)] = &[
 
 /// Clauses, with the first word of the statements that have them (empty: any). They count only at the place of the error.
 const CLAUSES: &[(&str, &str, &str)] = &[
-    ("", "merge into", "Use INSERT … ON CONFLICT, UPDATE and DELETE."),
-    ("", "overriding system value|overriding user value", "Leave it out: there are no identity columns."),
-    ("", "where current of", "Name the row by its primary key."),
     ("", "rows from", "Join the functions in FROM."),
     ("", "search depth first|search breadth first|) cycle", LEAVE_OUT),
     ("", "for update of|for share of", LEAVE_OUT),

@@ -178,6 +178,9 @@ pub fn parse(source: &Source, dialect: &Postgres, parser: &mut Parser<'_>, end: 
 
 impl Reader<'_, '_> {
     pub(super) fn statement(&mut self) -> Result<Tree> {
+        if let Some(tree) = super::statements::by_hand(self)? {
+            return Ok(tree);
+        }
         if roles::is_access_statement(|at| Some(self.parser.token_at(at))) {
             return roles::statement(self).map(|statement| Tree::Access(statement.into()));
         }

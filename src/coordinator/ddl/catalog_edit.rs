@@ -1,0 +1,104 @@
+//! Runs pure edits of the catalog: finds and locks the tables that they change, and installs the result.
+
+use crate::{
+    base::ids::TableId,
+    catalog::{Catalog, Table},
+    coordinator::execution::{
+        Execution, nested,
+        plan::{catalog_keeps_changing, with_bind_context},
+    },
+    error::Result,
+    sql::edit::{Editor, Effects},
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// Each round locks more tables or the catalog, so only an edit whose tables keep changing needs more than a few.
+const ROUNDS_MAX: usize = 100;
+
+/// Applies `work` to the transaction's catalog. Until the catalog is locked its runs are only trials, so a statement that is
+/// refused waits for nothing.
+pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
+    let mut locked = BTreeSet::new();
+    for _ in 0..ROUNDS_MAX {
+        let before = execution.connection.catalog();
+        let (outcome, mut after, effects) = attempt(execution, &before, &work).await;
+        let mut tables = after.tables_changed_since(&before);
+        tables.extend(&effects.locks);
+        tables.retain(|id| before.table(*id).is_some_and(|table| !table.is_companion()));
+        // This node may not have received the newest catalog yet.
+        if outcome.is_err() && execution.connection.catalog_change().is_none() {
+            execution.connection.refresh_catalog().await?;
+            if execution.connection.catalog().version() != before.version() {
+                continue;
+            }
+        }
+        let value = outcome?;
+        lock(execution, &before, &tables, &mut locked).await?;
+        if execution.connection.catalog().version() != before.version() {
+            continue;
+        }
+        raise_versions(&before, &mut after, &tables);
+        *execution.connection.catalog_mut()? = after;
+        return finish(execution, effects).await.map(|()| value);
+    }
+    Err(catalog_keeps_changing())
+}
+
+async fn attempt<T>(
+    execution: &mut Execution<'_>,
+    catalog: &Arc<Catalog>,
+    work: &impl Fn(&mut Editor<'_>) -> Result<T>,
+) -> (Result<T>, Catalog, Effects) {
+    let context = execution.context(Vec::new());
+    let connection = &*execution.connection;
+    let style = connection.style();
+    let edited = connection.preemptible();
+    let edited = edited.run(|| {
+        with_bind_context(connection, catalog, &style, |bind| {
+            let mut editor = Editor::new(bind, &context);
+            Ok((work(&mut editor), editor.catalog, editor.effects))
+        })
+    });
+    edited.await.unwrap_or_else(|error| (Err(error), Catalog::clone(catalog), Effects::default()))
+}
+
+/// Tables come before the catalog, and in the order of their ids, as in every schema change.
+async fn lock(
+    execution: &mut Execution<'_>,
+    seen: &Catalog,
+    tables: &BTreeSet<TableId>,
+    locked: &mut BTreeSet<TableId>,
+) -> Result<()> {
+    for &table in tables {
+        execution.connection.lock_table(table).await?;
+        locked.insert(table);
+    }
+    execution.connection.begin_definition().await?;
+    if execution.connection.catalog().tablets() != seen.tablets() {
+        // The tablets that have come since have no fence yet.
+        execution.connection.open_transaction().kv.invalidate_table_locks(&Vec::from_iter(std::mem::take(locked)));
+    }
+    Ok(())
+}
+
+/// So that tablets refuse the statements that were planned for the old descriptors.
+pub(super) fn raise_versions(before: &Catalog, after: &mut Catalog, tables: &BTreeSet<TableId>) {
+    for &id in tables {
+        if let Some((old, new)) = before.table(id).zip(after.table(id))
+            && old.version == new.version
+        {
+            after.put_table(Table { version: old.version + 1, ..Table::clone(new) });
+        }
+    }
+}
+
+async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<()> {
+    for (query, error) in effects.checks {
+        if Box::pin(nested::run_sql(execution, &query, &[], Vec::new())).await?.rows > 0 {
+            return Err(error);
+        }
+    }
+    effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
+    effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));
+    Ok(())
+}

@@ -1,0 +1,230 @@
+//! Finding the objects that names mean, in a way that stored SQL can record and repeat.
+//!
+//! A statement resolves its names through the search path. While a text is bound for storing, each answer is also recorded; when
+//! the stored text is bound again, only the record answers.
+
+use super::{
+    Binder,
+    relation::Name,
+    scope::{Namespace, ScopeColumn},
+};
+use crate::{
+    base::{
+        ids::{ColumnId, RoleId, SchemaId},
+        text::{self, Style},
+        types::{DataType, TypeKind},
+    },
+    catalog::{
+        Address, Meanings, NamedObject, Relation, Routine, StoredLiteral, StoredSql, TypeDefinition, temporary_alias,
+    },
+    sql::{deparse::Trace, expr::Expr},
+};
+use sqlparser::{ast, tokenizer::Span};
+use std::{borrow::Cow, cell::RefCell, sync::Arc};
+
+/// How the text that is being bound finds its objects.
+#[derive(Default)]
+pub(super) struct Lookup {
+    pub mode: Mode,
+    /// Within a view, the role whose privileges count in place of the user's.
+    pub owner: Option<RoleId>,
+    /// The views whose queries enclose the text, the outermost first.
+    pub views: Vec<u32>,
+    /// The plan will not run, so it may read materialized views without data.
+    pub only_describes: bool,
+    /// What the deparser wants to know of the text.
+    pub trace: Option<RefCell<Trace>>,
+}
+
+#[derive(Default)]
+pub(super) enum Mode {
+    #[default]
+    Searching,
+    Recording(RefCell<Meanings>),
+    Replaying(StoredSql),
+}
+
+impl Lookup {
+    pub fn recording() -> Lookup {
+        Lookup { mode: Mode::Recording(RefCell::default()), only_describes: true, ..Lookup::default() }
+    }
+
+    pub fn replaying(stored: &StoredSql) -> Lookup {
+        Lookup { mode: Mode::Replaying(stored.clone()), ..Lookup::default() }
+    }
+
+    pub fn replayed(&self) -> Option<&Meanings> {
+        if let Mode::Replaying(stored) = &self.mode { Some(stored.meanings()) } else { None }
+    }
+
+    pub fn record(&self, add: impl FnOnce(&mut Meanings)) {
+        if let Mode::Recording(meanings) = &self.mode {
+            add(&mut meanings.borrow_mut());
+        }
+    }
+
+    /// All that was recorded.
+    pub fn take_meanings(&mut self) -> Meanings {
+        let Mode::Recording(meanings) = &mut self.mode else { return Meanings::default() };
+        let mut meanings = meanings.take();
+        meanings.uses.sort_unstable();
+        meanings.uses.dedup();
+        meanings
+    }
+
+    fn record_name(
+        &self,
+        list: fn(&mut Meanings) -> &mut Vec<NamedObject>,
+        schema: Option<&str>,
+        name: &str,
+        oid: u32,
+    ) {
+        self.record(|meanings| {
+            let named = NamedObject { schema: schema.map(str::to_owned), name: name.to_owned(), oid };
+            if !list(meanings).contains(&named) {
+                list(meanings).push(named);
+                meanings.uses.push(Address::of(oid));
+            }
+        });
+    }
+}
+
+/// The OIDs that were recorded for a name.
+pub(in crate::sql) fn recorded(list: &[NamedObject], schema: Option<&str>, name: &str) -> Vec<u32> {
+    list.iter().filter(|it| it.name == name && it.schema.as_deref() == schema).map(|it| it.oid).collect()
+}
+
+impl<'a> Binder<'a> {
+    /// The schemas in which a name is looked for, in order.
+    fn searched(&self, schema: Option<&str>) -> Vec<SchemaId> {
+        let context = self.context;
+        let find = |name: &str| context.catalog.resolve_schema(context.database, name).map(|schema| schema.id);
+        match schema {
+            Some(schema) => find(temporary_alias(schema, context.search_path)).into_iter().collect(),
+            None => context.search_path.iter().filter_map(|name| find(name)).collect(),
+        }
+    }
+
+    /// The relation of a name.
+    pub(super) fn relation(&self, name: &Name) -> Option<Relation> {
+        let (context, schema) = (self.context, name.schema.as_deref());
+        if let Some(meanings) = self.lookup.replayed() {
+            return context.catalog.relation_by_oid(*recorded(&meanings.relations, schema, &name.name).first()?);
+        }
+        let found = context.catalog.resolve_relation(context.database, context.search_path, schema, &name.name)?;
+        if matches!(self.lookup.mode, Mode::Recording(_)) {
+            self.lookup.record_name(|it| &mut it.relations, schema, &name.name, context.catalog.relation_oid(found)?);
+        }
+        Some(found)
+    }
+
+    /// The OID of the user's type of a name, or of the table or view whose row type it is.
+    pub(super) fn lookup_type(&self, schema: Option<&str>, name: &str) -> Option<u32> {
+        if let Some(meanings) = self.lookup.replayed() {
+            return recorded(&meanings.types, schema, name).first().copied();
+        }
+        let oid = self.searched(schema).into_iter().find_map(|it| self.context.catalog.type_oid_named(it, name))?;
+        self.lookup.record_name(|it| &mut it.types, schema, name, oid);
+        Some(oid)
+    }
+
+    /// The routines of a name, in the order of the search path. A temporary one must be called with its schema.
+    pub(super) fn lookup_routines(&self, schema: Option<&str>, name: &str) -> Vec<&'a Arc<Routine>> {
+        let catalog = self.context.catalog;
+        if let Some(meanings) = self.lookup.replayed() {
+            return recorded(&meanings.routines, schema, name)
+                .into_iter()
+                .filter_map(|oid| catalog.routine(oid))
+                .collect();
+        }
+        let schemas = self.searched(schema).into_iter().filter(|it| schema.is_some() || !catalog.is_temporary(*it));
+        schemas.flat_map(|schema| catalog.routines_named(schema, name)).collect()
+    }
+
+    /// Notes which of [`Binder::lookup_routines`] is called.
+    pub(super) fn uses_routine(&self, schema: Option<&str>, name: &str, oid: u32) {
+        self.lookup.record_name(|it| &mut it.routines, schema, name, oid);
+    }
+
+    /// Notes that stored SQL needs an object that it does not name, such as the extension of a function.
+    pub(super) fn uses_object(&self, oid: u32) {
+        self.lookup.record(|meanings| meanings.uses.push(Address::of(oid)));
+    }
+
+    /// Notes that a column is read. `span` is where it is named, or where the `*` stands.
+    pub(super) fn uses_column(&self, column: &ScopeColumn, namespace: Option<&Namespace>, span: Span) {
+        if let Some((oid, number)) = column.origin {
+            self.lookup.record(|meanings| {
+                if meanings.columns.iter().any(|(relation, _)| *relation == oid) {
+                    meanings.uses.push(Address::column(oid, ColumnId(number.saturating_sub(1))));
+                }
+            });
+        }
+        if let Some(trace) = &self.lookup.trace {
+            let is_it = |other: &ScopeColumn| other.name == column.name && other.expression.is_same(&column.expression);
+            let mut tables = namespace.into_iter().flat_map(|namespace| &namespace.tables);
+            let table = tables.find(|table| table.columns.iter().any(is_it));
+            let origin = column.origin.filter(|_| table.is_some_and(|table| table.is_relation));
+            trace.borrow_mut().column(span, table.map(|table| table.name.as_str()), &column.name, origin);
+        }
+    }
+
+    /// Shows the deparser what an expression was bound into.
+    #[inline]
+    pub(super) fn trace_expression(&self, tree: &ast::Expr, bound: &Expr) {
+        if let Some(trace) = &self.lookup.trace {
+            trace.borrow_mut().expression(tree, bound);
+        }
+    }
+
+    /// The text to read a literal from. In stored SQL a time means what it meant to the session that wrote it, and an enum label
+    /// is followed through renames.
+    pub(super) fn literal_text<'t>(&self, written: &'t str, to: DataType) -> Cow<'t, str> {
+        if matches!(self.lookup.mode, Mode::Searching) {
+            return written.into();
+        }
+        let labels = match self.context.catalog.user_type(to.oid()).map(|found| &found.definition) {
+            Some(TypeDefinition::Enum(labels)) if !to.array => Some(labels),
+            _ => None,
+        };
+        if self.lookup.replayed().is_some() {
+            let meaning = self.replayed_literal(written, to.oid());
+            let label = |id: &str| labels?.iter().find(|it| it.oid.to_string() == id).map(|it| it.label.clone());
+            let text =
+                meaning.and_then(|meaning| if labels.is_some() { label(meaning) } else { Some(meaning.to_owned()) });
+            return text.map_or(written.into(), Cow::Owned);
+        }
+        if let Some(labels) = labels {
+            labels
+                .iter()
+                .filter(|it| it.label == written)
+                .for_each(|it| self.record_literal(written, to.oid(), it.oid.to_string()));
+            return written.into();
+        }
+        let Some(meaning) = portable_text(written, to, self.context.style) else { return written.into() };
+        self.record_literal(written, to.oid(), meaning.clone());
+        meaning.into()
+    }
+
+    pub(super) fn replayed_literal(&self, written: &str, type_oid: u32) -> Option<&str> {
+        let mut literals = self.lookup.replayed()?.literals.iter();
+        literals.find(|it| it.type_oid == type_oid && it.written == written).map(|it| it.meaning.as_str())
+    }
+
+    pub(super) fn record_literal(&self, written: &str, type_oid: u32, meaning: String) {
+        self.lookup.record(|it| it.literals.push(StoredLiteral { written: written.to_owned(), type_oid, meaning }));
+    }
+}
+
+/// The text of a date, time or interval that every session reads as this one does, unless it is written so.
+fn portable_text(written: &str, to: DataType, style: &Style) -> Option<String> {
+    use TypeKind::{Date, Interval, Time, Timestamp, Timestamptz, Timetz};
+    if !matches!(to.kind, Date | Time | Timetz | Timestamp | Timestamptz | Interval) {
+        return None;
+    }
+    let value = text::parse_with(written, to, style).ok()?;
+    if to.kind == Interval && text::parse(written, to).is_ok_and(|usual| usual == value) {
+        return None;
+    }
+    Some(text::to_text(&value, to)).filter(|text| text != written)
+}

@@ -1,0 +1,288 @@
+//! Expressions that the catalog stores: checking one that is new, and binding it again where it is used.
+
+use super::{
+    BindContext, Binder,
+    compare::unnested,
+    lookup::Lookup,
+    scope::{Clause, Namespace, Scope, ScopeColumn, plain},
+};
+use crate::{
+    base::{
+        ids::ColumnId,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{Column, StoredSql, Table},
+    error::{Error, Result},
+    sql::{
+        expr::{
+            self, Context, Expr,
+            function::{Volatility, type_name},
+        },
+        parse,
+        plan::expressions,
+    },
+};
+use sqlparser::{
+    ast::{self, Visit, Visitor},
+    tokenizer::Span,
+};
+use std::ops::ControlFlow;
+
+/// What the columns of a stored expression are. Their positions in the bound expression are those of stored rows.
+#[derive(Clone, Copy, Debug)]
+pub enum Row<'a> {
+    None,
+    /// The table need not be in the catalog yet.
+    Table(&'a Table),
+    /// OLD, and behind all of its stored columns NEW.
+    OldNew(&'a Table),
+    /// VALUE, in a constraint of a domain.
+    Value(DataType),
+}
+
+/// What a stored expression is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Purpose {
+    Default,
+    Check,
+    Generated,
+    IndexKey,
+    IndexPredicate,
+    TriggerWhen,
+    /// USING of ALTER COLUMN TYPE.
+    Transform,
+}
+
+impl Purpose {
+    fn name(self) -> &'static str {
+        match self {
+            Purpose::Default => "DEFAULT expression",
+            Purpose::Check => "check constraint",
+            Purpose::Generated => "column generation expression",
+            Purpose::IndexKey => "index expression",
+            Purpose::IndexPredicate => "index predicate",
+            Purpose::TriggerWhen => "trigger WHEN condition",
+            Purpose::Transform => "transform expression",
+        }
+    }
+
+    /// The clause that it is the condition of.
+    fn condition_of(self) -> Option<&'static str> {
+        match self {
+            Purpose::Check => Some("CHECK"),
+            Purpose::IndexPredicate => Some("WHERE"),
+            Purpose::TriggerWhen => Some("WHEN"),
+            _ => None,
+        }
+    }
+
+    fn require_immutable(self, bound: &Expr) -> Result<()> {
+        let message = match self {
+            Purpose::Generated => "generation expression is not immutable".to_owned(),
+            Purpose::IndexKey | Purpose::IndexPredicate => {
+                format!("functions in {} must be marked IMMUTABLE", self.name())
+            }
+            _ => return Ok(()),
+        };
+        match expr::volatility(bound) {
+            Volatility::Immutable => Ok(()),
+            _ => Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)),
+        }
+    }
+}
+
+/// Checks an expression and records what its names mean. `to` is the type that it is assigned to.
+pub fn store_expression(
+    text: &str,
+    purpose: Purpose,
+    row: Row<'_>,
+    to: Option<DataType>,
+    context: &BindContext<'_>,
+) -> Result<(StoredSql, Expr)> {
+    store(text, purpose, row, to.map(|to| ("", to)), context)
+}
+
+/// The same for the default of a column; `None` if it is NULL.
+pub fn store_default(
+    text: &str,
+    column: &str,
+    to: DataType,
+    bind: &BindContext<'_>,
+    context: &Context,
+) -> Result<Option<StoredSql>> {
+    // `'now'` is the time at which the default is made.
+    let style = context.style();
+    let (stored, bound) =
+        store(text, Purpose::Default, Row::None, Some((column, to)), &BindContext { style: &style, ..*bind })?;
+    Ok(Some(stored).filter(|_| !matches!(bound, Expr::Literal { value: Value::Null, .. })))
+}
+
+/// Binds a stored expression again.
+pub fn bind_stored(stored: &StoredSql, row: Row<'_>, to: Option<DataType>, context: &BindContext<'_>) -> Result<Expr> {
+    parse::with_expression(stored.text(), |tree, source| {
+        let mut binder = Binder { lookup: Lookup::replaying(stored), ..Binder::new(context, source) };
+        binder.over_row(tree, row, to)
+    })
+    .map_err(Error::without_position)
+}
+
+fn store(
+    text: &str,
+    purpose: Purpose,
+    row: Row<'_>,
+    to: Option<(&str, DataType)>,
+    context: &BindContext<'_>,
+) -> Result<(StoredSql, Expr)> {
+    let stored = parse::with_expression(text, |tree, source| {
+        if let ControlFlow::Break(error) = tree.visit(&mut Admissible(purpose)) {
+            return Err(error);
+        }
+        let mut binder =
+            Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
+        let namespace = namespace(row, &[]);
+        let bound = binder.expression(tree, Scope { namespace: &namespace, clause: Clause::Default });
+        let bound = bound.map_err(|error| reworded(error, purpose, tree))?;
+        let bound = match (purpose.condition_of(), to) {
+            (Some(clause), _) => binder.boolean(bound, clause, Span::empty())?,
+            (None, Some((column, to))) => binder.assign_stored(bound, purpose, column, to)?,
+            (None, None) => binder.settle(bound, Span::empty())?,
+        };
+        if !binder.subplans.is_empty() {
+            return Err(Error::unsupported(format_args!("this function in a {}", purpose.name())));
+        }
+        let mut meanings = binder.lookup.take_meanings();
+        meanings.row = named_columns(row, &bound, text);
+        Ok(StoredSql::new(text, meanings))
+    });
+    let stored = stored.map_err(Error::without_position)?;
+    // What every later statement will get, which has no literal left that depends on the session.
+    let to = purpose.condition_of().map(|_| DataType::of(TypeKind::Bool)).or(to.map(|(_, to)| to));
+    let bound = bind_stored(&stored, row, to, context)?;
+    purpose.require_immutable(&bound).map(|()| (stored, bound))
+}
+
+/// The binder words its errors for a DEFAULT.
+fn reworded(error: Error, purpose: Purpose, tree: &ast::Expr) -> Error {
+    let is_column =
+        error.state() == SqlState::UNDEFINED_COLUMN || matches!(unnested(tree), ast::Expr::CompoundIdentifier(_));
+    match purpose {
+        Purpose::Default if is_column => {
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression")
+        }
+        _ if error.message().contains("DEFAULT expression") => {
+            Error::new(error.state(), error.message().replace("DEFAULT expression", purpose.name()))
+        }
+        _ => error,
+    }
+}
+
+/// The columns that an expression names. A reference to the whole row names none, and follows the table as it changes.
+fn named_columns(row: Row<'_>, bound: &Expr, text: &str) -> Vec<(ColumnId, String)> {
+    let (Row::Table(table) | Row::OldNew(table)) = row else { return Vec::new() };
+    let (read, words) = (expressions::columns_of(bound), parse::names_in(text));
+    let is_read = |position: usize| read.contains(&position) || read.contains(&(position + table.columns.len()));
+    let named = table.live_columns().filter(|(position, column)| is_read(*position) && words.contains(&column.name));
+    named.map(|(_, column)| (column.id, column.name.clone())).collect()
+}
+
+/// The row's columns: those of `recorded` under the names that they had, the others under theirs unless those are taken.
+pub(super) fn namespace(row: Row<'_>, recorded: &[(ColumnId, String)]) -> Namespace {
+    let columns = |table: &Table, offset: usize| -> Vec<ScopeColumn> {
+        let named = |(position, column): (usize, &Column)| {
+            let name = match recorded.iter().find(|(id, _)| *id == column.id) {
+                Some((_, name)) => name,
+                None if recorded.iter().any(|(_, name)| *name == column.name) => "",
+                None => column.name.as_str(),
+            };
+            plain(name, offset + position, column.data_type, Some((table.id.0, column.id.0 + 1)))
+        };
+        table.live_columns().map(named).collect()
+    };
+    match row {
+        Row::None => Namespace::default(),
+        Row::Value(data_type) => Namespace::of_table("", None, vec![plain("value", 0, data_type, None)]),
+        Row::Table(table) => Namespace::of_table(&table.name, None, columns(table, 0)).with_oid(table.id.0),
+        Row::OldNew(table) => {
+            let mut both = Namespace::of_table("old", None, columns(table, 0));
+            let new = Namespace::of_table("new", None, columns(table, table.columns.len()));
+            both.tables.extend(new.tables);
+            both.columns.extend(new.columns);
+            both.with_oid(table.id.0)
+        }
+    }
+}
+
+impl Binder<'_> {
+    /// [`bind_stored`] as a part of a statement.
+    pub(super) fn stored_expression(&mut self, stored: &StoredSql, row: Row<'_>, to: Option<DataType>) -> Result<Expr> {
+        let bound = bind_stored(stored, row, to, self.context)?;
+        self.volatile_calls += usize::from(expr::volatility(&bound) == Volatility::Volatile);
+        Ok(bound)
+    }
+
+    /// Binds the tree of the stored expression that is being replayed.
+    pub(super) fn over_row(&mut self, tree: &ast::Expr, row: Row<'_>, to: Option<DataType>) -> Result<Expr> {
+        let mut namespace = namespace(row, self.lookup.replayed().map_or(&[], |meanings| &meanings.row));
+        // The table may have had another name, or the expression may have been copied from another.
+        if let (Row::Table(_), [table]) = (row, namespace.tables.as_mut_slice()) {
+            let _ = tree.visit(&mut Qualifier(&mut table.name));
+        }
+        let bound = self.expression(tree, Scope { namespace: &namespace, clause: Clause::Default })?;
+        match to {
+            Some(to) => self.assign(bound, "", to, Span::empty()),
+            None => self.settle(bound, Span::empty()),
+        }
+    }
+
+    fn assign_stored(&mut self, bound: Expr, purpose: Purpose, column: &str, to: DataType) -> Result<Expr> {
+        let from = bound.data_type();
+        self.assign(bound, column, to, Span::empty()).map_err(|error| {
+            if error.state() != SqlState::DATATYPE_MISMATCH {
+                return error;
+            }
+            let subject = if column.is_empty() { "the column".to_owned() } else { format!("column \"{column}\"") };
+            let what = if purpose == Purpose::Transform { "USING" } else { "default" };
+            let (to, from) = (type_name(to), type_name(from));
+            Error::new(error.state(), format!("{subject} is of type {to} but {what} expression is of type {from}"))
+                .with_hint("You will need to rewrite or cast the expression.")
+        })
+    }
+}
+
+/// Refuses subqueries and parameters.
+struct Admissible(Purpose);
+
+impl Visitor for Admissible {
+    type Break = Error;
+
+    fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<Error> {
+        let message = format!("cannot use subquery in {}", self.0.name());
+        ControlFlow::Break(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+    }
+
+    fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<Error> {
+        match &value.value {
+            ast::Value::Placeholder(name) if name.bytes().skip(1).all(|byte| byte.is_ascii_digit()) => {
+                ControlFlow::Break(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")))
+            }
+            _ => ControlFlow::Continue(()),
+        }
+    }
+}
+
+/// Finds the name that qualifies the columns of an expression over one table.
+struct Qualifier<'n>(&'n mut String);
+
+impl Visitor for Qualifier<'_> {
+    type Break = ();
+
+    fn pre_visit_expr(&mut self, tree: &ast::Expr) -> ControlFlow<()> {
+        let ast::Expr::CompoundIdentifier(parts) = tree else { return ControlFlow::Continue(()) };
+        if let [table, _] = parts.as_slice() {
+            *self.0 = crate::sql::names::fold(table);
+        }
+        ControlFlow::Break(())
+    }
+}

@@ -1,0 +1,157 @@
+//! Reading what the catalog has under a name: a table, a sequence, or a view, whose query is bound in its place.
+
+use super::{
+    Binder, Query,
+    lookup::Lookup,
+    relation::Name,
+    scope::{ScopeColumn, plain},
+    size::too_complex,
+};
+use crate::{
+    base::{
+        ids::{ColumnId, TableId},
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{Object, Privileges, Relation, Table, View},
+    error::{Error, Result},
+    sql::{access::Need, expr::Expr, parse, plan::logical::Logical},
+};
+use sqlparser::ast;
+use std::sync::Arc;
+
+/// How deeply views may be defined on views.
+const VIEW_DEPTH_MAX: usize = 100;
+
+/// The rows of a relation.
+pub(super) struct Stored {
+    pub plan: Logical,
+    pub columns: Vec<ScopeColumn>,
+    pub oid: u32,
+    /// `None` for a view or sequence.
+    pub table: Option<Arc<Table>>,
+}
+
+impl Binder<'_> {
+    /// The rows of the relation that FROM names.
+    pub(super) fn stored_source(&mut self, name: &Name) -> Result<Stored> {
+        let catalog = self.context.catalog;
+        let (plan, columns, oid, table) = match self.relation(name) {
+            Some(Relation::View(oid)) => {
+                let view = catalog.view(oid).ok_or_else(|| self.no_table(name))?;
+                self.need_on(Object::View(oid), Privileges::SELECT);
+                let (plan, columns) = self.view_rows(view)?;
+                (plan, columns, oid, None)
+            }
+            Some(Relation::Sequence(oid)) => {
+                let (plan, columns) = super::sequence::source(oid)?;
+                return Ok(Stored { plan, columns, oid, table: None });
+            }
+            _ => {
+                let table = self.table(name, Privileges::SELECT)?;
+                self.require_populated(table.id)?;
+                let (plan, columns) = super::from::scan(&table, false);
+                (plan, columns, table.id.0, Some(table))
+            }
+        };
+        Ok(Stored { plan, columns: self.recorded_columns(oid, columns), oid, table })
+    }
+
+    pub(super) fn require_populated(&self, table: TableId) -> Result<()> {
+        match self.context.catalog.materialized_view(table) {
+            Some(view) if !view.is_populated && !self.lookup.only_describes => {
+                let message = format!("materialized view \"{}\" has not been populated", view.name);
+                Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                    .with_hint("Use the REFRESH MATERIALIZED VIEW command."))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The rows of a view. The caller notes what it needs of the view itself.
+    pub(super) fn view_rows(&mut self, view: &View) -> Result<(Logical, Vec<ScopeColumn>)> {
+        let Query { plan, fields } = self.within_view(view, |binder, query| binder.query(query))?;
+        let columns = view.columns.iter().zip(&fields).enumerate().map(|(position, (column, field))| {
+            plain(&column.name, position, field.data_type, Some((view.oid, position as u16 + 1)))
+        });
+        Ok((if view.security_barrier { plan.fenced() } else { plan }, columns.collect()))
+    }
+
+    /// Shows the query of a view to `bind`, with a binder that adds to this statement but sees none of its names.
+    pub(super) fn within_view<T>(
+        &mut self,
+        view: &View,
+        bind: impl FnOnce(&mut Binder<'_>, &ast::Query) -> Result<T>,
+    ) -> Result<T> {
+        if self.lookup.views.contains(&view.oid) {
+            let message = format!("infinite recursion detected in rules for relation \"{}\"", view.name);
+            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
+        }
+        if self.lookup.views.len() >= VIEW_DEPTH_MAX {
+            return Err(too_complex(format!("Views may be nested {VIEW_DEPTH_MAX} deep.")));
+        }
+        // Views that each read another twice double the plan with every level.
+        self.count_implied(view.query.text().len() / 4)?;
+        let lookup = Lookup {
+            owner: (!view.security_invoker).then(|| self.context.catalog.owner(Object::View(view.oid))),
+            views: [&self.lookup.views[..], &[view.oid]].concat(),
+            only_describes: self.lookup.only_describes,
+            ..Lookup::replaying(&view.query)
+        };
+        let outer =
+            (std::mem::replace(&mut self.lookup, lookup), std::mem::take(&mut self.around), self.with.take_visible());
+        let (context, source, style) = (self.context, self.source, self.style);
+        let bound = parse::with_query(view.query.text(), |query, text| {
+            let state = std::mem::replace(self, Binder::new(context, source));
+            let mut inner = Binder { context, source: text, style: None, ..state };
+            let bound = bind(&mut inner, query);
+            *self = Binder { context, source, style, ..inner };
+            bound
+        });
+        (self.lookup, self.around) = (outer.0, outer.1);
+        self.with.set_visible(outer.2);
+        bound.map_err(Error::without_position)
+    }
+
+    /// The columns of a relation as the text that is being bound knows them. Those of a stored text are the ones that the
+    /// relation had then, under their old names.
+    pub(super) fn recorded_columns(&self, oid: u32, columns: Vec<ScopeColumn>) -> Vec<ScopeColumn> {
+        let id = |column: &ScopeColumn| column.origin.map(|(_, number)| ColumnId(number.saturating_sub(1)));
+        self.lookup.record(|meanings| {
+            if meanings.columns.iter().all(|(known, _)| *known != oid) {
+                meanings
+                    .columns
+                    .push((oid, columns.iter().filter_map(|it| Some((id(it)?, it.name.clone()))).collect()));
+            }
+        });
+        let recorded = self.lookup.replayed().and_then(|meanings| meanings.columns.iter().find(|(it, _)| *it == oid));
+        let Some((_, recorded)) = recorded else { return columns };
+        let mut present = columns.into_iter().peekable();
+        let column = |(wanted, name): &(ColumnId, String)| match present.next_if(|it| id(it) == Some(*wanted)) {
+            Some(column) => ScopeColumn { name: name.clone(), ..column },
+            // It was dropped, so the text does not read it. It keeps its place in a list of column aliases.
+            None => {
+                let expression = Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Text) };
+                ScopeColumn { expression, ..plain(name, 0, DataType::of(TypeKind::Text), None) }
+            }
+        };
+        recorded.iter().map(column).collect()
+    }
+
+    /// What the statement requires when the text that is being bound uses an object.
+    pub(super) fn need_of(&self, object: Object, privileges: Privileges) -> Need {
+        match object {
+            Object::Table(table) if self.lookup.views.is_empty() => Need::Table(table, privileges),
+            _ if self.lookup.views.is_empty() => Need::Named(object, privileges),
+            _ => Need::ThroughView(self.lookup.owner, object, privileges),
+        }
+    }
+
+    pub(super) fn need_on(&mut self, object: Object, privileges: Privileges) {
+        let need = self.need_of(object, privileges);
+        if !self.needs.contains(&need) {
+            self.needs.push(need);
+        }
+    }
+}

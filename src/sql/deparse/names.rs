@@ -1,0 +1,79 @@
+//! The names of objects as SQL: quoted where needed, and with their schema unless the search path finds them.
+
+use crate::{
+    base::{
+        ids::{DatabaseId, SchemaId},
+        text::Style,
+        types::{DataType, DeclaredType},
+    },
+    catalog::Catalog,
+    sql::names::quote,
+};
+
+/// What printing depends on.
+#[derive(Clone, Copy)]
+pub struct Names<'a> {
+    pub catalog: &'a Catalog,
+    pub database: DatabaseId,
+    pub search_path: &'a [String],
+    pub style: &'a Style,
+}
+
+impl Names<'_> {
+    /// A name in a schema.
+    pub fn qualified(&self, schema: SchemaId, name: &str, is_visible: bool) -> String {
+        match self.catalog.schema(schema).filter(|_| !is_visible) {
+            Some(schema) => format!("{}.{}", quote(&schema.name), quote(name)),
+            None => quote(name),
+        }
+    }
+
+    fn searched(&self) -> impl Iterator<Item = SchemaId> {
+        self.search_path.iter().filter_map(|name| self.catalog.resolve_schema(self.database, name)).map(|it| it.id)
+    }
+
+    /// A table, index, view, sequence or composite type.
+    pub fn relation(&self, oid: u32) -> Option<String> {
+        let relation = self.catalog.relation_by_oid(oid)?;
+        let (schema, name) = self.catalog.relation_name(relation)?;
+        let first = self.searched().find_map(|schema| self.catalog.relation(schema, name));
+        Some(self.qualified(schema, name, first == Some(relation)))
+    }
+
+    /// A user's type, or the row type of a table or view.
+    pub fn user_type(&self, oid: u32) -> Option<String> {
+        let (schema, name) = self.catalog.schema_and_name(oid)?;
+        let first = self.searched().find_map(|schema| self.catalog.type_oid_named(schema, name));
+        Some(self.qualified(schema, name, first == Some(oid) && DataType::from_name(name).is_none()))
+    }
+
+    /// A routine, without its arguments.
+    pub fn routine(&self, oid: u32) -> Option<String> {
+        let routine = self.catalog.routine(oid)?;
+        let schemas = self.searched().filter(|schema| !self.catalog.is_temporary(*schema));
+        let mut named = schemas.flat_map(|schema| self.catalog.routines_named(schema, &routine.name));
+        let first = named.find(|other| other.signature() == routine.signature());
+        Some(self.qualified(routine.schema, &routine.name, first.is_some_and(|first| first.oid == oid)))
+    }
+
+    /// A routine with the types of its arguments.
+    pub fn routine_signature(&self, oid: u32) -> Option<String> {
+        let types: Vec<String> =
+            self.catalog.routine(oid)?.inputs().map(|it| self.declared_type(it.declared)).collect();
+        Some(format!("{}({})", self.routine(oid)?, types.join(",")))
+    }
+
+    /// A type with its modifier.
+    pub fn data_type(&self, data_type: DataType) -> String {
+        self.declared_type(data_type.into())
+    }
+
+    /// The same for one that may be a domain.
+    pub fn declared_type(&self, declared: DeclaredType) -> String {
+        let brackets = if declared.oid() == declared.dependency().unwrap_or_default() { "" } else { "[]" };
+        match declared.dependency().and_then(|oid| self.user_type(oid)) {
+            Some(name) => name + brackets,
+            None => declared.data_type.name(),
+        }
+    }
+}

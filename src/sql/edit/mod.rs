@@ -1,0 +1,272 @@
+//! Statements that only edit the catalog.
+//!
+//! Such a statement is parsed into a [`CatalogEdit`], which resolves its names and checks its privileges when it runs. It is a pure
+//! function of the catalog, so the coordinator tries it out to learn which tables it must lock (`coordinator/ddl/catalog_edit.rs`).
+
+mod cascade;
+mod describe;
+
+use super::{BindContext, expr::Context, system};
+use crate::{
+    base::{
+        ids::{RoleId, SchemaId, TableId},
+        sqlstate::SqlState,
+        types::DataType,
+    },
+    catalog::{Catalog, Object, Privileges, Relation, TEMPORARY_PREFIX, Table, temporary_alias},
+    error::{Error, Result},
+};
+use sqlparser::ast;
+use std::{fmt, sync::Arc};
+
+/// Stands for the temporary schema of a session that has none yet. The coordinator creates it and runs the statement again.
+pub const MISSING_TEMPORARY_SCHEMA: SchemaId = SchemaId(1);
+
+/// A statement that only edits the catalog.
+pub trait CatalogEdit: fmt::Debug + Send + Sync {
+    /// The command tag.
+    fn tag(&self) -> &'static str;
+
+    /// Checks and makes the change. It may be called several times, each with a fresh copy of the catalog.
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()>;
+}
+
+/// The name of an object in a schema, as it was written.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct QualifiedName {
+    pub database: Option<String>,
+    pub schema: Option<String>,
+    pub name: String,
+}
+
+impl QualifiedName {
+    /// A name without a schema.
+    pub fn plain(name: impl Into<String>) -> QualifiedName {
+        QualifiedName { database: None, schema: None, name: name.into() }
+    }
+
+    /// A name of one to three parts.
+    pub fn from_parts(mut parts: Vec<String>) -> Result<QualifiedName> {
+        if parts.len() > 3 {
+            let message = format!("improper qualified name (too many dotted names): {}", parts.join("."));
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        }
+        let name = parts.pop().unwrap_or_default();
+        Ok(QualifiedName { name, schema: parts.pop(), database: parts.pop() })
+    }
+}
+
+impl fmt::Display for QualifiedName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.schema.iter().try_for_each(|schema| write!(f, "{schema}."))?;
+        f.write_str(&self.name)
+    }
+}
+
+/// A copy of the catalog that a statement edits, and the session that it runs in.
+pub struct Editor<'a> {
+    pub catalog: Catalog,
+    /// For evaluating constants.
+    pub context: &'a Context,
+    session: &'a BindContext<'a>,
+    pub effects: Effects,
+}
+
+/// What the coordinator does for a statement beside installing its catalog.
+#[derive(Default)]
+pub struct Effects {
+    pub notices: Vec<Error>,
+    pub warnings: Vec<Error>,
+    /// Tables to lock although their descriptors stay the same.
+    pub locks: Vec<TableId>,
+    /// Queries that must find no row afterwards, each with the error if it does.
+    pub checks: Vec<(String, Error)>,
+    /// See [`MISSING_TEMPORARY_SCHEMA`].
+    pub needs_temporary_schema: bool,
+}
+
+impl<'a> Editor<'a> {
+    /// Begins with a copy of the session's catalog.
+    pub fn new(session: &'a BindContext<'a>, context: &'a Context) -> Editor<'a> {
+        Editor { catalog: session.catalog.clone(), context, session, effects: Effects::default() }
+    }
+
+    /// For binding against the catalog as edited so far.
+    pub fn bind(&self) -> BindContext<'_> {
+        BindContext { catalog: &self.catalog, ..*self.session }
+    }
+
+    /// The session, with the catalog from before the statement.
+    pub fn session(&self) -> &'a BindContext<'a> {
+        self.session
+    }
+
+    /// The role whose privileges count.
+    pub fn role(&self) -> RoleId {
+        self.session.actor.role
+    }
+
+    /// Sends a NOTICE if the statement succeeds.
+    pub fn notice(&mut self, notice: Error) {
+        self.effects.notices.push(notice);
+    }
+
+    /// Turns the error that IF EXISTS or IF NOT EXISTS suppresses into a notice.
+    pub fn skip(&mut self, error: Error) {
+        let is_missing = error.message().contains("does not exist");
+        let state = if is_missing { SqlState::SUCCESSFUL_COMPLETION } else { error.state() };
+        self.notice(Error::new(state, format!("{}, skipping", error.message())));
+    }
+
+    /// Keeps writers out of a table until the transaction ends, and has their statements planned again.
+    pub fn lock(&mut self, table: TableId) {
+        self.effects.locks.push(table);
+    }
+
+    /// Fails the statement with `error` if `query` finds a row once the edit is in place.
+    pub fn require_no_rows(&mut self, query: String, error: Error) {
+        self.effects.checks.push((query, error));
+    }
+
+    /// Fails with 0A000 for a name in another database.
+    pub fn check_database(&self, name: &QualifiedName) -> Result<()> {
+        match &name.database {
+            Some(database) if self.catalog.database(database).is_none_or(|it| it.id != self.session.database) => {
+                let message = format!("cross-database references are not implemented: \"{database}.{name}\"");
+                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// A schema by name; 3F000 if there is none.
+    pub fn schema(&self, name: &str) -> Result<SchemaId> {
+        let found = self.catalog.resolve_schema(self.session.database, temporary_alias(name, self.session.search_path));
+        found.map(|schema| schema.id).ok_or_else(|| no_schema(name))
+    }
+
+    /// The schemas in which a name is looked for. A qualifier must exist and be usable.
+    pub fn schemas_for(&self, name: &QualifiedName) -> Result<Vec<SchemaId>> {
+        self.check_database(name)?;
+        match name.schema.as_deref() {
+            Some(schema) if system::namespace_oid(schema).is_some() => Ok(Vec::new()),
+            Some(schema) => {
+                let schema = self.schema(schema)?;
+                self.catalog.require(self.role(), Object::Schema(schema), Privileges::USAGE).map(|()| vec![schema])
+            }
+            None => Ok(self.session.search_path.iter().filter_map(|schema| self.schema(schema).ok()).collect()),
+        }
+    }
+
+    /// The schema that a new object goes to, if the role may create it there.
+    pub fn creation_schema(&mut self, name: &QualifiedName, is_temporary: bool) -> Result<SchemaId> {
+        self.check_database(name)?;
+        let schema = creation_schema(&self.bind(), name.schema.as_deref(), &name.name, is_temporary)?;
+        require_create(&self.catalog, self.session.scope(), schema)?;
+        self.effects.needs_temporary_schema |= schema == MISSING_TEMPORARY_SCHEMA;
+        Ok(schema)
+    }
+
+    /// What has a name among the relations; `None` also if its schema does not exist.
+    pub fn relation(&self, name: &QualifiedName) -> Result<Option<Relation>> {
+        match self.schemas_for(name) {
+            Ok(schemas) => Ok(schemas.into_iter().find_map(|schema| self.catalog.relation(schema, &name.name))),
+            Err(error) if error.state() == SqlState::INVALID_SCHEMA_NAME => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The same for one that must exist and be no system catalog.
+    pub fn existing_relation(&self, name: &QualifiedName) -> Result<Relation> {
+        self.schemas_for(name)?;
+        self.relation(name)?.ok_or_else(|| match system::relation(name.schema.as_deref(), &name.name) {
+            Some(_) => {
+                let message = format!("permission denied: \"{}\" is a system catalog", name.name);
+                Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+            }
+            None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
+        })
+    }
+
+    /// The table of a name; 42P01 if there is none, 42809 if it is another kind of relation.
+    pub fn table(&self, name: &QualifiedName) -> Result<Arc<Table>> {
+        let table = match self.existing_relation(name)? {
+            Relation::Table(id) => self.catalog.table(id).cloned(),
+            _ => None,
+        };
+        table.ok_or_else(|| Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)))
+    }
+
+    /// Fails unless a new relation can have this name.
+    pub fn require_free_relation(&self, schema: SchemaId, name: &str) -> Result<()> {
+        match self.catalog.relation(schema, name) {
+            Some(_) => Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))),
+            None => self.require_free_type(schema, name),
+        }
+    }
+
+    /// Fails unless a new type can have this name.
+    pub fn require_free_type(&self, schema: SchemaId, name: &str) -> Result<()> {
+        match self.catalog.type_oid_named(schema, name) {
+            Some(_) => Err(Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Fails with 42501 unless the role may act as the owner of an object.
+    pub fn require_owner(&self, object: Object) -> Result<()> {
+        self.catalog.require_owner(self.role(), object)
+    }
+
+    /// Gives an object that was just added its owner and its default privileges.
+    pub fn adopt(&mut self, object: Object) {
+        self.catalog.adopt(object, self.session.actor.role);
+    }
+
+    /// The type of a name; for a domain, its base type.
+    pub fn data_type(&self, tree: &ast::DataType) -> Result<DataType> {
+        super::bind::ast_type(tree)
+    }
+}
+
+/// The schema that a new object of this name goes to.
+pub(super) fn creation_schema(
+    session: &BindContext<'_>,
+    schema: Option<&str>,
+    name: &str,
+    is_temporary: bool,
+) -> Result<SchemaId> {
+    let find = |schema: &str| session.catalog.resolve_schema(session.database, schema).map(|schema| schema.id);
+    let own = temporary_alias("pg_temp", session.search_path);
+    let temporary = || find(own).unwrap_or(MISSING_TEMPORARY_SCHEMA);
+    let invalid = |message| Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message));
+    match schema {
+        Some(schema) if schema == "pg_temp" || schema == own => Ok(temporary()),
+        None if is_temporary => Ok(temporary()),
+        Some(schema) if find(schema).is_none() && system::namespace_oid(schema).is_none() => Err(no_schema(schema)),
+        Some(schema) if schema.starts_with(TEMPORARY_PREFIX) => {
+            invalid("cannot create relations in temporary schemas of other sessions")
+        }
+        Some(_) if is_temporary => invalid("cannot create temporary relation in non-temporary schema"),
+        Some(schema) => find(schema).ok_or_else(|| {
+            Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied to create \"{schema}.{name}\""))
+        }),
+        None => {
+            let mut path = session.search_path.iter().filter(|schema| !schema.starts_with(TEMPORARY_PREFIX));
+            let found = path.find_map(|schema| if schema == "pg_temp" { Some(temporary()) } else { find(schema) });
+            found.ok_or_else(|| Error::new(SqlState::INVALID_SCHEMA_NAME, "no schema has been selected to create in"))
+        }
+    }
+}
+
+/// Fails with 42501 unless the role may create an object in a schema.
+pub(super) fn require_create(catalog: &Catalog, scope: super::access::Scope<'_>, schema: SchemaId) -> Result<()> {
+    match schema == MISSING_TEMPORARY_SCHEMA || catalog.is_temporary(schema) {
+        true => catalog.require(scope.actor.role, Object::Database(scope.database), Privileges::TEMPORARY),
+        false => catalog.require(scope.actor.role, Object::Schema(schema), Privileges::CREATE),
+    }
+}
+
+fn no_schema(name: &str) -> Error {
+    Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"))
+}

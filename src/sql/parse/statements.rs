@@ -1,0 +1,24 @@
+//! The statements that are parsed by hand, each group in a file of its own.
+
+use super::{Tree, utility::Reader};
+use crate::error::Result;
+
+/// Reads a statement of its group, or gives `None` and leaves the reader where it was.
+type Group = fn(&mut Reader<'_, '_>) -> Result<Option<Tree>>;
+
+/// The first group that knows a statement reads it.
+const GROUPS: &[Group] = &[
+    // GROUPS
+];
+
+/// `None` if no group knows the statement.
+pub(super) fn by_hand(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
+    let start = reader.mark();
+    for group in GROUPS {
+        if let Some(tree) = group(reader)? {
+            return Ok(Some(tree));
+        }
+        reader.rewind(start);
+    }
+    Ok(None)
+}
