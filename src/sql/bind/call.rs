@@ -273,6 +273,7 @@ impl Binder<'_> {
                 return Err(self.at(error, span));
             }
         };
+        self.require_extension(resolved.function, span)?;
         self.reads_sizes |= resolved.function.reads_sizes();
         match (resolved.function, arguments.as_slice()) {
             (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
@@ -300,6 +301,19 @@ impl Binder<'_> {
         }
         let data_type = result_type(resolved.function, resolved.result, &converted);
         Ok(Expr::Call { function: resolved.function, arguments: converted, data_type })
+    }
+
+    /// Fails with 42883 for a function of an extension that the database lacks.
+    fn require_extension(&mut self, function: Function, span: Span) -> Result<()> {
+        let Some((name, extension)) = function.entry().and_then(|it| Some((it.signature.name, it.extension?))) else {
+            return Ok(());
+        };
+        let Some(installed) = self.context.catalog.extension_named(self.context.database, extension) else {
+            let error = self.error(SqlState::UNDEFINED_FUNCTION, format!("function {name} does not exist"), span);
+            return Err(error.with_hint(format!("Run CREATE EXTENSION \"{extension}\" first.")));
+        };
+        self.uses_object(installed.oid);
+        Ok(())
     }
 
     /// The plan is made anew when the session's user changes, so fragments need not know it.

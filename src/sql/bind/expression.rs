@@ -28,7 +28,9 @@ const NESTED_LINKS_MAX: usize = 16;
 impl Binder<'_> {
     /// Binds an expression; its type may still be unknown (a literal or parameter that nothing decided).
     pub(super) fn expression(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Expr> {
-        self.descend(|binder| binder.expression_node(tree, scope))
+        let bound = self.descend(|binder| binder.expression_node(tree, scope))?;
+        self.trace_expression(tree, &bound);
+        Ok(bound)
     }
 
     /// Binds one level further down, if that is not too deep.

@@ -82,7 +82,7 @@ use crate::{
         text::Style,
         types::{DataType, TypeKind},
     },
-    catalog::{Catalog, Privileges, Table},
+    catalog::{Catalog, Object, Privileges, Table},
     error::{Error, Result},
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -230,6 +230,7 @@ pub(in crate::sql) struct Binder<'a> {
     dependencies: Vec<(TableId, u32)>,
     needs: Vec<Need>,
     with: With,
+    lookup: lookup::Lookup,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
     /// Columns read outside aggregate calls in the SELECT that is being bound: where, and by what name.
@@ -258,6 +259,7 @@ impl<'a> Binder<'a> {
             dependencies: Vec::new(),
             needs: Vec::new(),
             with: With::default(),
+            lookup: lookup::Lookup::default(),
             aggregates: None,
             read: BTreeMap::new(),
             relations: 0,
@@ -293,6 +295,7 @@ impl<'a> Binder<'a> {
             Tree::Sql(statement) => self.sql(statement),
             Tree::OwnedDatabase(statement, owner) => self.owned_database(statement, owner).map(Bound::Define),
             Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
+            Tree::Edit(statement) => Ok(Bound::Define(super::define::Define::Edit(statement.clone()))),
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),
@@ -358,7 +361,7 @@ impl<'a> Binder<'a> {
 
     /// Notes that the role that runs the statement must have privileges on a table.
     fn need(&mut self, table: &Table, privileges: Privileges) {
-        let need = Need::Table(table.id, privileges);
+        let need = self.need_of(Object::Table(table.id), privileges);
         if !self.needs.contains(&need) {
             self.needs.push(need);
         }
