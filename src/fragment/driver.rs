@@ -65,7 +65,7 @@ impl Driver {
                 execute::Source::Gather(gather) => {
                     Feed::Brought(Box::new(Brought::new(tablet.clone(), gather, context.clone(), view, watched)?))
                 }
-                execute::Source::Virtual { .. } | execute::Source::Subquery { .. } => {
+                execute::Source::Virtual { .. } | execute::Source::Subquery { .. } | execute::Source::Inner { .. } => {
                     return Err(Error::internal("a fragment holds something that is not on a core"));
                 }
             }));

@@ -82,6 +82,10 @@ impl Fragments {
                 };
                 Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateReads(same)))
             }
+            FragmentCall::ValidateCommit(call) => {
+                let validating = super::validate::validate_commit(tablet, call);
+                Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateCommit(same)))
+            }
             FragmentCall::ChangeRow(calls::ChangeRow { key, change }) => {
                 let Some(modify) = &change.modify else {
                     return Handling::Done(Err(Error::internal("a change of a row has no assignments")));

@@ -350,8 +350,12 @@ impl Source {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
         let table = &self.plan.table;
-        let unique = table.index(index).is_some_and(|index| index.unique);
-        let primary_key = if unique { value } else { primary_key_of_entry(table, index, columns)? };
+        let unique = table.index(index).filter(|index| index.unique);
+        let primary_key = if let Some(unique) = unique {
+            table.entry_row_key(unique, value)
+        } else {
+            primary_key_of_entry(table, index, columns)?
+        };
         let position = self.keyspace.partitioner().position(table.partition_key(primary_key));
         let is_global = table.is_placed_by_own_columns(index);
         // A follower is sent only scans whose rows are in its own tablet.

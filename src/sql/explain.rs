@@ -5,6 +5,7 @@
 //! that each of them put out on average, and the longest time that one spent in it and below. Below a `Gather` stands what came
 //! from each core. JSON also has the rows and the time of each operator in each tablet.
 
+mod coordinated;
 mod describe;
 mod render;
 mod shown;

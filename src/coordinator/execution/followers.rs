@@ -22,9 +22,9 @@ pub struct Followers {
 
 impl Followers {
     /// `None` unless the running statement may read followers.
-    pub fn of(execution: &Execution<'_>) -> Option<Box<Followers>> {
+    pub fn of(execution: &Execution<'_>) -> Option<Rc<Followers>> {
         let token = execution.state.reads_followers.then(|| execution.connection.settings.token().clone())?;
-        Some(Box::new(Followers { reads: FollowerReads::default(), token }))
+        Some(Rc::new(Followers { reads: FollowerReads::default(), token }))
     }
 
     /// See [`FollowerRoutes::route`].

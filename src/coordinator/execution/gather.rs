@@ -6,6 +6,7 @@
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
 use super::followers::Followers;
+use super::inner_plan::{InnerPlan, Parent};
 use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
@@ -14,7 +15,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
-        ids::DatabaseId,
+        ids::{DatabaseId, TabletId},
         join::try_join_all,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
@@ -25,7 +26,7 @@ use crate::{
         FragmentStream,
         scratch::{Scratch, ScratchFile},
     },
-    kv::ReadSet,
+    kv::{ReadSet, Recorder},
     rpc::FragmentRequest,
     rpc::Reread,
     shard::Shard,
@@ -65,13 +66,16 @@ pub struct Query {
     _snapshot: Option<Rc<Snapshot>>,
     started: bool,
     pub in_background: bool,
-    pub(super) followers: Option<Box<Followers>>,
+    pub(super) followers: Option<Rc<Followers>>,
     /// For fragments that start from now on, on the core's clock; none if later statements may read on.
     pub deadline: Option<Duration>,
     /// What fragments did, by source; empty unless the query is watched.
     fragments: Vec<Measurements>,
     access: ReplicaAccess,
     scanned: ScannedReplicas,
+    clock: Option<Clock>,
+    /// Gets the reads of the queries that this one starts.
+    recorder: Option<Recorder>,
 }
 
 /// Where a source of the executor gets its batches.
@@ -99,6 +103,8 @@ enum Feed {
     View(Box<ViewScan>),
     /// Values of a subquery for the rows that the executor asks about.
     Subquery(Box<Correlated>),
+    /// A plan that is run anew whenever the executor asks.
+    Inner(Box<InnerPlan>),
 }
 
 /// The fragments of a serial exchange that have not started.
@@ -171,7 +177,7 @@ impl Query {
         place: Place<'_>,
         clock: Option<Clock>,
     ) -> Result<Query> {
-        let Place { catalog, database, scratch, access } = place;
+        let Place { catalog, database: _, scratch, access } = place;
         let watched = clock.is_some();
         let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock.clone())?;
         let held = scratch.budget().hold_result(0);
@@ -183,28 +189,13 @@ impl Query {
                     Some(row) if !watched => Feed::Row(row),
                     _ => Feed::exchange(gather, catalog, &context)?,
                 },
-                Source::Virtual { relation, columns, types }
-                    if let Some(scan) = ViewScan::new(
-                        relation,
-                        columns,
-                        types,
-                        catalog,
-                        (database, context.session.current_role()),
-                    ) =>
-                {
-                    Feed::View(Box::new(scan))
-                }
                 Source::Virtual { relation, columns, types } => {
-                    let rows = sql::system::rows(relation, catalog, database, &context)?;
-                    Feed::Ready(sql::system::batches(rows, columns, types).into())
+                    Feed::View(Box::new(ViewScan::of(relation, columns, types, &context)))
                 }
-                Source::Subquery { number, slots, types } => Feed::Subquery(Box::new(Correlated::new(
-                    *number,
-                    (slots.clone(), types.clone()),
-                    context.clone(),
-                    (view, access.clone()),
-                    clock.clone(),
-                )?)),
+                Source::Subquery { number, slots, types } => {
+                    Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
+                }
+                Source::Inner { plan, slots } => Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()))),
                 Source::Scan(_) => return Err(Error::internal("a scan outside of a fragment")),
             });
         }
@@ -226,6 +217,8 @@ impl Query {
             fragments,
             access,
             scanned: ScannedReplicas::default(),
+            clock,
+            recorder: None,
         })
     }
 
@@ -238,32 +231,42 @@ impl Query {
     }
 
     /// Has a transaction remember what will be read.
-    pub fn remember(&self, reads: &mut ReadSet) {
+    pub fn remember(&mut self, reads: &mut ReadSet) {
+        if !self.list_reads(&mut |tablet, read| reads.add(tablet, read)) {
+            reads.give_up();
+        }
+        if self.feeds.iter().any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_))) {
+            self.recorder = Some(reads.recorder());
+        }
+    }
+
+    /// The same for a query that another one starts.
+    pub(super) fn record(&mut self, recorder: &Recorder) {
+        if !self.list_reads(&mut |tablet, read| recorder.add(tablet, read)) {
+            recorder.give_up();
+        }
+        self.recorder = Some(recorder.clone());
+    }
+
+    /// Tells what its own fragments will read; false if some of that cannot be read again.
+    fn list_reads(&self, add: &mut dyn FnMut(TabletId, Reread)) -> bool {
+        let mut is_complete = true;
         for feed in &self.feeds {
             match feed {
                 // Nothing is promised of these rows. Those of other tables that are joined there cannot be read again.
                 Feed::Waiting { plan, .. } | Feed::Serial { plan, .. } if is_multi(plan) => {
-                    each_scan(plan, &mut |scan| {
-                        if !scan.table.is_multi() {
-                            reads.give_up();
-                        }
-                    });
+                    each_scan(plan, &mut |scan| is_complete &= scan.table.is_multi())
                 }
                 Feed::Waiting { plan, targets, .. } => {
-                    targets.iter().for_each(|target| reads.add(target.tablet, self.reread(plan)));
+                    targets.iter().for_each(|target| add(target.tablet, self.reread(plan)))
                 }
                 Feed::Serial { plan, later: Later::InOrder(targets), .. } => {
-                    targets.tablets().into_iter().for_each(|tablet| reads.add(tablet, self.reread(plan)));
+                    targets.tablets().into_iter().for_each(|tablet| add(tablet, self.reread(plan)))
                 }
-                Feed::Subquery(_) => reads.give_up(),
-                Feed::Streams(_)
-                | Feed::Serial { .. }
-                | Feed::Merge(_)
-                | Feed::Row(_)
-                | Feed::Ready(_)
-                | Feed::View(_) => {}
+                _ => {}
             }
         }
+        is_complete
     }
 
     fn reread(&self, plan: &Arc<Node>) -> Reread {
@@ -304,11 +307,7 @@ impl Query {
                         self.feeds[source] = Feed::Ready(batches);
                     }
                     let batch = match &mut self.feeds[source] {
-                        Feed::Subquery(subquery) => {
-                            let asked = self.executor.asked(source);
-                            let asked = asked.ok_or_else(|| Error::internal("a subquery was not asked anything"))?;
-                            Some(subquery.values(asked, core, self.deadline).await?)
-                        }
+                        Feed::Subquery(_) | Feed::Inner(_) => self.ask(source, core).await?,
                         Feed::View(scan) => Box::pin(scan.next(core)).await?,
                         _ => {
                             let (starter, feeds, fragments) = self.exchanges(core);
@@ -322,6 +321,25 @@ impl Query {
                     core.shard.env().yield_if_needed().await;
                 }
             }
+        }
+    }
+
+    /// The next batch of a source that runs other queries.
+    async fn ask(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
+        let parent = Box::new(Parent {
+            context: self.context.clone(),
+            view: self.view,
+            access: self.access.clone(),
+            followers: self.followers.clone(),
+            in_background: self.in_background,
+            deadline: self.deadline,
+            clock: self.clock.clone(),
+            recorder: self.recorder.clone(),
+        });
+        match (&mut self.feeds[source], self.executor.asked(source)) {
+            (Feed::Inner(inner), asked) => inner.next(asked, &parent, core).await,
+            (Feed::Subquery(subquery), Some(asked)) => subquery.values(asked, &parent, core).await.map(Some),
+            _ => Err(Error::internal("a subquery was not asked anything")),
         }
     }
 
@@ -354,6 +372,10 @@ impl Query {
                     for (number, measured) in std::mem::take(&mut subquery.measured) {
                         subplans.entry(number).or_default().add(measured);
                     }
+                    continue;
+                }
+                Feed::Inner(inner) => {
+                    *measured = inner.measurements(subplans).await;
                     continue;
                 }
                 Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) => continue,
@@ -446,7 +468,12 @@ impl Feed {
         match self {
             Feed::Streams(streams) | Feed::Merge(Merging { streams, .. }) => streams,
             Feed::Serial { stream, .. } => stream.as_slice(),
-            Feed::Waiting { .. } | Feed::Row(_) | Feed::Ready(_) | Feed::View(_) | Feed::Subquery(_) => &[],
+            Feed::Waiting { .. }
+            | Feed::Row(_)
+            | Feed::Ready(_)
+            | Feed::View(_)
+            | Feed::Subquery(_)
+            | Feed::Inner(_) => &[],
         }
     }
 
@@ -457,7 +484,7 @@ impl Feed {
         mut measured: Option<&mut Measurements>,
     ) -> Result<Option<Batch>> {
         match self {
-            Feed::Waiting { .. } | Feed::Row(_) | Feed::View(_) | Feed::Subquery(_) => {
+            Feed::Waiting { .. } | Feed::Row(_) | Feed::View(_) | Feed::Subquery(_) | Feed::Inner(_) => {
                 Err(Error::internal("a source was read before it was started"))
             }
             Feed::Ready(batches) => Ok(batches.pop_front()),

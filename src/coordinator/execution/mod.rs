@@ -8,6 +8,7 @@ pub mod explain;
 mod followers;
 pub mod gather;
 pub mod host;
+pub(crate) mod inner_plan;
 pub mod kept;
 
 pub mod multi;

@@ -2,11 +2,7 @@
 //! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
 //! name, or for each row if they are volatile.
 
-use super::{
-    Execution,
-    gather::{Place, Query},
-    sample::catalog_with_sizes,
-};
+use super::{Execution, gather::Query, inner_plan::Parent, sample::catalog_with_sizes};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -16,17 +12,17 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    coordinator::state::{replicas::ReplicaAccess, shared::Core},
+    coordinator::state::shared::Core,
     error::{Error, Result},
     rpc::Stop,
     sql::{
-        execute::{Clock, SubplanMeasurements},
+        execute::SubplanMeasurements,
         expr::Context,
         plan::{Statement, Subplan, SubplanKind, SubplanRuns},
     },
     txn::ReadView,
 };
-use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
 
 /// The part of an executor's memory that remembered values of one subquery may take.
 const REMEMBERED_PART: usize = 8;
@@ -69,9 +65,22 @@ async fn run_once(
     subplan: &Subplan,
     context: &Arc<Context>,
 ) -> Result<Value> {
-    let mut query = execution.main_query(&subplan.plan, context)?;
+    let view = execution.read_view();
+    run_once_at(execution, number, subplan, context, view).await
+}
+
+/// The value of an uncorrelated subquery that reads what a view shows.
+pub async fn run_once_at(
+    execution: &mut Execution<'_>,
+    number: usize,
+    subplan: &Subplan,
+    context: &Arc<Context>,
+    view: ReadView,
+) -> Result<Value> {
+    let clock = execution.state.watch.as_ref().map(|watch| watch.clock.clone());
+    let mut query = execution.query_at(&subplan.plan, context.clone(), view, clock)?;
     let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
-    let value = cancel.race(value_of(&mut query, subplan.kind, &core, context)).await?;
+    let value = execution.hosted(value_of(&mut query, subplan.kind, &core, context)).await?;
     if let Some(watch) = &mut execution.state.watch {
         let measured = cancel.race(async { Ok(query.measurements(&mut watch.subplans).await) }).await?;
         watch.subplans.insert(number, measured);
@@ -81,7 +90,7 @@ async fn run_once(
 
 /// Whether an error is one that a condition in the statement may guard against: a cardinality violation, a data exception, or a
 /// name in a value that names nothing. Others, such as a cancel or a conflict, end the statement at once.
-fn depends_on_data(error: &Error) -> bool {
+pub fn depends_on_data(error: &Error) -> bool {
     matches!(error.state().as_str().get(..2), Some("21" | "22")) || error.state() == SqlState::UNDEFINED_OBJECT
 }
 
@@ -153,29 +162,18 @@ pub struct Correlated {
     slots: Vec<usize>,
     /// Those of the slots.
     types: Vec<DataType>,
-    context: Arc<Context>,
-    view: ReadView,
-    access: ReplicaAccess,
     data_type: DataType,
     /// Values by encoded keys; rows with the same keys have the same value, unless the subquery is volatile.
     known: BTreeMap<Vec<u8>, Value>,
     known_bytes: usize,
-    /// Set under EXPLAIN ANALYZE.
-    clock: Option<Clock>,
     /// What its runs and those of its own subqueries did.
     pub measured: SubplanMeasurements,
 }
 
 impl Correlated {
     /// A subquery of the statement whose context this is, read as the query around it reads.
-    pub fn new(
-        number: usize,
-        (slots, types): (Vec<usize>, Vec<DataType>),
-        context: Arc<Context>,
-        (view, access): (ReadView, ReplicaAccess),
-        clock: Option<Clock>,
-    ) -> Result<Correlated> {
-        let data_type = match plan_of(&context, number)? {
+    pub fn new(number: usize, slots: Vec<usize>, types: Vec<DataType>, context: &Context) -> Result<Correlated> {
+        let data_type = match plan_of(context, number)? {
             Subplan { kind: SubplanKind::Exists | SubplanKind::Cancel | SubplanKind::Terminate, .. } => {
                 crate::sql::plan::expressions::BOOL
             }
@@ -186,27 +184,15 @@ impl Correlated {
             }
         };
         let (known, measured) = (BTreeMap::new(), SubplanMeasurements::new());
-        Ok(Correlated {
-            number,
-            slots,
-            types,
-            context,
-            view,
-            access,
-            data_type,
-            known,
-            known_bytes: 0,
-            clock,
-            measured,
-        })
+        Ok(Correlated { number, slots, types, data_type, known, known_bytes: 0, measured })
     }
 
     /// The values for rows of keys, as a batch of one column. It is boxed because a subquery may have subqueries.
     pub fn values<'a>(
         &'a mut self,
         keys: Batch,
+        parent: &'a Parent,
         core: &'a Rc<Core>,
-        deadline: Option<Duration>,
     ) -> Pin<Box<dyn Future<Output = Result<Batch>> + 'a>> {
         Box::pin(async move {
             let mut column = Column::new(self.data_type);
@@ -217,47 +203,32 @@ impl Correlated {
                     column.push(value.clone());
                     continue;
                 }
-                let value = self.run(key, core, deadline).await?;
+                let value = self.run(key, parent, core).await?;
                 column.push(value.clone());
-                if !plan_of(&self.context, self.number)?.is_volatile {
-                    self.remember(encoded, value);
+                if !plan_of(&parent.context, self.number)?.is_volatile {
+                    self.remember(encoded, value, parent.context.memory_bytes_max);
                 }
             }
             Ok(Batch { rows: keys.rows, columns: vec![column] })
         })
     }
 
-    async fn run(&mut self, key: Vec<Value>, core: &Rc<Core>, deadline: Option<Duration>) -> Result<Value> {
-        let mut context = Context::clone(&self.context);
-        for (&slot, value) in self.slots.iter().zip(key) {
-            let place = context.subplans.get_mut(slot);
-            *place.ok_or_else(|| Error::internal("a subquery has no place for a value around it"))? = value;
-        }
-        let context = Arc::new(context);
-        let Subplan { plan, kind, .. } = plan_of(&self.context, self.number)?;
-        let session = &self.context.session;
-        let place = Place {
-            catalog: &session.catalog,
-            database: session.database_id,
-            scratch: core.shard.scratch(),
-            access: self.access.clone(),
-        };
-        // The query around it keeps what both read.
-        let mut query = Query::new(plan, context.clone(), self.view, None, place, self.clock.clone())?;
-        query.deadline = deadline;
-        let value = value_of(&mut query, *kind, core, &context).await?;
-        if self.clock.is_some() {
+    async fn run(&mut self, key: Vec<Value>, parent: &Parent, core: &Rc<Core>) -> Result<Value> {
+        let Subplan { plan, kind, .. } = plan_of(&parent.context, self.number)?;
+        let mut query = parent.child(plan, self.slots.iter().copied().zip(key), core)?;
+        let value = value_of(&mut query, *kind, core, &parent.context).await?;
+        if parent.clock.is_some() {
             let measured = Box::pin(query.measurements(&mut self.measured)).await;
             self.measured.entry(self.number).or_default().add(measured);
         }
         Ok(value)
     }
 
-    fn remember(&mut self, key: Vec<u8>, value: Value) {
+    fn remember(&mut self, key: Vec<u8>, value: Value, memory_bytes_max: usize) {
         let mut one = Column::new(self.data_type);
         one.push(value.clone());
         self.known_bytes += key.len() + one.bytes() + size_of::<(Vec<u8>, Value)>();
-        if self.known_bytes > self.context.memory_bytes_max / REMEMBERED_PART {
+        if self.known_bytes > memory_bytes_max / REMEMBERED_PART {
             (self.known, self.known_bytes) = (BTreeMap::new(), 0);
         }
         self.known.insert(key, value);

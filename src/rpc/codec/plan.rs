@@ -2,12 +2,15 @@
 
 use super::{
     form::{Form, choice, record},
-    reader::Reader,
+    reader::{Reader, broken},
     writer::Writer,
 };
 use crate::{
     error::Result,
-    sql::plan::{AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets},
+    sql::plan::{
+        AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets,
+        coordinated::{Nesting, Operation},
+    },
 };
 use std::sync::Arc;
 
@@ -28,6 +31,8 @@ choice!(nested Node, "plan node":
     14 LoopJoin { left, right, kind, condition },
     15 Append { inputs },
     16 Sample { input, seed },
+    17 Sequential { input, operation },
+    18 Nested { outer, inner, nesting },
 );
 
 impl Form for Arc<Node> {
@@ -47,6 +52,7 @@ choice!(Generator, "set-returning function":
     1 Series { start, stop, step },
     2 Unnest(array),
     3 Rows(array),
+    4 WorkTable(array),
 );
 
 choice!(Bound, "bound":
@@ -88,3 +94,18 @@ choice!(JoinKind, "kind of join":
     5 Semi,
     6 Anti,
 );
+
+/// The operators of the coordinator are never part of a fragment, and a node refuses one that has them.
+macro_rules! never_sent {
+    ($($name:ident)*) => {
+        $(impl Form for $name {
+            fn write(&self, _: &mut Writer<'_>) {}
+
+            fn read(_: &mut Reader<'_>) -> Result<$name> {
+                Err(broken("a fragment has an operator of the coordinator"))
+            }
+        })*
+    };
+}
+
+never_sent!(Operation Nesting);

@@ -51,6 +51,7 @@ mod query;
 mod relation;
 mod scope;
 mod select;
+pub(crate) mod select_state;
 pub(crate) mod sequence;
 mod set_operation;
 mod share;

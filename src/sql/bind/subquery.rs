@@ -63,6 +63,15 @@ impl Binder<'_> {
         Ok(self.subplan(inner, SubplanKind::Scalar, data_type))
     }
 
+    /// The only row of a subquery as a record; NULL if it has none.
+    pub(super) fn row_subquery(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
+        let mut inner = self.inner_query(query, scope)?;
+        let row = Expr::Row(expressions::columns(inner.query.plan.types()));
+        let data_type = row.data_type();
+        inner.query.plan = inner.query.plan.projected(vec![row]);
+        Ok(self.subplan(inner, SubplanKind::Scalar, data_type))
+    }
+
     /// EXISTS.
     pub(super) fn exists(&mut self, query: &ast::Query, negated: bool, scope: Scope<'_>) -> Result<Expr> {
         let inner = self.inner_query(query, scope)?;

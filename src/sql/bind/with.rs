@@ -51,6 +51,15 @@ struct Cte {
 }
 
 impl With {
+    /// Takes all WITH queries out of scope, until they are [set](With::set_visible) again.
+    pub fn take_visible(&mut self) -> Vec<(String, usize)> {
+        std::mem::take(&mut self.visible)
+    }
+
+    pub fn set_visible(&mut self, visible: Vec<(String, usize)>) {
+        self.visible = visible;
+    }
+
     /// The innermost WITH query of a name.
     pub fn find(&self, name: &str) -> Option<usize> {
         fiber::charge(5 * self.visible.len());

@@ -3,7 +3,7 @@
 use super::{Step, operator::Environment};
 use crate::{
     base::{
-        batch::Batch,
+        batch::{Batch, value_bytes},
         limits::BATCH_ROWS,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
@@ -11,23 +11,17 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        expr::{Context, Expr, constant, function::Function},
+        expr::{Context, Expr, constant, function::Function, functions::rows_of, registry::Rows},
         plan::Generator,
     },
 };
-use std::cmp::Ordering;
+use std::{cmp::Ordering, sync::Arc};
 
 pub(crate) struct Generate {
     generator: Generator,
     types: Vec<DataType>,
-    state: State,
-}
-
-enum State {
-    New,
-    Series(Series),
-    Elements(std::vec::IntoIter<Value>),
-    Done,
+    /// `None` before the arguments are evaluated.
+    rows: Option<Rows>,
 }
 
 struct Series {
@@ -40,62 +34,64 @@ struct Series {
 
 impl Generate {
     pub fn new(generator: Generator, types: Vec<DataType>) -> Generate {
-        Generate { generator, types, state: State::New }
+        Generate { generator, types, rows: None }
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
-        let context = environment.context.clone();
-        if matches!(self.state, State::New) {
-            self.state = start(&self.generator, &context)?;
-        }
-        let data_type = self.types.first().copied().unwrap_or(DataType::of(TypeKind::Record));
-        let mut batch = Batch::new(self.types.iter().copied());
-        while batch.rows < BATCH_ROWS {
-            let value = match &mut self.state {
-                State::Series(series) => series.take(data_type, &context)?,
-                State::Elements(elements) => elements.next(),
-                State::New | State::Done => None,
-            };
+        let rows = match self.rows.take() {
+            Some(rows) => rows,
+            None => start(&self.generator, &environment.context)?,
+        };
+        let rows = self.rows.insert(rows);
+        let has_records = matches!(self.generator, Generator::Rows(_) | Generator::WorkTable(_));
+        let (mut batch, mut bytes) = (Batch::new(self.types.iter().copied()), 0);
+        while batch.rows < BATCH_ROWS && bytes < environment.memory.batch_bytes() {
+            let Some(value) = rows.next().transpose()? else { break };
+            bytes += value_bytes(&value);
             match value {
-                Some(Value::Record(fields)) if matches!(self.generator, Generator::Rows(_)) => {
-                    batch.push_row(fields.iter().cloned());
-                }
-                Some(value) => batch.push_row([value]),
-                None => {
-                    self.state = State::Done;
-                    break;
-                }
+                Value::Record(fields) if has_records => batch.push_row(fields.iter().cloned()),
+                value => batch.push_row([value]),
             }
         }
         Ok(if batch.rows == 0 { Step::Done } else { Step::Batch(batch) })
     }
 }
 
-fn start(generator: &Generator, context: &Context) -> Result<State> {
+fn start(generator: &Generator, context: &Arc<Context>) -> Result<Rows> {
     match generator {
-        Generator::Unnest(array) | Generator::Rows(array) => Ok(match constant(array, context)? {
-            Value::Array(array) => State::Elements(array.values.clone().into_iter()),
-            _ => State::Done,
-        }),
+        Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => {
+            constant(array, context).map(elements)
+        }
         Generator::Series { start, stop, step } => {
-            let step_type = step.data_type();
-            let (next, stop) = (constant(start, context)?, constant(stop, context)?);
-            let step = constant(step, context)?;
-            if next.is_null() || stop.is_null() || step.is_null() {
-                return Ok(State::Done);
-            }
-            for (value, what) in [(&next, "start value"), (&stop, "stop value"), (&step, "step size")] {
-                check_finite(value, what)?;
-            }
-            let up = match step.compare(&zero(step_type)?) {
-                Ordering::Equal => {
-                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot equal zero"));
-                }
-                order => order == Ordering::Greater,
-            };
-            Ok(State::Series(Series { next, stop, step, step_type, up }))
+            let arguments = [start, stop, step].into_iter().map(|argument| constant(argument, context));
+            series(arguments.collect::<Result<_>>()?, &[start, stop, step].map(Expr::data_type), context)
         }
     }
+}
+
+/// The elements of an array; none for NULL.
+pub(super) fn elements(array: Value) -> Rows {
+    let Value::Array(array) = array else { return rows_of(Vec::new()) };
+    Box::new((0..array.values.len()).map(move |place| Ok(array.values[place].clone())))
+}
+
+/// generate_series of a start, a stop and a step of these types.
+pub(super) fn series(arguments: Vec<Value>, types: &[DataType], context: &Arc<Context>) -> Result<Rows> {
+    let (Ok([next, stop, step]), &[data_type, _, step_type]) = (<[Value; 3]>::try_from(arguments), types) else {
+        return Err(Error::internal("a series takes three arguments"));
+    };
+    if next.is_null() || stop.is_null() || step.is_null() {
+        return Ok(rows_of(Vec::new()));
+    }
+    for (value, what) in [(&next, "start value"), (&stop, "stop value"), (&step, "step size")] {
+        check_finite(value, what)?;
+    }
+    let up = match step.compare(&zero(step_type)?) {
+        Ordering::Equal => return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, "step size cannot equal zero")),
+        order => order == Ordering::Greater,
+    };
+    let (mut series, context) = (Series { next, stop, step, step_type, up }, context.clone());
+    Ok(Box::new(std::iter::from_fn(move || series.take(data_type, &context).transpose())))
 }
 
 /// A series of numerics that goes towards NaN or infinity would never end.

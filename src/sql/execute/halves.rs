@@ -20,6 +20,11 @@ pub(crate) struct Halves {
 }
 
 impl Halves {
+    /// An input that has this batch and nothing else.
+    pub fn only(batch: Batch) -> Halves {
+        Halves { input: Box::new(Operator::Append(Append::new(Vec::new()))), batches: vec![batch] }
+    }
+
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
         match self.batches.pop() {
             Some(batch) => Ok(Step::Batch(batch)),

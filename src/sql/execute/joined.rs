@@ -235,12 +235,12 @@ fn pairs(probe: &mut Probe, successors: Option<&[u32]>, right: &Batch, batch_byt
 }
 
 /// Columns of both, row by row.
-fn beside(left: Batch, right: Batch) -> Batch {
+pub(super) fn beside(left: Batch, right: Batch) -> Batch {
     let rows = left.rows;
     Batch { rows, columns: left.columns.into_iter().chain(right.columns).collect() }
 }
 
 /// Rows of NULLs.
-fn nulls(types: &[DataType], rows: usize) -> Batch {
+pub(super) fn nulls(types: &[DataType], rows: usize) -> Batch {
     Batch { rows, columns: types.iter().map(|&data_type| Column::constant(data_type, &Value::Null, rows)).collect() }
 }

@@ -24,10 +24,13 @@ mod filter;
 mod generate;
 mod halves;
 mod hash_join;
+mod inner;
 mod join;
 mod joined;
 mod keys;
+mod lateral;
 mod limit;
+mod lookup_join;
 mod loop_join;
 mod measure;
 pub mod memory;
@@ -36,13 +39,18 @@ mod operator;
 mod parts;
 mod portions;
 mod project;
+mod recursive;
+mod row_by_row;
 mod sample;
+mod set_functions;
 mod sort;
 mod source;
 pub mod spill;
+mod table_sample;
 mod top_n;
 mod types;
 mod values;
+mod window;
 
 #[cfg(test)]
 mod spill_tests;
@@ -86,6 +94,11 @@ pub enum Source {
         number: usize,
         slots: Vec<usize>,
         types: Vec<DataType>,
+    },
+    /// A plan that is run anew whenever a row of values for its slots is [asked](Executor::asked) for. Each run is fed to its end.
+    Inner {
+        plan: Arc<Node>,
+        slots: Vec<usize>,
     },
 }
 
@@ -244,6 +257,6 @@ pub(crate) fn can_aggregate(aggregate: &crate::sql::expr::Aggregate) -> bool {
 pub(crate) struct Input {
     pub queue: VecDeque<Batch>,
     pub ended: bool,
-    /// Of a subquery.
+    /// Of a subquery or an inner plan.
     pub asked: Option<Batch>,
 }

@@ -10,25 +10,37 @@ use super::{
     generate::Generate,
     halves::Halves,
     hash_join::HashJoin,
+    inner::Inner,
+    lateral::LateralJoin,
     limit::Limit,
+    lookup_join::LookupJoin,
     loop_join::LoopJoin,
     measure::{Clock, Measured, Watched},
     memory::Memory,
     portions::Portions,
     project::Project,
+    recursive::RecursiveUnion,
+    row_by_row::RowByRow,
     sample::Sample,
+    set_functions::Unfold,
     sort::Sort,
     source::Read,
     spill::{Spill, Usage},
+    table_sample::Sampling,
     top_n::TopN,
     values::Values,
+    window::{WindowAggregate, numbering::Numbering},
 };
 use crate::{
     base::{fiber, types::DataType},
     error::Result,
     sql::{
         expr::{Context, Expr},
-        plan::{Node, Scan},
+        plan::{
+            Node, Scan,
+            coordinated::{Nesting, Operation},
+            expressions::effects,
+        },
     },
 };
 use std::sync::Arc;
@@ -64,6 +76,15 @@ pub(crate) struct Leaves {
     pub paths: Vec<Vec<usize>>,
 }
 
+impl Leaves {
+    /// Gives a source of the operator that is being built its number.
+    fn add(&mut self, source: Source) -> usize {
+        self.paths.push(self.path.clone());
+        self.sources.push(source);
+        self.sources.len() - 1
+    }
+}
+
 impl Environment {
     /// Counts a batch that an operator kept to itself. When it says `true` the operator answers with an empty batch, so
     /// that the driver can give others a turn and see a cancel request.
@@ -90,6 +111,14 @@ pub(crate) enum Operator {
     LoopJoin(Box<LoopJoin>),
     Append(Append),
     Sample(Box<Sample>),
+    Window(Box<WindowAggregate>),
+    Numbering(Box<Numbering>),
+    Unfold(Box<Unfold>),
+    Sampling(Box<Sampling>),
+    Lateral(Box<LateralJoin>),
+    Recursive(Box<RecursiveUnion>),
+    Lookup(Box<LookupJoin>),
+    RowByRow(RowByRow),
     Halves(Halves),
     Watched(Watched),
 }
@@ -117,22 +146,14 @@ impl Operator {
         let mut input = |node: &Node| Operator::build(node, context, sources).map(Box::new);
         Ok(match node {
             Node::Filter { input: below, predicate } => {
-                let portions = Portions::default();
-                Operator::Filter(Filter { input: input(below)?, predicate: predicate.clone(), portions })
-            }
-            Node::Project { input: below, expressions } if expressions.iter().any(is_correlated) => {
-                let (width, input) = (super::output_types(below).len(), input(below)?);
-                let source = |number, slots: &[usize], types: Vec<DataType>| {
-                    sources.paths.push(sources.path.clone());
-                    sources.sources.push(Source::Subquery { number, slots: slots.to_vec(), types });
-                    sources.sources.len() - 1
-                };
-                Operator::Apply(Box::new(Apply::new(input, width, expressions, source)))
+                let input = if effects(predicate) > 0 { RowByRow::over(input(below)?) } else { input(below)? };
+                Operator::Filter(Filter { input, predicate: predicate.clone(), portions: Portions::default() })
             }
             Node::Project { input: below, expressions } => {
-                let portions = Portions::default();
-                Operator::Project(Project { input: input(below)?, expressions: expressions.clone(), portions, held: 0 })
+                Operator::projection((input(below)?, below), expressions, sources)
             }
+            Node::Sequential { input: below, operation } => Operator::sequential(input(below)?, operation),
+            Node::Nested { outer, inner, nesting } => Operator::nested((input(outer)?, outer), inner, nesting, sources),
             Node::Aggregate { input: below, mode, groups, aggregates } => {
                 let below = (input(below)?, super::output_types(below));
                 Operator::Aggregate(Box::new(HashAggregate::new(below.0, below.1, *mode, groups, aggregates)?))
@@ -180,10 +201,54 @@ impl Operator {
         })
     }
 
-    fn leaf(Leaves { sources, path, paths, .. }: &mut Leaves, source: Source, scan: Option<&Scan>) -> Operator {
-        let number = sources.len();
-        paths.push(path.clone());
-        sources.push(source);
+    fn projection((input, below): (Box<Operator>, &Node), expressions: &[Expr], sources: &mut Leaves) -> Operator {
+        let input = if expressions.iter().map(effects).sum::<usize>() > 1 { RowByRow::over(input) } else { input };
+        if !expressions.iter().any(is_correlated) {
+            return Operator::Project(Project {
+                input,
+                expressions: expressions.to_vec(),
+                portions: Portions::default(),
+                held: 0,
+            });
+        }
+        let source = |number, slots: &[usize], types: Vec<DataType>| {
+            sources.add(Source::Subquery { number, slots: slots.to_vec(), types })
+        };
+        Operator::Apply(Box::new(Apply::new(input, super::output_types(below).len(), expressions, source)))
+    }
+
+    fn sequential(input: Box<Operator>, operation: &Operation) -> Operator {
+        match operation.clone() {
+            Operation::Window(window) if Numbering::suffices(&window) => {
+                Operator::Numbering(Box::new(Numbering::new(input, window)))
+            }
+            Operation::Window(window) => Operator::Window(Box::new(WindowAggregate::new(input, window))),
+            Operation::SetFunctions(functions) => Operator::Unfold(Box::new(Unfold::new(input, functions))),
+            Operation::TableSample(sample) => Operator::Sampling(Box::new(Sampling::new(input, sample))),
+        }
+    }
+
+    fn nested(
+        (outer, outer_plan): (Box<Operator>, &Node),
+        plan: &Arc<Node>,
+        nesting: &Nesting,
+        sources: &mut Leaves,
+    ) -> Operator {
+        let source = sources.add(Source::Inner { plan: plan.clone(), slots: nesting.slots().to_vec() });
+        let inner = Inner { source, types: super::output_types(plan) };
+        match nesting.clone() {
+            Nesting::Lateral(lateral) => Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral))),
+            Nesting::Recursive { is_distinct, .. } => {
+                Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, is_distinct)))
+            }
+            Nesting::Lookup(lookup) => {
+                Operator::Lookup(Box::new(LookupJoin::new(outer, super::output_types(outer_plan), inner, lookup)))
+            }
+        }
+    }
+
+    fn leaf(leaves: &mut Leaves, source: Source, scan: Option<&Scan>) -> Operator {
+        let number = leaves.add(source);
         let filter = scan.and_then(|scan| scan.filter.clone());
         Operator::Read(Read { number, filter, portions: Portions::default() })
     }
@@ -206,6 +271,8 @@ impl Operator {
             Operator::Aggregate(operator) => operator.usage(),
             Operator::Distinct(operator) => operator.usage(),
             Operator::HashJoin(operator) => operator.usage(),
+            Operator::Window(operator) => operator.usage(),
+            Operator::Recursive(operator) => operator.usage(),
             _ => Usage::default(),
         }
     }
@@ -227,6 +294,14 @@ impl Operator {
             Operator::LoopJoin(operator) => operator.next(environment),
             Operator::Append(operator) => operator.next(environment),
             Operator::Sample(operator) => operator.next(environment),
+            Operator::Window(operator) => operator.next(environment),
+            Operator::Numbering(operator) => operator.next(environment),
+            Operator::Unfold(operator) => operator.next(environment),
+            Operator::Sampling(operator) => operator.next(environment),
+            Operator::Lateral(operator) => operator.next(environment),
+            Operator::Recursive(operator) => operator.next(environment),
+            Operator::Lookup(operator) => operator.next(environment),
+            Operator::RowByRow(operator) => operator.next(environment),
             Operator::Halves(operator) => operator.next(environment),
             Operator::Watched(operator) => operator.next(environment),
         }

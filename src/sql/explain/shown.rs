@@ -1,7 +1,7 @@
 //! Operators with all that is to be shown of them.
 
 use super::{
-    Options,
+    Options, coordinated,
     describe::{expression, items, list},
     words::{bounds_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
@@ -17,7 +17,7 @@ use crate::{
         expr::{Aggregate, Expr},
         plan::{
             AggregateMode, Body, Gather, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Targets,
-            estimate::Estimate,
+            coordinated::Nesting, estimate::Estimate,
         },
     },
 };
@@ -323,6 +323,12 @@ impl Builder<'_, '_> {
                 );
                 shown
             }
+            Node::Sequential { input, operation } => {
+                let mut shown = self.over(String::new(), input, |_| Vec::new());
+                (shown.title, shown.details) = coordinated::operation(operation, &mut shown.names);
+                shown
+            }
+            Node::Nested { outer, inner, nesting } => self.nested(outer, inner, nesting),
             Node::Append { inputs } => {
                 let inputs: Vec<Shown> = inputs.iter().map(|input| self.input(input)).collect();
                 let names = inputs.first().map(|input| input.names.clone()).unwrap_or_default();
@@ -347,6 +353,20 @@ impl Builder<'_, '_> {
         let calls = shown_calls(aggregates, mode, groups.len(), &shown.names);
         shown.names = groups.iter().map(|group| expression(group, &shown.names)).chain(calls).map(shortened).collect();
         shown
+    }
+
+    /// The inner plan is a source, behind those of the outer one.
+    fn nested(&mut self, outer: &Node, inner: &Node, nesting: &Nesting) -> Shown {
+        let mut outer = self.input(outer);
+        let estimate = self.estimate.and_then(|estimate| estimate.inputs.get(1));
+        let mut inner = node(inner, estimate, &mut self.cursor.next_source());
+        let (width, mut names) = (outer.names.len(), std::mem::take(&mut outer.names));
+        names.append(&mut inner.names);
+        let (title, details) = coordinated::nesting(nesting, &names, width);
+        if !nesting.has_inner_columns() {
+            names.truncate(width);
+        }
+        Shown { title, details, inputs: vec![outer, inner], names, ..Shown::default() }
     }
 
     /// Two sides, the names of the columns of both, and how many of them are the left side's.
@@ -379,7 +399,7 @@ impl Builder<'_, '_> {
 }
 
 /// An expression as the name of a column. Names are built from the names below, so uncut they could double at each level.
-fn shortened(mut name: String) -> String {
+pub(super) fn shortened(mut name: String) -> String {
     fiber::charge(name.len());
     if let Some((end, _)) = name.char_indices().nth(NAME_CHARACTERS_MAX) {
         name.truncate(end);
@@ -395,9 +415,10 @@ fn generate(generator: &Generator, width: usize) -> Shown {
             ("generate_series", list(&[start.clone(), stop.clone(), step.clone()], &[]))
         }
         Generator::Unnest(array) => ("unnest", expression(array, &[])),
-        Generator::Rows(rows) => {
+        Generator::Rows(rows) | Generator::WorkTable(rows) => {
+            let kind = if matches!(generator, Generator::Rows(_)) { "CTE" } else { "WorkTable" };
             let names = (0..width).map(|column| format!("column{}", column + 1)).collect();
-            return Shown { title: format!("CTE Scan on {}", expression(rows, &[])), names, ..Shown::default() };
+            return Shown { title: format!("{kind} Scan on {}", expression(rows, &[])), names, ..Shown::default() };
         }
     };
     Shown { title: format!("Function Scan on {name}({text})"), names: vec![name.to_owned()], ..Shown::default() }

@@ -9,7 +9,7 @@ use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
-        expressions::{any, column, of_aggregate, of_aggregate_mut},
+        expressions::{any, column, columns, of_aggregate, of_aggregate_mut},
         logical::Logical,
     },
 };
@@ -32,6 +32,16 @@ pub fn rule(plan: Logical) -> Logical {
             let expressions = groups.iter_mut().chain(aggregates.iter_mut().flat_map(of_aggregate_mut));
             let input = Box::new(below(*input, &mut expressions.collect::<Vec<_>>()));
             Logical::Aggregate { input, groups, aggregates }
+        }
+        Logical::Sequential { input, mut operation } if operation.expressions().into_iter().any(holds_one) => {
+            let (own, added) = (input.types(), operation.added_types());
+            let input = below(*input, &mut operation.expressions_mut());
+            let added = (input.width()..).zip(added).map(|(place, data_type)| column(place, data_type));
+            let kept = columns(own).into_iter().chain(added).collect();
+            input.sequential(*operation).projected(kept)
+        }
+        Logical::Values { rows, .. } if rows.iter().flatten().any(holds_one) => {
+            Logical::Append { inputs: rows.into_iter().map(|row| Logical::one_row().projected(row)).collect() }
         }
         plan => plan,
     }

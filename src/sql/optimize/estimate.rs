@@ -5,12 +5,13 @@ use super::{
     selectivity::{self, Facts},
 };
 use crate::{
-    base::fiber,
+    base::{fiber, value::Value},
     catalog::Table,
     sql::{
         expr::{Comparison, Expr},
         plan::{
-            JoinKind,
+            Generator, JoinKind,
+            coordinated::{Nesting, Operation},
             expressions::{columns_of, move_columns},
             logical::Logical,
             statistics::{self, Statistics},
@@ -30,6 +31,10 @@ const EXPRESSION_DISTINCT: f64 = 200.0;
 /// Rows of a set-returning function.
 const GENERATED_ROWS: f64 = 1000.0;
 
+/// Results of a set-returning function for each row of a table, and rows of one iteration of a recursive query.
+const FAN_OUT: f64 = 10.0;
+/// Iterations of a recursive query.
+pub const ITERATIONS: f64 = 10.0;
 /// Keeps the products of many joins finite.
 const ROWS_MAX: f64 = 1e100;
 
@@ -60,7 +65,24 @@ fn rows_over(plan: &Logical, inputs: &[f64], known: &dyn Statistics) -> f64 {
             (all * selectivity(filter, table, columns, known)).max(1.0)
         }
         Logical::Virtual { .. } => VIRTUAL_ROWS,
+        Logical::Generate { generator: Generator::WorkTable(_), .. } => FAN_OUT,
+        Logical::Generate {
+            generator: Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }), ..
+        } => array.values.len().max(1) as f64,
+        Logical::Generate { generator: Generator::Unnest(_), .. } => FAN_OUT,
         Logical::Generate { .. } => GENERATED_ROWS,
+        Logical::Sequential { operation, .. } => match **operation {
+            Operation::SetFunctions(_) => below * FAN_OUT,
+            Operation::Window(_) | Operation::TableSample(_) => below,
+        },
+        Logical::Nested { nesting, .. } => {
+            let of_run = inputs.get(1).copied().unwrap_or(1.0);
+            if let Nesting::Recursive { .. } = **nesting {
+                below + ITERATIONS * of_run
+            } else {
+                below * of_run.max(1.0)
+            }
+        }
         Logical::Values { rows, .. } => rows.len() as f64,
         Logical::Filter { input, predicate } => {
             let kept = selectivity::of_all(predicate, &|position| facts(input, position, known));
@@ -96,7 +118,7 @@ fn rows_over(plan: &Logical, inputs: &[f64], known: &dyn Statistics) -> f64 {
 /// The value of a literal LIMIT; no limit otherwise.
 pub fn literal_count(limit: Option<&Expr>) -> f64 {
     match limit {
-        Some(Expr::Literal { value: crate::base::value::Value::Int8(count), .. }) => *count as f64,
+        Some(Expr::Literal { value: Value::Int8(count), .. }) => *count as f64,
         _ => f64::INFINITY,
     }
 }
@@ -203,6 +225,9 @@ fn origin(mut plan: &Logical, mut position: usize) -> Origin<'_> {
                     right
                 }
             }
+            Logical::Sequential { input, .. } | Logical::Nested { outer: input, .. } if position < input.width() => {
+                input
+            }
             _ => return Origin::Column { plan, position, is_grouped },
         };
     }
@@ -243,6 +268,7 @@ fn distinct_of_column(plan: &Logical, position: usize, known: &dyn Statistics) -
                 .map_or_else(|| statistics::rows(known, table), |facts| facts.distinct.max(1.0)),
             Logical::Values { rows, .. } => (rows.len() as f64).max(1.0),
             Logical::Virtual { .. } => VIRTUAL_ROWS,
+            Logical::Generate { .. } => rows_over(plan, &[], known),
             _ => GENERATED_ROWS,
         },
     }

@@ -9,6 +9,7 @@
 
 mod access;
 mod candidates;
+mod coordinator_calls;
 mod correlated;
 mod cost;
 pub mod estimate;
@@ -17,14 +18,18 @@ mod field_index;
 mod fold;
 mod join_order;
 mod key_value;
+mod limit_through_join;
 mod limits;
 mod merge_projects;
+mod never_true;
+mod or_factors;
 mod order;
 mod physical;
 mod prune;
 mod push_down;
 mod selectivity;
 mod substitution;
+mod unnest_lateral;
 
 use super::{
     expr::{Context, Expr},
@@ -51,15 +56,20 @@ pub fn folded(mut expr: Expr) -> Expr {
 
 /// All rules that keep a plan logical.
 pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Logical {
-    let plan = correlated::rule(plan);
     let plan = fold::rule(plan);
+    let plan = unnest_lateral::rule(plan);
+    let plan = or_factors::rule(plan);
+    let plan = correlated::rule(plan);
+    let plan = never_true::rule(plan);
     let plan = merge_projects::rule(plan);
     let plan = push_down::rule(plan);
     let plan = join_order::rule(plan, statistics);
     let plan = push_down::rule(plan);
     let plan = prune::rule(plan);
     let plan = merge_projects::rule(plan);
-    limits::rule(plan)
+    let plan = limits::rule(plan);
+    let plan = limit_through_join::rule(plan);
+    coordinator_calls::rule(plan)
 }
 
 /// One step of a recursion over a plan.
@@ -85,6 +95,11 @@ fn map_inputs(plan: Logical, change: &mut dyn FnMut(Logical) -> Logical) -> Logi
         Logical::Join { left, right, kind, condition } => {
             let left = each(left);
             Logical::Join { left, right: each(right), kind, condition }
+        }
+        Logical::Sequential { input, operation } => Logical::Sequential { input: each(input), operation },
+        Logical::Nested { outer, inner, nesting } => {
+            let outer = each(outer);
+            Logical::Nested { outer, inner: each(inner), nesting }
         }
         Logical::Append { inputs } => Logical::Append { inputs: inputs.into_iter().map(change).collect() },
     }

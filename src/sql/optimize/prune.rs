@@ -6,6 +6,7 @@ use crate::sql::{
     expr::Expr,
     plan::{
         JoinKind,
+        coordinated::{Nesting, Operation},
         expressions::{add_columns, calls_volatile, column, move_columns, of_aggregate, of_aggregate_mut},
         logical::{Logical, scan_types},
     },
@@ -111,6 +112,8 @@ fn prune_operator(plan: Logical, needed: &BTreeSet<usize>) -> Pruned {
             (Logical::Distinct { input: Box::new(rule(*input)) }, places)
         }
         Logical::Join { left, right, kind, condition } => prune_join(*left, *right, kind, condition, needed),
+        Logical::Sequential { input, operation } => prune_sequential(*input, *operation, needed),
+        Logical::Nested { outer, inner, nesting } => prune_nested(*outer, *inner, *nesting, needed),
         Logical::Append { inputs } => {
             let (kept, places) = keep(inputs.first().map_or(0, Logical::width), needed);
             let inputs = inputs.into_iter().map(|input| exactly(input, needed, &kept)).collect();
@@ -201,4 +204,26 @@ fn prune_join(
         places.truncate(width);
     }
     (Logical::Join { left: Box::new(left), right: Box::new(right), kind, condition }, places)
+}
+
+fn prune_sequential(input: Logical, mut operation: Operation, needed: &BTreeSet<usize>) -> Pruned {
+    let mut read: BTreeSet<usize> = needed.range(..input.width()).copied().collect();
+    operation.expressions().into_iter().for_each(|expr| add_columns(expr, &mut read));
+    let (input, mut places) = prune(input, &read);
+    operation.expressions_mut().into_iter().for_each(|expr| moved(expr, &places));
+    places.extend((input.width()..).take(operation.added_types().len()).map(Some));
+    (input.sequential(operation), places)
+}
+
+fn prune_nested(outer: Logical, inner: Logical, nesting: Nesting, needed: &BTreeSet<usize>) -> Pruned {
+    let width = outer.width();
+    let Nesting::Lateral(mut lateral) = nesting else {
+        return (rule(outer).nested(rule(inner), nesting), identity(width));
+    };
+    let (outer, mut places) = prune(outer, &with(&needed.range(..width).copied().collect(), &lateral.keys));
+    let (inner, of_inner) = prune(inner, &needed.range(width..).map(|column| column - width).collect());
+    lateral.keys.iter_mut().for_each(|key| moved(key, &places));
+    let shift = outer.width();
+    places.extend(of_inner.into_iter().map(|place| place.map(|place| place + shift)));
+    (outer.nested(inner, Nesting::Lateral(lateral)), places)
 }

@@ -7,6 +7,7 @@ use crate::{
         expr::{Comparison, Expr},
         plan::{
             JoinKind,
+            coordinated::{Nesting, Operation},
             expressions::{columns_of, is_volatile, move_columns, size, substitute},
             logical::Logical,
         },
@@ -59,8 +60,32 @@ fn push(plan: Logical, predicates: Vec<Expr>, budget: &mut Budget) -> Logical {
             Logical::Aggregate { input: Box::new(push(*input, below, budget)), groups, aggregates }.filtered(above)
         }
         Logical::Join { left, right, kind, condition } => into_join(*left, *right, kind, condition, predicates, budget),
+        Logical::Sequential { input, operation } => {
+            let width = input.width();
+            let is_passed = |column: usize| match &*operation {
+                // Whole partitions may go, but no single rows of one.
+                Operation::Window(window) => {
+                    window.partition.iter().any(|key| columns_of(&key.expression).contains(&column))
+                }
+                Operation::SetFunctions(_) | Operation::TableSample(_) => column < width,
+            };
+            let (below, above) = reading_only(predicates, is_passed);
+            push(*input, below, budget).sequential(*operation).filtered(above)
+        }
+        Logical::Nested { outer, inner, nesting } if matches!(*nesting, Nesting::Lateral(_)) => {
+            let width = outer.width();
+            let (below, above) = reading_only(predicates, |column| column < width);
+            push(*outer, below, budget).nested(push(*inner, Vec::new(), budget), *nesting).filtered(above)
+        }
         plan => map_inputs(plan, &mut |input| push(input, Vec::new(), budget)).filtered(predicates),
     })
+}
+
+/// The predicates that read only certain columns and may be evaluated less often, and the others.
+fn reading_only(predicates: Vec<Expr>, is_allowed: impl Fn(usize) -> bool) -> (Vec<Expr>, Vec<Expr>) {
+    predicates
+        .into_iter()
+        .partition(|predicate| !is_volatile(predicate) && columns_of(predicate).into_iter().all(&is_allowed))
 }
 
 /// The predicates that can be written over the input of `expressions`, so rewritten, and the others.

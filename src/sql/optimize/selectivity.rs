@@ -5,6 +5,7 @@
 //! its histogram, which are a sample of the others.
 
 use super::key_value::{is_constant, key_value};
+use crate::sql::plan::expressions::needs_coordinator;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -321,7 +322,11 @@ fn key_bytes(value: &Expr, column: &ColumnStatistics) -> Option<Vec<u8>> {
 fn tried(part: &Expr, known: Known<'_, '_>) -> Option<f64> {
     let columns = columns_of(part);
     let known_later = |part: &Expr| matches!(part, Expr::Parameter { .. } | Expr::Subplan { .. });
-    if columns.len() != 1 || volatility(part) > Volatility::Immutable || any(part, &known_later) {
+    if columns.len() != 1
+        || volatility(part) > Volatility::Immutable
+        || any(part, &known_later)
+        || needs_coordinator(part)
+    {
         return None;
     }
     let facts = known(columns.first().copied()?)?;

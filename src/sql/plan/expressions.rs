@@ -60,6 +60,39 @@ pub(crate) fn calls_volatile(expr: &Expr) -> bool {
     })
 }
 
+/// Whether an expression cannot be evaluated in a fragment: it has a correlated subquery, or a function that needs the session.
+pub fn needs_coordinator(expr: &Expr) -> bool {
+    any(expr, &|part| match part {
+        Expr::Call { function, .. } => function.runs_on_coordinator(),
+        part => matches!(part, Expr::Correlated { .. }),
+    })
+}
+
+/// Calls of volatile functions of the coordinator, whose effects outlast the statement.
+pub(crate) fn effects(expr: &Expr) -> usize {
+    let mut count = 0;
+    walk(expr, &mut |part| {
+        if let Expr::Call { function, .. } = part {
+            count +=
+                usize::from(function.runs_on_coordinator() && function::volatility(*function) == Volatility::Volatile);
+        }
+    });
+    count
+}
+
+/// The first slot from which on some expressions read none. A plan with only these expressions may be given values there.
+pub(crate) fn free_slot<'e>(expressions: impl IntoIterator<Item = &'e Expr>) -> usize {
+    let mut free = 0;
+    for expr in expressions {
+        walk(expr, &mut |part| {
+            if let Expr::Subplan { number, .. } = part {
+                free = free.max(number + 1);
+            }
+        });
+    }
+    free
+}
+
 /// Whether `test` holds for the expression or anything in it.
 pub fn any(expr: &Expr, test: &dyn Fn(&Expr) -> bool) -> bool {
     test(expr) || expr.children().into_iter().any(|child| descend(|| any(child, test)))

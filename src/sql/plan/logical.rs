@@ -3,13 +3,16 @@
 //! The binder builds it naively (joins as written, filters where they were written); the rules of
 //! [`optimize`](crate::sql::optimize) reshape it and turn it into the physical [`Node`](super::Node).
 
-use super::{Generator, JoinKind, SortKey, SubplanKind, SubplanRuns};
+use super::{
+    Generator, JoinKind, SortKey, SubplanKind, SubplanRuns,
+    coordinated::{Nesting, Operation},
+};
 use crate::{
     base::{fiber, types::DataType},
     catalog::Table,
     sql::{
         expr::{Aggregate, Expr},
-        plan::expressions::{data_type, of_aggregate, walk},
+        plan::expressions::{data_type, of_aggregate, of_aggregate_mut, walk},
     },
 };
 use std::sync::Arc;
@@ -84,6 +87,17 @@ pub enum Logical {
     Append {
         inputs: Vec<Logical>,
     },
+    /// Output: the input's columns, then those that the operation adds.
+    Sequential {
+        input: Box<Logical>,
+        operation: Box<Operation>,
+    },
+    /// `inner` runs again and again, with values of `outer` in slots.
+    Nested {
+        outer: Box<Logical>,
+        inner: Box<Logical>,
+        nesting: Box<Nesting>,
+    },
 }
 
 /// A bound subquery in an expression.
@@ -112,8 +126,9 @@ impl Logical {
             | Logical::Aggregate { input, .. }
             | Logical::Sort { input, .. }
             | Logical::Limit { input, .. }
+            | Logical::Sequential { input, .. }
             | Logical::Distinct { input } => vec![input],
-            Logical::Join { left, right, .. } => vec![left, right],
+            Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => vec![left, right],
             Logical::Append { inputs } => inputs.iter().collect(),
         }
     }
@@ -129,8 +144,9 @@ impl Logical {
             | Logical::Aggregate { input, .. }
             | Logical::Sort { input, .. }
             | Logical::Limit { input, .. }
+            | Logical::Sequential { input, .. }
             | Logical::Distinct { input } => vec![input],
-            Logical::Join { left, right, .. } => vec![left, right],
+            Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => vec![left, right],
             Logical::Append { inputs } => inputs.iter_mut().collect(),
         }
     }
@@ -150,7 +166,38 @@ impl Logical {
             Logical::Limit { limit, offset, .. } => limit.iter().chain(offset).collect(),
             Logical::Generate { generator, .. } => match generator {
                 Generator::Series { start, stop, step } => vec![start, stop, step],
-                Generator::Unnest(array) | Generator::Rows(array) => vec![array],
+                Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => vec![array],
+            },
+            Logical::Sequential { operation, .. } => operation.expressions(),
+            Logical::Nested { nesting, .. } => match &**nesting {
+                Nesting::Lateral(lateral) => lateral.keys.iter().collect(),
+                _ => Vec::new(),
+            },
+            Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => Vec::new(),
+        }
+    }
+
+    /// The same, to be changed.
+    pub(crate) fn expressions_mut(&mut self) -> Vec<&mut Expr> {
+        match self {
+            Logical::Scan { filter: list, .. }
+            | Logical::Filter { predicate: list, .. }
+            | Logical::Project { expressions: list, .. }
+            | Logical::Join { condition: list, .. } => list.iter_mut().collect(),
+            Logical::Values { rows, .. } => rows.iter_mut().flatten().collect(),
+            Logical::Aggregate { groups, aggregates, .. } => {
+                groups.iter_mut().chain(aggregates.iter_mut().flat_map(of_aggregate_mut)).collect()
+            }
+            Logical::Sort { keys, .. } => keys.iter_mut().map(|key| &mut key.expression).collect(),
+            Logical::Limit { limit, offset, .. } => limit.iter_mut().chain(offset).collect(),
+            Logical::Generate { generator, .. } => match generator {
+                Generator::Series { start, stop, step } => vec![start, stop, step],
+                Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => vec![array],
+            },
+            Logical::Sequential { operation, .. } => operation.expressions_mut(),
+            Logical::Nested { nesting, .. } => match &mut **nesting {
+                Nesting::Lateral(lateral) => lateral.keys.iter_mut().collect(),
+                _ => Vec::new(),
             },
             Logical::Virtual { .. } | Logical::Distinct { .. } | Logical::Append { .. } => Vec::new(),
         }
@@ -212,9 +259,14 @@ impl Logical {
                 | Logical::Limit { input, .. }
                 | Logical::Distinct { input }
                 | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => input,
-                Logical::Join { left, right, .. } => {
+                Logical::Nested { outer, nesting, .. } if !nesting.has_inner_columns() => outer,
+                Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => {
                     later.extend(next.replace(&**left));
                     right
+                }
+                Logical::Sequential { input, .. } => {
+                    visit(plan);
+                    input
                 }
                 Logical::Append { inputs } if !inputs.is_empty() => &inputs[0],
                 source => {
@@ -240,6 +292,7 @@ impl Logical {
                 Logical::Aggregate { groups, aggregates, .. } => {
                     groups.iter().map(data_type).chain(aggregates.iter().map(|call| call.data_type)).collect()
                 }
+                Logical::Sequential { operation, .. } => operation.added_types(),
                 _ => Vec::new(),
             };
             fiber::charge(5 * types.len());
@@ -259,6 +312,7 @@ impl Logical {
                 Logical::Values { types, .. } | Logical::Generate { types, .. } => types.len(),
                 Logical::Project { expressions, .. } => expressions.len(),
                 Logical::Aggregate { groups, aggregates, .. } => groups.len() + aggregates.len(),
+                Logical::Sequential { operation, .. } => operation.added_types().len(),
                 _ => 0,
             };
         });
@@ -273,6 +327,21 @@ impl Logical {
     /// The same rows with a condition on them.
     pub fn filtered(self, predicate: Vec<Expr>) -> Logical {
         if predicate.is_empty() { self } else { Logical::Filter { input: Box::new(self), predicate } }
+    }
+
+    /// These rows joined with others.
+    pub fn joined(self, right: Logical, kind: JoinKind, condition: Vec<Expr>) -> Logical {
+        Logical::Join { left: Box::new(self), right: Box::new(right), kind, condition }
+    }
+
+    /// The rows after an operation of the coordinator.
+    pub fn sequential(self, operation: Operation) -> Logical {
+        Logical::Sequential { input: Box::new(self), operation: Box::new(operation) }
+    }
+
+    /// These rows with a plan that runs for them.
+    pub fn nested(self, inner: Logical, nesting: Nesting) -> Logical {
+        Logical::Nested { outer: Box::new(self), inner: Box::new(inner), nesting: Box::new(nesting) }
     }
 
     /// The same rows with other columns.

@@ -1,10 +1,12 @@
 //! The physical plan: a tree of operators, cut at [`Node::Gather`] into fragments that run on the cores that hold rows.
 
+pub mod coordinated;
 pub mod estimate;
 pub mod expressions;
 pub mod logical;
 mod statement;
 pub mod statistics;
+pub mod window;
 pub(crate) mod write;
 
 pub use statement::*;
@@ -14,6 +16,7 @@ use crate::{
     base::{fiber, ids::IndexId, limits::BATCH_ROWS, types::DataType},
     catalog,
 };
+use coordinated::{Nesting, Operation};
 use estimate::Estimate;
 use std::sync::Arc;
 
@@ -107,6 +110,17 @@ pub enum Node {
         input: Box<Node>,
         seed: u64,
     },
+    /// An operator of the coordinator over one stream of rows.
+    Sequential {
+        input: Box<Node>,
+        operation: Box<Operation>,
+    },
+    /// Runs `inner`, which is a whole plan of its own, again and again for the rows of `outer`.
+    Nested {
+        outer: Box<Node>,
+        inner: Arc<Node>,
+        nesting: Box<Nesting>,
+    },
 }
 
 /// A set-returning function over values that are the same for the whole statement.
@@ -119,6 +133,8 @@ pub enum Generator {
     Unnest(Expr),
     /// The records of an array, a column for each field: the rows of a materialized WITH query.
     Rows(Expr),
+    /// The same for the rows that the last iteration of a recursive WITH query gave.
+    WorkTable(Expr),
 }
 
 /// Reads a table's rows through its primary key or an index.
@@ -293,7 +309,9 @@ impl Node {
             | Node::TopN { input, .. }
             | Node::Limit { input, .. }
             | Node::Distinct { input }
+            | Node::Sequential { input, .. }
             | Node::Sample { input, .. } => vec![input],
+            Node::Nested { outer, inner, .. } => vec![outer, inner],
             Node::HashJoin { left, right, .. } | Node::LoopJoin { left, right, .. } => vec![left, right],
             Node::Append { inputs } => inputs.iter().collect(),
         }

@@ -16,6 +16,11 @@ pub trait Statistics {
     fn is_filled(&self, _: &Index) -> bool {
         true
     }
+    /// The bound key expressions and predicate of an index, over stored positions.
+    fn index_sql(&self, _: &Table, _: &Index) -> Option<Vec<crate::sql::expr::Expr>> {
+        None
+    }
+
     /// Whether a table's partitions are ranges of its key.
     fn is_range_partitioned(&self, _: &Table) -> bool {
         false
@@ -66,7 +71,7 @@ pub fn distinct(statistics: &dyn Statistics, table: &Table, column: usize) -> f6
         || table
             .indexes
             .iter()
-            .filter(|index| index.unique)
+            .filter(|index| index.unique && index.is_plain())
             .any(|index| alone(&mut index.columns.iter().map(|part| usize::from(part.column.0))));
     let found = self::column(statistics, table, column);
     let nulls = found.map_or(0.0, |found| found.null_fraction);

@@ -16,6 +16,7 @@ mod accumulator;
 mod collect;
 mod extremes;
 mod flags;
+pub(crate) mod frames;
 pub(super) mod groups;
 mod moments;
 mod registered;

@@ -9,7 +9,7 @@ use crate::{
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
             estimate::Estimate,
-            expressions::{column, data_type, is_volatile},
+            expressions::{column, data_type, is_volatile, needs_coordinator, of_aggregate},
             logical::Logical,
             statistics::Statistics,
         },
@@ -26,7 +26,10 @@ pub fn placed(
     known: &dyn Statistics,
 ) -> Placed {
     let ends = if groups.is_empty() { ends(&input, &aggregates, known) } else { None };
-    let straight = super::placed(input, expected, known);
+    let mut straight = super::placed(input, expected, known);
+    if groups.iter().chain(aggregates.iter().flat_map(of_aggregate)).any(needs_coordinator) {
+        straight = gathered(straight, None);
+    }
     match ends {
         Some(ends) if ends.estimate.cost < straight.estimate.cost => ends,
         _ => of_rows(straight, groups, aggregates, rows),

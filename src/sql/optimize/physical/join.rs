@@ -11,7 +11,7 @@ use crate::sql::{
     plan::{
         JoinKind, Node, Targets,
         estimate::Estimate,
-        expressions::{column, columns_of, conjunction, is_volatile, move_columns},
+        expressions::{column, columns_of, conjunction, is_volatile, move_columns, needs_coordinator},
         statistics::Statistics,
     },
 };
@@ -53,14 +53,9 @@ fn joined(
     rows: f64,
     known: &dyn Statistics,
 ) -> Placed {
-    let width = left.types.len();
-    let (mut keys, mut rest) = (Vec::new(), Vec::new());
-    for part in condition {
-        match equi_key(part, width) {
-            Ok(key) => keys.push(key),
-            Err(part) => rest.push(part),
-        }
-    }
+    let is_local = condition.iter().any(needs_coordinator);
+    let (left, right) = if is_local { (gathered(left, None), gathered(right, None)) } else { (left, right) };
+    let (keys, rest) = equi_keys(condition, left.types.len());
     let (left, right) = meet(left, right, kind, &keys, rows, known);
     let mut types = left.types;
     if !matches!(kind, JoinKind::Semi | JoinKind::Anti) {
@@ -166,6 +161,18 @@ fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
             })
     };
     keyspace == other && left_key.len() == right_key.len() && left_key.iter().zip(right_key).all(compared)
+}
+
+/// The equalities between the two sides as keys of each, and the rest of a condition.
+pub fn equi_keys(condition: Vec<Expr>, width: usize) -> (Vec<(Expr, Expr)>, Vec<Expr>) {
+    let (mut keys, mut rest) = (Vec::new(), Vec::new());
+    for part in condition {
+        match equi_key(part, width) {
+            Ok(key) => keys.push(key),
+            Err(part) => rest.push(part),
+        }
+    }
+    (keys, rest)
 }
 
 /// An equality between the two sides as a key of each, or the condition back.

@@ -8,13 +8,15 @@
 
 mod aggregate;
 mod join;
+mod lookup;
 mod scan;
 mod sort;
 
 pub use scan::{fragment_of_rows, narrowed};
+pub use sort::sum_of_limits;
 
 use super::{
-    correlated, cost, descend,
+    cost, descend,
     estimate::{self, Rows},
 };
 use crate::{
@@ -22,9 +24,10 @@ use crate::{
     sql::{
         expr::Expr,
         plan::{
-            Gather, Node, SortKey, Targets,
+            Gather, JoinKind, Node, SortKey, Targets,
+            coordinated::Nesting,
             estimate::Estimate,
-            expressions::{conjunction, data_type, substitute},
+            expressions::{conjunction, data_type, needs_coordinator, substitute},
             logical::Logical,
             statistics::Statistics,
         },
@@ -116,13 +119,14 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         Logical::Generate { generator, types } => leaf(Node::Generate { generator, types: types.clone() }, types, rows),
         Logical::Filter { input, predicate } => {
             let below = placed(*input, next(), known);
+            let below = if predicate.iter().any(needs_coordinator) { gathered(below, None) } else { below };
             let checks = below.rows() * predicate.len() as f64 * cost::CHECK;
             match conjunction(predicate) {
                 None => below,
                 Some(predicate) => below.over(rows, checks, |input| Node::Filter { input, predicate }),
             }
         }
-        Logical::Project { input, expressions } if expressions.iter().any(correlated::holds_one) => {
+        Logical::Project { input, expressions } if expressions.iter().any(needs_coordinator) => {
             project(gathered(placed(*input, next(), known), None), expressions)
         }
         Logical::Project { input, expressions } => match *input {
@@ -138,9 +142,17 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         Logical::Limit { input, limit, offset } => sort::limited(*input, next(), limit, offset, rows, known),
         Logical::Distinct { input } => aggregate::distinct(placed(*input, next(), known), rows),
         Logical::Join { left, right, kind, condition } => {
-            let left = placed(*left, next(), known);
-            let right = placed(*right, next(), known);
-            join::placed(left, right, kind, condition, rows, known)
+            joined([(*left, next()), (*right, next())], kind, condition, rows, known)
+        }
+        Logical::Sequential { input, operation } => {
+            let mut below = gathered(placed(*input, next(), known), None);
+            let added = operation.added_types();
+            let own_cost = rows * added.len() as f64 * cost::PROBED;
+            below.types.extend(added);
+            below.over(rows, own_cost, |input| Node::Sequential { input, operation })
+        }
+        Logical::Nested { outer, inner, nesting } => {
+            nested(placed(*outer, next(), known), placed(*inner, next(), known), nesting, rows)
         }
         Logical::Append { inputs } => {
             let inputs = inputs.into_iter().map(|input| gathered(placed(input, next(), known), None));
@@ -151,6 +163,38 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
             Placed { node: Node::Append { inputs }, types, place: Place::Here, estimate }
         }
     }
+}
+
+/// A join of two sides with what is expected of them, by lookups where that pays.
+fn joined(
+    sides: [(Logical, Rows); 2],
+    kind: JoinKind,
+    condition: Vec<Expr>,
+    rows: f64,
+    known: &dyn Statistics,
+) -> Placed {
+    let [(left, of_left), (right, of_right)] = sides;
+    let side_rows = [of_left.rows, of_right.rows];
+    let choice = lookup::Join { sides: [&left, &right], kind, condition: &condition, rows, side_rows }.choose(known);
+    match choice {
+        Some(choice) if choice.outer == 0 => choice.placed(placed(left, of_left, known), rows),
+        Some(choice) => choice.placed(placed(right, of_right, known), rows),
+        None => {
+            join::placed(placed(left, of_left, known), placed(right, of_right, known), kind, condition, rows, known)
+        }
+    }
+}
+
+/// A dependent join or a recursion; `rows` come out.
+fn nested(outer: Placed, inner: Placed, nesting: Box<Nesting>, rows: f64) -> Placed {
+    let (outer, inner) = (gathered(outer, None), gathered(inner, None));
+    let runs = if let Nesting::Recursive { .. } = *nesting { estimate::ITERATIONS } else { outer.rows() };
+    let own_cost = (runs - 1.0).max(0.0) * inner.estimate.cost + rows * cost::PASSED;
+    let mut types = outer.types;
+    types.extend(inner.types.into_iter().filter(|_| nesting.has_inner_columns()));
+    let estimate = Estimate::over(vec![outer.estimate, inner.estimate], rows, own_cost);
+    let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
+    Placed { node, types, place: Place::Here, estimate }
 }
 
 /// A projection; none where it would change nothing, and one where there would be two.

@@ -1,6 +1,6 @@
 //! ORDER BY and LIMIT: by sorting, or by reading an index that has the order already.
 
-use super::{Part, Place, Placed, gathered, project, scan};
+use super::{Part, Place, Placed, gathered, lookup, project, scan};
 use crate::{
     base::{
         limits::BATCH_ROWS,
@@ -17,7 +17,7 @@ use crate::{
         },
         plan::{
             Node, SortKey, Targets,
-            expressions::{add_columns, is_volatile, substitute},
+            expressions::{add_columns, is_volatile, needs_coordinator, substitute},
             logical::Logical,
             statistics::Statistics,
         },
@@ -65,6 +65,7 @@ pub fn limited(
             }
             top
         }
+        input if let Some(joined) = lookup::in_order(&input, &expected, &[], count, known) => joined,
         input => {
             let below = super::placed(input, expected, known);
             match below.place {
@@ -87,6 +88,9 @@ fn first(
 ) -> (Placed, bool) {
     if let Some(in_order) = by_index(&input, &keys, count, known) {
         return (gathered(at_most(in_order, most, count), Some(keys)), false);
+    }
+    if let Some(joined) = lookup::in_order(&input, &expected, &keys, count, known) {
+        return (joined, false);
     }
     let below = super::placed(input, expected, known);
     let was_here = matches!(below.place, Place::Here);
@@ -135,10 +139,19 @@ pub fn first_by_index(input: Logical, keys: &[SortKey], count: u32, known: &dyn 
     }))
 }
 
+/// All rows in order, read as they are needed, if an index has that order and about so many will be.
+pub fn streamed_by_index(input: &Logical, keys: &[SortKey], count: f64, known: &dyn Statistics) -> Option<Placed> {
+    let mut in_order = by_index(input, keys, count, known)?;
+    in_order.estimate.cost *= (count / in_order.rows().max(1.0)).min(1.0);
+    in_order.estimate.rows = in_order.rows().min(count);
+    hint(&mut in_order.node, count);
+    Some(gathered(in_order, Some(keys.to_vec()).filter(|keys| !keys.is_empty())))
+}
+
 /// A scan (with a projection) whose way has the order already; none if sorting is cheaper.
 fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Statistics) -> Option<Placed> {
     let (scan, expressions) = match input {
-        Logical::Project { expressions, .. } if expressions.iter().any(crate::sql::optimize::holds_subquery) => {
+        Logical::Project { expressions, .. } if expressions.iter().any(needs_coordinator) => {
             return None;
         }
         Logical::Project { input, expressions } => (&**input, Some(expressions)),
@@ -169,8 +182,8 @@ fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Statistic
 
 /// LIMIT and OFFSET together: how many rows a fragment has to put out at most. A volatile count is evaluated once, above the
 /// exchange.
-fn sum_of_limits(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<Expr> {
-    if limit.into_iter().chain(offset).any(is_volatile) {
+pub fn sum_of_limits(limit: Option<&Expr>, offset: Option<&Expr>) -> Option<Expr> {
+    if limit.into_iter().chain(offset).any(|count| is_volatile(count) || needs_coordinator(count)) {
         return None;
     }
     let limit = limit?;

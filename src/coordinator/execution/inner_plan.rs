@@ -1,0 +1,115 @@
+//! Plans that a query runs again and again while it runs itself: the inner side of LATERAL, of a recursive WITH query and of an
+//! index lookup join. Each run is a query of its own, with some values of the outer plan in slots.
+
+use super::{
+    followers::Followers,
+    gather::{Place, Query},
+};
+use crate::{
+    base::{batch::Batch, value::Value},
+    coordinator::state::{replicas::ReplicaAccess, shared::Core},
+    error::{Error, Result},
+    kv::Recorder,
+    sql::{
+        execute::{Clock, Measurements, SubplanMeasurements},
+        expr::Context,
+        plan::Node,
+    },
+    txn::ReadView,
+};
+use std::{future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
+
+/// What a query passes on to the queries that it starts.
+pub struct Parent {
+    pub context: Arc<Context>,
+    pub view: ReadView,
+    pub access: ReplicaAccess,
+    pub followers: Option<Rc<Followers>>,
+    pub in_background: bool,
+    pub deadline: Option<Duration>,
+    /// Set under EXPLAIN ANALYZE.
+    pub clock: Option<Clock>,
+    pub recorder: Option<Recorder>,
+}
+
+impl Parent {
+    /// Sets up one run of a plan, with values in some slots.
+    pub fn child(&self, plan: &Node, values: impl Iterator<Item = (usize, Value)>, core: &Core) -> Result<Query> {
+        let mut context = Context::clone(&self.context);
+        for (slot, value) in values {
+            // The optimizer takes any number that the plan does not use, also that of a subquery elsewhere in the statement.
+            context.subplans.resize(context.subplans.len().max(slot + 1), Value::Null);
+            context.subplans[slot] = value;
+            context.subplan_errors.retain(|(number, _)| *number != slot);
+        }
+        let session = &self.context.session;
+        let place = Place {
+            catalog: &session.catalog,
+            database: session.database_id,
+            scratch: core.shard.scratch(),
+            access: self.access.clone(),
+        };
+        // The outermost query holds the snapshot.
+        let mut query = Query::new(plan, Arc::new(context), self.view, None, place, self.clock.clone())?;
+        (query.in_background, query.deadline) = (self.in_background, self.deadline);
+        query.followers.clone_from(&self.followers);
+        if let Some(recorder) = self.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
+            query.record(recorder);
+        }
+        Ok(query)
+    }
+}
+
+/// An inner plan with its current run.
+pub struct InnerPlan {
+    plan: Arc<Node>,
+    slots: Vec<usize>,
+    running: Option<Query>,
+    /// What its runs did, if they are watched, and what their subqueries did.
+    measured: Measurements,
+    subplans: SubplanMeasurements,
+}
+
+impl InnerPlan {
+    pub fn new(plan: Arc<Node>, slots: Vec<usize>) -> InnerPlan {
+        let (measured, subplans) = (Measurements::default(), SubplanMeasurements::new());
+        InnerPlan { plan, slots, running: None, measured, subplans }
+    }
+
+    /// The next rows of the current run, or of a new one if the slots are `asked` to have a row of values. It is boxed because
+    /// plans nest.
+    pub fn next<'a>(
+        &'a mut self,
+        asked: Option<Batch>,
+        parent: &'a Parent,
+        core: &'a Rc<Core>,
+    ) -> Pin<Box<dyn Future<Output = Result<Option<Batch>>> + 'a>> {
+        Box::pin(async move {
+            if let Some(asked) = asked {
+                self.running = Some(parent.child(&self.plan, self.slots.iter().copied().zip(asked.row(0)), core)?);
+            }
+            let running = self.running.as_mut().ok_or_else(|| Error::internal("an inner plan was not started"))?;
+            let batch = running.next(core).await?;
+            if let Some(ended) = self.running.take_if(|_| batch.is_none()).filter(|_| parent.clock.is_some()) {
+                self.measured.add(ended.measurements(&mut self.subplans).await);
+            }
+            Ok(batch)
+        })
+    }
+
+    /// What all runs did. Their subqueries are added to `subplans`.
+    pub fn measurements<'a>(
+        &'a mut self,
+        subplans: &'a mut SubplanMeasurements,
+    ) -> Pin<Box<dyn Future<Output = Measurements> + 'a>> {
+        Box::pin(async move {
+            if let Some(unfinished) = self.running.take() {
+                self.measured.add(unfinished.measurements(subplans).await);
+            }
+            for (number, measured) in std::mem::take(&mut self.subplans) {
+                subplans.entry(number).or_default().add(measured);
+            }
+            std::mem::take(&mut self.measured)
+        })
+    }
+}

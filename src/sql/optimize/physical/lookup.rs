@@ -1,0 +1,198 @@
+//! The index lookup join: where few rows meet a large table, only the rows with their keys are read, through an index.
+//!
+//! The join keeps the order of its outer rows and reads them as it needs them. So under ORDER BY and LIMIT it is chosen by the
+//! outer rows that the first results take, if an index has those in order.
+
+use super::{Place, Placed, gathered, join::equi_keys, project, scan, sort};
+use crate::{
+    base::{limits::BATCH_ROWS, types::DataType},
+    sql::{
+        expr::{Comparison, Expr, function::Function},
+        optimize::{
+            access::{Wanted, access},
+            candidates::ARRAY_GUESS,
+            cost, descend,
+            estimate::Rows,
+            key_value::{column_of, key_value},
+        },
+        plan::{
+            Bound, JoinKind, Node, SortKey, Targets,
+            coordinated::{Lookup, Nesting},
+            estimate::Estimate,
+            expressions::{
+                BOOL, column, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute,
+            },
+            logical::{Logical, scan_types},
+            statistics::Statistics,
+        },
+    },
+};
+use std::sync::Arc;
+
+/// Lookups must be expected to cost so many times less than a scan: they cost much more when the estimate is too low.
+const MARGIN: f64 = 2.0;
+
+/// A join as it was written, with the rows that are expected of it and of its sides.
+pub struct Join<'a> {
+    pub sides: [&'a Logical; 2],
+    pub kind: JoinKind,
+    pub condition: &'a [Expr],
+    pub rows: f64,
+    pub side_rows: [f64; 2],
+}
+
+/// How to look up the rows of one side.
+pub struct Choice {
+    /// The other side: 0 for the left one.
+    pub outer: usize,
+    /// Reads the rows with the keys in the slot.
+    inner: Placed,
+    lookup: Lookup,
+    cost: f64,
+}
+
+impl Join<'_> {
+    /// The cheaper of the lookups that cost less than reading their side, if there is one.
+    pub fn choose(&self, known: &dyn Statistics) -> Option<Choice> {
+        let each = (0..2).filter_map(|outer| self.starting_from(outer, self.side_rows[outer], known));
+        each.min_by(|one, other| one.cost.total_cmp(&other.cost))
+    }
+
+    /// A lookup for so many rows of one side, if it costs less than reading the other side.
+    fn starting_from(&self, outer: usize, outer_rows: f64, known: &dyn Statistics) -> Option<Choice> {
+        let kind = match (self.kind, outer) {
+            (JoinKind::Inner, _) | (JoinKind::Left | JoinKind::Semi | JoinKind::Anti, 0) => self.kind,
+            (JoinKind::Right, 1) => JoinKind::Left,
+            _ => return None,
+        };
+        let (scanned, projection) = match self.sides[1 - outer] {
+            Logical::Project { input, expressions } => (&**input, Some(expressions)),
+            scanned => (scanned, None),
+        };
+        let Logical::Scan { table, columns, filter, with_key } = scanned else { return None };
+        // A row may be read for several batches, and must be the same each time.
+        let repeated = || filter.iter().chain(projection.into_iter().flatten());
+        if table.is_multi() || repeated().any(|expr| is_volatile(expr) || needs_coordinator(expr)) {
+            return None;
+        }
+        let scan_cost = access(table, columns, filter.clone(), Wanted::default(), known).cost;
+        let cores = known.cores() as f64;
+        let fragments = (outer_rows / BATCH_ROWS as f64).ceil() * cores * cost::FRAGMENT;
+        if MARGIN * (fragments + outer_rows * cost::POINT) >= scan_cost {
+            return None;
+        }
+
+        let (keys, rest) = equi_keys(self.condition_from(outer), self.sides[outer].width());
+        let (slot, types) = (free_slot(repeated()), scan_types(table, columns, false));
+        let by_key = |(of_outer, of_inner): &(Expr, Expr)| {
+            let mut of_inner = of_inner.clone();
+            projection.into_iter().for_each(|expressions| substitute(&mut of_inner, expressions));
+            let position = column_of(&of_inner)?;
+            let data_type = *types.get(position).filter(|_| !of_outer.data_type().array)?;
+            let key = key_value(of_outer, data_type, true)?;
+            let filter = [filter.clone(), vec![is_among(column(position, data_type), slot)]].concat();
+            let way = access(table, columns, filter.clone(), Wanted::default(), known);
+            let seeks_elsewhere = if matches!(way.targets, Targets::All) { (cores - 1.0) * cost::SEEK } else { 0.0 };
+            let cost = fragments + outer_rows * (way.cost / ARRAY_GUESS + seeks_elsewhere);
+            way.bounds.iter().any(|bound| reads_slot(bound, slot)).then_some((cost, key, filter))
+        };
+        let (cost, key, filter) = keys.iter().filter_map(by_key).min_by(|one, other| one.0.total_cmp(&other.0))?;
+        if MARGIN * cost >= scan_cost {
+            return None;
+        }
+        let (table, columns) = (table.clone(), columns.clone());
+        let inner = match projection {
+            None => scan::placed(table, columns, filter, *with_key, known),
+            Some(expressions) => project(scan::placed(table, columns, filter, *with_key, known), expressions.clone()),
+        };
+        let (residual, order, first_rows) = (conjunction(rest), Vec::new(), BATCH_ROWS);
+        let lookup = Lookup { slot, key, kind, keys, residual, order, first_rows };
+        Some(Choice { outer, inner: gathered(inner, None), lookup, cost })
+    }
+
+    /// The condition over rows that begin with the columns of one side.
+    fn condition_from(&self, outer: usize) -> Vec<Expr> {
+        let mut condition = self.condition.to_vec();
+        if outer == 1 {
+            let (left, right) = (self.sides[0].width(), self.sides[1].width());
+            let swapped = |place: usize| if place < left { place + right } else { place - left };
+            condition.iter_mut().for_each(|part| move_columns(part, &swapped));
+        }
+        condition
+    }
+}
+
+/// `operand = ANY (slot)`
+fn is_among(operand: Expr, slot: usize) -> Expr {
+    let array = Expr::Subplan { number: slot, data_type: DataType { array: true, ..operand.data_type() } };
+    let function = Function::Quantified { comparison: Comparison::Equal, all: false };
+    Expr::Call { function, arguments: vec![operand, array], data_type: BOOL }
+}
+
+fn reads_slot(bound: &Bound, slot: usize) -> bool {
+    matches!(bound, Bound::In(values) if matches!(values[..], [Expr::Subplan { number, .. }] if number == slot))
+}
+
+impl Choice {
+    /// The join of the outer side, with its columns as they were written; `rows` come out.
+    pub fn placed(self, outer: Placed, rows: f64) -> Placed {
+        let (outer, inner) = (gathered(outer, None), self.inner);
+        let (outer_width, inner_width) = (outer.types.len(), inner.types.len());
+        let nesting = Box::new(Nesting::Lookup(self.lookup));
+        let mut types = outer.types;
+        types.extend(inner.types.into_iter().filter(|_| nesting.has_inner_columns()));
+        let cost = outer.estimate.cost + self.cost + rows * (cost::SENT + cost::HASHED + cost::PROBED);
+        let estimate = Estimate { rows, cost, inputs: vec![outer.estimate, inner.estimate] };
+        let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
+        let joined = Placed { node, types, place: Place::Here, estimate };
+        if self.outer == 0 {
+            return joined;
+        }
+        let places = (outer_width..outer_width + inner_width).chain(0..outer_width);
+        let back = places.map(|place| column(place, joined.types[place])).collect();
+        project(joined, back)
+    }
+}
+
+/// A join by lookups whose rows come in the order of `keys`, if that pays when only the first `wanted` are read.
+pub fn in_order(
+    plan: &Logical,
+    expected: &Rows,
+    keys: &[SortKey],
+    wanted: f64,
+    known: &dyn Statistics,
+) -> Option<Placed> {
+    let mut keys = keys.to_vec();
+    match (plan, &expected.inputs[..]) {
+        (Logical::Project { input, expressions }, [below]) => {
+            keys.iter_mut().for_each(|key| substitute(&mut key.expression, expressions));
+            Some(project(descend(|| in_order(input, below, &keys, wanted, known))?, expressions.clone()))
+        }
+        (Logical::Join { left, right, kind, condition }, [of_left, of_right]) => {
+            let (sides, side_rows) = ([&**left, &**right], [of_left.rows, of_right.rows]);
+            let join = Join { sides, kind: *kind, condition, rows: expected.rows, side_rows };
+            let (outer, keys) = side_of(keys, left.width())?;
+            let needed = (wanted * side_rows[outer] / join.rows.max(1.0)).min(side_rows[outer]).max(1.0);
+            let mut choice = join.starting_from(outer, needed, known)?;
+            let ordered = sort::streamed_by_index(sides[outer], &keys, needed, known)
+                .or_else(|| descend(|| in_order(sides[outer], &expected.inputs[outer], &keys, needed, known)))?;
+            (choice.lookup.order, choice.lookup.first_rows) = (keys, needed.ceil() as usize);
+            Some(choice.placed(ordered, join.rows.min(wanted)))
+        }
+        _ => None,
+    }
+}
+
+/// The side of a join that has all sort keys as columns, and the keys over it.
+fn side_of(mut keys: Vec<SortKey>, left_width: usize) -> Option<(usize, Vec<SortKey>)> {
+    let mut side = None;
+    for key in &mut keys {
+        let Expr::Column { position, .. } = &mut key.expression else { return None };
+        let own = usize::from(*position >= left_width);
+        *position -= own * left_width;
+        if *side.get_or_insert(own) != own {
+            return None;
+        }
+    }
+    Some((side.unwrap_or(0), keys))
+}

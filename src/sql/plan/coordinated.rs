@@ -1,0 +1,165 @@
+//! Operators that run on the coordinator only. Logical and physical plans share them.
+
+use super::{JoinKind, SortKey, window::Window};
+use crate::{
+    base::types::{DataType, TypeKind},
+    sql::expr::{Expr, function::Function},
+};
+
+/// Reads its input as one stream, and keeps the order of the rows. Output: the input's columns, then those that it adds.
+#[derive(Clone, Debug)]
+pub enum Operation {
+    Window(Window),
+    SetFunctions(SetFunctions),
+    TableSample(TableSample),
+}
+
+/// Repeats each row for the results of set-returning functions. They advance together, and the shorter ones end in NULLs.
+#[derive(Clone, Debug)]
+pub struct SetFunctions {
+    /// Each adds one column.
+    pub calls: Vec<SetCall>,
+    /// A last column counts the results of each input row from 1.
+    pub has_ordinality: bool,
+    /// A row without results comes out once with NULLs, as in a left join.
+    pub keeps_empty: bool,
+}
+
+/// One call of a set-returning function.
+#[derive(Clone, Debug)]
+pub struct SetCall {
+    pub function: SetFunction,
+    pub arguments: Vec<Expr>,
+    /// Of one result: a row type if the function has several columns.
+    pub data_type: DataType,
+}
+
+/// What makes the results of a [`SetCall`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SetFunction {
+    /// generate_series of start, stop and step.
+    Series,
+    Unnest,
+    /// The only argument, once: an ordinary function in FROM.
+    Single,
+    /// A table function of the registry.
+    Registered(Function),
+}
+
+/// TABLESAMPLE: keeps each row with some probability.
+#[derive(Clone, Debug)]
+pub struct TableSample {
+    pub percent: Expr,
+    /// With REPEATABLE, the seed and `identity` decide whether a row is kept.
+    pub seed: Option<Expr>,
+    pub identity: Vec<Expr>,
+}
+
+/// How an inner plan is run again and again for the rows of an outer one. It reads values of those rows from slots.
+#[derive(Clone, Debug)]
+pub enum Nesting {
+    Lateral(Lateral),
+    /// A recursive WITH query. The outer plan gives the first rows. The inner one runs with the latest rows in the slot, as an
+    /// array of records, until it gives none.
+    Recursive {
+        slot: usize,
+        is_distinct: bool,
+    },
+    /// Only in physical plans.
+    Lookup(Lookup),
+}
+
+/// A dependent join: the inner plan runs for each outer row. Output: outer columns, then inner columns.
+#[derive(Clone, Debug)]
+pub struct Lateral {
+    pub slots: Vec<usize>,
+    /// The value of each slot, over the outer row.
+    pub keys: Vec<Expr>,
+    /// An outer row without inner rows comes out with NULLs.
+    pub is_left: bool,
+}
+
+/// An index lookup join. For each batch of outer rows, the inner plan reads the rows that have one of their keys, and the two
+/// are joined by hash.
+#[derive(Clone, Debug)]
+pub struct Lookup {
+    /// Gets the values of `key` as an array.
+    pub slot: usize,
+    pub key: Expr,
+    /// Inner, left, semi or anti.
+    pub kind: JoinKind,
+    /// As in [`Node::HashJoin`](super::Node::HashJoin).
+    pub keys: Vec<(Expr, Expr)>,
+    pub residual: Option<Expr>,
+    /// The order of the outer rows, if it must be kept.
+    pub order: Vec<SortKey>,
+    /// Outer rows in the first batch: few where few are wanted. Later batches grow.
+    pub first_rows: usize,
+}
+
+impl Operation {
+    /// The types of the columns that it adds.
+    pub fn added_types(&self) -> Vec<DataType> {
+        match self {
+            Operation::Window(window) => window.calls.iter().map(|call| call.data_type).collect(),
+            Operation::SetFunctions(functions) => functions.types(),
+            Operation::TableSample(_) => Vec::new(),
+        }
+    }
+
+    /// Its expressions, all over the input.
+    pub fn expressions(&self) -> Vec<&Expr> {
+        match self {
+            Operation::Window(window) => window.expressions(),
+            Operation::SetFunctions(functions) => functions.calls.iter().flat_map(|call| &call.arguments).collect(),
+            Operation::TableSample(TableSample { percent, seed, identity }) => {
+                std::iter::once(percent).chain(seed).chain(identity).collect()
+            }
+        }
+    }
+
+    /// The same, to be changed.
+    pub fn expressions_mut(&mut self) -> Vec<&mut Expr> {
+        match self {
+            Operation::Window(window) => window.expressions_mut(),
+            Operation::SetFunctions(functions) => {
+                functions.calls.iter_mut().flat_map(|call| &mut call.arguments).collect()
+            }
+            Operation::TableSample(TableSample { percent, seed, identity }) => {
+                std::iter::once(percent).chain(seed).chain(identity).collect()
+            }
+        }
+    }
+}
+
+impl SetFunctions {
+    /// Without ordinality, and without the rows that have no result.
+    pub fn of(calls: Vec<SetCall>) -> SetFunctions {
+        SetFunctions { calls, has_ordinality: false, keeps_empty: false }
+    }
+
+    /// The types of the columns that it adds.
+    pub fn types(&self) -> Vec<DataType> {
+        let ordinality = self.has_ordinality.then_some(DataType::of(TypeKind::Int8));
+        self.calls.iter().map(|call| call.data_type).chain(ordinality).collect()
+    }
+}
+
+impl Nesting {
+    /// Whether the inner plan's columns follow the outer plan's in the output.
+    pub fn has_inner_columns(&self) -> bool {
+        match self {
+            Nesting::Lateral(_) => true,
+            Nesting::Recursive { .. } => false,
+            Nesting::Lookup(lookup) => !matches!(lookup.kind, JoinKind::Semi | JoinKind::Anti),
+        }
+    }
+
+    /// The slots that it fills.
+    pub fn slots(&self) -> &[usize] {
+        match self {
+            Nesting::Lateral(lateral) => &lateral.slots,
+            Nesting::Recursive { slot, .. } | Nesting::Lookup(Lookup { slot, .. }) => std::slice::from_ref(slot),
+        }
+    }
+}
