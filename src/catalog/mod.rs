@@ -26,6 +26,7 @@ pub mod repartition;
 mod restore;
 pub mod ring;
 mod roles;
+pub(crate) mod routine;
 mod salting;
 mod security;
 pub(crate) mod sequence;

@@ -1,0 +1,127 @@
+//! The descriptor of a user's function or procedure.
+
+use super::Dependency;
+use crate::base::{ids::SchemaId, types::DeclaredType};
+use serde::{Deserialize, Serialize};
+
+/// A function or procedure.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Routine {
+    pub oid: u32,
+    pub schema: SchemaId,
+    pub name: String,
+    pub is_procedure: bool,
+    pub language: RoutineLanguage,
+    /// In the order of their declaration, with the columns of RETURNS TABLE last.
+    pub parameters: Vec<RoutineParameter>,
+    pub result: DeclaredType,
+    pub returns_set: bool,
+    /// The text that was given after AS, or the statements of a SQL-standard body.
+    pub body: String,
+    pub body_form: BodyForm,
+    pub volatility: RoutineVolatility,
+    pub is_strict: bool,
+    pub is_security_definer: bool,
+    pub is_leakproof: bool,
+    /// As `pg_proc.proparallel`: `s`, `r` or `u`.
+    pub parallel: char,
+    pub cost: Option<f32>,
+    pub rows: Option<f32>,
+    /// Names and values of the settings that hold while it runs.
+    pub settings: Vec<(String, String)>,
+    /// Oids of the objects that a SQL-standard body names.
+    pub uses: Vec<u32>,
+}
+
+/// The language of a body.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoutineLanguage {
+    Sql,
+    PlPgSql,
+}
+
+/// How a body was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BodyForm {
+    /// `AS '…'`.
+    Quoted,
+    /// `RETURN …`; the body is the expression.
+    Return,
+    /// `BEGIN ATOMIC … END`; the body is the statements in between.
+    Atomic,
+}
+
+/// What a function promises about its results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RoutineVolatility {
+    Immutable,
+    Stable,
+    Volatile,
+}
+
+/// A parameter of a routine.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RoutineParameter {
+    pub name: Option<String>,
+    pub mode: ParameterMode,
+    pub declared: DeclaredType,
+    /// SQL text of its default.
+    pub default: Option<String>,
+}
+
+/// In which direction a parameter passes values.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ParameterMode {
+    In,
+    Out,
+    InOut,
+    Variadic,
+    /// A column of RETURNS TABLE.
+    Table,
+}
+
+impl RoutineLanguage {
+    /// Its name in SQL.
+    pub fn name(self) -> &'static str {
+        match self {
+            RoutineLanguage::Sql => "sql",
+            RoutineLanguage::PlPgSql => "plpgsql",
+        }
+    }
+}
+
+impl ParameterMode {
+    /// Whether the caller of a function gives a value.
+    pub fn is_input(self) -> bool {
+        matches!(self, ParameterMode::In | ParameterMode::InOut | ParameterMode::Variadic)
+    }
+
+    /// Whether it is part of the result.
+    pub fn is_output(self) -> bool {
+        matches!(self, ParameterMode::Out | ParameterMode::InOut | ParameterMode::Table)
+    }
+}
+
+impl Routine {
+    /// Its types, and what a SQL-standard body names.
+    pub fn dependencies(&self) -> Vec<Dependency> {
+        let types = self.parameters.iter().map(|parameter| parameter.declared).chain([self.result]);
+        let oids = types.filter_map(|declared| declared.dependency()).chain(self.uses.iter().copied());
+        oids.map(Dependency::normal).collect()
+    }
+
+    /// The parameters that tell it from other routines of its name.
+    pub fn inputs(&self) -> impl Iterator<Item = &RoutineParameter> {
+        self.parameters.iter().filter(|parameter| parameter.mode.is_input())
+    }
+
+    /// The parameters that make up its result.
+    pub fn outputs(&self) -> impl Iterator<Item = &RoutineParameter> {
+        self.parameters.iter().filter(|parameter| parameter.mode.is_output())
+    }
+
+    /// The type oids of its inputs, as in `pg_proc.proargtypes`.
+    pub fn signature(&self) -> Vec<u32> {
+        self.inputs().map(|parameter| parameter.declared.oid()).collect()
+    }
+}
