@@ -22,6 +22,7 @@ pub mod plan;
 pub mod point;
 mod prepare;
 pub mod record;
+pub(crate) mod routines;
 pub(crate) mod routing;
 pub(crate) mod settings;
 pub(crate) mod spans;

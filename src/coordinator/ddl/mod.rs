@@ -15,6 +15,7 @@ mod keyspace;
 mod lock;
 mod quorums;
 mod schema;
+pub(crate) mod sequence;
 mod table;
 
 use crate::{

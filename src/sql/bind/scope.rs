@@ -186,6 +186,12 @@ impl Binder<'_> {
 
     /// As [`Binder::column`], with all that is known of the column.
     pub(super) fn find_column(&self, names: &[String], scope: Scope<'_>, span: Span) -> Result<ScopeColumn> {
+        let found = self.search_column(names, scope, span)?;
+        self.uses_column(&found, Some(scope.namespace), span);
+        Ok(found)
+    }
+
+    fn search_column(&self, names: &[String], scope: Scope<'_>, span: Span) -> Result<ScopeColumn> {
         let namespace = scope.namespace;
         fiber::charge(100 + 5 * namespace.columns.len());
         match names {

@@ -30,6 +30,7 @@ mod rewrite;
 mod roles;
 mod scan;
 mod script;
+pub(crate) mod sequence;
 mod session;
 mod source;
 pub(super) mod special;
