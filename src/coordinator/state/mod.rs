@@ -6,6 +6,7 @@ pub mod audit;
 pub mod cancel;
 pub(crate) mod cluster_activity;
 pub mod connection;
+pub(crate) mod constraints;
 pub mod identity;
 pub mod live;
 pub mod node_access;
