@@ -35,6 +35,8 @@ pub enum Define {
     },
     /// A statement about roles, owners or grants.
     Access(Arc<AccessStatement>),
+    /// A statement that only edits the catalog.
+    Edit(Arc<dyn crate::sql::edit::CatalogEdit>),
     CreateTable(CreateTable),
     DropTable {
         tables: Vec<TableId>,
