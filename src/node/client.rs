@@ -7,7 +7,12 @@ use super::{
     call::{Command, run_blocking},
 };
 use crate::{
-    base::{sqlstate::SqlState, text, value::Value},
+    base::{
+        sqlstate::SqlState,
+        text::{self, Style},
+        types::{DataType, TypeKind},
+        value::{Array, Value},
+    },
     config::NodeConfig,
     coordinator::{Fetch, Field, Session, Started, Startup},
     env::queue::Sender,
@@ -114,7 +119,7 @@ impl Client {
             let slot = slot.ok_or_else(gone)?;
             // Taken out while it runs; `&mut self` keeps a second call from coming in between.
             let mut session = slot.borrow_mut().take().ok_or_else(gone)?;
-            let outcome = work(&mut session).await;
+            let outcome = work(&mut session).await.map_err(|error| session.style().types.resolve_error(error));
             if let Err(error) = &outcome {
                 session.fail(error).await;
             }
@@ -183,7 +188,7 @@ async fn finish(session: &mut Session, started: Started, rows: &mut Rows) -> Res
     match started {
         Started::Command(tag) => Ok(Some(tag)),
         Started::Empty => Ok(None),
-        Started::Rows(_) => fetch_all(session, rows).await.map(Some),
+        Started::Rows(fields) => fetch_all(session, &fields, rows).await.map(Some),
         Started::CopyIn { .. } | Started::CopyOut { .. } => {
             let error = Error::unsupported("COPY through the embedded client");
             Err(error.with_hint("Use INSERT, or COPY through the PostgreSQL port."))
@@ -191,7 +196,7 @@ async fn finish(session: &mut Session, started: Started, rows: &mut Rows) -> Res
     }
 }
 
-async fn fetch_all(session: &mut Session, rows: &mut Rows) -> Result<String> {
+async fn fetch_all(session: &mut Session, fields: &[Field], rows: &mut Rows) -> Result<String> {
     loop {
         match session.fetch(0).await? {
             Fetch::Batch(batch) => {
@@ -199,10 +204,33 @@ async fn fetch_all(session: &mut Session, rows: &mut Rows) -> Result<String> {
                     let error = Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the result has too many rows");
                     return Err(error.with_hint("Use LIMIT, or aggregate in the query."));
                 }
-                rows.extend((0..batch.rows).map(|row| batch.row(row)));
+                let style = session.style();
+                let shown = |(value, field): (Value, &Field)| for_program(value, field.data_type, &style);
+                rows.extend((0..batch.rows).map(|row| batch.row(row).into_iter().zip(fields).map(shown).collect()));
             }
             Fetch::Complete(tag) => return Ok(tag),
             Fetch::Suspended | Fetch::CopyData(_) => return Err(Error::internal("an unasked part of a result")),
         }
+    }
+}
+
+/// The value with text in place of the bytes that stand for enum labels, addresses and bit strings, and without dropped fields.
+fn for_program(value: Value, data_type: DataType, style: &Style) -> Value {
+    let is_encoded = data_type.kind.is_bytes() && data_type.kind != TypeKind::Bytea;
+    match value {
+        Value::Bytea(_) if is_encoded => {
+            let mut shown = Vec::new();
+            text::write_with(&value, data_type, style, &mut shown);
+            Value::text(String::from_utf8_lossy(&shown))
+        }
+        Value::Array(array) if is_encoded || data_type.kind.is_row() => {
+            let values = array.values.iter().map(|value| for_program(value.clone(), data_type.element(), style));
+            Value::Array(Arc::new(Array { dimensions: array.dimensions.clone(), values: values.collect() }))
+        }
+        Value::Record(values) => {
+            let fields = style.types.row(data_type, &values).into_iter();
+            Value::Record(fields.map(|(field, value)| for_program(value, field.data_type, style)).collect())
+        }
+        value => value,
     }
 }

@@ -129,7 +129,7 @@ impl Form for SessionFacts {
     }
 
     fn read(from: &mut Reader<'_>) -> Result<SessionFacts> {
-        Ok(SessionFacts {
+        let mut facts = SessionFacts {
             style: Form::read(from)?,
             user: Form::read(from)?,
             role: None,
@@ -140,7 +140,9 @@ impl Form for SessionFacts {
             settings: Form::read(from)?,
             initial_settings: Form::read(from)?,
             catalog: read_catalog(from)?,
-        })
+        };
+        facts.style.types = Types::new(facts.catalog.clone());
+        Ok(facts)
     }
 }
 

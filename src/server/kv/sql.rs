@@ -93,6 +93,7 @@ impl Run {
             }
             Err(error) => error,
         };
+        let error = self.session.style().types.resolve_error(error);
         self.session.fail(&error).await;
         // Dropping the session rolls back too, but in the background: the next call could still meet its locks.
         if self.session.transaction_status() != b'I'

@@ -22,6 +22,7 @@ use crate::{
     },
 };
 use sqlparser::tokenizer::Span;
+use std::sync::Arc;
 
 const TEXT: DataType = DataType::of(TypeKind::Text);
 /// Work of reading a byte of a literal, and of converting an expression, in the units of [`fiber::charge`].
@@ -45,19 +46,24 @@ impl Binder<'_> {
                 let decided = self.decide_parameter(number, to, span)?;
                 self.convert(decided, to, explicit, span)
             }
+            expr if to.kind == TypeKind::Record && from.kind.is_row() && from.array == to.array => Ok(expr),
+            Expr::Row(fields) if to.kind.is_row() && !to.array => self.composite_of(fields, to, explicit, span),
+            Expr::Array { elements, .. } if from.kind == TypeKind::Record && to.kind.is_row() && to.array => {
+                self.array_of(elements, to, explicit, span)
+            }
             Expr::Row(_) if !to.kind.is_textual() || to.array => Err(self.no_cast(from, to, span)),
             Expr::Array { elements, data_type } if data_type.array && is_unknown(data_type.element()) && to.array => {
                 self.array_of(elements, to, explicit, span)
             }
             expr if from.is_vector() && explicit => Ok(Expr::Cast { operand: Box::new(expr), to, explicit }),
-            expr if same_type(from, to) && to.modifier == -1 => Ok(expr),
+            expr if same_type(from, to) && (to.modifier == -1 || to.kind == TypeKind::Jsonb) => Ok(expr),
             expr if is_relabel(from, to) && !explicit && to.modifier == -1 && is_column(&expr) => Ok(expr),
             expr => Ok(Expr::Cast { operand: Box::new(expr), to, explicit }),
         }
     }
 
     fn array_of(&mut self, elements: Vec<Expr>, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
-        let element = to.element();
+        let element = if elements.iter().any(|expr| data_type(expr).array) { to } else { to.element() };
         let elements: Result<Vec<Expr>> =
             elements.into_iter().map(|expr| fiber::recurse(|| self.convert(expr, element, explicit, span))).collect();
         Ok(Expr::Array { elements: elements?, data_type: to })
@@ -86,12 +92,18 @@ impl Binder<'_> {
     /// A literal of a type from what was written between the quotes.
     fn literal_of(&mut self, written: &str, to: DataType, explicit: bool, span: Span) -> Result<Expr> {
         fiber::charge(READ_UNITS * written.len());
-        let bare = DataType { modifier: -1, ..to };
+        let written = &*self.literal_text(written, to);
+        let bare = to.bare();
         let literal = |value: Value, data_type: DataType| Expr::Literal { value, data_type };
         let expr = match (to.kind, to.array) {
             (TypeKind::Unknown, _) => return Ok(literal(Value::Text(written.into()), to)),
-            (TypeKind::Regclass | TypeKind::Regtype | TypeKind::Regnamespace | TypeKind::Regproc, false) => {
+            (kind, false) if kind.is_object_name() => {
                 literal(Value::Oid(self.object_named(written, to.kind, span)?), bare)
+            }
+            (kind, true) if kind.is_object_name() => literal(self.objects_named(written, kind, span)?, bare),
+            (TypeKind::Enum(_) | TypeKind::Composite(_), _) => {
+                let style = Style { types: self.context.catalog.types(), ..self.style.cloned().unwrap_or_default() };
+                literal(text::parse_with(written, bare, &style).map_err(|error| self.at(error, span))?, bare)
             }
             // Its fields decide what a number without a unit counts.
             (TypeKind::Interval, _) => {
@@ -109,7 +121,21 @@ impl Binder<'_> {
                 }
             },
         };
-        Ok(if to.modifier == -1 { expr } else { Expr::Cast { operand: Box::new(expr), to, explicit } })
+        Ok(if to.shown_modifier() == -1 { expr } else { Expr::Cast { operand: Box::new(expr), to, explicit } })
+    }
+
+    /// An array of a reg* type, from the names of its objects.
+    fn objects_named(&mut self, written: &str, kind: TypeKind, span: Span) -> Result<Value> {
+        let Value::Array(names) = self.read_literal(written, DataType::array_of(TypeKind::Text))? else {
+            return Ok(Value::Null);
+        };
+        let mut array = Arc::unwrap_or_clone(names);
+        for value in &mut array.values {
+            if let Some(name) = value.as_text() {
+                *value = Value::Oid(self.object_named(name, kind, span)?);
+            }
+        }
+        Ok(Value::Array(Arc::new(array)))
     }
 
     /// Whether the text comes from the catalog, where an earlier version may have put what is refused now.

@@ -63,7 +63,9 @@ impl Binder<'_> {
         fiber::charge(RESOLVE_UNITS);
         let common = operator::comparison(symbol(comparison), data_type(&left.0), data_type(&right.0));
         let common = common.map_err(|error| self.at(error, span))?;
-        Ok((self.side(left, common)?, self.side(right, common)?))
+        let sides = [self.side(left, common)?, self.side(right, common)?];
+        let [left, right] = self.collated_sides(comparison, sides, span)?;
+        Ok((left, right))
     }
 
     /// One side of a comparison in the type that is compared. varchar and text compare as they are.
@@ -245,7 +247,8 @@ impl Binder<'_> {
             self.implicit(right, array_type, right_span)?
         };
         let function = Function::Quantified { comparison, all };
-        Ok(Expr::Call { function, arguments: vec![left, right], data_type: BOOL })
+        let arguments = self.collated_sides(comparison, [left, right], span)?.into();
+        Ok(Expr::Call { function, arguments, data_type: BOOL })
     }
 
     /// `operand [NOT] BETWEEN [SYMMETRIC] low AND high`.

@@ -4,21 +4,23 @@ use super::{
     Binder,
     compare::unnested,
     position::Start,
-    scope::{Scope, ScopeTable},
+    rows::typed_row,
+    scope::{Scope, ScopeColumn, ScopeTable},
 };
 use crate::{
     base::{
         ids::TableId,
         limits::ROW_FIELDS_MAX,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, RowField, TypeKind},
         value::Value,
     },
     error::{Error, Result},
     sql::{
         expr::{
             Expr,
-            function::{Function, type_name},
+            cast::is_implicit,
+            function::{self, Function, type_name},
         },
         names,
     },
@@ -28,7 +30,6 @@ use sqlparser::{
     tokenizer::Span,
 };
 
-const RECORD: DataType = DataType::of(TypeKind::Record);
 const INTEGER: DataType = DataType::of(TypeKind::Int4);
 
 /// An argument of a call or a field of a row constructor.
@@ -54,6 +55,10 @@ impl Binder<'_> {
         let mut fields = Vec::with_capacity(parts.len());
         for part in parts {
             match *part {
+                Argument::Value(tree) if is_expansion(tree) => {
+                    let row = self.expression(tree, scope)?;
+                    fields.extend(self.expand_row(row, tree.start())?.into_iter().map(|(_, field)| field));
+                }
                 Argument::Value(tree) => fields.push(self.expression(tree, scope)?),
                 Argument::Columns(table) => {
                     let columns = |_: &Self, table: &ScopeTable| Ok(columns_of(table));
@@ -85,7 +90,7 @@ impl Binder<'_> {
     }
 
     fn whole_row(&mut self, names: &[String], span: Span, scope: Scope<'_>) -> Result<Expr> {
-        let row = |binder: &Self, table: &ScopeTable| Ok(vec![binder.row_of_table(table, span)?]);
+        let row = |binder: &Self, table: &ScopeTable| Ok(vec![binder.row_of_table(table)]);
         self.of_table(names, span, scope, row)?.pop().ok_or_else(|| Error::internal("a table without a row"))
     }
 
@@ -109,7 +114,9 @@ impl Binder<'_> {
                 (found, depth) = (self.find_table(schema, name, namespace, span), Some(level));
             }
         }
-        let built = build(self, found?)?;
+        let found = found?;
+        found.columns.iter().for_each(|column| self.uses_column(column, None, span));
+        let built = build(self, found)?;
         let mut exprs = Vec::with_capacity(built.len());
         for expr in built {
             let expr = self.repeat(&expr)?;
@@ -125,23 +132,41 @@ impl Binder<'_> {
     }
 
     /// Unlike a row constructor, it compares as one value, and it is NULL where an outer join found no row.
-    fn row_of_table(&self, table: &ScopeTable, span: Span) -> Result<Expr> {
-        let row = Expr::Row(columns_of(table));
+    fn row_of_table(&self, table: &ScopeTable) -> Expr {
+        let row = self.named_row(table).unwrap_or_else(|| {
+            let field = |column: &ScopeColumn| RowField {
+                name: column.name.clone(),
+                ..RowField::numbered(0, column.expression.data_type())
+            };
+            typed_row(columns_of(table), DataType::record(table.columns.iter().map(field).collect()))
+        });
         if !table.is_nullable {
-            return Ok(Expr::Coalesce { operands: vec![row], data_type: RECORD });
+            return row;
         }
         let is_required = |(oid, number): (u32, u16)| {
             let stored = self.context.catalog.table(TableId(oid));
             let column = stored.and_then(|stored| stored.columns.get(usize::from(number).checked_sub(1)?));
             column.is_some_and(|column| column.not_null)
         };
+        // Without a NOT NULL column, a row of NULLs cannot be told from a missing one.
         let required = table.columns.iter().find(|column| table.is_relation && column.origin.is_some_and(is_required));
-        let Some(required) = required else {
-            let what = "a whole-row reference to the nullable side of an outer join, other than to a table with a NOT NULL column,";
-            return Err(self.unsupported(what, span).with_hint("Name the columns instead."));
+        let witness = required.map_or_else(|| Expr::Row(columns_of(table)), |column| column.expression.clone());
+        let is_present = Expr::Not(Box::new(Expr::IsNull { operand: Box::new(witness), negated: false }));
+        let data_type = row.data_type();
+        Expr::Case { branches: vec![(is_present, row)], otherwise: None, data_type }
+    }
+
+    /// The row in the row type of its table or view, unless its columns have other names.
+    fn named_row(&self, table: &ScopeTable) -> Option<Expr> {
+        let origin = || table.columns.first()?.origin.map(|(oid, _)| oid);
+        let data_type = DataType::of(TypeKind::Composite(table.oid.or_else(origin).filter(|_| table.is_relation)?));
+        let mut columns = table.columns.iter();
+        let value = |field: &RowField| match field.dropped {
+            true => Some(Expr::Literal { value: Value::Null, data_type: INTEGER }),
+            false => columns.next().filter(|column| column.name == field.name).map(|column| column.expression.clone()),
         };
-        let is_present = Expr::IsNull { operand: Box::new(required.expression.clone()), negated: true };
-        Ok(Expr::Case { branches: vec![(is_present, row)], otherwise: None, data_type: RECORD })
+        let values = self.context.catalog.row_fields(data_type)?.iter().map(value).collect::<Option<_>>()?;
+        columns.next().is_none().then(|| typed_row(values, data_type))
     }
 
     /// ARRAY[…]. Only within one may the word be left out.
@@ -175,18 +200,31 @@ impl Binder<'_> {
             _ => None,
         };
         let fields: Vec<ast::Ident> = chain.iter().map_while(field_of).collect();
-        let subscripts = &chain[fields.len()..];
-        let bound = match (root, fields.as_slice()) {
+        let mut rest = &chain[fields.len()..];
+        let mut bound = match (root, fields.as_slice()) {
             (_, []) => self.expression(root, scope)?,
             // The grammar takes the parts of a qualified name for fields.
             (ast::Expr::Identifier(name), _) => self.column(&[std::slice::from_ref(name), &fields].concat(), scope)?,
             (ast::Expr::CompoundIdentifier(names), _) => self.column(&[&names[..], &fields].concat(), scope)?,
-            (_, [first, rest @ ..]) => {
+            (_, [first, others @ ..]) => {
                 let bound = self.first_field(root, first, scope)?;
-                rest.iter().try_fold(bound, |row, name| self.field(row, name))?
+                others.iter().try_fold(bound, |row, name| self.field(row, name))?
             }
         };
-        if subscripts.is_empty() { Ok(bound) } else { self.subscripted(bound, subscripts, span, scope) }
+        while let Some(next) = rest.first() {
+            let count = rest.iter().take_while(|access| matches!(access, ast::AccessExpr::Subscript(_))).count();
+            bound = match next {
+                ast::AccessExpr::Subscript(_) => self.subscripted(bound, &rest[..count], span, scope)?,
+                ast::AccessExpr::Dot(ast::Expr::Identifier(name)) => self.field(bound, name)?,
+                // Where no list takes the fields, `(row).*` is the row.
+                ast::AccessExpr::Dot(ast::Expr::Wildcard(_)) if rest.len() == 1 => bound,
+                ast::AccessExpr::Dot(other) => {
+                    return Err(self.error(SqlState::SYNTAX_ERROR, "improper use of \".\"", other.start()));
+                }
+            };
+            rest = &rest[count.max(1)..];
+        }
+        Ok(bound)
     }
 
     /// `(table).column`, or a field of another row.
@@ -203,37 +241,43 @@ impl Binder<'_> {
         self.field(row, name)
     }
 
-    /// The fields of a row constructor are named f1, f2 and so on.
-    fn field(&mut self, row: Expr, name: &ast::Ident) -> Result<Expr> {
-        let (span, name, data_type) = (name.span, names::fold(name), row.data_type());
-        match row {
-            Expr::Row(fields) => {
-                let mut numbered = fields.into_iter().zip(1..);
-                let Some((field, _)) = numbered.find(|(_, number): &(Expr, usize)| format!("f{number}") == name) else {
-                    let message = format!("could not identify column \"{name}\" in record data type");
-                    return Err(self.error(SqlState::UNDEFINED_COLUMN, message, span));
-                };
-                self.settle(field, span)
+    /// `document[key]…`, where a number is also an index into an array.
+    fn jsonb_subscripted(
+        &mut self,
+        document: Expr,
+        chain: &[ast::AccessExpr],
+        span: Span,
+        scope: Scope<'_>,
+    ) -> Result<Expr> {
+        let (jsonb, text) = (DataType::of(TypeKind::Jsonb), DataType::of(TypeKind::Text));
+        let mut arguments = vec![document];
+        for access in chain {
+            let ast::AccessExpr::Subscript(ast::Subscript::Index { index }) = access else {
+                return Err(self.error(SqlState::DATATYPE_MISMATCH, "jsonb subscript does not support slices", span));
+            };
+            let key = self.expression(index, scope)?;
+            let from = key.data_type();
+            if !is_implicit(from, text) && !is_implicit(from, INTEGER) {
+                let message = format!("subscript type {} is not supported", type_name(from));
+                let error = self.error(SqlState::DATATYPE_MISMATCH, message, index.start());
+                return Err(error.with_hint("jsonb subscript must be coercible to either integer or text."));
             }
-            _ if data_type == RECORD => Err(self
-                .unsupported("selecting a field of a computed row", span)
-                .with_hint("Select the field where the row is built.")),
-            _ => {
-                let found = type_name(data_type);
-                let message = format!("column notation .{name} applied to type {found}, which is not a composite type");
-                Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span))
-            }
+            arguments.push(self.explicit(key, text, index.start())?);
         }
+        let function = function::resolve("jsonb_extract_path", &[jsonb, text])?.function;
+        Ok(Expr::Call { function, arguments, data_type: jsonb })
     }
 
     /// `a[i]` and `a[low:high]`, of any number of dimensions. Among slices, `i` means `1:i`.
     fn subscripted(&mut self, array: Expr, chain: &[ast::AccessExpr], span: Span, scope: Scope<'_>) -> Result<Expr> {
         let array_type = array.data_type();
-        if array_type == DataType::of(TypeKind::Jsonb) {
-            return Err(self.unsupported("a subscript of jsonb", span));
+        if array_type.kind == TypeKind::Jsonb && !array_type.array {
+            return self.jsonb_subscripted(array, chain, span, scope);
         }
         if !array_type.array {
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, "cannot subscript a value that is not an array", span));
+            let message =
+                format!("cannot subscript type {} because it does not support subscripting", type_name(array_type));
+            return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span));
         }
         let literal = |number| Expr::Literal { value: Value::Int4(number), data_type: INTEGER };
         let has_slice = !chain
@@ -271,6 +315,12 @@ impl Binder<'_> {
             if has_slice { (Function::Slice, array_type) } else { (Function::Subscript, array_type.element()) };
         Ok(Expr::Call { function, arguments, data_type })
     }
+}
+
+/// Whether it is `(row).*`.
+fn is_expansion(tree: &ast::Expr) -> bool {
+    matches!(tree, ast::Expr::CompoundFieldAccess { access_chain, .. }
+        if matches!(access_chain.last(), Some(ast::AccessExpr::Dot(ast::Expr::Wildcard(_)))))
 }
 
 fn columns_of(table: &ScopeTable) -> Vec<Expr> {

@@ -31,9 +31,8 @@ impl Binder<'_> {
             | V::UnicodeStringLiteral(text)
             | V::NationalStringLiteral(text) => text,
             V::DollarQuotedString(ast::DollarQuotedString { value, tag: _ }) => value,
-            V::HexStringLiteral(_) | V::SingleQuotedByteStringLiteral(_) => {
-                return Err(self.unsupported(&format!("the literal {value}"), span));
-            }
+            V::HexStringLiteral(digits) => return self.bits(&format!("x{digits}"), span),
+            V::SingleQuotedByteStringLiteral(digits) => return self.bits(&format!("b{digits}"), span),
             _ => return Err(self.other_dialect("this kind of literal", span)),
         };
         if text.contains('\0') {
@@ -44,6 +43,11 @@ impl Binder<'_> {
         let data_type =
             if matches!(value, V::NationalStringLiteral(_)) { DataType::of(TypeKind::Bpchar) } else { UNKNOWN };
         Ok(Expr::Literal { value: Value::Text(text.as_str().into()), data_type })
+    }
+
+    fn bits(&self, written: &str, span: Span) -> Result<Expr> {
+        let data_type = DataType::of(TypeKind::Bit);
+        Ok(Expr::Literal { value: text::parse(written, data_type).map_err(|error| self.at(error, span))?, data_type })
     }
 
     /// An integer if it fits, else numeric. The sign belongs to the literal, so that -2147483648 is an integer.

@@ -27,8 +27,7 @@ const MISSING_TYPES: &str = "money,xml,tsvector,tsquery,point,line,lseg,box,path
 impl Binder<'_> {
     /// The type that a type name means, built in or user-defined.
     pub(in crate::sql) fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
-        let context = self.context;
-        sql::types::resolve(context.catalog, context.database, context.search_path, tree)
+        sql::types::resolve_with(self.context.catalog, tree, &|schema, name| self.lookup_type(schema, name))
     }
 }
 

@@ -198,13 +198,8 @@ fn table(key: &[u16]) -> Table {
         (0..).zip(types).map(|(number, data_type)| column(number, data_type, number < 2, false)).collect();
     columns.insert(3, column(3, of(TypeKind::Bool), true, true));
     let key_columns = key.iter().map(|&number| ColumnId(number)).collect();
-    let primary_key = PrimaryKey::new("t_pkey", 1, key_columns);
+    let primary_key = PrimaryKey::new("t_pkey".into(), 1, key_columns);
     Table {
-        id: TableId(1),
-        schema: SchemaId(1),
-        name: "t".into(),
-        keyspace: KeyspaceId(1),
-        storage: StorageId(77),
         version: 3,
         columns,
         primary_key: (!key.is_empty()).then_some(primary_key),
@@ -215,9 +210,7 @@ fn table(key: &[u16]) -> Table {
             index(4, false, &[(5, true, false), (2, true, false), (4, true, true)]),
         ],
         next_index: IndexId(5),
-        partition_columns: None,
-        engine: Default::default(),
-        multi: None,
+        ..Table::new(TableId(1), SchemaId(1), "t", KeyspaceId(1), StorageId(77))
     }
 }
 
@@ -229,7 +222,7 @@ fn index(number: u16, unique: bool, columns: &[(u16, bool, bool)]) -> Index {
         nulls_first,
     };
     let columns = columns.iter().map(part).collect();
-    Index { unique, ..Index::new(IndexId(number), 10 + u32::from(number), &format!("i{number}"), columns) }
+    Index { unique, ..Index::new(IndexId(number), 10 + u32::from(number), format!("i{number}"), columns) }
 }
 
 /// The short way gives what the long way gives, or nothing.

@@ -4,10 +4,10 @@ use crate::{
     base::{
         batch::{Column, ColumnData},
         fiber,
-        types::TypeKind,
-        value::{compare_floats, trim_blanks},
+        types::Order,
+        value::compare_floats,
     },
-    sql::{expr::compare_values, plan::SortKey},
+    sql::plan::SortKey,
 };
 use std::cmp::Ordering;
 
@@ -16,7 +16,7 @@ use std::cmp::Ordering;
 struct Direction {
     descending: bool,
     nulls_first: bool,
-    blank_padded: bool,
+    order: Order,
 }
 
 impl Direction {
@@ -24,7 +24,7 @@ impl Direction {
         Direction {
             descending: key.descending,
             nulls_first: key.nulls_first,
-            blank_padded: key.expression.data_type().kind == TypeKind::Bpchar,
+            order: Order::uncollated(key.expression.data_type()),
         }
     }
 
@@ -61,10 +61,10 @@ fn compare_cells(a: &Column, a_row: usize, b: &Column, b_row: usize, direction: 
         (ColumnData::Float8(a), ColumnData::Float8(b)) => compare_floats(a[a_row], b[b_row]),
         (ColumnData::Text(a), ColumnData::Text(b)) => {
             let (a, b) = (a.get_bytes(a_row), b.get_bytes(b_row));
-            if direction.blank_padded { trim_blanks(a).cmp(trim_blanks(b)) } else { a.cmp(b) }
+            direction.order.compare(a, b)
         }
-        (ColumnData::Values(a), ColumnData::Values(b)) => compare_values(&a[a_row], &b[b_row], direction.blank_padded),
-        _ => compare_values(&a.value(a_row), &b.value(b_row), direction.blank_padded),
+        (ColumnData::Values(a), ColumnData::Values(b)) => direction.order.compare_values(&a[a_row], &b[b_row]),
+        _ => direction.order.compare_values(&a.value(a_row), &b.value(b_row)),
     })
 }
 
@@ -172,7 +172,7 @@ fn prefix(column: &Column, row: usize, direction: Direction) -> u64 {
             whole(values[row])
         }
         ColumnData::Float8(values) => float_prefix(values[row]),
-        ColumnData::Text(strings) => text_prefix(strings.get_bytes(row), direction.blank_padded),
+        ColumnData::Text(strings) => text_prefix(strings.get_bytes(row), direction.order),
         ColumnData::Values(_) => 0,
     };
     if direction.descending { !prefix } else { prefix }
@@ -187,8 +187,8 @@ fn float_prefix(number: f64) -> u64 {
     if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
 }
 
-fn text_prefix(bytes: &[u8], blank_padded: bool) -> u64 {
-    let bytes = if blank_padded { trim_blanks(bytes) } else { bytes };
+fn text_prefix(bytes: &[u8], order: Order) -> u64 {
+    let bytes = order.key(bytes);
     let mut first = [0; 8];
     let length = bytes.len().min(8);
     first[..length].copy_from_slice(&bytes[..length]);

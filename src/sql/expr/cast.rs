@@ -46,18 +46,22 @@ fn is_string(kind: TypeKind) -> bool {
     matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name | TypeKind::Char)
 }
 
+fn is_object(kind: TypeKind) -> bool {
+    kind == TypeKind::Oid || kind.is_object_name()
+}
+
 fn kind_context(from: TypeKind, to: TypeKind) -> Option<CastContext> {
     let listed = listed_context(from, to);
     if listed.is_some() {
         return listed;
     }
-    if from == TypeKind::Void || to == TypeKind::Void || to == TypeKind::Record || to == TypeKind::Unknown {
+    if from == TypeKind::Void || (to.is_pseudo() && to != TypeKind::Cstring) {
         return None;
     }
     if is_string(to) {
         return Some(CastContext::Assignment);
     }
-    if is_string(from) {
+    if is_string(from) || from == TypeKind::Cstring {
         return Some(CastContext::Explicit);
     }
     None
@@ -71,15 +75,21 @@ fn listed_context(from: TypeKind, to: TypeKind) -> Option<CastContext> {
         (K::Int2, K::Int4 | K::Int8 | K::Float4 | K::Float8 | K::Numeric) => Implicit,
         (K::Int4, K::Int8 | K::Float4 | K::Float8 | K::Numeric) => Implicit,
         (K::Int8, K::Float4 | K::Float8 | K::Numeric) => Implicit,
-        (K::Int2 | K::Int4 | K::Int8, K::Oid | K::Regclass | K::Regtype | K::Regproc | K::Regnamespace) => Implicit,
+        (K::Int2 | K::Int4 | K::Int8, object) if is_object(object) => Implicit,
         (K::Int4, K::Int2) | (K::Int8, K::Int2 | K::Int4) => Assignment,
         (K::Int4, K::Bool | K::Char) | (K::Bool, K::Int4) | (K::Char, K::Int4) => Explicit,
         (K::Numeric, K::Float4 | K::Float8) | (K::Float4, K::Float8) => Implicit,
         (K::Numeric | K::Float4 | K::Float8, K::Int2 | K::Int4 | K::Int8) => Assignment,
         (K::Float4 | K::Float8, K::Numeric) | (K::Float8, K::Float4) => Assignment,
-        (K::Oid, K::Regclass | K::Regtype | K::Regproc | K::Regnamespace) => Implicit,
-        (K::Regclass | K::Regtype | K::Regproc | K::Regnamespace, K::Oid) => Implicit,
-        (K::Oid | K::Regclass | K::Regtype | K::Regproc | K::Regnamespace, K::Int4 | K::Int8) => Assignment,
+        (K::Oid, object) | (object, K::Oid) if is_object(object) => Implicit,
+        (K::Regproc, K::Regprocedure) | (K::Regprocedure, K::Regproc) => Implicit,
+        (K::Regoper, K::Regoperator) | (K::Regoperator, K::Regoper) => Implicit,
+        (object, K::Int4 | K::Int8) if is_object(object) => Assignment,
+        (K::PgNodeTree, K::Text) | (K::Cidr, K::Inet) | (K::Bit, K::Varbit) | (K::Varbit, K::Bit) => Implicit,
+        (K::Macaddr, K::Macaddr8) | (K::Macaddr8, K::Macaddr) => Implicit,
+        (K::Inet, K::Cidr) => Assignment,
+        (K::Int4 | K::Int8, K::Bit) | (K::Bit, K::Int4 | K::Int8) => Explicit,
+        (K::Record, K::Composite(_)) | (K::Composite(_), K::Record) => Implicit,
         (K::Text | K::Varchar, K::Regclass) => Implicit,
         (K::Text, K::Varchar | K::Bpchar | K::Name) => Implicit,
         (K::Varchar, K::Text | K::Bpchar | K::Name) => Implicit,
@@ -117,15 +127,14 @@ pub fn is_relabel(from: DataType, to: DataType) -> bool {
         return false;
     }
     let plain = |kind| matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Unknown);
-    let object = |kind| {
-        matches!(
-            kind,
-            TypeKind::Oid | TypeKind::Regclass | TypeKind::Regtype | TypeKind::Regproc | TypeKind::Regnamespace
-        )
-    };
     let same = from.kind == to.kind
         || (plain(from.kind) && plain(to.kind) && to.kind != TypeKind::Unknown && from.kind != TypeKind::Unknown)
         || (from.kind == TypeKind::Name && to.kind == TypeKind::Text)
-        || (object(from.kind) && object(to.kind));
-    same && (to.modifier == -1 || to.modifier == from.modifier)
+        || (is_object(from.kind) && is_object(to.kind))
+        || matches!(
+            (from.kind, to.kind),
+            (TypeKind::Cidr, TypeKind::Inet) | (TypeKind::Bit, TypeKind::Varbit) | (TypeKind::Varbit, TypeKind::Bit)
+        )
+        || (from.kind.is_row() && to.kind == TypeKind::Record);
+    same && (to.shown_modifier() == -1 || to.shown_modifier() == from.shown_modifier())
 }

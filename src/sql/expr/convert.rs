@@ -14,7 +14,10 @@ use crate::{
         },
         numeric::{self, Numeric},
         sqlstate::SqlState,
-        text,
+        text::{
+            self,
+            network::{Network, widened_mac},
+        },
         types::{DataType, TypeKind},
         value::{Array, ArrayBuilder, Interval, Value},
     },
@@ -55,6 +58,7 @@ fn change_type(value: &Value, from: DataType, to: DataType, explicit: bool, cont
             let byte = i8::try_from(*code).map_err(|_| out_of_range(TypeKind::Char))?;
             return Ok(Value::text(text::char_text(byte as u8)));
         }
+        Value::Record(fields) if to.kind.is_row() && !to.array => return to_row(fields, from, to, explicit, context),
         Value::Text(text) if from.kind.is_textual() => return from_text(text, from, to, context),
         _ => {}
     }
@@ -71,8 +75,54 @@ fn change_type(value: &Value, from: DataType, to: DataType, explicit: bool, cont
         (Value::Oid(oid), kind) if kind.is_oid() => Ok(Value::Oid(*oid)),
         (Value::Oid(oid), TypeKind::Int8) => Ok(Value::Int8(i64::from(*oid))),
         (Value::Oid(oid), TypeKind::Int4) => Ok(Value::Int4(*oid as i32)),
+        (Value::Int4(_) | Value::Int8(_), TypeKind::Bit) => Ok(to_bits(value.as_integer().unwrap_or_default(), to)),
+        (Value::Bytea(bytes), _) => from_bytes(bytes, from, to),
         _ => datetime(value, from, to, context),
     }
+}
+
+fn to_row(values: &[Value], from: DataType, to: DataType, explicit: bool, context: &Context) -> Result<Value> {
+    if to.kind == TypeKind::Record {
+        return Ok(Value::Record(values.into()));
+    }
+    let types = &context.session.style.types;
+    let mut fields = types.row(from, values).into_iter();
+    let row = types.build_row(to, |wanted| {
+        let (field, value) =
+            fields.next().ok_or_else(|| no_cast(from, to).with_detail("Input has too few columns."))?;
+        if !value.is_null() && super::cast::cast_context(field.data_type, wanted.data_type).is_none() {
+            return Err(no_cast(field.data_type, wanted.data_type));
+        }
+        convert(&value, field.data_type, wanted.data_type, explicit, context)
+    })?;
+    if fields.next().is_some() { Err(no_cast(from, to).with_detail("Input has too many columns.")) } else { Ok(row) }
+}
+
+/// The lowest bits of a number, in two's complement.
+fn to_bits(number: i64, to: DataType) -> Value {
+    Value::Bytea((0..to.modifier.max(1)).rev().map(|bit| b'0' + (number >> bit.min(63) & 1) as u8).collect())
+}
+
+/// Between the types that are held as bytes, and from bits to integers.
+fn from_bytes(bytes: &[u8], from: DataType, to: DataType) -> Result<Value> {
+    let number = || bytes.iter().fold(0_u64, |number, bit| number << 1 | u64::from(bit & 1));
+    Ok(match (from.kind, to.kind, bytes) {
+        (TypeKind::Bit | TypeKind::Varbit, TypeKind::Bit | TypeKind::Varbit, _)
+        | (TypeKind::Cidr, TypeKind::Inet, _) => Value::bytea(bytes),
+        (TypeKind::Bit, TypeKind::Int4, _) if bytes.len() <= 32 => Value::Int4(number() as i32),
+        (TypeKind::Bit, TypeKind::Int8, _) if bytes.len() <= 64 => Value::Int8(number() as i64),
+        (TypeKind::Bit, TypeKind::Int4 | TypeKind::Int8, _) => return Err(out_of_range(to.kind)),
+        (TypeKind::Inet, TypeKind::Cidr, _) => {
+            Network::of(&Value::bytea(bytes)).ok_or_else(|| no_cast(from, to))?.network().value()
+        }
+        (TypeKind::Macaddr, TypeKind::Macaddr8, _) => Value::bytea(widened_mac(bytes)),
+        (TypeKind::Macaddr8, TypeKind::Macaddr, &[a, b, c, 0xFF, 0xFE, d, e, f]) => Value::bytea([a, b, c, d, e, f]),
+        (TypeKind::Macaddr8, TypeKind::Macaddr, _) => {
+            let message = "macaddr8 data out of range to convert to macaddr";
+            return Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message));
+        }
+        _ => return Err(no_cast(from, to)),
+    })
 }
 
 fn no_cast(from: DataType, to: DataType) -> Error {
@@ -115,23 +165,35 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
     }
 }
 
-/// The text that a cast to a string type gives: that of clients, except that bool is spelled out.
+/// The text that a cast to a string type gives: that of clients, except that bool is spelled out and inet always has its mask.
 fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> String {
     match value {
         Value::Bool(truth) if to.kind != TypeKind::Unknown => truth.to_string(),
+        Value::Bytea(_) if from.kind == TypeKind::Inet => to_text(value, DataType::of(TypeKind::Cidr), context),
         _ => to_text(value, from, context),
     }
 }
 
 /// The text of a value as clients of the session see it; empty for NULL.
 pub fn to_text(value: &Value, data_type: DataType, context: &Context) -> String {
-    if let (Value::Oid(oid), TypeKind::Regclass | TypeKind::Regnamespace | TypeKind::Regproc) = (value, data_type.kind)
-        && let Some(name) = describe::object_name(context, *oid, data_type.kind)
-    {
-        return name;
+    match value {
+        Value::Oid(oid) if data_type.kind.is_object_name() => {
+            if let Some(name) = describe::object_name(context, *oid, data_type.kind) {
+                return name;
+            }
+        }
+        Value::Array(array) if data_type.kind.is_object_name() => {
+            let name = |value: &Value| match value {
+                Value::Null => Value::Null,
+                value => Value::text(to_text(value, data_type.element(), context)),
+            };
+            let names = Array { dimensions: array.dimensions.clone(), values: array.values.iter().map(name).collect() };
+            return text::to_text(&Value::Array(Arc::new(names)), DataType::array_of(TypeKind::Text));
+        }
+        _ => {}
     }
     let mut out = Vec::new();
-    text::write_with(value, data_type, &context.style(), &mut out);
+    text::write_with(value, data_type, &context.session.style, &mut out);
     String::from_utf8(out).unwrap_or_default()
 }
 

@@ -22,6 +22,8 @@ pub enum Slot {
     AnyArray,
     /// The common type of all `AnyCompatible` arguments.
     AnyCompatible,
+    /// As `AnyElement`, for an enum type.
+    AnyEnum,
 }
 
 /// How much the result of a function depends on other things than its arguments.
@@ -133,7 +135,7 @@ const UNKNOWN: DataType = DataType::of(TypeKind::Unknown);
 const TEXT: DataType = DataType::of(TypeKind::Text);
 
 fn bare(data_type: DataType) -> DataType {
-    DataType { modifier: -1, ..data_type }
+    data_type.bare()
 }
 
 /// Whether a type is a literal's or parameter's that is not decided yet.
@@ -184,6 +186,7 @@ fn coercible<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> bool {
         Slot::Exact(target) => cast::is_implicit(input, target),
         Slot::Any | Slot::AnyElement | Slot::AnyCompatible => true,
         Slot::AsText => !input.array,
+        Slot::AnyEnum => !input.array && (input.kind.is_enum() || is_unknown(input)),
         Slot::AnyArray => input.array || is_unknown(input),
     });
     each && polymorphic(candidate, inputs).is_some()
@@ -202,16 +205,16 @@ fn polymorphic<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> Option
     let mut unknown_element = false;
     for (i, &input) in inputs.iter().enumerate() {
         let seen = match candidate.slot(i) {
-            Slot::AnyElement if is_unknown(input) => {
+            Slot::AnyElement | Slot::AnyEnum if is_unknown(input) => {
                 unknown_element = true;
                 continue;
             }
-            Slot::AnyElement => input,
+            Slot::AnyElement | Slot::AnyEnum => input,
             Slot::AnyArray if is_unknown(input) => {
                 unknown_element = true;
                 continue;
             }
-            Slot::AnyArray => DataType::of(input.kind),
+            Slot::AnyArray => input.element(),
             Slot::AnyCompatible => {
                 compatible.push(input);
                 continue;
@@ -234,6 +237,9 @@ fn polymorphic<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> Option
         None if unknown_element => TEXT,
         None => UNKNOWN,
     };
+    if candidate.arguments.contains(&Slot::AnyEnum) && !element.kind.is_enum() {
+        return None;
+    }
     let compatible = if compatible.is_empty() { UNKNOWN } else { common_type(&compatible)? };
     Some(Polymorphic { element, compatible })
 }
@@ -245,7 +251,7 @@ fn finish<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> Result<Reso
         Slot::AsText => TEXT,
         Slot::Any if is_unknown(input) => TEXT,
         Slot::Any => input,
-        Slot::AnyElement => bound.element,
+        Slot::AnyElement | Slot::AnyEnum => bound.element,
         Slot::AnyArray => DataType { array: true, ..bound.element },
         Slot::AnyCompatible => bound.compatible,
     };
@@ -342,6 +348,7 @@ pub fn common_type(types: &[DataType]) -> Option<DataType> {
             None => data_type,
             Some(current) if current == data_type => current,
             Some(current) if bare(current) == bare(data_type) => bare(current),
+            Some(current) if current.kind.is_row() && data_type.kind.is_row() => common_row(current, data_type)?,
             Some(current) => wider(current, data_type)?,
         });
     }
@@ -351,6 +358,18 @@ pub fn common_type(types: &[DataType]) -> Option<DataType> {
     };
     let fits = types.iter().all(|&data_type| cast::is_implicit(data_type, chosen));
     fits.then_some(chosen)
+}
+
+/// An anonymous row takes a named type. Anonymous rows lose their fields unless these have the same types.
+fn common_row(current: DataType, next: DataType) -> Option<DataType> {
+    let oids = |row: DataType| Some(row.shape()?.iter().map(|field| field.data_type.oid()).collect::<Vec<u32>>());
+    match (current.kind, next.kind) {
+        _ if current.array != next.array => None,
+        (TypeKind::Record, TypeKind::Record) if oids(current) == oids(next) => Some(current),
+        (TypeKind::Record, TypeKind::Record) => Some(current.with_modifier(-1)),
+        (TypeKind::Record, _) => Some(next),
+        _ => Some(current),
+    }
 }
 
 fn wider(current: DataType, next: DataType) -> Option<DataType> {

@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, DeclaredType, TypeKind, user_array_oid, user_element_oid},
     },
-    catalog::Catalog,
+    catalog::{Catalog, temporary_alias},
     error::{Error, Result},
 };
 use sqlparser::ast::{self, ArrayElemTypeDef};
@@ -26,7 +26,7 @@ pub fn find(
 ) -> Option<u32> {
     let in_schema = |schema: &str| catalog.type_oid_named(catalog.resolve_schema(database, schema)?.id, name);
     match schema {
-        Some(schema) => in_schema(schema),
+        Some(schema) => in_schema(temporary_alias(schema, search_path)),
         None => search_path.iter().find_map(|schema| in_schema(schema)),
     }
 }

@@ -13,8 +13,8 @@ use crate::{
     base::{
         batch::{Column, ColumnData},
         fiber,
-        types::{DataType, TypeKind},
-        value::{Value, compare_floats, trim_blanks},
+        types::{DataType, Order, TypeKind},
+        value::{Value, compare_floats},
     },
     error::Result,
     sql::expr::{Comparison, Expr, convert::convert},
@@ -66,19 +66,19 @@ pub(super) struct Sides<'a> {
     left: Operand<'a>,
     right: Operand<'a>,
     rows: usize,
-    blank_padded: bool,
+    order: Order,
 }
 
 impl Sides<'_> {
     pub(super) fn compare(&self, operator: Comparison) -> Truth {
-        let Sides { ref left, ref right, rows, blank_padded } = *self;
+        let Sides { ref left, ref right, rows, order } = *self;
         if is_null_safe(operator) {
-            return distinct(operator, left, right, rows, blank_padded);
+            return distinct(operator, left, right, rows, order);
         }
         if left.is_always_null() || right.is_always_null() {
             return Truth::unknown(rows);
         }
-        let values = compare_columns(operator, left, right, rows, blank_padded);
+        let values = compare_columns(operator, left, right, rows, order);
         Truth { values, nulls: either_null(left.nulls(), right.nulls()) }
     }
 }
@@ -92,8 +92,8 @@ impl<'a> Evaluator<'a, '_> {
     }
 
     pub(super) fn sides(&self, left: &Expr, right: &Expr) -> Result<Sides<'a>> {
-        let blank_padded = left.data_type().kind == TypeKind::Bpchar;
-        Ok(Sides { left: self.side(left)?, right: self.side(right)?, rows: self.batch.rows, blank_padded })
+        let order = Order::uncollated(left.data_type());
+        Ok(Sides { left: self.side(left)?, right: self.side(right)?, rows: self.batch.rows, order })
     }
 
     /// A date may lie beyond the range of timestamps, and still compares with them.
@@ -135,7 +135,7 @@ fn is_null_safe(operator: Comparison) -> bool {
 }
 
 /// IS \[NOT\] DISTINCT FROM: NULL is a value like any other.
-fn distinct(operator: Comparison, left: &Operand, right: &Operand, rows: usize, blank_padded: bool) -> Truth {
+fn distinct(operator: Comparison, left: &Operand, right: &Operand, rows: usize, order: Order) -> Truth {
     let negated = operator == Comparison::NotDistinctFrom;
     let null = |operand: &Operand, row: usize| match operand {
         Operand::Constant(value) => value.is_null(),
@@ -143,7 +143,7 @@ fn distinct(operator: Comparison, left: &Operand, right: &Operand, rows: usize, 
     };
     let known = !left.is_always_null() && !right.is_always_null();
     let differs = match known {
-        true => compare_columns(Comparison::NotEqual, left, right, rows, blank_padded),
+        true => compare_columns(Comparison::NotEqual, left, right, rows, order),
         false => vec![false; rows],
     };
     let values = (0..rows)
@@ -161,12 +161,12 @@ pub(super) fn compare_columns(
     left: &Operand,
     right: &Operand,
     rows: usize,
-    blank_padded: bool,
+    order: Order,
 ) -> Vec<bool> {
     fiber::charge(rows);
     typed(operator, left, right, rows)
-        .or_else(|| text(operator, left, right, rows, blank_padded))
-        .unwrap_or_else(|| by_value(operator, left, right, rows, blank_padded))
+        .or_else(|| text(operator, left, right, rows, order))
+        .unwrap_or_else(|| by_value(operator, left, right, rows, order))
 }
 
 fn typed(operator: Comparison, left: &Operand, right: &Operand, rows: usize) -> Option<Vec<bool>> {
@@ -208,17 +208,18 @@ fn floats(
     zip(left, right, rows, |a, b| operator.holds(compare_floats(a, b)))
 }
 
-fn text(operator: Comparison, left: &Operand, right: &Operand, rows: usize, blank_padded: bool) -> Option<Vec<bool>> {
+fn text(operator: Comparison, left: &Operand, right: &Operand, rows: usize, order: Order) -> Option<Vec<bool>> {
     let (left, right) = (left.text()?, right.text()?);
     let equality = match operator {
         Comparison::Equal | Comparison::NotDistinctFrom => Some(true),
         Comparison::NotEqual | Comparison::DistinctFrom => Some(false),
         _ => None,
     };
-    Some(match (equality, blank_padded) {
-        (Some(equal), false) => each_text(left, right, rows, |a, b| (a == b) == equal),
-        (None, false) => each_text(left, right, rows, |a, b| operator.holds(a.cmp(b))),
-        (_, true) => each_text(left, right, rows, |a, b| operator.holds(trim_blanks(a).cmp(trim_blanks(b)))),
+    Some(match (equality, order) {
+        (Some(equal), Order::Natural) => each_text(left, right, rows, |a, b| (a == b) == equal),
+        (None, Order::Natural) => each_text(left, right, rows, |a, b| operator.holds(a.cmp(b))),
+        (Some(equal), Order::Jsonb) => each_text(left, right, rows, |a, b| is_same_jsonb(a, b) == equal),
+        _ => each_text(left, right, rows, |a, b| operator.holds(order.compare(a, b))),
     })
 }
 
@@ -231,7 +232,7 @@ fn each_text(left: TextSide, right: TextSide, rows: usize, apply: impl Fn(&[u8],
     (0..rows).map(|row| apply(left.bytes(row), right.bytes(row))).collect()
 }
 
-fn by_value(operator: Comparison, left: &Operand, right: &Operand, rows: usize, blank_padded: bool) -> Vec<bool> {
+fn by_value(operator: Comparison, left: &Operand, right: &Operand, rows: usize, order: Order) -> Vec<bool> {
     let values = |operand: &Operand, row: usize, scratch: &mut Value, apply: &mut dyn FnMut(&Value)| match operand {
         Operand::Constant(value) => apply(value),
         Operand::Column(column) => match &column.data {
@@ -248,11 +249,18 @@ fn by_value(operator: Comparison, left: &Operand, right: &Operand, rows: usize, 
         values(left, row, &mut left_scratch, &mut |left| {
             values(right, row, &mut right_scratch, &mut |right| {
                 fiber::charge(reading_units(left));
-                result.push(operator.holds(compare_values(left, right, blank_padded)));
+                result.push(operator.holds(order.compare_values(left, right)));
             });
         });
     }
     result
+}
+
+/// The texts of equal values differ only in the zeros at the end of fractions, so most pairs need no parsing.
+fn is_same_jsonb(a: &[u8], b: &[u8]) -> bool {
+    let is_significant = |byte: &&u8| !matches!(byte, b'0' | b'.');
+    a == b
+        || (a.iter().filter(is_significant).eq(b.iter().filter(is_significant)) && Order::Jsonb.compare(a, b).is_eq())
 }
 
 /// Order of two values; `char(n)`, also in arrays, without blanks at the end.

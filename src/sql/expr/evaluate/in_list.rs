@@ -2,7 +2,7 @@
 
 use super::{
     Evaluator, VALUE_UNITS,
-    compare::{compare_columns, compare_values},
+    compare::compare_columns,
     logic::Truth,
     meter::reading_units,
     operand::{Operand, Side, either_null},
@@ -11,8 +11,8 @@ use crate::{
     base::{
         fiber,
         hash::{HashMap, HashSet},
-        types::TypeKind,
-        value::{Array, Value, trim_blanks},
+        types::Order,
+        value::{Array, Value},
     },
     error::Result,
     sql::expr::{Comparison, Expr, functions::arrays::rows_equal},
@@ -26,7 +26,7 @@ impl Evaluator<'_, '_> {
     pub(super) fn in_list(&self, operand: &Expr, list: &[Expr], negated: bool) -> Result<Truth> {
         let rows = self.batch.rows;
         let data_type = operand.data_type();
-        let blank_padded = data_type.kind == TypeKind::Bpchar;
+        let order = Order::uncollated(data_type);
         let operand = self.operand(operand)?;
         let members = list.iter().map(|member| self.operand(member)).collect::<Result<Vec<_>>>()?;
         if operand.is_always_null() {
@@ -34,24 +34,24 @@ impl Evaluator<'_, '_> {
         }
         let constant = members.iter().all(Operand::is_constant);
         // The hash of an array counts the blanks in it.
-        let hashable = constant && !(blank_padded && data_type.array);
+        let hashable = constant && (order == Order::Natural || !data_type.array);
         if !hashable || members.len() <= LINEAR_MAX {
-            return Ok(one_by_one(&operand, &members, rows, negated, blank_padded));
+            return Ok(one_by_one(&operand, &members, rows, negated, order));
         }
         let members: Vec<Value> = members.iter().map(|member| member.value(0)).collect();
-        Ok(member_of(&operand, &members, rows, negated, blank_padded))
+        Ok(member_of(&operand, &members, rows, negated, order))
     }
 
     /// The same by binary search, so that a batch costs nothing for each member.
     pub(super) fn in_sorted(&self, operand: &Expr, members: &[Value], negated: bool) -> Result<Truth> {
-        let blank_padded = operand.data_type().kind == TypeKind::Bpchar;
+        let order = Order::uncollated(operand.data_type());
         let operand = self.operand(operand)?;
         let known = &members[..members.partition_point(|member| !member.is_null())];
         let steps = known.len().max(1).ilog2() as usize + 1;
         let of_row = |row: usize| {
             let value = operand.value(row);
             fiber::charge(steps * reading_units(&value));
-            let found = known.binary_search_by(|member| compare_values(member, &value, blank_padded)).is_ok();
+            let found = known.binary_search_by(|member| order.compare_values(member, &value)).is_ok();
             (found != negated, value.is_null() || (!found && known.len() < members.len()))
         };
         let (values, nulls) = (0..self.batch.rows).map(of_row).unzip();
@@ -59,7 +59,7 @@ impl Evaluator<'_, '_> {
     }
 }
 
-fn one_by_one(operand: &Operand, members: &[Operand], rows: usize, negated: bool, blank_padded: bool) -> Truth {
+fn one_by_one(operand: &Operand, members: &[Operand], rows: usize, negated: bool, order: Order) -> Truth {
     let mut found = vec![false; rows];
     let mut unknown = operand.nulls().map(<[bool]>::to_vec);
     for member in members {
@@ -67,7 +67,7 @@ fn one_by_one(operand: &Operand, members: &[Operand], rows: usize, negated: bool
             unknown = Some(vec![true; rows]);
             continue;
         }
-        let equal = compare_columns(Comparison::Equal, operand, member, rows, blank_padded);
+        let equal = compare_columns(Comparison::Equal, operand, member, rows, order);
         let nulls = either_null(operand.nulls(), member.nulls());
         for row in 0..rows {
             match &nulls {
@@ -81,11 +81,11 @@ fn one_by_one(operand: &Operand, members: &[Operand], rows: usize, negated: bool
 }
 
 /// `operand = ANY (array)`, or `<> ALL` if negated, of members that are the same for all rows.
-pub(super) fn member_of(operand: &Operand, members: &[Value], rows: usize, negated: bool, blank_padded: bool) -> Truth {
+pub(super) fn member_of(operand: &Operand, members: &[Value], rows: usize, negated: bool, order: Order) -> Truth {
     if members.is_empty() {
         return Truth::same(negated, rows);
     }
-    let found = by_hash(operand, members, rows, blank_padded);
+    let found = by_hash(operand, members, rows, order);
     let has_null = members.iter().any(Value::is_null);
     let unknown = has_null.then(|| found.iter().map(|found| !found).collect::<Vec<bool>>());
     let nulls = either_null(operand.nulls(), unknown.as_deref());
@@ -114,7 +114,7 @@ pub(super) fn row_among(operand: &Operand, array: &Array, rows: usize, negated: 
 }
 
 /// For each row whether its value is among the members. NULLs are not.
-fn by_hash(operand: &Operand, members: &[Value], rows: usize, blank_padded: bool) -> Vec<bool> {
+fn by_hash(operand: &Operand, members: &[Value], rows: usize, order: Order) -> Vec<bool> {
     let members = members.iter().filter(|member| !member.is_null());
     if let Some(integers) = operand.integers()
         && members.clone().all(|member| member.as_integer().is_some())
@@ -128,7 +128,7 @@ fn by_hash(operand: &Operand, members: &[Value], rows: usize, blank_padded: bool
     if let Some(text) = operand.text()
         && members.clone().all(|member| member.as_text().is_some())
     {
-        let key = |bytes| if blank_padded { trim_blanks(bytes) } else { bytes };
+        let key = |bytes| order.key(bytes);
         let members = members.filter_map(Value::as_text).map(|text| key(text.as_bytes()));
         return matched(rows, |row| key(text.bytes(row)), members);
     }

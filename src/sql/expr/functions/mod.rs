@@ -7,6 +7,7 @@
 pub mod arithmetic;
 pub mod arrays;
 pub(crate) mod assign;
+pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub mod catalog;
@@ -18,6 +19,7 @@ mod hash;
 pub(crate) mod indirect;
 pub(crate) mod json;
 pub mod math;
+pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub mod quote;
 pub mod regexp;
@@ -26,6 +28,7 @@ pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
 pub(crate) mod unicode;
+pub(crate) mod user_types;
 
 use super::registry::{Entry, Kernel, Rows};
 use super::{Context, function::Function};

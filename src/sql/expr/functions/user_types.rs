@@ -1,0 +1,105 @@
+//! Functions of enums, and those that the binder uses for rows, domains and collations.
+
+use super::{Call, integer, members, text};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{Collation, Order, TypeKind},
+        value::{Array, Value},
+    },
+    error::{Error, Result},
+    sql::expr::{
+        kinds::ARRAY,
+        registry::{Entry, internal, scalar},
+        resolve::Slot,
+    },
+};
+use std::sync::Arc;
+
+const ENUM: Slot = Slot::AnyEnum;
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    scalar("enum_first", &[ENUM], ENUM, |call, _| end_label(call, true)).nullable().stable().reads_catalog(),
+    scalar("enum_last", &[ENUM], ENUM, |call, _| end_label(call, false)).nullable().stable().reads_catalog(),
+    scalar("enum_range", &[ENUM], ARRAY, |call, _| range(call, &[])).nullable().stable().reads_catalog(),
+    scalar("enum_range", &[ENUM, ENUM], ARRAY, range).nullable().stable().reads_catalog(),
+    internal("row_field", row_field),
+    internal("with_row_field", with_row_field).nullable(),
+    // Unlike IS NULL, it is false for a row of NULLs.
+    internal("is_null_value", |_, arguments| Ok(Value::Bool(arguments.iter().all(Value::is_null)))).nullable(),
+    // The other arguments are evaluated for their errors.
+    internal("first_argument", |_, arguments| Ok(arguments.first().cloned().unwrap_or(Value::Null))).nullable(),
+    internal("domain_check", domain_check).nullable(),
+    internal("collation_key", collation_key),
+];
+
+fn end_label(call: &Call<'_>, is_first: bool) -> Result<Value> {
+    let types = &call.context.session.style.types;
+    let labels = types.labels(call.result)?;
+    let label = if is_first { labels.first() } else { labels.last() };
+    label.map(|label| Value::bytea(&label.key)).ok_or_else(|| {
+        let message = format!("enum {} contains no values", types.name(call.result));
+        Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+    })
+}
+
+/// The labels between two bounds, of which a missing or NULL one is open.
+fn range(call: &Call<'_>, bounds: &[Value]) -> Result<Value> {
+    let bound = |position: usize| bounds.get(position).filter(|bound| !bound.is_null());
+    let is_within =
+        |value: &Value| bound(0).is_none_or(|low| low <= value) && bound(1).is_none_or(|high| value <= high);
+    let labels = call.context.session.style.types.labels(call.result)?;
+    members(labels.iter().map(|label| Value::bytea(&label.key)).filter(is_within)).map(Value::array)
+}
+
+/// Arguments: a row and a position in it.
+fn row_field(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let position = integer(arguments, 1)? as usize;
+    Ok(match arguments.first() {
+        Some(Value::Record(fields)) => fields.get(position).cloned().unwrap_or(Value::Null),
+        _ => Value::Null,
+    })
+}
+
+/// Arguments: a row or NULL, a position, the number of fields, and the new value of the field.
+fn with_row_field(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let (position, width) = (integer(arguments, 1)? as usize, integer(arguments, 2)? as usize);
+    let mut fields = if let Some(Value::Record(fields)) = arguments.first() { fields.to_vec() } else { Vec::new() };
+    fields.resize(width.max(position + 1), Value::Null);
+    fields[position] = arguments.get(3).cloned().unwrap_or(Value::Null);
+    Ok(Value::Record(fields.into()))
+}
+
+/// Arguments: a value, whether it passes, the name of the domain, and that of the constraint or NULL for NOT NULL.
+fn domain_check(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    match arguments {
+        [_, Value::Bool(false), _, constraint] => Err(domain_violation(text(arguments, 2)?, constraint.as_text())),
+        _ => Ok(arguments.first().cloned().unwrap_or(Value::Null)),
+    }
+}
+
+fn domain_violation(domain: &str, constraint: Option<&str>) -> Error {
+    let error = match constraint {
+        None => Error::new(SqlState::NOT_NULL_VIOLATION, format!("domain {domain} does not allow null values")),
+        Some(constraint) => {
+            let message = format!("value for domain {domain} violates check constraint \"{constraint}\"");
+            Error::new(SqlState::CHECK_VIOLATION, message).with_constraint(constraint)
+        }
+    };
+    error.with_data_type(domain)
+}
+
+/// Arguments: a string or an array of strings, and the number of a collation. The result is `bytea`, or an array of it.
+fn collation_key(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let collation = Collation::numbered(integer(arguments, 1)? as u16);
+    let is_padded = call.types.first().is_some_and(|data_type| data_type.kind == TypeKind::Bpchar);
+    let order = Order::Collated { collation, is_padded };
+    let key = |value: &Value| value.as_text().map_or(Value::Null, |text| Value::bytea(order.key(text.as_bytes())));
+    Ok(match arguments.first() {
+        Some(Value::Array(array)) => {
+            let values = members(array.values.iter().map(key))?;
+            Value::Array(Arc::new(Array { dimensions: array.dimensions.clone(), values }))
+        }
+        value => value.map_or(Value::Null, key),
+    })
+}
