@@ -1,17 +1,18 @@
 //! From a parsed statement to one that is ready to run.
 
 use super::{
-    bind::{self, BindContext, Bound, BoundStatement},
+    bind::{self, BindContext, Bound, BoundStatement, write::BoundWrite},
     expr::Expr,
     optimize,
     parse::Parsed,
     plan::{
-        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, OnConflict,
-        PointRead, Statement, Subplan, Update,
+        Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, Field, Insert, MultiUse, Node, OnConflict,
+        PointRead, Statement, Subplan, SubplanRuns, Update,
         estimate::Estimate,
-        expressions::data_type,
+        expressions::{data_type, needs_coordinator},
         logical::{BoundSubplan, Logical},
         statistics::Statistics,
+        write::{Change, PreludeStep, WritePlan},
     },
     utility::{Copy, CopySource, Utility},
 };
@@ -44,6 +45,11 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
         let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs };
         whole.statement(bound, known)
     })
+}
+
+/// The physical plan of a query that is no statement of its own.
+pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
+    optimize::query(plan, &WithCatalog { statistics: bind.statistics, catalog: bind.catalog }).0
 }
 
 /// Whether it is a query, a change of rows or a COPY.
@@ -95,13 +101,36 @@ struct Whole {
 }
 
 impl Whole {
-    fn statement(self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
+    fn statement(mut self, bound: Bound, known: &dyn Statistics) -> Result<Statement> {
         let (body, fields, estimate) = self.body(bound, known)?;
         let Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs } = self;
         Ok(Statement { body, parameters, fields, dependencies, reads_sizes, multi_use, subplans, estimate, needs })
     }
 
-    fn body(&self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {
+    /// With data-modifying WITH queries, takes over all subplans that would run before the statement.
+    fn prelude(&mut self, mut with: Vec<(usize, Change)>) -> Vec<PreludeStep> {
+        if with.is_empty() {
+            return Vec::new();
+        }
+        let (mut subplans, mut steps) = (self.subplans.to_vec(), Vec::new());
+        for (number, subplan) in subplans.iter_mut().enumerate() {
+            let change = with.iter().position(|(slot, _)| *slot == number).map(|place| with.swap_remove(place).1);
+            if change.is_some() || subplan.runs == SubplanRuns::Once {
+                steps.push(PreludeStep { number, subplan: subplan.clone(), change });
+                subplan.runs = SubplanRuns::Never;
+            }
+        }
+        self.subplans = subplans.into();
+        steps
+    }
+
+    fn write(&mut self, write: BoundWrite, known: &dyn Statistics) -> (Body, Vec<Field>, Estimate) {
+        let BoundWrite { input, change, fields, with } = write;
+        let (input, estimate) = optimize::query(input, known);
+        (Body::Write(Box::new(WritePlan { input, change, prelude: self.prelude(with) })), fields, estimate)
+    }
+
+    fn body(&mut self, bound: Bound, known: &dyn Statistics) -> Result<(Body, Vec<Field>, Estimate)> {
         let mut expected = Estimate::default();
         let (body, fields) = match bound {
             Bound::Query(query) => {
@@ -145,6 +174,7 @@ impl Whole {
                 let (returning, fields) = taken_apart(returning);
                 (Body::ChangeFound(ChangeFound { table, input, updated, returning }), fields)
             }
+            Bound::Write(write) => return Ok(self.write(*write, known)),
             Bound::Explain { statement, shape } => {
                 let statement = Box::new(self.clone().statement(*statement, known)?);
                 let kind = match shape.format {
@@ -162,7 +192,7 @@ impl Whole {
             Bound::CopyQuery(query, options) => {
                 let statement = self.clone().statement(Bound::Query(query), known)?;
                 let source = CopySource::Query(Box::new(statement));
-                (Body::Utility(Utility::Copy(Copy { source, from: false, options })), Vec::new())
+                (Body::Utility(Utility::Copy(Copy { source, from: false, options, filter: None })), Vec::new())
             }
         };
         Ok((body, fields, expected))
@@ -226,7 +256,7 @@ fn point_read(plan: &Logical, known: &dyn Statistics) -> Result<Option<PointRead
     let mut plan = plan;
     let mut project = None;
     if let Logical::Project { input, expressions } = plan {
-        if expressions.iter().any(optimize::holds_subquery) {
+        if expressions.iter().any(needs_coordinator) {
             return Ok(None);
         }
         project = Some(expressions.clone());

@@ -4,7 +4,11 @@
 //! data comes, all under the statement's transaction. That is done in tasks of the class for bulk loads, so that statements
 //! of others come first. TO: a query whose batches are written in the format asked for.
 
-use super::multi::Inserter;
+use super::{
+    copy_rows::{ParsedRows, RowWriter},
+    multi::Inserter,
+    pipeline::bind,
+};
 use crate::{
     base::{
         batch::Batch,
@@ -20,7 +24,6 @@ use crate::{
         execution::{
             Execution,
             gather::Query,
-            plan::bind_default,
             point::point_read,
             subplans::statement_context,
             write::{end_load, fail_load, layout, loader_for, send_packs},
@@ -29,14 +32,15 @@ use crate::{
     },
     env::TaskClass,
     error::{Error, Result},
-    kv::Loader,
+    kv::{InFlight, Loader},
     sql::{
         self,
+        bind::write_rules::{column_defaults, table_rules},
         copy::{Direct, Fields, Reader, Writer, checked_text},
         execute::memory::Held,
         expr::{Context, Expr},
         modify::Layout,
-        plan::{Gather, Node, Scan, Targets},
+        plan::{Gather, Node, Scan, Targets, expressions::needs_coordinator},
         utility::{Copy, CopyFormat, CopyOptions, CopySource},
     },
 };
@@ -68,6 +72,10 @@ pub struct CopyIn {
     loader: Loader,
     /// Takes the rows of a multi-leader table in place of `loader`.
     inserter: Option<Inserter>,
+    /// Collects the rows for `writer`, which then takes the place of `defaults`, `direct` and `loader`.
+    parsed: Option<ParsedRows>,
+    /// It is taken out while rows are read, so that its load can be ended if that fails.
+    writer: Option<Box<RowWriter>>,
     /// One value per stored position, reused from row to row.
     values: Vec<Value>,
     rows: u64,
@@ -132,7 +140,7 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
     };
     match (&copy.source, copy.from) {
         (CopySource::Table { table, columns }, true) => {
-            start_copy_in(execution, table, columns, &copy.options, context)
+            Box::pin(start_copy_in(execution, table, columns, copy, context)).await
         }
         (CopySource::Table { table, columns }, false) => {
             let (node, order) = table_scan(table, columns);
@@ -160,30 +168,41 @@ pub async fn start_copy(execution: &mut Execution<'_>, copy: &Copy, values: Vec<
     }
 }
 
-fn start_copy_in(
+async fn start_copy_in(
     execution: &mut Execution<'_>,
     table: &Arc<Table>,
     columns: &[usize],
-    options: &CopyOptions,
+    Copy { options, filter, .. }: &Copy,
     context: Arc<Context>,
 ) -> Result<CopyStream> {
     execution.connection.check_writable("COPY FROM")?;
     execution.connection.begin_statement();
-    let absent = table.live_columns().filter(|(position, _)| !columns.contains(position));
-    let mut defaults = Vec::new();
-    for (position, column) in absent {
-        if let Some(default) = &column.default {
-            defaults.push((position, bind_default(execution.connection, default, column.data_type)?));
-        }
+    let absent = table.live_columns().map(|(position, _)| position).filter(|position| !columns.contains(position));
+    let absent: Vec<usize> = absent.collect();
+    let (rules, program) =
+        bind(execution, |bind| Ok((table_rules(table, bind)?, column_defaults(table, &absent, bind)?))).await?;
+    let needs_writer = table.needs_pipeline()
+        || rules.domains.is_some()
+        || filter.is_some()
+        || program.expressions.iter().any(needs_coordinator);
+    let (mut defaults, mut writer) = (Vec::new(), None);
+    if needs_writer {
+        let begun = RowWriter::begin(execution, Arc::new(rules), (absent, program), filter.clone(), context.clone());
+        writer = Some(Box::new(begun.await?));
+    } else {
+        let is_null = |default: &Expr| matches!(default, Expr::Literal { value: Value::Null, .. });
+        defaults.extend(absent.into_iter().zip(program.expressions).filter(|(_, default)| !is_null(default)));
     }
     let catalog = execution.connection.catalog();
     let keyspace = catalog.keyspace(table.keyspace);
     let keyspace = keyspace.ok_or_else(|| Error::internal("a table without a keyspace"))?;
     let style = context.style();
-    let is_whole = defaults.is_empty() && !table.is_multi();
+    let is_whole = defaults.is_empty() && !table.is_multi() && !needs_writer;
     let direct = is_whole.then(|| Direct::new(table, keyspace, columns, options, style.clone())).flatten();
     Ok(CopyStream::In(Box::new(CopyIn {
         direct,
+        parsed: needs_writer.then(ParsedRows::default),
+        writer,
         loader: loader_for(execution.connection, table),
         inserter: table.is_multi().then(|| Inserter::new(execution, table, &context)),
         catalog: catalog.clone(),
@@ -204,42 +223,68 @@ fn start_copy_in(
 
 /// Loads the rows that a chunk completes. After an error the load is over.
 pub async fn feed_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, bytes: &[u8]) -> Result<Box<CopyIn>> {
-    let (flight, table) = (copy.loader.flight(), copy.table.clone());
+    let (load, mut writer) = ((copy.loader.flight(), copy.table.clone()), copy.writer.take());
     copy.held.change(copy.reader.pending_bytes() + bytes.len());
     let room = execution.connection.core.shard.scratch().budget().check_results(copy.held.bytes());
     let taken = match room.and_then(|()| copy.reader.feed(bytes)) {
-        Ok(()) => copy_rows(execution, copy, false).await,
+        Ok(()) => copy_rows(execution, copy, writer.as_deref_mut(), false).await,
         Err(error) => Err(error),
     };
     match taken {
-        Ok(copy) => Ok(copy),
-        Err(error) => Err(at_row(&table, fail_load(execution, &flight, error).await)),
+        Ok(mut copy) => {
+            copy.writer = writer;
+            Ok(copy)
+        }
+        Err(error) => Err(fail_copy(execution, load, writer.as_deref(), error).await),
     }
 }
 
 /// Loads what is left at the end of the stream; returns the number of rows.
-pub async fn finish_copy(execution: &mut Execution<'_>, copy: Box<CopyIn>) -> Result<u64> {
-    let (flight, table) = (copy.loader.flight(), copy.table.clone());
-    let taken = match copy_rows(execution, copy, true).await {
-        Ok(mut copy) => match copy.inserter.take() {
-            Some(inserter) => Box::pin(inserter.finish(execution)).await.map(|()| copy.rows),
-            None => end_load(execution, &mut copy.loader).await.map(|()| copy.rows),
-        },
+pub async fn finish_copy(execution: &mut Execution<'_>, mut copy: Box<CopyIn>) -> Result<u64> {
+    let (load, mut writer) = ((copy.loader.flight(), copy.table.clone()), copy.writer.take());
+    let taken = match copy_rows(execution, copy, writer.as_deref_mut(), true).await {
+        Ok(mut copy) => {
+            let ended = match (copy.inserter.take(), &mut writer) {
+                (Some(inserter), _) => Box::pin(inserter.finish(execution)).await,
+                (None, Some(writer)) => Box::pin(writer.finish(execution)).await,
+                (None, None) => end_load(execution, &mut copy.loader).await,
+            };
+            ended.map(|()| copy.rows)
+        }
         Err(error) => Err(error),
     };
     match taken {
         Ok(rows) => Ok(rows),
-        Err(error) => Err(at_row(&table, fail_load(execution, &flight, error).await)),
+        Err(error) => Err(fail_copy(execution, load, writer.as_deref(), error).await),
     }
 }
 
 /// Ends the load without keeping its rows; returns the error to answer with.
 pub async fn abort_copy(execution: &mut Execution<'_>, copy: &CopyIn, error: Error) -> Error {
-    fail_load(execution, &copy.loader.flight(), copy.after_failure(error)).await
+    let load = (copy.loader.flight(), copy.table.clone());
+    fail_copy(execution, load, copy.writer.as_deref(), copy.after_failure(error)).await
+}
+
+async fn fail_copy(
+    execution: &mut Execution<'_>,
+    (flight, table): (Rc<InFlight>, Arc<Table>),
+    writer: Option<&RowWriter>,
+    error: Error,
+) -> Error {
+    let error = match writer {
+        Some(writer) => writer.fail(execution, error).await,
+        None => fail_load(execution, &flight, error).await,
+    };
+    at_row(&table, super::with_schema(execution, &table, error))
 }
 
 /// Reads the rows that are there and sends them.
-async fn copy_rows(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, last: bool) -> Result<Box<CopyIn>> {
+async fn copy_rows(
+    execution: &mut Execution<'_>,
+    mut copy: Box<CopyIn>,
+    mut writer: Option<&mut RowWriter>,
+    last: bool,
+) -> Result<Box<CopyIn>> {
     loop {
         let env = execution.connection.core.shard.env().clone();
         let reading = copy.read_rows(execution.connection.core.clone(), last);
@@ -247,13 +292,20 @@ async fn copy_rows(execution: &mut Execution<'_>, mut copy: Box<CopyIn>, last: b
         let read = execution.connection.cancel.race(async { Ok(task.await) }).await?;
         let (read, has_more) = read.ok_or_else(|| Error::internal("COPY failed inside the server"))?;
         copy = read;
-        let sent = match (has_more, &mut copy.inserter) {
-            (Ok(false), _) => return Ok(copy),
-            (Ok(true), Some(inserter)) => Box::pin(inserter.decide(execution, None)).await,
-            (Ok(true), None) => send_packs(execution, &mut copy.loader).await,
-            (Err(error), _) => Err(error),
+        let has_more = has_more.map_err(|error| copy.after_failure(error))?;
+        let sent = match (&mut writer, &mut copy.inserter) {
+            (Some(writer), inserter) if has_more || last => {
+                let rows = copy.parsed.replace(ParsedRows::default()).unwrap_or_default();
+                Box::pin(writer.write(execution, rows, inserter.as_mut())).await.map(|rows| copy.rows += rows)
+            }
+            _ if !has_more => Ok(()),
+            (_, Some(inserter)) => Box::pin(inserter.decide(execution, None)).await,
+            (_, None) => send_packs(execution, &mut copy.loader).await,
         };
         sent.map_err(|error| copy.after_failure(error))?;
+        if !has_more {
+            return Ok(copy);
+        }
     }
 }
 
@@ -280,8 +332,7 @@ pub async fn next_of_copy(execution: &mut Execution<'_>, copy: &mut CopyOut) -> 
     if copy.state == OutState::Done {
         return Ok(None);
     }
-    let cancel = execution.connection.cancel.clone();
-    match cancel.race(copy.query.next(&execution.connection.core)).await? {
+    match execution.next_batch(&mut copy.query).await? {
         Some(batch) => {
             copy.query.check_room(execution.connection.core.shard.scratch().budget())?;
             copy.rows += batch.rows as u64;
@@ -308,6 +359,15 @@ impl CopyIn {
         self.columns.len()
     }
 
+    /// Whether the rows that were read must be handed on before more are.
+    fn is_full(&self) -> bool {
+        match (&self.parsed, &self.inserter) {
+            (Some(parsed), _) => parsed.is_full(),
+            (None, Some(inserter)) => inserter.is_full(),
+            (None, None) => self.loader.is_full(),
+        }
+    }
+
     fn after_failure(&self, error: Error) -> Error {
         self.inserter.iter().fold(error, |error, inserter| inserter.after_failure(error))
     }
@@ -331,7 +391,7 @@ impl CopyIn {
             }
             let read = core.shard.env().run_preemptible(|| self.read_row(&layout, row_id(), last)).await;
             match read {
-                Ok(true) if !self.loader.is_full() && !self.inserter.as_ref().is_some_and(Inserter::is_full) => {}
+                Ok(true) if !self.is_full() => {}
                 outcome => return (self, outcome),
             }
         }
@@ -371,6 +431,11 @@ impl CopyIn {
         }
         self.parse()?;
         self.fields.release();
+        if let Some(parsed) = &mut self.parsed {
+            let values = std::mem::replace(&mut self.values, vec![Value::Null; self.table.columns.len()]);
+            parsed.push(values, self.reader.line());
+            return Ok(true);
+        }
         for (position, default) in &self.defaults {
             self.values[*position] = sql::expr::constant(default, &self.context)?;
         }
@@ -405,7 +470,7 @@ impl CopyIn {
             let data_type = self.table.columns[position].data_type;
             let value = match self.fields.get(number) {
                 None => Ok(Value::Null),
-                Some(bytes) if self.format == CopyFormat::Binary => binary::decode(bytes, data_type),
+                Some(bytes) if self.format == CopyFormat::Binary => binary::decode_with(bytes, data_type, &self.style),
                 Some(bytes) => checked_text(bytes).and_then(|field| text::parse_with(field, data_type, &self.style)),
             };
             self.values[position] = value.map_err(|error| self.located(error, Some(number)))?;

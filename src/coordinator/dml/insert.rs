@@ -5,7 +5,7 @@ use crate::{
     catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
-        gather::{Query, next_of_query},
+        gather::Query,
         kept::Kept,
         write::{ROWS_BETWEEN_YIELDS, batch_for, deliver_writes, end_load, fail_load, layout, send_packs},
     },
@@ -30,28 +30,30 @@ pub async fn run_insert(execution: &mut Execution<'_>, insert: &Insert, context:
     if let (Node::Values { rows, .. }, None) = (&insert.input, &insert.returning)
         && let [row] = &rows[..]
     {
-        let mut pending = execution
-            .connection
-            .preemptible()
-            .run_for(row, || route_row(execution, &insert.table, row, context))
-            .await?;
+        let values = execution.evaluate_for(row, || constant_row(&insert.table, row, context)).await?;
+        let mut pending = route_row(execution, &insert.table, &values)?;
         return deliver_writes(execution, &mut pending).await.map(|()| (1, Kept::default()));
     }
     // Boxed: a single row needs none of it.
     Box::pin(insert_many(execution, insert, context)).await
 }
 
-/// The short path: the writes of one row of constant expressions.
-fn route_row(execution: &mut Execution<'_>, table: &Table, row: &[Expr], context: &Context) -> Result<WriteBatch> {
-    execution.connection.begin_statement();
+/// A row of constant expressions, by stored position.
+fn constant_row(table: &Table, row: &[Expr], context: &Context) -> Result<Vec<Value>> {
     let (mut live, mut values) = (row.iter(), Vec::with_capacity(table.columns.len()));
     for column in &table.columns {
         let expression = if column.dropped { None } else { live.next() };
         values.push(expression.map_or(Ok(Value::Null), |expression| sql::expr::constant(expression, context))?);
     }
+    Ok(values)
+}
+
+/// The short path: the writes of one row.
+fn route_row(execution: &mut Execution<'_>, table: &Table, values: &[Value]) -> Result<WriteBatch> {
+    execution.connection.begin_statement();
     let mut pending = batch_for(execution.connection, table);
     let layout = layout(pending.catalog(), table)?;
-    let writes = layout.insert(&values, row_id_nearby(execution, table, &layout, pending.catalog())?)?;
+    let writes = layout.insert(values, row_id_nearby(execution, table, &layout, pending.catalog())?)?;
     count_row(execution, pending.catalog(), table, &writes);
     for write in writes {
         pending.push(write)?;
@@ -102,7 +104,7 @@ async fn insert_rows(
             let writes = layout.insert(&values, row_id)?;
             count_row(execution, &catalog, table, &writes);
             for write in writes {
-                outlet.push(write)?;
+                outlet.push(write, 0)?;
             }
             if let Outlet::Many(loader) = outlet
                 && loader.is_full()
@@ -115,7 +117,7 @@ async fn insert_rows(
         }
         rows += batch.rows as u64;
         if let Some(project) = &insert.returning {
-            execution.connection.preemptible().run(|| returned.push_projected(project, &batch, context)).await?;
+            execution.evaluate(|| returned.push_projected(project, &batch, context)).await?;
         }
     }
     Ok((rows, returned))
@@ -139,9 +141,9 @@ pub fn insert_input<'a>(
     Ok(InsertInput::Query(Some(Box::new(execution.main_query(input, context)?))))
 }
 
-/// The same for one of a few rows: where the row lies follows from its number, so a short transaction takes one that
+/// The hidden row id of one of a few rows: where the row lies follows from its number, so a short transaction takes one that
 /// lies on a core it has written to already, and commits on fewer of them. Long ones spread their rows.
-fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
+pub fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, catalog: &Catalog) -> Result<i64> {
     let writers = execution.connection.kv().filter(|open| open.statement() <= NEARBY_STATEMENTS_MAX);
     let writers = writers.map(|open| open.participants()).filter(|writers| !writers.is_empty());
     if table.primary_key.is_none()
@@ -159,21 +161,25 @@ fn row_id_nearby(execution: &Execution<'_>, table: &Table, layout: &Layout<'_>, 
 }
 
 /// Where an INSERT's writes go: to their shards once all are there, or in bulk while more are made.
-enum Outlet {
+pub enum Outlet {
     Few(WriteBatch),
     Many(Loader),
 }
 
 impl Outlet {
-    fn push(&mut self, write: Write) -> Result<()> {
+    /// Goes on as a bulk load.
+    pub fn begin_load(&mut self) -> Result<()> {
+        if let Outlet::Few(pending) = self {
+            *self = Outlet::Many(pending.take_loader()?);
+        }
+        Ok(())
+    }
+
+    /// Adds a write of a line of COPY, or of line 0.
+    pub fn push(&mut self, write: Write, line: u64) -> Result<()> {
         match self {
-            Outlet::Many(loader) => loader.push_write(&write, 0),
-            Outlet::Few(pending) => {
-                if pending.push(write)?.is_some() {
-                    *self = Outlet::Many(pending.take_loader()?);
-                }
-                Ok(())
-            }
+            Outlet::Many(loader) => loader.push_write(&write, line),
+            Outlet::Few(pending) => pending.push(write)?.map_or(Ok(()), |_| self.begin_load()),
         }
     }
 }
@@ -191,15 +197,14 @@ impl InsertInput<'_> {
         match self {
             InsertInput::Values { rows: [], .. } => Ok(None),
             InsertInput::Values { rows, types, context } => {
-                let batch =
-                    execution.connection.preemptible().run(|| sql::execute::values(rows, types, context)).await?;
+                let batch = execution.evaluate(|| sql::execute::values(rows, types, context)).await?;
                 let all = *rows;
                 *rows = &all[batch.rows..];
                 Ok(Some(batch))
             }
             InsertInput::Query(running) => {
                 let Some(query) = running else { return Ok(None) };
-                let batch = next_of_query(execution.connection, query).await?;
+                let batch = execution.next_batch(query).await?;
                 if let Some(query) = running.take_if(|_| batch.is_none()) {
                     execution.end_main_query(*query);
                 }

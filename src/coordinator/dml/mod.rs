@@ -1,43 +1,56 @@
-//! INSERT, UPDATE, DELETE and COPY, as functions of an [`Execution`].
+//! INSERT, UPDATE, DELETE, MERGE and COPY, as functions of an [`Execution`].
+//!
+//! [`pipeline`] can make any change of a transactional table. `insert`, `modify` and `copy` are shorter paths for changes
+//! that involve no stored SQL and no other table, and `multi` writes multi-leader tables.
 
 pub mod copy;
+mod copy_rows;
 mod insert;
 mod modify;
 mod multi;
-mod query_driven;
-mod upsert;
+mod pipeline;
 
+pub use pipeline::{
+    deferred::{check_no_pending_events, run_deferred, set_constraints},
+    triggers::fire_truncate_triggers,
+    validate::{validate_check, validate_foreign_key},
+};
+
+use self::{
+    insert::run_insert,
+    modify::{run_delete, run_update},
+};
 use crate::{
+    base::sqlstate::SqlState,
+    catalog::Table,
     coordinator::execution::{Execution, kept::Kept},
     error::{Error, Result},
-    sql::{
-        expr::Context,
-        plan::{Body, Insert},
-    },
+    sql::{expr::Context, plan::Body},
 };
-use insert::run_insert;
-use modify::{run_delete, run_update};
-use query_driven::change_found;
 use std::sync::Arc;
-use upsert::run_upsert;
 
 /// How many rows were changed, and what RETURNING asks for.
 pub async fn run_change(execution: &mut Execution<'_>, body: &Body, context: &Arc<Context>) -> Result<(u64, Kept)> {
-    match body {
+    let (table, changed) = match body {
         Body::Insert(insert) if insert.table.is_multi() => {
-            Box::pin(multi::run_insert(execution, insert, context)).await
+            (&insert.table, Box::pin(multi::run_insert(execution, insert, context)).await)
         }
-        Body::ChangeFound(change) if change.table.is_multi() => {
-            Box::pin(multi::run_modify(execution, change, context)).await
-        }
-        // Boxed: it is much larger than the rest, and rarer.
-        Body::Insert(insert @ Insert { on_conflict: Some(on_conflict), .. }) => {
-            Box::pin(run_upsert(execution, insert, on_conflict, context)).await
-        }
-        Body::Insert(insert) => run_insert(execution, insert, context).await,
-        Body::Update(update) => run_update(execution, update, context).await,
-        Body::Delete(delete) => run_delete(execution, delete, context).await,
-        Body::ChangeFound(change) => Box::pin(change_found(execution, change, context)).await,
-        _ => Err(Error::internal("not a change")),
+        Body::ChangeFound(change) => (&change.table, Box::pin(multi::run_modify(execution, change, context)).await),
+        Body::Insert(insert) => (&insert.table, run_insert(execution, insert, context).await),
+        Body::Update(update) => (&update.table, run_update(execution, update, context).await),
+        Body::Delete(delete) => (&delete.table, run_delete(execution, delete, context).await),
+        // Boxed: it is much larger than the rest.
+        Body::Write(plan) => return Box::pin(pipeline::statement::run_write(execution, plan, context)).await,
+        _ => return Err(Error::internal("not a change")),
+    };
+    changed.map_err(|error| with_schema(execution, table, error))
+}
+
+/// Adds the schema to a violation of NOT NULL, which is found where only the table's descriptor is at hand.
+fn with_schema(execution: &Execution<'_>, table: &Table, error: Error) -> Error {
+    let is_own = error.state() == SqlState::NOT_NULL_VIOLATION && error.table() == Some(&table.name);
+    match execution.connection.catalog().schema(table.schema).filter(|_| is_own) {
+        Some(schema) => error.with_table(&schema.name, &table.name),
+        None => error,
     }
 }

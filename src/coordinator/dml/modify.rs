@@ -1,5 +1,5 @@
 //! UPDATE and DELETE: fragments that change rows on the cores that hold them. Where it takes more than a scan to find the rows,
-//! `query_driven.rs` does it.
+//! the write pipeline does it.
 //!
 //! Each fragment scans, filters, computes new rows and puts the writes of its own shard straight into the transaction's
 //! buffer there. Writes for other shards (entries of global indexes, rows whose primary key changes) come back and are
@@ -186,7 +186,7 @@ fn note_change(
         transaction.move_snapshot_to(moved);
     }
     // A row that was locked and left alone may be let go of before the transaction ends.
-    if !summary.locked || summary.rows == 0 {
+    if !summary.locked || summary.rows == 0 || transaction.records_locked_reads() {
         transaction.reads_mut().add(shard, Reread::Scans { plan: input.input.clone(), context: context.clone() });
     }
     transaction.add_participants(summary.writers.iter().copied().chain(summary.wrote.then_some(shard)));

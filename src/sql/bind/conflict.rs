@@ -1,34 +1,40 @@
-//! ON CONFLICT: which unique indexes decide, and what is done to the row that is there.
+//! ON CONFLICT: which unique indexes decide, and what is done to the existing row.
 
 use super::{
     Binder,
     constraint::located,
     scope::{Clause, Namespace, Scope},
+    stored::Row,
+    target::Target,
 };
 use crate::{
-    base::{
-        ids::{ColumnId, IndexId},
-        sqlstate::SqlState,
-    },
-    catalog::{Privileges, Table},
+    base::{ids::IndexId, sqlstate::SqlState},
+    catalog::{Index, Privileges, StoredSql, Table},
     error::{Error, Result},
     sql::{
-        parse,
-        plan::{ConflictUpdate, OnConflict},
+        expr::Expr,
+        optimize::folded,
+        parse::{
+            self,
+            dml::{EXPRESSION, PREDICATE},
+        },
+        plan::{
+            ConflictUpdate, OnConflict,
+            expressions::{BOOL, column, conjuncts, move_columns},
+        },
     },
 };
 use sqlparser::{
     ast::{self, ConflictTarget, OnConflictAction, OnInsert},
     tokenizer::Span,
 };
-use std::sync::Arc;
 
 impl Binder<'_> {
-    /// `own` has the table's columns by the name that the statement gives it.
+    /// `own` has the target's columns by the name that the statement gives it.
     pub(super) fn on_conflict(
         &mut self,
         tree: Option<&OnInsert>,
-        table: &Arc<Table>,
+        target: &Target,
         own: &Namespace,
         span: Span,
     ) -> Result<Option<OnConflict>> {
@@ -37,13 +43,15 @@ impl Binder<'_> {
             Some(OnInsert::OnConflict(tree)) => tree,
             Some(_) => return Err(self.no_such_clause("INSERT", "ON DUPLICATE KEY UPDATE", span)),
         };
+        let table = &target.table;
         let arbiters = match (conflict_target, action) {
-            (Some(ConflictTarget::Columns(columns)), _) => {
-                let columns = self.without_predicate(columns, own)?;
-                self.arbiters_over(table, columns)?
-            }
+            (Some(ConflictTarget::Columns(keys)), _) => self.infer_arbiters(table, keys, own)?,
             (Some(ConflictTarget::OnConstraint(name)), _) => vec![self.arbiter_named(table, name)?],
-            (None, OnConflictAction::DoNothing) => unique_indexes(table).map(|(id, _)| id).collect(),
+            (None, OnConflictAction::DoNothing) => {
+                let primary = table.primary_key.iter().map(|_| IndexId::PRIMARY);
+                let others = table.indexes.iter().filter(|index| index.unique && index.is_readable());
+                primary.chain(others.map(|index| index.id)).collect()
+            }
             (None, OnConflictAction::DoUpdate(_)) => {
                 let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
                 return Err(
@@ -51,45 +59,61 @@ impl Binder<'_> {
                 );
             }
         };
+        if arbiters.iter().filter_map(|id| table.index(*id)).any(|index| !index.is_immediate()) {
+            let message =
+                "ON CONFLICT does not support deferrable unique constraints/exclusion constraints as arbiters";
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
         let update = match action {
             OnConflictAction::DoNothing => None,
-            OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, table, own)?),
+            OnConflictAction::DoUpdate(update) => Some(self.conflict_update(update, target, own)?),
         };
         // Naming a key means reading it.
         let reads = if conflict_target.is_some() { Privileges::SELECT } else { Privileges::NONE };
-        self.need(table, if update.is_some() { reads | Privileges::UPDATE } else { reads });
+        self.need_on_target(target, if update.is_some() { reads | Privileges::UPDATE } else { reads })?;
         Ok(Some(OnConflict { arbiters, update }))
     }
 
-    /// Checks the predicate of `(columns) WHERE predicate`. It admits partial indexes beside the others, and there are none.
-    fn without_predicate<'t>(&mut self, target: &'t [ast::Ident], own: &Namespace) -> Result<&'t [ast::Ident]> {
-        let Some((last, columns)) = target.split_last() else { return Ok(target) };
-        let (name, span) = located(last);
-        if name != parse::CONFLICT_PREDICATE {
-            return Ok(target);
+    /// The unique indexes over exactly these keys, in any order, whose predicates follow from the one that is given.
+    fn infer_arbiters(&mut self, table: &Table, written: &[ast::Ident], own: &Namespace) -> Result<Vec<IndexId>> {
+        let (mut wanted, mut known) = (Vec::with_capacity(written.len()), Vec::new());
+        let scope = Scope { namespace: own, clause: Clause::Where };
+        for ident in written {
+            let ((name, span), subplans) = (located(ident), self.subplans.len());
+            match name.as_str() {
+                PREDICATE => {
+                    let bind = |tree: &ast::Expr| self.condition(tree, "WHERE", scope);
+                    known = conjuncts(folded(parse::with_expression_at(self.source, span, bind)?));
+                }
+                EXPRESSION => {
+                    let key = parse::with_expression_at(self.source, span, |tree| self.expression(tree, scope))?;
+                    wanted.push(folded(self.settle(key, span)?));
+                }
+                _ => wanted.push(self.find_column(&[name], scope, span)?.expression),
+            }
+            if self.subplans.len() > subplans {
+                let place = if ident.value == PREDICATE { "predicate" } else { "expression" };
+                return Err(self.error(
+                    SqlState::FEATURE_NOT_SUPPORTED,
+                    format!("cannot use subquery in index {place}"),
+                    span,
+                ));
+            }
         }
-        let (subplans, scope) = (self.subplans.len(), Scope { namespace: own, clause: Clause::Where });
-        parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope).map(drop))?;
-        if self.subplans.len() > subplans {
-            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in index predicate", span));
+        let covers = |all: &[Expr], some: &[Expr]| some.iter().all(|key| all.iter().any(|other| other.is_same(key)));
+        let fits = |keys: &[Expr]| covers(keys, &wanted) && covers(&wanted, keys);
+        let primary: Vec<Expr> = table.key_positions().map(|position| live_column(table, position)).collect();
+        let mut found = Vec::from_iter((!primary.is_empty() && fits(&primary)).then_some(IndexId::PRIMARY));
+        for index in table.indexes.iter().filter(|index| index.unique && index.is_readable() && index.field().is_none())
+        {
+            if !fits(&self.index_keys(table, index)?) {
+                continue;
+            }
+            let predicate = index.predicate.as_ref().map(|sql| self.over_live_columns(table, sql, true)).transpose()?;
+            if predicate.into_iter().flat_map(conjuncts).all(|part| known.iter().any(|other| other.is_same(&part))) {
+                found.push(index.id);
+            }
         }
-        Ok(columns)
-    }
-
-    /// The unique indexes over exactly these columns, in any order.
-    fn arbiters_over(&self, table: &Table, columns: &[ast::Ident]) -> Result<Vec<IndexId>> {
-        let mut wanted = Vec::with_capacity(columns.len());
-        for (name, span) in columns.iter().map(located) {
-            let Some((_, column)) = table.column_by_name(&name) else {
-                return Err(self.error(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"), span));
-            };
-            wanted.push(column.id);
-        }
-        let fits = |columns: &[ColumnId]| {
-            columns.iter().all(|column| wanted.contains(column)) && wanted.iter().all(|column| columns.contains(column))
-        };
-        let found = unique_indexes(table).filter(|(_, columns)| fits(columns)).map(|(id, _)| id);
-        let found: Vec<IndexId> = found.collect();
         if found.is_empty() {
             let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
             return Err(Error::new(SqlState::INVALID_COLUMN_REFERENCE, message));
@@ -97,44 +121,60 @@ impl Binder<'_> {
         Ok(found)
     }
 
+    fn index_keys(&mut self, table: &Table, index: &Index) -> Result<Vec<Expr>> {
+        let keys = index.columns.iter().map(|part| match part.expression().and_then(|at| index.expressions.get(at)) {
+            Some(key) => self.over_live_columns(table, &key.sql, false),
+            None => Ok(live_column(table, usize::from(part.column.0))),
+        });
+        keys.collect()
+    }
+
+    /// A stored expression with the column numbers that the statement uses.
+    fn over_live_columns(&mut self, table: &Table, sql: &StoredSql, is_condition: bool) -> Result<Expr> {
+        let mut bound = self.stored_expression(sql, Row::Table(table), is_condition.then_some(BOOL))?;
+        move_columns(&mut bound, &|position| place_of(table, position));
+        Ok(folded(bound))
+    }
+
     fn arbiter_named(&self, table: &Table, name: &ast::ObjectName) -> Result<IndexId> {
         let name = self.plain_name(name)?;
         let primary = table.primary_key.as_ref().filter(|key| key.name == name).map(|_| IndexId::PRIMARY);
         let other = || table.indexes.iter().find(|index| index.constraint && index.name == name);
         primary.or_else(|| other().map(|index| index.id)).ok_or_else(|| {
+            let checks = table.checks.iter().map(|check| &check.name);
+            if checks.chain(table.foreign_keys.iter().map(|key| &key.name)).any(|other| *other == name) {
+                return Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    "constraint in ON CONFLICT clause has no associated index",
+                );
+            }
             let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
             Error::new(SqlState::UNDEFINED_OBJECT, message)
         })
     }
 
     /// `excluded` is the row that was to be inserted.
-    fn conflict_update(&mut self, tree: &ast::DoUpdate, table: &Arc<Table>, own: &Namespace) -> Result<ConflictUpdate> {
+    fn conflict_update(&mut self, tree: &ast::DoUpdate, target: &Target, own: &Namespace) -> Result<ConflictUpdate> {
         let ast::DoUpdate { assignments: set, selection } = tree;
         let mut namespace = own.clone();
         let mut excluded = Namespace::of_table("excluded", None, own.columns.clone());
-        let width = table.readable_columns().count();
+        let width = target.table.readable_columns().count();
         excluded.shift(width);
         namespace.tables.extend(excluded.tables);
         namespace.columns.extend(excluded.columns);
-        let mut assignments = Vec::with_capacity(set.len());
-        for assignment in set {
-            self.assignment(assignment, table, &namespace, &mut assignments)?;
-        }
-        super::multi::check_key_stays(table, &mut assignments, Some(width))?;
-        let condition = match selection {
-            None => None,
-            Some(tree) => {
-                let scope = Scope { namespace: &namespace, clause: Clause::Where };
-                Some(self.condition(tree, "WHERE", scope)?)
-            }
-        };
+        let mut assignments = self.assignments(set, target, &namespace, 0)?;
+        super::multi::check_key_stays(&target.table, &mut assignments, Some(width))?;
+        let scope = Scope { namespace: &namespace, clause: Clause::Where };
+        let condition = selection.as_ref().map(|tree| self.condition(tree, "WHERE", scope)).transpose()?;
         Ok(ConflictUpdate { assignments, condition })
     }
 }
 
-/// All unique indexes with their columns, the primary key's first.
-fn unique_indexes(table: &Table) -> impl Iterator<Item = (IndexId, Vec<ColumnId>)> {
-    let primary = table.primary_key.iter().map(|key| (IndexId::PRIMARY, key.columns.clone()));
-    let others = table.indexes.iter().filter(|index| index.unique);
-    primary.chain(others.map(|index| (index.id, index.columns.iter().map(|part| part.column).collect())))
+/// The place of a stored position among the columns that statements read.
+fn place_of(table: &Table, position: usize) -> usize {
+    table.readable_columns().take_while(|(other, _)| *other != position).count()
+}
+
+fn live_column(table: &Table, position: usize) -> Expr {
+    column(place_of(table, position), table.columns[position].data_type)
 }

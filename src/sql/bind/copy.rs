@@ -1,6 +1,10 @@
 //! COPY: its table or query, and its options with their defaults.
 
-use super::{Binder, Bound};
+use super::{
+    Binder, Bound,
+    scope::{Clause, Namespace, Scope, plain},
+    write_rules::program,
+};
 use crate::{
     base::sqlstate::SqlState,
     catalog::{Privileges, Table},
@@ -9,6 +13,7 @@ use crate::{
         copy::Encoding,
         names,
         parse::{CopyOptionValue, CopyTree},
+        plan::write::RowProgram,
         utility::{Copy, CopyFormat, CopyOptions, CopySource, Utility},
     },
 };
@@ -26,18 +31,19 @@ impl Binder<'_> {
                     .with_hint("Use COPY FROM STDIN or TO STDOUT, as psql's \\copy command does."));
             }
         }
-        if copy.filter {
-            return Err(Error::unsupported("COPY FROM … WHERE"));
-        }
         match &copy.source {
             ast::CopySource::Table { table_name, columns } => {
                 let name = self.name(table_name)?;
                 let table = self.table(&name, if copy.from { Privileges::INSERT } else { Privileges::SELECT })?;
+                if copy.from {
+                    self.check_changeable(&table)?;
+                }
                 let columns = self.copy_columns(&table, columns)?;
+                let filter = copy.filter.as_ref().map(|tree| self.copy_filter(&table, tree)).transpose()?;
                 let names: Vec<String> = columns.iter().map(|&position| table.columns[position].name.clone()).collect();
                 let options = copy_options(copy, &names, Some(&table))?;
                 let source = CopySource::Table { table, columns };
-                Ok(Bound::Utility(Utility::Copy(Copy { source, from: copy.from, options })))
+                Ok(Bound::Utility(Utility::Copy(Copy { source, from: copy.from, options, filter })))
             }
             ast::CopySource::Query(query) if !copy.from => {
                 let query = self.query(query)?;
@@ -51,13 +57,37 @@ impl Binder<'_> {
         }
     }
 
+    /// The WHERE of COPY FROM, over stored positions.
+    fn copy_filter(&mut self, table: &Table, tree: &ast::Expr) -> Result<RowProgram> {
+        let columns =
+            table.live_columns().map(|(position, column)| plain(&column.name, position, column.data_type, None));
+        let (namespace, subplans) = (Namespace::of_table(&table.name, None, columns.collect()), self.subplans.len());
+        let condition = self.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where })?;
+        let filter = program(vec![condition]);
+        let refused = if self.subplans.len() > subplans {
+            "a subquery"
+        } else if filter.inputs.iter().any(|(position, _)| table.columns[*position].generated.is_some()) {
+            "a generated column"
+        } else {
+            return Ok(filter);
+        };
+        let message = format!("cannot use {refused} in COPY FROM WHERE condition");
+        Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, tree.span()))
+    }
+
     fn copy_columns(&self, table: &Table, trees: &[ast::Ident]) -> Result<Vec<usize>> {
         if trees.is_empty() {
-            return Ok(table.live_columns().map(|(position, _)| position).collect());
+            let stored = table.live_columns().filter(|(_, column)| column.generated.is_none());
+            return Ok(stored.map(|(position, _)| position).collect());
         }
         let mut columns = Vec::with_capacity(trees.len());
         for tree in trees {
             let position = self.column_of_table(table, &names::fold(tree), tree.span)?;
+            if table.columns[position].generated.is_some() {
+                let message = format!("column \"{}\" is a generated column", names::fold(tree));
+                let error = self.error(SqlState::INVALID_COLUMN_REFERENCE, message, tree.span);
+                return Err(error.with_detail("Generated columns cannot be used in COPY."));
+            }
             if columns.contains(&position) {
                 let message = format!("column \"{}\" specified more than once", names::fold(tree));
                 return Err(self.error(SqlState::DUPLICATE_COLUMN, message, tree.span));

@@ -2,19 +2,25 @@
 
 use super::{
     Binder, Bound, Returning,
+    assignment::{ColumnTarget, generated_always, is_default},
     constraint::located,
-    scope::{Clause, Namespace, Scope, nearest},
+    scope::{Clause, Namespace, Scope},
+    target::Target,
+    write::ChangeParts,
 };
 use crate::{
-    base::{fiber, sqlstate::SqlState},
-    catalog::{Column, Privileges, Table},
+    base::{fiber, sqlstate::SqlState, value::Value},
+    catalog::{Column, Privileges},
     error::{Error, Result},
     sql::{
         expr::Expr,
+        optimize::holds_subquery,
+        parse::dml::{OVERRIDING_SYSTEM, OVERRIDING_USER},
         plan::{
             Field,
             expressions::{column, data_type},
             logical::Logical,
+            write::ChangeSource,
         },
     },
 };
@@ -22,7 +28,48 @@ use sqlparser::{
     ast::{self, SetExpr, Spanned},
     tokenizer::Span,
 };
-use std::sync::Arc;
+
+/// The column list of INSERT.
+pub(super) struct InsertTargets<'t> {
+    /// Empty if there is no list.
+    named: &'t [ast::ObjectName],
+    /// Where each value goes, or why it cannot: a view's computed column is an error only if it gets a value.
+    columns: Vec<Result<ColumnTarget>>,
+    overriding: Option<Overriding>,
+}
+
+/// What becomes of a value for an identity column.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Overriding {
+    /// It is used, even if the column is generated always.
+    System,
+    /// It is ignored.
+    User,
+}
+
+impl InsertTargets<'_> {
+    /// Whether a value that is given for a column is stored.
+    fn takes_value(&self, column: &Column) -> Result<bool> {
+        match self.overriding.filter(|_| column.identity.is_some()) {
+            Some(overriding) => Ok(overriding == Overriding::System),
+            None => generated_always(column, true).map_or(Ok(true), Err),
+        }
+    }
+}
+
+/// A row that is being put together, by stored position.
+struct Cells {
+    values: Vec<Option<Expr>>,
+    /// Each is bound when a row first needs it.
+    defaults: Vec<Option<Expr>>,
+}
+
+impl Cells {
+    fn new(target: &Target) -> Cells {
+        let empty = vec![None; target.table.columns.len()];
+        Cells { values: empty.clone(), defaults: empty }
+    }
+}
 
 impl Binder<'_> {
     pub(super) fn insert(&mut self, insert: &ast::Insert) -> Result<Bound> {
@@ -58,163 +105,169 @@ impl Binder<'_> {
             return Err(self.no_such_clause("INSERT", "a function or query as its target", span));
         };
         let name = self.name(tree)?;
-        let table = self.table(&name, Privileges::INSERT)?;
-        let targets = self.targets(&table, columns)?;
-        let input = match source {
-            None => self.default_rows(&table)?,
-            Some(query) => self.insert_source(&table, targets, query, columns)?,
-        };
-        let alias = alias.map(|(_, alias)| located(alias).0);
-        let namespace = match (on, returning) {
-            // Nothing can name a column of the table.
-            (None, None) => Namespace::default(),
-            _ => {
-                let (_, columns) = super::from::scan(&table, false);
-                Namespace::of_target(&table, &name, alias.as_deref(), columns)
-            }
-        };
-        let on_conflict = self.on_conflict(on.as_ref(), &table, &namespace, span)?;
+        let target = self.named_target(name, alias.map(|(_, alias)| located(alias).0), Privileges::INSERT)?;
+        let targets = self.insert_targets(&target, columns)?;
+        let input = self.insert_source(&target, &targets, source.as_deref())?;
+        // Without these clauses nothing can name a column of the table.
+        let namespace = if on.is_some() || returning.is_some() { target.namespace() } else { Namespace::default() };
+        let on_conflict = self.on_conflict(on.as_ref(), &target, &namespace, span)?;
         let returning = self.returning(returning.as_deref(), &namespace)?;
-        self.need_to_read(&table, returning.iter().flat_map(|returning| &returning.expressions));
-        Ok(Bound::Insert { table, input, on_conflict, returning })
+        self.need_to_read_target(&target, returning.iter().flat_map(|returning| &returning.expressions))?;
+        self.planned_insert(&target, ChangeParts { source: ChangeSource::Insert, input, on_conflict, returning })
     }
 
-    /// Positions in `table.columns` that the values go to, in their order.
-    fn targets(&self, table: &Table, columns: &[ast::ObjectName]) -> Result<Vec<usize>> {
-        if columns.is_empty() {
-            return Ok(table.live_columns().map(|(position, _)| position).collect());
+    /// Chooses between the pipeline and the paths that need none.
+    fn planned_insert(&mut self, target: &Target, parts: ChangeParts) -> Result<Bound> {
+        if target.table.is_multi() {
+            self.check_multi_leader(target)?;
+        } else if parts.on_conflict.is_some()
+            || self.always_needs_pipeline(target)
+            || self.has_rules(&target.table)
+            || parts.returning.iter().flat_map(|returning| &returning.expressions).any(holds_subquery)
+            || self.runs_statements(&parts.input, parts.returning.as_ref())
+        {
+            return self.pipelined(target, parts);
         }
-        let mut targets = Vec::with_capacity(columns.len());
-        for tree in columns {
-            let position = self.target_column(table, tree)?;
-            if targets.contains(&position) {
-                let message = format!("column \"{}\" specified more than once", table.columns[position].name);
-                return Err(self.error(SqlState::DUPLICATE_COLUMN, message, tree.span()));
-            }
-            targets.push(position);
-        }
-        Ok(targets)
+        let ChangeParts { source: _, input, on_conflict, returning } = parts;
+        Ok(Bound::Insert { table: target.table.clone(), input, on_conflict, returning })
     }
 
-    /// The position of a column that is written to.
-    pub(super) fn target_column(&self, table: &Table, tree: &ast::ObjectName) -> Result<usize> {
-        match tree.0.as_slice() {
-            [ast::ObjectNamePart::Identifier(name)] => {
-                let (name, span) = located(name);
-                self.column_of_table(table, &name, span)
-            }
-            parts => {
-                // `SET t.a = …` names the field `a` of a column `t`.
-                if let Some((name, span)) = parts.first().and_then(|part| part.as_ident()).map(located) {
-                    let hint = "Name the column without its table.";
-                    self.column_of_table(table, &name, span).map_err(|error| error.with_hint(hint))?;
-                }
-                Err(self.unsupported("a part of a column as the target", tree.span()))
-            }
-        }
-    }
-
-    /// The position of a column by name, with the nearest name if there is none.
-    pub(super) fn column_of_table(&self, table: &Table, name: &str, span: Span) -> Result<usize> {
-        if let Some((position, _)) = table.column_by_name(name) {
-            return Ok(position);
-        }
-        let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-        let error = Error::new(SqlState::UNDEFINED_COLUMN, message);
-        let near = nearest(name, table.live_columns().map(|(_, column)| (None, column.name.as_str())));
-        let error = match near {
-            Some((_, near)) => error.with_hint(format!("Perhaps you meant the column \"{near}\".")),
-            None => error,
+    /// The columns that the values go to, in their order.
+    pub(super) fn insert_targets<'t>(&self, target: &Target, list: &'t [ast::ObjectName]) -> Result<InsertTargets<'t>> {
+        let last = list.last().and_then(|name| name.0.last()?.as_ident()).map(|name| located(name).0);
+        let overriding = match last.as_deref() {
+            Some(OVERRIDING_SYSTEM) => Some(Overriding::System),
+            Some(OVERRIDING_USER) => Some(Overriding::User),
+            _ => None,
         };
-        Err(self.at(error, span))
+        let named = &list[..list.len() - usize::from(overriding.is_some())];
+        let span = Span::empty();
+        let whole = |position| ColumnTarget { position, span, is_part: false };
+        let mut columns: Vec<Result<ColumnTarget>> = Vec::with_capacity(named.len());
+        if named.is_empty() && target.is_view() {
+            let names = target.column_names().into_iter();
+            columns.extend(names.map(|name| self.column_of_target(target, name, "insert into", span).map(whole)));
+        } else if named.is_empty() {
+            columns.extend(target.table.live_columns().map(|(position, _)| Ok(whole(position))));
+        }
+        for tree in named {
+            let at = self.column_target(target, tree, "insert into")?;
+            let overlaps = |other: &ColumnTarget| other.position == at.position && !(other.is_part && at.is_part);
+            if columns.iter().flatten().any(overlaps) {
+                let message = format!("column \"{}\" specified more than once", target.table.columns[at.position].name);
+                return Err(self.error(SqlState::DUPLICATE_COLUMN, message, at.span));
+            }
+            columns.push(Ok(at));
+        }
+        Ok(InsertTargets { named, columns, overriding })
     }
 
     fn insert_source(
         &mut self,
-        table: &Arc<Table>,
-        mut targets: Vec<usize>,
-        query: &ast::Query,
-        named: &[ast::ObjectName],
+        target: &Target,
+        targets: &InsertTargets<'_>,
+        query: Option<&ast::Query>,
     ) -> Result<Logical> {
-        if let Some(values) = plain_values(query) {
-            return self.insert_values(table, &targets, values, named);
-        }
-        let bound = self.open_query(query)?;
-        let width = bound.fields.len();
-        if width > targets.len() {
-            return Err(self.error(
-                SqlState::SYNTAX_ERROR,
-                "INSERT has more expressions than target columns",
-                query.span(),
-            ));
-        }
-        if let Some(without) = named.get(width) {
-            return Err(self.no_value_for(without));
-        }
-        targets.truncate(width);
-        let plan = self.retype(bound.plan, |binder, position, expr| {
-            let target = &table.columns[targets[position]];
-            binder.assign(expr, &target.name, target.data_type, Span::empty())
-        })?;
-        let types = plan.types();
-        let mut row = Vec::with_capacity(table.columns.len());
-        for (position, stored) in table.live_columns() {
-            row.push(match targets.iter().position(|&target| target == position) {
-                Some(source) => column(source, types.get(source).copied().unwrap_or(stored.data_type)),
-                None => self.default_of(stored)?,
-            });
-        }
-        Ok(plan.projected(row))
+        let rows = match (query, query.and_then(plain_values)) {
+            (None, _) => vec![self.take_row(target, &mut Cells::new(target))?],
+            (_, Some(values)) => self.insert_rows(target, targets, values, &Namespace::default())?,
+            (Some(query), None) => return self.insert_query(target, targets, query),
+        };
+        Ok(Logical::Values { rows, types: target.table.live_columns().map(|(_, column)| column.data_type).collect() })
     }
 
-    fn insert_values(
+    fn insert_query(&mut self, target: &Target, targets: &InsertTargets<'_>, query: &ast::Query) -> Result<Logical> {
+        let bound = self.open_query(query)?;
+        let width = bound.fields.len();
+        if width > targets.columns.len() {
+            let message = "INSERT has more expressions than target columns";
+            return Err(self.error(SqlState::SYNTAX_ERROR, message, query.span()));
+        }
+        if let Some(without) = targets.named.get(width) {
+            return Err(self.no_value_for(without));
+        }
+        let plan = self.retype(bound.plan, |binder, place, expr| {
+            let at = targets.columns[place].clone()?;
+            let stored = &target.table.columns[at.position];
+            match at.is_part {
+                false => binder.assign(expr, &stored.name, stored.data_type, Span::empty()),
+                true => binder.settle(expr, at.span),
+            }
+        })?;
+        let (mut cells, namespace) = (Cells::new(target), Namespace::default());
+        let scope = Scope { namespace: &namespace, clause: Clause::Values };
+        for (place, data_type) in plan.types().into_iter().enumerate().take(width) {
+            self.put_value((target, targets), place, (column(place, data_type), Span::empty()), scope, &mut cells)?;
+        }
+        Ok(plan.projected(self.take_row(target, &mut cells)?))
+    }
+
+    /// The rows of VALUES with one value for each live column. They may name what `namespace` has.
+    pub(super) fn insert_rows(
         &mut self,
-        table: &Arc<Table>,
-        targets: &[usize],
+        target: &Target,
+        targets: &InsertTargets<'_>,
         values: &ast::Values,
-        named: &[ast::ObjectName],
-    ) -> Result<Logical> {
+        namespace: &Namespace,
+    ) -> Result<Vec<Vec<Expr>>> {
         let ast::Values { explicit_row, value_keyword, rows: written } = values;
         let foreign = [(*value_keyword, "VALUE for VALUES"), (*explicit_row, "ROW before a row of VALUES")];
         self.reject_clauses("INSERT", &foreign, Span::empty())?;
-        let columns: Vec<(usize, &Column)> = table.live_columns().collect();
-        // Each is parsed and bound when a row first needs it.
-        let mut defaults: Vec<Option<Expr>> = vec![None; columns.len()];
-        // For each column of the row the place of its value in a VALUES row.
-        let places: Vec<Option<usize>> =
-            columns.iter().map(|(position, _)| targets.iter().position(|target| target == position)).collect();
-        let namespace = Namespace::default();
-        let scope = Scope { namespace: &namespace, clause: Clause::Values };
-        let mut rows = Vec::with_capacity(written.len());
-        let mut width = None;
+        let scope = Scope { namespace, clause: Clause::Values };
+        let (mut rows, mut cells, mut width) = (Vec::with_capacity(written.len()), Cells::new(target), None);
         for written in crate::sql::parse::rows(self.source, written) {
             let written = written?;
             let ast::Parens { opening_token, content: row, closing_token: _ } = &*written;
-            fiber::charge(100 * columns.len());
+            fiber::charge(100 * cells.values.len());
             self.reject_clauses("VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
-            self.check_width(row, *width.get_or_insert(row.len()), targets.len(), named)?;
-            let mut cells = Vec::with_capacity(columns.len());
-            for (index, (_, stored)) in columns.iter().enumerate() {
-                let tree = places[index].and_then(|place| row.get(place));
-                cells.push(match tree {
-                    Some(tree) if !is_default(tree) => {
-                        let bound = self.expression(tree, scope)?;
-                        if data_type(&bound) == stored.data_type {
-                            bound
-                        } else {
-                            self.assign(bound, &stored.name, stored.data_type, tree.span())?
-                        }
-                    }
-                    _ => match &defaults[index] {
-                        Some(default) => default.clone(),
-                        None => defaults[index].insert(self.default_of(stored)?).clone(),
-                    },
-                });
+            self.check_width(row, *width.get_or_insert(row.len()), targets.columns.len(), targets.named)?;
+            for (place, tree) in row.iter().enumerate() {
+                if is_default(tree) {
+                    self.check_default_target(targets.columns[place].clone()?)?;
+                    continue;
+                }
+                let value = self.expression(tree, scope)?;
+                // Finding the span of a tree takes a walk over it.
+                let is_typed = targets.columns[place]
+                    .as_ref()
+                    .is_ok_and(|at| !at.is_part && data_type(&value) == target.table.columns[at.position].data_type);
+                let span = if is_typed { Span::empty() } else { tree.span() };
+                self.put_value((target, targets), place, (value, span), scope, &mut cells)?;
             }
-            rows.push(cells);
+            rows.push(self.take_row(target, &mut cells)?);
         }
-        let types = columns.iter().map(|(_, column)| column.data_type).collect();
-        Ok(Logical::Values { rows, types })
+        Ok(rows)
+    }
+
+    /// Adds the value for the target at `place` of the column list to a row.
+    fn put_value(
+        &mut self,
+        (target, targets): (&Target, &InsertTargets<'_>),
+        place: usize,
+        value: (Expr, Span),
+        scope: Scope<'_>,
+        cells: &mut Cells,
+    ) -> Result<()> {
+        let at = targets.columns[place].clone()?;
+        let stored = &target.table.columns[at.position];
+        let earlier = cells.values[at.position].take();
+        let before = || earlier.unwrap_or(Expr::Literal { value: Value::Null, data_type: stored.data_type });
+        let value = self.stored_value((stored, at), before, value, scope)?;
+        cells.values[at.position] = targets.takes_value(stored)?.then_some(value);
+        Ok(())
+    }
+
+    /// The live columns of the row that was put together, with defaults for those without a value.
+    fn take_row(&mut self, target: &Target, cells: &mut Cells) -> Result<Vec<Expr>> {
+        let mut row = Vec::with_capacity(cells.values.len());
+        for (position, _) in target.table.live_columns() {
+            row.push(match (cells.values[position].take(), &mut cells.defaults[position]) {
+                (Some(value), _) => value,
+                (None, Some(default)) => default.clone(),
+                (None, unbound) => unbound.insert(self.target_default(target, position)?).clone(),
+            });
+        }
+        Ok(row)
     }
 
     fn check_width(&self, row: &[ast::Expr], width: usize, targets: usize, named: &[ast::ObjectName]) -> Result<()> {
@@ -236,16 +289,6 @@ impl Binder<'_> {
         self.error(SqlState::SYNTAX_ERROR, "INSERT has more target columns than expressions", column.span())
     }
 
-    /// INSERT … DEFAULT VALUES.
-    fn default_rows(&mut self, table: &Table) -> Result<Logical> {
-        let mut row = Vec::with_capacity(table.columns.len());
-        for (_, column) in table.live_columns() {
-            row.push(self.default_of(column)?);
-        }
-        let types = table.live_columns().map(|(_, column)| column.data_type).collect();
-        Ok(Logical::Values { rows: vec![row], types })
-    }
-
     /// RETURNING, over the columns of the table that is changed, and of those that the statement names besides.
     pub(super) fn returning(
         &mut self,
@@ -263,12 +306,6 @@ impl Binder<'_> {
         }
         Ok(Some(Returning { expressions, fields }))
     }
-}
-
-/// Whether a value is the word DEFAULT.
-pub(super) fn is_default(tree: &ast::Expr) -> bool {
-    matches!(tree, ast::Expr::Identifier(ast::Ident { value, quote_style: None, span: _ })
-        if value.eq_ignore_ascii_case("default"))
 }
 
 /// The VALUES list that a query consists of, if it has no other clause. Only there may a value be DEFAULT.

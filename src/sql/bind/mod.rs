@@ -13,6 +13,7 @@
 mod aggregate;
 mod alter;
 pub(crate) mod arguments;
+pub(crate) mod assignment;
 mod call;
 mod clauses;
 mod coerce;
@@ -39,6 +40,7 @@ mod join;
 mod like;
 mod literal;
 pub(crate) mod lookup;
+pub(crate) mod merge;
 mod modes;
 mod modify;
 mod multi;
@@ -62,10 +64,13 @@ mod special;
 mod storage;
 pub(crate) mod stored;
 mod subquery;
+pub(crate) mod target;
 mod types;
 mod utility;
 pub(crate) mod view;
 mod with;
+pub(crate) mod write;
+pub(crate) mod write_rules;
 
 use super::{
     access::{Actor, Need, Scope},

@@ -2,98 +2,89 @@
 
 use super::{
     Binder, Bound, Returning,
-    from::scan,
-    insert::is_default,
-    scope::{Clause, Namespace, Scope},
+    from::Source,
+    scope::{Clause, Scope},
+    target::Target,
+    write::ChangeParts,
 };
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
-    catalog::{HiddenColumn, Privileges, Table},
+    base::{ids::ColumnId, sqlstate::SqlState, value::Value},
+    catalog::{HiddenColumn, Privileges, Table, trigger::TriggerEvent},
     error::Result,
     sql::{
         define::Define,
         expr::Expr,
-        names,
+        parse::dml::CURRENT_OF,
         plan::{
             JoinKind,
-            expressions::{any, column, conjuncts},
+            expressions::{column, conjuncts, needs_coordinator},
             logical::Logical,
+            write::ChangeSource,
         },
     },
 };
 use sqlparser::{
-    ast::{self, AssignmentTarget, Spanned, TableFactor, UpdateTableFromKind},
+    ast::{self, UpdateTableFromKind},
     tokenizer::Span,
 };
-use std::sync::Arc;
 
-/// The table of an UPDATE or DELETE, with the rows it may change.
-struct Target {
-    table: Arc<Table>,
-    plan: Logical,
-    namespace: Namespace,
-}
-
-impl Target {
-    /// The scan of the rows for which a condition holds.
-    fn restricted(mut self, condition: Vec<Expr>) -> (Arc<Table>, Logical) {
-        if let Logical::Scan { filter, .. } = &mut self.plan {
-            *filter = condition;
-        }
-        (self.table, self.plan)
-    }
-}
-
-/// A change of the rows that a query finds; `assignments` is `None` to delete them.
-fn found(
-    target: Target,
+/// The bound clauses of UPDATE or DELETE.
+struct Modification {
+    /// The target's rows with their keys, and beside them those of the other tables.
+    rows: Logical,
     condition: Vec<Expr>,
+    /// `None` deletes.
     assignments: Option<Vec<(usize, Expr)>>,
     returning: Option<Returning>,
-) -> Bound {
-    let Target { table, plan, .. } = target;
-    let plan = plan.filtered(condition);
-    // The table's own columns and the key; the others are read for RETURNING only.
-    let own = table.readable_columns().count() + 1;
-    let kept = if returning.is_some() { plan.width() } else { own };
-    let types = plan.types().into_iter().enumerate().take(kept);
-    let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
-    let versions = table.readable_columns().position(|(_, column)| column.hidden == Some(HiddenColumn::Versions));
-    if let Some(place) = versions.filter(|_| returning.is_none()) {
-        expressions[place] = Expr::Literal { value: Value::Null, data_type: HiddenColumn::Versions.data_type() };
+}
+
+impl Modification {
+    fn expressions(&self) -> impl Iterator<Item = &Expr> {
+        let values = self.assignments.iter().flatten().map(|(_, value)| value);
+        self.condition.iter().chain(values).chain(self.returning.iter().flat_map(|returning| &returning.expressions))
     }
-    let updated = assignments.map(|assignments| {
-        let (positions, values): (Vec<usize>, Vec<Expr>) = assignments.into_iter().unzip();
-        expressions.extend(values);
-        positions
-    });
-    Bound::ChangeFound { table, input: plan.projected(expressions), updated, returning }
+
+    /// The query for the rows with their new values, the positions of those values, and RETURNING.
+    fn into_query(self, table: &Table) -> (Logical, Option<Vec<usize>>, Option<Returning>) {
+        let Modification { rows, condition, assignments, returning } = self;
+        let plan = rows.filtered(condition);
+        // The table's own columns and the key; the others are read for RETURNING only.
+        let own = table.readable_columns().count() + 1;
+        let kept = if returning.is_some() { plan.width() } else { own };
+        let types = plan.types().into_iter().enumerate().take(kept);
+        let mut expressions: Vec<Expr> = types.map(|(place, data_type)| column(place, data_type)).collect();
+        let versions = table.readable_columns().position(|(_, column)| column.hidden == Some(HiddenColumn::Versions));
+        if let Some(place) = versions.filter(|_| returning.is_none()) {
+            expressions[place] = Expr::Literal { value: Value::Null, data_type: HiddenColumn::Versions.data_type() };
+        }
+        let updated = assignments.map(|assignments| {
+            let (positions, values): (Vec<usize>, Vec<Expr>) = assignments.into_iter().unzip();
+            expressions.extend(values);
+            positions
+        });
+        (plan.projected(expressions), updated, returning)
+    }
 }
 
-/// The fields of `(a, b)` or `ROW(a, b)`.
-fn row_fields(tree: &ast::Expr) -> Option<Vec<&ast::Expr>> {
-    let call = match tree {
-        ast::Expr::Tuple(fields) => return Some(fields.iter().collect()),
-        ast::Expr::Function(call) => call,
-        _ => return None,
-    };
-    #[rustfmt::skip]
-    let ast::Function {
-        name, uses_odbc_syntax: false, parameters: ast::FunctionArguments::None, args: ast::FunctionArguments::List(list),
-        within_group, filter: None, null_treatment: None, over: None,
-    } = call else { return None };
-    let ast::FunctionArgumentList { duplicate_treatment: None, args, clauses } = list else { return None };
-    let is_row = matches!(name.0.as_slice(), [ast::ObjectNamePart::Identifier(name)] if names::fold(name) == "row");
-    let fields = args.iter().map(|argument| match argument {
-        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(field)) => Some(field),
-        _ => None,
-    });
-    fields.collect::<Option<_>>().filter(|_| is_row && within_group.is_empty() && clauses.is_empty())
+/// Whether a change of a table can involve none of its triggers, index expressions and referencing tables.
+fn is_local_change(table: &Table, event: TriggerEvent) -> bool {
+    table.index_expressions().next().is_none()
+        && !table.triggers.iter().any(|trigger| trigger.events.contains(&event))
+        && (event != TriggerEvent::Delete || table.referenced_by.is_empty())
 }
 
-/// Whether an expression has a subquery that names columns of the row.
-fn runs_for_each_row(expr: &Expr) -> bool {
-    any(expr, &|part| matches!(part, Expr::Correlated { .. }))
+/// Whether a new value of a column may violate a constraint other than NOT NULL and immediate uniqueness, or change a
+/// generated column.
+fn is_constrained(table: &Table, id: ColumnId) -> bool {
+    let is_referenced = !table.referenced_by.is_empty();
+    let mut unique = table.indexes.iter().filter(|index| index.unique && (is_referenced || !index.is_immediate()));
+    table.checks.iter().any(|check| !check.validated || check.columns.contains(&id))
+        || table.foreign_keys.iter().any(|key| key.columns.contains(&id))
+        || is_referenced && table.primary_key.as_ref().is_some_and(|key| key.columns.contains(&id))
+        || unique.any(|index| index.columns.iter().any(|part| part.column == id))
+        || table.live_columns().any(|(_, column)| {
+            column.generated.as_ref().is_some_and(|sql| column.id == id || sql.row_columns().any(|read| read == id))
+        })
 }
 
 impl Binder<'_> {
@@ -119,23 +110,11 @@ impl Binder<'_> {
                 return Err(self.no_such_clause("UPDATE", "FROM before SET", span));
             }
         };
-        let target = self.target("UPDATE", table, span)?;
-        let target = self.beside(target, from, span)?;
-        let mut assignments = Vec::with_capacity(set.len());
-        for assignment in set {
-            self.assignment(assignment, &target.table, &target.namespace, &mut assignments)?;
-        }
+        let target = self.only_target("UPDATE", table, Privileges::UPDATE, span)?;
+        let source = self.beside(&target, from, span)?;
+        let mut assignments = self.assignments(set, &target, &source.1, 0)?;
         super::multi::check_key_stays(&target.table, &mut assignments, None).map_err(|error| self.at(error, span))?;
-        let condition = self.restriction(&target, selection.as_ref())?;
-        let returning = self.returning(returning.as_deref(), &target.namespace)?;
-        let values = assignments.iter().map(|(_, value)| value);
-        let returned = returning.iter().flat_map(|returning| &returning.expressions);
-        self.need_to_read(&target.table, condition.iter().chain(values.clone()).chain(returned));
-        if target.table.is_multi() || !from.is_empty() || condition.iter().chain(values).any(runs_for_each_row) {
-            return Ok(found(target, condition, Some(assignments), returning));
-        }
-        let (table, input) = target.restricted(condition);
-        Ok(Bound::Update { table, input, assignments, returning })
+        self.modify(&target, source, Some(assignments), (selection.as_ref(), returning.as_deref()))
     }
 
     pub(super) fn delete(&mut self, delete: &ast::Delete) -> Result<Bound> {
@@ -159,128 +138,87 @@ impl Binder<'_> {
             return Err(self.error(SqlState::SYNTAX_ERROR, "DELETE takes one table", span));
         };
         let using = using.as_deref().unwrap_or_default();
-        let target = self.target("DELETE", table, span)?;
-        let target = self.beside(target, using, span)?;
-        let condition = self.restriction(&target, selection.as_ref())?;
-        let returning = self.returning(returning.as_deref(), &target.namespace)?;
-        let returned = returning.iter().flat_map(|returning| &returning.expressions);
-        self.need_to_read(&target.table, condition.iter().chain(returned));
-        if target.table.is_multi() || !using.is_empty() || condition.iter().any(runs_for_each_row) {
-            return Ok(found(target, condition, None, returning));
-        }
-        let (table, input) = target.restricted(condition);
-        Ok(Bound::Delete { table, input, returning })
+        let target = self.only_target("DELETE", table, Privileges::DELETE, span)?;
+        let source = self.beside(&target, using, span)?;
+        self.modify(&target, source, None, (selection.as_ref(), returning.as_deref()))
     }
 
-    fn target(&mut self, statement: &str, tree: &ast::TableWithJoins, span: Span) -> Result<Target> {
+    fn only_target(
+        &mut self,
+        statement: &str,
+        tree: &ast::TableWithJoins,
+        privileges: Privileges,
+        span: Span,
+    ) -> Result<Target> {
         let ast::TableWithJoins { relation, joins } = tree;
-        #[rustfmt::skip]
-        let TableFactor::Table {
-            name, alias, args: None, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints,
-        } = relation else {
-            return Err(self.error(SqlState::SYNTAX_ERROR, "the target must be a table", span));
-        };
-        let alias = alias.as_ref().map(|ast::TableAlias { explicit: _, name, columns, at }| {
-            (names::fold(name), !columns.is_empty() || at.is_some())
-        });
-        let foreign = [
-            (!joins.is_empty(), "a join as its target"),
-            (alias.as_ref().is_some_and(|(_, renames_columns)| *renames_columns), "column aliases on its target"),
-            (!with_hints.is_empty() || !index_hints.is_empty(), "table hints"),
-            (version.is_some(), "a table version"),
-            (*with_ordinality, "WITH ORDINALITY on its target"),
-            (!partitions.is_empty(), "PARTITION"),
-            (json_path.is_some(), "a path"),
-            (sample.is_some(), "TABLESAMPLE on its target"),
-        ];
-        self.reject_clauses(statement, &foreign, span)?;
-        let name = self.name(name)?;
-        let table = self.table(&name, if statement == "UPDATE" { Privileges::UPDATE } else { Privileges::DELETE })?;
-        let (plan, columns) = scan(&table, true);
-        let alias = alias.map(|(alias, _)| alias);
-        let namespace = Namespace::of_target(&table, &name, alias.as_deref(), columns);
-        Ok(Target { table, plan, namespace })
+        self.reject_clauses(statement, &[(!joins.is_empty(), "a join as its target")], span)?;
+        self.target(statement, relation, privileges, span)
     }
 
-    /// The target with the rows of other tables beside its own.
-    fn beside(&mut self, target: Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Target> {
+    /// The target's rows with those of other tables beside them.
+    fn beside(&mut self, target: &Target, tables: &[ast::TableWithJoins], span: Span) -> Result<Source> {
         if tables.is_empty() {
-            return Ok(target);
+            return Ok(target.rows());
         }
         let others = self.from(tables)?;
-        let (plan, namespace) = self.cross((target.plan, target.namespace), others, JoinKind::Inner, span)?;
-        Ok(Target { plan, namespace, ..target })
+        self.cross(target.rows(), others, JoinKind::Inner, span)
+    }
+
+    /// Binds WHERE and RETURNING, and chooses where the rows are changed.
+    fn modify(
+        &mut self,
+        target: &Target,
+        (rows, namespace): Source,
+        assignments: Option<Vec<(usize, Expr)>>,
+        (selection, returning): (Option<&ast::Expr>, Option<&[ast::SelectItem]>),
+    ) -> Result<Bound> {
+        let scope = Scope { namespace: &namespace, clause: Clause::Where };
+        let condition = selection.map_or(Ok(Vec::new()), |tree| self.restriction(tree, scope))?;
+        let returning = self.returning(returning, &namespace)?;
+        let mut change = Modification { rows, condition, assignments, returning };
+        self.need_to_read_target(target, change.expressions())?;
+        change.condition.splice(0..0, target.view_conditions());
+        let table = target.table.clone();
+        if table.is_multi() {
+            self.check_multi_leader(target)?;
+            let (input, updated, returning) = change.into_query(&table);
+            return Ok(Bound::ChangeFound { table, input, updated, returning });
+        }
+        if !self.fits_fragments(target, &change) {
+            let (input, updated, returning) = change.into_query(&table);
+            let source = updated.map_or(ChangeSource::Delete, ChangeSource::Update);
+            return self.pipelined(target, ChangeParts { source, input, on_conflict: None, returning });
+        }
+        let Modification { rows: mut input, condition, assignments, returning } = change;
+        if let Logical::Scan { filter, .. } = &mut input {
+            *filter = condition;
+        }
+        Ok(match assignments {
+            Some(assignments) => Bound::Update { table, input, assignments, returning },
+            None => Bound::Delete { table, input, returning },
+        })
+    }
+
+    /// Whether the rows can be changed where they lie: a scan finds them, and the change involves no stored SQL.
+    fn fits_fragments(&self, target: &Target, change: &Modification) -> bool {
+        let table = &target.table;
+        let event = if change.assignments.is_some() { TriggerEvent::Update } else { TriggerEvent::Delete };
+        let mut assigned = change.assignments.iter().flatten().map(|(position, _)| &table.columns[*position]);
+        matches!(change.rows, Logical::Scan { .. })
+            && !self.always_needs_pipeline(target)
+            && !change.expressions().any(needs_coordinator)
+            && is_local_change(table, event)
+            && !assigned.any(|column| is_constrained(table, column.id) || self.has_domain(column))
     }
 
     /// What must hold for a row to be changed.
-    fn restriction(&mut self, target: &Target, selection: Option<&ast::Expr>) -> Result<Vec<Expr>> {
-        let Some(tree) = selection else { return Ok(Vec::new()) };
-        let scope = Scope { namespace: &target.namespace, clause: Clause::Where };
+    fn restriction(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Vec<Expr>> {
+        if let ast::Expr::CompoundIdentifier(parts) = tree
+            && let Some((CURRENT_OF, span)) = parts.first().map(|first| (first.value.as_str(), first.span))
+        {
+            return Err(self.unsupported("WHERE CURRENT OF", span).with_hint("Name the row by its primary key."));
+        }
         self.condition(tree, "WHERE", scope).map(conjuncts)
-    }
-
-    /// Adds what SET says to the new values of a table; `namespace` is what they may name.
-    pub(super) fn assignment(
-        &mut self,
-        assignment: &ast::Assignment,
-        table: &Table,
-        namespace: &Namespace,
-        assignments: &mut Vec<(usize, Expr)>,
-    ) -> Result<()> {
-        let target = (table, namespace);
-        let ast::Assignment { target: written, value: source } = assignment;
-        match written {
-            AssignmentTarget::ColumnName(name) => self.assign_column(name, source, target, assignments),
-            AssignmentTarget::Tuple(columns) => {
-                let row = super::compare::unnested(source);
-                let values = match (row_fields(row), row) {
-                    (Some(values), _) => values,
-                    (None, ast::Expr::Subquery(query)) => {
-                        return Err(self.unsupported("UPDATE … SET (…) = (SELECT …)", query.span()));
-                    }
-                    (None, value) if columns.len() == 1 => vec![value],
-                    (None, value) => {
-                        let message =
-                            "source for a multiple-column UPDATE item must be a sub-SELECT or ROW() expression";
-                        return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, value.span()));
-                    }
-                };
-                if values.len() != columns.len() {
-                    let message = "number of columns does not match number of values";
-                    return Err(self.error(SqlState::SYNTAX_ERROR, message, source.span()));
-                }
-                for (name, value) in columns.iter().zip(values) {
-                    self.assign_column(name, value, target, assignments)?;
-                }
-                Ok(())
-            }
-        }
-    }
-
-    fn assign_column(
-        &mut self,
-        name: &ast::ObjectName,
-        value: &ast::Expr,
-        (table, namespace): (&Table, &Namespace),
-        assignments: &mut Vec<(usize, Expr)>,
-    ) -> Result<()> {
-        let position = self.hidden_target(table, name)?.map_or_else(|| self.target_column(table, name), Ok)?;
-        let Some(stored) = table.columns.get(position) else { return Ok(()) };
-        if assignments.iter().any(|(other, _)| *other == position) {
-            let message = format!("multiple assignments to same column \"{}\"", stored.name);
-            return Err(self.error(SqlState::SYNTAX_ERROR, message, name.span()));
-        }
-        let scope = Scope { namespace, clause: Clause::Update };
-        let expression = if let Some(kind) = stored.crdt {
-            self.crdt_operand(table, (position, kind), value, scope)?
-        } else if is_default(value) {
-            self.default_of(stored)?
-        } else {
-            let bound = self.expression(value, scope)?;
-            self.assign(bound, &stored.name, stored.data_type, value.span())?
-        };
-        assignments.push((position, expression));
-        Ok(())
     }
 
     pub(super) fn truncate(&mut self, truncate: &ast::Truncate) -> Result<Define> {

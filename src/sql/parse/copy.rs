@@ -25,10 +25,7 @@ impl Reader<'_, '_> {
         let target = self.copy_target()?;
         self.accept("using");
         self.copy_options(&mut options)?;
-        let filter = from && self.accept("where");
-        if filter {
-            self.parser.parse_expr().map_err(|error| self.syntax(error))?;
-        }
+        let filter = (from && self.accept("where")).then(|| self.expression()).transpose()?;
         Ok(CopyTree { source, from, target, options, filter })
     }
 

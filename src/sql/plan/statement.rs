@@ -56,6 +56,8 @@ pub enum Body {
     Update(Update),
     Delete(Delete),
     ChangeFound(ChangeFound),
+    /// Any change through the write pipeline.
+    Write(Box<super::write::WritePlan>),
     Explain(Explain),
     /// Anything that changes the catalog.
     Define(crate::sql::define::Define),
@@ -66,7 +68,7 @@ pub enum Body {
 impl Body {
     /// Whether it changes rows.
     pub fn is_change(&self) -> bool {
-        matches!(self, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_))
+        matches!(self, Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) | Body::Write(_))
     }
 
     /// The name of a statement that changes rows, as tags and messages have it.
@@ -74,6 +76,7 @@ impl Body {
         match self {
             Body::Insert(_) => "INSERT",
             Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
+            Body::Write(write) => write.change.as_ref().map_or("SELECT", |change| change.source.command()),
             _ => "DELETE",
         }
     }
@@ -121,6 +124,7 @@ impl PointRead {
 pub struct Insert {
     pub table: Arc<catalog::Table>,
     pub input: Node,
+    /// Only for a multi-leader table.
     pub on_conflict: Option<OnConflict>,
     /// RETURNING, over the columns of `input`; of a row that was updated instead, over its new values.
     pub returning: Option<Vec<Expr>>,
@@ -165,8 +169,8 @@ pub struct Delete {
     pub returning: Option<Vec<Expr>>,
 }
 
-/// UPDATE or DELETE of rows that a whole query finds: with FROM or USING, or with a subquery that is run for each row.
-/// Multi-leader tables are always changed so; their hidden columns count among the table's here and in ON CONFLICT and RETURNING.
+/// UPDATE or DELETE of a multi-leader table, whose rows a query finds. Its hidden columns count among the table's here and in
+/// ON CONFLICT and RETURNING.
 #[derive(Clone, Debug)]
 pub struct ChangeFound {
     pub table: Arc<catalog::Table>,

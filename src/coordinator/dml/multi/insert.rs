@@ -107,7 +107,7 @@ impl Inserter {
                     let mut old = Batch { rows: 1, columns: reader.empty_columns() };
                     reader.push(&insert.key, &record, &mut old.columns)?;
                     let updating = || updated(&mutator, (&table, update), old, &values, &self.writer.context);
-                    execution.connection.preemptible().run(updating).await?
+                    execution.evaluate(updating).await?
                 }
             };
             let Some((mutation, shown)) = decided else { continue };

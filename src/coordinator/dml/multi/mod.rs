@@ -13,7 +13,7 @@ use super::insert::{insert_input, stored_values};
 use crate::{
     base::{batch::Batch, value::Value},
     catalog::Table,
-    coordinator::execution::{Execution, gather::next_of_query, kept::Kept, multi::each_scan, write::layout},
+    coordinator::execution::{Execution, kept::Kept, multi::each_scan, write::layout},
     error::{Error, Result},
     sql::{
         execute::output_types,
@@ -71,7 +71,7 @@ async fn modify_rows(
     let read_columns = types.len() - updated.map_or(0, <[usize]>::len);
     writer.return_also(&types[own..read_columns]);
     let may_repeat = has_join(&change.input);
-    while let Some(batch) = next_of_query(execution.connection, &mut query).await? {
+    while let Some(batch) = execution.next_batch(&mut query).await? {
         let (read, assigned) = batch.columns.split_at(read_columns);
         for row in 0..batch.rows {
             let Some(Value::Bytea(key)) = read.get(own).map(|keys| keys.value(row)) else {
@@ -107,9 +107,15 @@ fn read_values(table: &Table, batch: &Batch, row: usize) -> Vec<Value> {
 
 /// Whether a plan can put out a row of its table twice.
 fn has_join(node: &Node) -> bool {
+    has_node(node, |node| {
+        matches!(node, Node::HashJoin { .. } | Node::LoopJoin { .. } | Node::Nested { .. } | Node::Sequential { .. })
+    })
+}
+
+fn has_node(node: &Node, test: impl Fn(&Node) -> bool) -> bool {
     let mut pending = vec![node];
     while let Some(node) = pending.pop() {
-        if matches!(node, Node::HashJoin { .. } | Node::LoopJoin { .. }) {
+        if test(node) {
             return true;
         }
         pending.extend(node.inputs());
@@ -121,7 +127,9 @@ fn has_join(node: &Node) -> bool {
 fn scans_of(table: &Table, input: &Node, context: &Context) -> usize {
     let (subplans, mut count) = (context.correlated.iter().flat_map(|subplans| subplans.iter()), 0);
     for plan in subplans.map(|subplan| &subplan.plan).chain([input]) {
-        each_scan(plan, &mut |scan| count += usize::from(scan.table.id == table.id));
+        // The inner side of a nested plan runs again and again.
+        let weight = if has_node(plan, |node| matches!(node, Node::Nested { .. })) { 2 } else { 1 };
+        each_scan(plan, &mut |scan| count += weight * usize::from(scan.table.id == table.id));
     }
     count
 }

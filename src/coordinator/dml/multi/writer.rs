@@ -205,10 +205,10 @@ impl Writer {
             && columns.any(|(_, (_, column))| column.hidden.is_some() || column.crdt.is_some())
     }
 
-    async fn project(&mut self, execution: &Execution<'_>) -> Result<()> {
+    async fn project(&mut self, execution: &mut Execution<'_>) -> Result<()> {
         let Some(returning) = &self.returning else { return Ok(()) };
         let project = || self.returned.push_projected(returning, &self.shown, &self.context);
-        execution.connection.preemptible().run(project).await?;
+        execution.evaluate(project).await?;
         self.shown.clear();
         Ok(())
     }

@@ -1,0 +1,127 @@
+//! The rows of a COPY FROM that need more than parsing: the write pipeline, a WHERE, or defaults that call the coordinator.
+//!
+//! The task that reads the stream only collects them. The statement's own task then handles a few hundred at a time.
+
+use super::{
+    multi::Inserter,
+    pipeline::{
+        Pipeline, finish,
+        program::{evaluate, input_of, is_true},
+        rows::{Row, Stage},
+        triggers::begin_change,
+    },
+};
+use crate::{
+    base::value::Value,
+    catalog::trigger::TriggerEvent,
+    coordinator::execution::Execution,
+    error::{Error, Result},
+    sql::{
+        bind::write_rules::may_run_statements,
+        expr::Context,
+        plan::write::{RowProgram, TableRules},
+    },
+};
+use std::sync::Arc;
+
+const ROWS_AT_ONCE: usize = 512;
+const BYTES_AT_ONCE: usize = 1 << 20;
+
+/// Parsed rows, by stored position.
+#[derive(Default)]
+pub struct ParsedRows {
+    rows: Vec<Row>,
+    bytes: usize,
+}
+
+impl ParsedRows {
+    pub fn push(&mut self, values: Vec<Value>, line: u64) {
+        self.bytes += values.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum::<usize>();
+        self.rows.push(Row { new: values, line, ..Row::default() });
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.rows.len() >= ROWS_AT_ONCE || self.bytes >= BYTES_AT_ONCE
+    }
+}
+
+/// Completes and writes parsed rows.
+pub struct RowWriter {
+    context: Arc<Context>,
+    /// The stored positions that the stream lacks, and their defaults.
+    defaults: (Vec<usize>, RowProgram),
+    filter: Option<RowProgram>,
+    /// `None` for a multi-leader table.
+    pipeline: Option<(Pipeline, Stage)>,
+}
+
+impl RowWriter {
+    /// Fires the BEFORE STATEMENT triggers.
+    pub async fn begin(
+        execution: &mut Execution<'_>,
+        rules: Arc<TableRules>,
+        defaults: (Vec<usize>, RowProgram),
+        filter: Option<RowProgram>,
+        context: Arc<Context>,
+    ) -> Result<RowWriter> {
+        if rules.table.is_multi() {
+            return Ok(RowWriter { context, defaults, filter, pipeline: None });
+        }
+        let mut pipeline = Pipeline::new(execution, context.clone());
+        begin_change(execution, &mut pipeline, &rules, TriggerEvent::Insert, &[]).await?;
+        let may_load = !filter.iter().chain([&defaults.1]).flat_map(|it| &it.expressions).any(may_run_statements);
+        let stage = Stage::new(execution, &pipeline, &rules, TriggerEvent::Insert, &[]).loading(may_load);
+        Ok(RowWriter { context, defaults, filter, pipeline: Some((pipeline, stage)) })
+    }
+
+    /// Returns how many of the rows were inserted.
+    pub async fn write(
+        &mut self,
+        execution: &mut Execution<'_>,
+        ParsedRows { mut rows, .. }: ParsedRows,
+        inserter: Option<&mut Inserter>,
+    ) -> Result<u64> {
+        if rows.is_empty() {
+            return Ok(0);
+        }
+        let (positions, defaults) = &self.defaults;
+        let values =
+            evaluate(execution, defaults, input_of(defaults, &rows, |_, _| Value::Null), &self.context).await?;
+        for (position, column) in positions.iter().zip(&values.columns) {
+            rows.iter_mut().enumerate().for_each(|(number, row)| row.new[*position] = column.value(number));
+        }
+        if let Some(filter) = &self.filter {
+            let input = input_of(filter, &rows, |row, position| row.new[position].clone());
+            let (results, mut numbers) = (evaluate(execution, filter, input, &self.context).await?, 0..);
+            rows.retain(|_| numbers.next().is_some_and(|number| is_true(&results, 0, number)));
+        }
+        if let Some((pipeline, stage)) = &mut self.pipeline {
+            return Ok(stage.apply(execution, pipeline, rows, None).await?.len() as u64);
+        }
+        let inserter = inserter.ok_or_else(|| Error::internal("COPY has nothing to write its rows with"))?;
+        let count = rows.len() as u64;
+        for row in rows {
+            inserter.push(row.new, Some(row.line));
+            if inserter.is_full() {
+                inserter.decide(execution, None).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    /// After the last rows: checks constraints and fires AFTER triggers.
+    pub async fn finish(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        match &mut self.pipeline {
+            Some((pipeline, _)) => finish(execution, pipeline, false).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Ends the load after an error; returns the error to answer with.
+    pub async fn fail(&self, execution: &mut Execution<'_>, error: Error) -> Error {
+        match &self.pipeline {
+            Some((pipeline, _)) => pipeline.output.fail(execution, error).await,
+            None => error,
+        }
+    }
+}

@@ -1,0 +1,226 @@
+//! INSERT … ON CONFLICT: a row whose key exists is skipped, or updates the existing row.
+//!
+//! The keys are looked for at the statement's snapshot, and the result is written like any other change. If another
+//! transaction was faster, with the same key or with the updated row, the statement runs again at a later snapshot, or fails
+//! with 40001 (`session/retry.rs`). The snapshot does not show what the statement itself has done; [`Done`] remembers that.
+
+use super::{
+    Pipeline,
+    lookup::values_of,
+    output::Origin,
+    program::{StatementScope, evaluate_in, input_of, is_true},
+    rows::{Row, Stage, decode},
+};
+use crate::{
+    base::{ids::IndexId, key, sqlstate::SqlState, value::Value},
+    catalog::{Table, trigger::TriggerEvent},
+    coordinator::execution::{Execution, write::layout},
+    error::{Error, Result},
+    sql::{
+        execute::memory::Held,
+        modify::Layout,
+        plan::write::{Conflict, ConflictPrograms},
+    },
+};
+use std::collections::BTreeMap;
+
+/// Rows whose keys are looked for at the same time.
+const ROWS_AT_ONCE: usize = 64;
+/// What it takes to remember a key, besides its bytes.
+const REMEMBERED_BYTES: usize = 64;
+
+type Values = BTreeMap<Vec<u8>, Vec<u8>>;
+
+/// What the statement has done to a unique key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Done {
+    /// A row that it has inserted or updated has the key.
+    Written,
+    /// The row that had the key was updated, and has another one.
+    Freed,
+}
+
+/// What a proposed row meets.
+enum Found<'v> {
+    Nothing,
+    /// A row that the statement has written.
+    Own,
+    /// An older row: the key of the arbiter, and its value.
+    Entry(&'v [u8], &'v [u8]),
+}
+
+/// The state of one statement.
+pub struct Upsert<'p> {
+    conflict: &'p Conflict,
+    update: Option<(&'p ConflictPrograms, Stage)>,
+    /// Of the view at which the statement began.
+    origin: Origin,
+    done: BTreeMap<Vec<u8>, Done>,
+    held: Held,
+}
+
+impl<'p> Upsert<'p> {
+    pub fn new(
+        execution: &Execution<'_>,
+        pipeline: &Pipeline,
+        conflict: &'p Conflict,
+        insert: &Stage,
+        origin: Origin,
+    ) -> Upsert<'p> {
+        let stage = |update: &ConflictPrograms| {
+            Stage::new(execution, pipeline, &insert.rules, TriggerEvent::Update, &update.positions)
+        };
+        let update = conflict.update.as_ref().map(|update| (update, stage(update)));
+        let held = execution.connection.core.shard.scratch().budget().hold(0);
+        Upsert { conflict, update, origin, done: BTreeMap::new(), held }
+    }
+
+    /// Returns the rows that were inserted or updated.
+    pub async fn apply(
+        &mut self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (insert, scope): (&Stage, &StatementScope),
+        rows: Vec<Row>,
+    ) -> Result<Vec<Row>> {
+        let has_triggers = insert.takes_single_rows() || self.update.iter().any(|(_, it)| it.takes_single_rows());
+        let (mut rows, mut changed) = (rows.into_iter().peekable(), Vec::new());
+        pipeline.output.retries_duplicates = true;
+        while rows.peek().is_some() {
+            let part = rows.by_ref().take(if has_triggers { 1 } else { ROWS_AT_ONCE }).collect();
+            let proposed = insert.prepare(execution, pipeline, part, None).await?;
+            self.resolve(execution, pipeline, (insert, scope), proposed, &mut changed).await?;
+            execution.connection.core.shard.env().yield_if_needed().await;
+        }
+        Ok(changed)
+    }
+
+    async fn resolve(
+        &mut self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (insert, scope): (&Stage, &StatementScope),
+        proposed: Vec<Row>,
+        changed: &mut Vec<Row>,
+    ) -> Result<()> {
+        let (catalog, table) = (execution.connection.catalog(), &*insert.rules.table);
+        let layout = layout(&catalog, table)?;
+        let view = match pipeline.output.may_be_outdated(execution, self.origin) {
+            true => pipeline.output.current_view(execution).await?,
+            false => scope.view,
+        };
+        let (view, origin) = (view.of_table(table), pipeline.output.origin(view));
+        let keys = proposed.iter().map(|row| self.keys(table, &layout, &row.new)).collect::<Result<Vec<_>>>()?;
+        let unknown = keys.iter().flatten().filter(|key| !self.done.contains_key(*key)).cloned().collect();
+        let (entries, _entries_held) = values_of(execution, unknown, view).await?;
+        let behind = entries.iter().filter(|(key, _)| self.update.is_some() && !is_row(key));
+        let behind = behind.map(|(key, value)| row_key(table, &layout, key, value)).collect::<Result<_>>()?;
+        let (stored, _stored_held) = values_of(execution, behind, view).await?;
+        for (row, keys) in proposed.into_iter().zip(keys) {
+            let (key, value) = match (self.found(&keys, &entries), &self.update) {
+                (Found::Nothing, _) => {
+                    insert.store(execution, pipeline, std::slice::from_ref(&row)).await?;
+                    self.note(keys, Done::Written)?;
+                    changed.push(row);
+                    continue;
+                }
+                (_, None) => continue,
+                (Found::Own, Some(_)) => return Err(affected_twice()),
+                (Found::Entry(key, value), Some(_)) => (key, value),
+            };
+            let (is_row, key) = (is_row(key), row_key(table, &layout, key, value)?);
+            // Entry and row are written by the same transaction, so one snapshot sees both or none.
+            let value = if is_row { Some(value) } else { stored.get(&key).map(Vec::as_slice) };
+            let value = value.ok_or_else(|| {
+                Error::corrupt(format!("a unique index of table \"{}\" has an entry without a row", table.name))
+            })?;
+            execution.count_op(&catalog, table, &key);
+            let existing = Row { key, old: decode(&insert.rules, value)?, ..row };
+            for row in self.update(execution, pipeline, (existing, origin), scope).await? {
+                self.note(self.keys(table, &layout, &row.old)?, Done::Freed)?;
+                self.note(self.keys(table, &layout, &row.new)?, Done::Written)?;
+                changed.push(row);
+            }
+        }
+        Ok(())
+    }
+
+    /// Updates the existing row unless the condition or a trigger skips it. `row.new` is the proposed row.
+    async fn update(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (mut row, origin): (Row, Origin),
+        scope: &StatementScope,
+    ) -> Result<Vec<Row>> {
+        let Some((programs, stage)) = &self.update else { return Ok(Vec::new()) };
+        let live = &stage.rules.live;
+        let both = |row: &Row, place: usize| match live.get(place) {
+            Some(position) => row.old[*position].clone(),
+            None => row.new[live[place - live.len()]].clone(),
+        };
+        if let Some(condition) = &programs.condition {
+            let input = input_of(condition, std::slice::from_ref(&row), both);
+            if !is_true(&evaluate_in(execution, condition, input, scope).await?, 0, 0) {
+                return Ok(Vec::new());
+            }
+        }
+        let input = input_of(&programs.values, std::slice::from_ref(&row), both);
+        let values = evaluate_in(execution, &programs.values, input, scope).await?;
+        row.new.clone_from(&row.old);
+        programs
+            .positions
+            .iter()
+            .zip(&values.columns)
+            .for_each(|(position, column)| row.new[*position] = column.value(0));
+        stage.apply(execution, pipeline, vec![row], Some(origin)).await
+    }
+
+    /// The keys of a row in the arbiters. It has none where a NULL or a predicate exempts it.
+    fn keys(&self, table: &Table, layout: &Layout<'_>, values: &[Value]) -> Result<Vec<Vec<u8>>> {
+        let keys = self.conflict.clause.arbiters.iter().map(|id| match table.index(*id) {
+            Some(index) => layout.unique_prefix(index, values),
+            None => layout.row_key(values, 0).map(Some),
+        });
+        keys.filter_map(Result::transpose).collect()
+    }
+
+    fn found<'v>(&self, keys: &[Vec<u8>], entries: &'v Values) -> Found<'v> {
+        for key in keys {
+            match (self.done.get(key), entries.get_key_value(key)) {
+                (Some(Done::Freed), _) | (None, None) => {}
+                (Some(Done::Written), _) => return Found::Own,
+                (None, Some((key, value))) => return Found::Entry(key, value),
+            }
+        }
+        Found::Nothing
+    }
+
+    fn note(&mut self, keys: Vec<Vec<u8>>, done: Done) -> Result<()> {
+        for key in keys {
+            self.held.grow(key.len() + REMEMBERED_BYTES)?;
+            self.done.insert(key, done);
+        }
+        Ok(())
+    }
+}
+
+fn affected_twice() -> Error {
+    Error::new(SqlState::CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time")
+        .with_hint(
+            "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
+        )
+}
+
+/// Whether a key is that of a row, and not of an index entry.
+fn is_row(user_key: &[u8]) -> bool {
+    key::split(user_key).is_some_and(|(_, index, _, _)| index == IndexId::PRIMARY)
+}
+
+/// The key of the row that has the key of an arbiter.
+fn row_key(table: &Table, layout: &Layout<'_>, user_key: &[u8], value: &[u8]) -> Result<Vec<u8>> {
+    match key::split(user_key).and_then(|(_, index, _, _)| table.index(index)) {
+        Some(index) => layout.primary_key_from(table.entry_row_key(index, value)),
+        None => Ok(user_key.to_vec()),
+    }
+}

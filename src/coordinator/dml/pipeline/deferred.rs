@@ -1,0 +1,114 @@
+//! Deferred constraints: SET CONSTRAINTS, and the checks before a commit.
+
+use super::{Pipeline, events};
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::{Catalog, Table, constraint::Deferral},
+    coordinator::execution::Execution,
+    error::{Error, Result},
+    sql::plan::MultiUse,
+};
+
+/// Events that are run together.
+const EVENTS_AT_ONCE: usize = 4096;
+
+/// Runs all deferred checks and triggers of the transaction. After an error it must be rolled back.
+pub async fn run_deferred(execution: &mut Execution<'_>) -> Result<()> {
+    run_pending(execution, true).await
+}
+
+async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
+    if execution.connection.transaction.as_ref().is_none_or(|open| open.constraints.is_empty()) {
+        return Ok(());
+    }
+    // The state is that of the last statement, which may have used other tables.
+    execution.state.multi_use = MultiUse::None;
+    execution.state.planned_with = execution.connection.committed_catalog_version();
+    let (mut pipeline, mut next) = (Pipeline::without_statement(execution), 0);
+    loop {
+        let statement = pipeline.output.claim(execution);
+        let deferred = &mut execution.connection.open_transaction().constraints;
+        let events = deferred.take(&mut next, EVENTS_AT_ONCE, is_commit, statement);
+        if events.is_empty() {
+            return Ok(());
+        }
+        events::run(execution, &mut pipeline, events).await?;
+    }
+}
+
+/// SET CONSTRAINTS. Each name may have a schema; no names mean ALL.
+pub async fn set_constraints(
+    execution: &mut Execution<'_>,
+    names: &[(Option<String>, String)],
+    is_deferred: bool,
+) -> Result<()> {
+    if execution.is_autocommit() {
+        let message = "SET CONSTRAINTS can only be used in transaction blocks";
+        execution.connection.warning(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
+    }
+    let mut oids = Vec::from_iter(names.is_empty().then_some(None));
+    for (schema, name) in names {
+        for (oid, deferral) in constraints_named(execution, schema.as_deref(), name)? {
+            if is_deferred && !deferral.is_deferrable() {
+                return Err(Error::new(
+                    SqlState::WRONG_OBJECT_TYPE,
+                    format!("constraint \"{name}\" is not deferrable"),
+                ));
+            }
+            oids.push(Some(oid));
+        }
+    }
+    let budget = execution.connection.core.shard.scratch().budget().clone();
+    let open = execution.connection.open_transaction();
+    open.kv.begin_statement();
+    oids.into_iter().try_for_each(|oid| open.constraints.set_mode(oid, is_deferred, open.kv.statement(), &budget))?;
+    if is_deferred { Ok(()) } else { run_pending(execution, false).await }
+}
+
+/// All constraints of a name in the first schema that has any.
+fn constraints_named(execution: &Execution<'_>, schema: Option<&str>, name: &str) -> Result<Vec<(u32, Deferral)>> {
+    let (connection, catalog) = (&*execution.connection, execution.connection.catalog());
+    let catalog: &Catalog = &catalog;
+    let path = connection.with_scope(catalog, |scope| scope.search_path.to_vec());
+    let searched = schema.map_or(path, |schema| vec![schema.to_owned()]);
+    let mut schemas: Vec<_> =
+        searched.iter().filter_map(|it| catalog.resolve_schema(connection.database, it)).map(|it| it.id).collect();
+    match schema {
+        Some(schema) if schemas.is_empty() => {
+            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")));
+        }
+        Some(_) => {}
+        None => {
+            let temporary = catalog.tables().map(|table| table.schema).find(|id| catalog.is_temporary(*id));
+            schemas.splice(0..0, temporary);
+        }
+    }
+    for schema in schemas {
+        let all = catalog.tables().filter(|table| table.schema == schema).flat_map(|table| constraints_of(table));
+        let found: Vec<_> =
+            all.filter(|(other, ..)| *other == name).map(|(_, oid, deferral)| (oid, deferral)).collect();
+        if !found.is_empty() {
+            return Ok(found);
+        }
+    }
+    Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("constraint \"{name}\" does not exist")))
+}
+
+/// Names, the oids that events carry, and deferrability.
+fn constraints_of(table: &Table) -> impl Iterator<Item = (&str, u32, Deferral)> {
+    let primary = table.primary_key.iter().map(|key| (&*key.name, key.oid, Deferral::NotDeferrable));
+    let checks = table.checks.iter().map(|check| (&*check.name, check.oid, Deferral::NotDeferrable));
+    let unique = table.indexes.iter().filter(|index| index.constraint).map(|it| (&*it.name, it.oid, it.deferral));
+    let foreign = table.foreign_keys.iter().map(|key| (&*key.name, key.oid, key.deferral));
+    let triggers = table.triggers.iter().filter(|it| it.is_constraint).map(|it| (&*it.name, it.oid, it.deferral));
+    primary.chain(checks).chain(unique).chain(foreign).chain(triggers)
+}
+
+/// Fails with 55006 if a deferred check or trigger of a table is pending, since those hold values of its present columns.
+pub fn check_no_pending_events(execution: &Execution<'_>, table: &Table, command: &str) -> Result<()> {
+    if !execution.connection.transaction.as_ref().is_some_and(|open| open.constraints.has_events_of(table.id)) {
+        return Ok(());
+    }
+    let message = format!("cannot {command} \"{}\" because it has pending trigger events", table.name);
+    Err(Error::new(SqlState::OBJECT_IN_USE, message).with_hint("Run SET CONSTRAINTS ALL IMMEDIATE first."))
+}

@@ -1,0 +1,142 @@
+//! The events of a statement, and their order.
+
+use super::{Pipeline, foreign_keys, triggers, unique};
+use crate::{
+    base::ids::TableId,
+    coordinator::{
+        execution::Execution,
+        state::constraints::{Event, EventKind},
+    },
+    error::Result,
+    sql::execute::memory::{Budget, Held},
+};
+
+/// From this size on, checks that already pass are taken out of the queue before the statement ends.
+const EARLY_CHECK_BYTES: usize = 8 << 20;
+
+/// Events in the order of their rows. They count as memory of the statement.
+pub struct EventQueue {
+    events: Vec<Event>,
+    held: Held,
+    early_check_bytes: usize,
+}
+
+impl EventQueue {
+    pub fn new(budget: &Budget) -> EventQueue {
+        let early_check_bytes = EARLY_CHECK_BYTES.min(budget.limit() / 8);
+        EventQueue { events: Vec::new(), held: budget.hold(0), early_check_bytes }
+    }
+
+    /// 53200 when the core has no memory for it.
+    pub fn push(&mut self, event: Event) -> Result<()> {
+        self.held.grow(event.bytes())?;
+        self.events.push(event);
+        Ok(())
+    }
+
+    pub fn has_events_of(&self, table: TableId) -> bool {
+        self.events.iter().any(|event| event.table == table)
+    }
+
+    /// Whether [`shrink`] is due.
+    pub fn is_large(&self) -> bool {
+        self.held.bytes() > self.early_check_bytes
+    }
+
+    /// Empties it. The events count as memory for as long as the second result lives.
+    fn take(&mut self, budget: &Budget) -> (Vec<Event>, Held) {
+        (std::mem::take(&mut self.events), std::mem::replace(&mut self.held, budget.hold(0)))
+    }
+}
+
+/// Runs or defers all events, and sends the last writes. With `may_commit` an implicit transaction may end with them.
+pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_commit: bool) -> Result<()> {
+    let is_done = |pipeline: &Pipeline| pipeline.events.events.is_empty() && pipeline.statement_triggers.is_empty();
+    if may_commit && is_done(pipeline) {
+        return pipeline.output.deliver(execution).await;
+    }
+    loop {
+        pipeline.output.flush(execution).await?;
+        pipeline.output.retries_duplicates = false;
+        if is_done(pipeline) {
+            return Ok(());
+        }
+        let budget = execution.connection.core.shard.scratch().budget().clone();
+        let (events, held) = pipeline.events.take(&budget);
+        let statement = pipeline.output.claim(execution);
+        let deferred = &mut execution.connection.open_transaction().constraints;
+        let mut immediate = Vec::with_capacity(events.len());
+        for event in events {
+            match deferred.is_deferred(&event) {
+                true => deferred.defer(event, statement, &budget)?,
+                false => immediate.push(event),
+            }
+        }
+        Box::pin(run(execution, pipeline, immediate)).await?;
+        drop(held);
+        Box::pin(triggers::end_changes(execution, pipeline)).await?;
+    }
+}
+
+/// Runs events: first those of constraints, each constraint's together, and then the triggers in the order of their rows.
+pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events: Vec<Event>) -> Result<()> {
+    let (groups, calls) = by_constraint(events);
+    for group in groups {
+        match group.first().map(|event| &event.kind) {
+            Some(EventKind::Referencing(_)) => foreign_keys::check_referencing(execution, pipeline, group).await?,
+            Some(EventKind::Referenced { .. }) => foreign_keys::run_actions(execution, pipeline, group).await?,
+            _ => unique::check(execution, pipeline, group).await?,
+        }
+    }
+    for Event { table, oid, kind, .. } in calls {
+        let EventKind::Trigger { event, old, new } = kind else { continue };
+        // The table or the trigger of a deferred event may have been dropped.
+        if execution.connection.catalog().table(table).is_none() {
+            continue;
+        }
+        let rules = pipeline.rules_of(execution, table).await?;
+        if let Some(place) = rules.triggers.iter().position(|(trigger, _)| trigger.oid == oid) {
+            triggers::call(execution, pipeline, (&rules, place), event, (old, new)).await?;
+        }
+    }
+    Ok(())
+}
+
+/// The events of each constraint and side, in the order in which they first occur; and those of triggers.
+fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
+    let class = |event: &Event| match &event.kind {
+        EventKind::Referenced { new, .. } => (event.oid, 1 + u8::from(new.is_some())),
+        _ => (event.oid, 0),
+    };
+    let (mut groups, mut calls): (Vec<Vec<Event>>, _) = (Vec::new(), Vec::new());
+    for event in events {
+        if matches!(event.kind, EventKind::Trigger { .. }) {
+            calls.push(event);
+            continue;
+        }
+        match groups.iter_mut().find(|group| class(&group[0]) == class(&event)) {
+            Some(group) => group.push(event),
+            None => groups.push(vec![event]),
+        }
+    }
+    (groups, calls)
+}
+
+/// Drops the foreign key events that are settled already, so that a statement of any size needs little memory for them.
+/// Whatever could unsettle one later is a change of the other table, which has its own event.
+pub async fn shrink(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
+    let (events, held) = pipeline.events.take(&execution.connection.core.shard.scratch().budget().clone());
+    let (groups, mut remaining) = by_constraint(events);
+    for group in groups {
+        remaining.extend(match group.first().map(|event| &event.kind) {
+            Some(EventKind::Referencing(_)) => foreign_keys::without_parent(execution, pipeline, group).await?,
+            Some(EventKind::Referenced { .. }) => foreign_keys::with_children(execution, pipeline, group).await?,
+            _ => group,
+        });
+    }
+    drop(held);
+    remaining.into_iter().try_for_each(|event| pipeline.events.push(event))?;
+    let queue = &mut pipeline.events;
+    queue.early_check_bytes = queue.early_check_bytes.max(2 * queue.held.bytes());
+    Ok(())
+}

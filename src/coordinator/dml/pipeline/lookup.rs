@@ -1,0 +1,124 @@
+//! Reads that constraints need: rows by the values of some columns, and values by their keys.
+
+use super::{
+    Pipeline, bind,
+    output::Origin,
+    rows::{Row, by_position},
+};
+use crate::{
+    base::{key, types::DataType, value::Value},
+    catalog::Table,
+    coordinator::execution::{Execution, gather::Query},
+    error::{Error, Result},
+    sql::{
+        bind::write_rules::rows_with_keys,
+        execute::memory::Held,
+        expr::{Context, convert::convert},
+    },
+    txn::{ReadView, Snapshot},
+};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// Keys that one query looks for.
+const KEYS_AT_ONCE: usize = 1024;
+/// The same for keys of several columns, where the query finds every combination of their values.
+const COMPOSITE_KEYS_AT_ONCE: usize = 32;
+
+/// How many keys of these columns one [`Lookup`] should take.
+pub fn keys_at_once(positions: &[usize]) -> usize {
+    if positions.len() > 1 { COMPOSITE_KEYS_AT_ONCE } else { KEYS_AT_ONCE }
+}
+
+/// A query for the rows that have one of some keys. It sees all that is committed, not only the transaction's snapshot.
+pub struct Lookup<'t> {
+    table: &'t Table,
+    positions: &'t [usize],
+    columns: Vec<usize>,
+    /// The place of each key among those given; of equal ones, the first.
+    wanted: BTreeMap<Vec<u8>, usize>,
+    query: Query,
+    pub view: ReadView,
+    pub origin: Origin,
+    _snapshot: Rc<Snapshot>,
+}
+
+impl<'t> Lookup<'t> {
+    /// Looks for `keys`, in the types of the columns at `positions`. It reads those and `columns`.
+    /// With no positions and one empty key it finds all rows.
+    pub async fn start(
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        (table, positions): (&'t Arc<Table>, &'t [usize]),
+        keys: &[Vec<Value>],
+        columns: &[usize],
+    ) -> Result<Lookup<'t>> {
+        let mut columns = [columns, positions].concat();
+        columns.sort_unstable();
+        columns.dedup();
+        let plan = bind(execution, |context| Ok(rows_with_keys(table, &columns, positions, keys, context))).await?;
+        let wanted = keys.iter().enumerate().rev().map(|(place, key)| (identity(table, positions, key), place));
+        let wanted = wanted.collect();
+        let (view, snapshot) = pipeline.output.latest_view(execution).await?;
+        let query = execution.query_at(&plan, pipeline.context.clone(), view, None)?;
+        let origin = pipeline.output.origin(view);
+        Ok(Lookup { table, positions, columns, wanted, query, view, origin, _snapshot: snapshot })
+    }
+
+    /// The next rows, as old rows whose `place` is that of their key; `None` after the last.
+    pub async fn next(&mut self, execution: &mut Execution<'_>) -> Result<Option<Vec<Row>>> {
+        let Some(batch) = execution.next_batch(&mut self.query).await? else { return Ok(None) };
+        let mut rows = Vec::with_capacity(batch.rows);
+        for number in 0..batch.rows {
+            let old = by_position(self.table, &self.columns, batch.columns.iter().map(|column| column.value(number)));
+            let found = identity(self.table, self.positions, self.positions.iter().map(|position| &old[*position]));
+            let Some(&place) = self.wanted.get(&found) else { continue };
+            rows.push(Row {
+                key: row_key(batch.columns.last().map(|keys| keys.value(number)))?,
+                old,
+                place,
+                ..Row::default()
+            });
+        }
+        Ok(Some(rows))
+    }
+}
+
+/// The user key that a scan has put out.
+pub fn row_key(value: Option<Value>) -> Result<Vec<u8>> {
+    match value {
+        Some(Value::Bytea(key)) => Ok(key.to_vec()),
+        _ => Err(Error::internal("a row that is to be changed came without its key")),
+    }
+}
+
+/// Bytes that are equal exactly if the values of these columns are.
+pub fn identity<'v>(table: &Table, positions: &[usize], values: impl IntoIterator<Item = &'v Value>) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    for (position, value) in positions.iter().zip(values) {
+        key::encode_value(value, table.columns[*position].data_type.with_value_keys(), false, false, &mut bytes);
+    }
+    bytes
+}
+
+/// The value of another type that equals `value`, if that type has one.
+pub fn exactly_as(value: &Value, from: DataType, to: DataType, context: &Context) -> Option<Value> {
+    if (from.kind, from.array) == (to.kind, to.array) || value.is_null() {
+        return Some(value.clone());
+    }
+    let converted = convert(value, from, to.bare(), false, context).ok()?;
+    let back = convert(&converted, to, from.bare(), false, context).ok()?;
+    back.compare_as(value, from).is_eq().then_some(converted)
+}
+
+/// Those of some user keys that have a value, with their values, and the memory that these hold.
+pub async fn values_of(
+    execution: &mut Execution<'_>,
+    keys: Vec<Vec<u8>>,
+    view: ReadView,
+) -> Result<(BTreeMap<Vec<u8>, Vec<u8>>, Held)> {
+    let cancel = execution.connection.cancel.clone();
+    let mut held = execution.connection.core.shard.scratch().budget().hold(0);
+    let reading = execution.transaction().get_many(view, keys, |bytes| held.grow(bytes));
+    let values = cancel.race(reading).await?.into_iter().collect();
+    Ok((values, held))
+}

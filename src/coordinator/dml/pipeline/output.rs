@@ -1,0 +1,160 @@
+//! The unsent writes of the pipeline, and the statement numbers under which it sends them.
+
+use crate::{
+    base::{ids::TableId, sqlstate::SqlState, time::Timestamp, write::Write},
+    catalog::Table,
+    coordinator::{
+        dml::insert::Outlet,
+        execution::{
+            Execution,
+            write::{batch_for, deliver_writes, end_load, fail_load, route_writes, send_packs, send_writes},
+        },
+    },
+    error::{Error, Result},
+    txn::{ReadView, Snapshot},
+};
+use std::rc::Rc;
+
+/// Collects writes, for one table at a time.
+pub struct Output {
+    pending: Option<(TableId, Outlet)>,
+    /// The pipeline's latest statement number. Any later one belongs to a nested statement.
+    statement: u32,
+    /// How often nested statements were found to have written.
+    nested_writes: u32,
+    /// For ON CONFLICT: a key that was inserted since the snapshot only means that the snapshot is too old.
+    pub retries_duplicates: bool,
+}
+
+/// When some rows were read.
+#[derive(Clone, Copy)]
+pub struct Origin {
+    pub snapshot: Timestamp,
+    nested_writes: u32,
+    /// An earlier WITH query of the statement has changed their table since. Rows that it changed are skipped.
+    pub follows_with_query: bool,
+}
+
+impl Output {
+    pub(super) fn new(execution: &mut Execution<'_>) -> Output {
+        let mut output = Output { pending: None, statement: 0, nested_writes: 0, retries_duplicates: false };
+        output.renumber(execution);
+        output
+    }
+
+    /// Begins a statement number. Those since the last [`Output::claim`] count as the pipeline's own.
+    pub fn renumber(&mut self, execution: &mut Execution<'_>) {
+        let transaction = &mut execution.connection.open_transaction().kv;
+        transaction.begin_statement();
+        self.statement = transaction.statement();
+    }
+
+    /// The current statement number, which is a new one if a nested statement has used any.
+    pub fn claim(&mut self, execution: &mut Execution<'_>) -> u32 {
+        if execution.connection.open_transaction().kv.statement() != self.statement {
+            self.nested_writes += 1;
+            self.renumber(execution);
+        }
+        self.statement
+    }
+
+    /// The origin of rows that are read at a view that was just taken.
+    pub fn origin(&self, view: ReadView) -> Origin {
+        Origin { snapshot: view.snapshot, nested_writes: self.nested_writes, follows_with_query: false }
+    }
+
+    /// Whether this transaction may have changed rows since they were read, other than by the stage that has them.
+    pub fn may_be_outdated(&mut self, execution: &mut Execution<'_>, origin: Origin) -> bool {
+        self.claim(execution);
+        origin.follows_with_query || origin.nested_writes != self.nested_writes
+    }
+
+    /// Adds writes. With `may_load` they become a bulk load once they are many.
+    pub async fn push(
+        &mut self,
+        execution: &mut Execution<'_>,
+        table: &Table,
+        (writes, line): (Vec<Write>, u64),
+        may_load: bool,
+    ) -> Result<()> {
+        if self.pending.as_ref().is_some_and(|(other, _)| *other != table.id) {
+            self.flush(execution).await?;
+        }
+        self.claim(execution);
+        let (_, outlet) =
+            self.pending.get_or_insert_with(|| (table.id, Outlet::Few(batch_for(execution.connection, table))));
+        let sent = match outlet {
+            Outlet::Few(batch) if !may_load => route_writes(execution, batch, writes).await,
+            _ => {
+                // A load tells the line of a duplicate key.
+                if line > 0 {
+                    outlet.begin_load()?;
+                }
+                writes.into_iter().try_for_each(|write| outlet.push(write, line))?;
+                match outlet {
+                    Outlet::Many(loader) if loader.is_full() => send_packs(execution, loader).await,
+                    _ => Ok(()),
+                }
+            }
+        };
+        sent.map_err(|error| self.explained(error))
+    }
+
+    /// Sends all writes, and waits until they are checked.
+    pub async fn flush(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        self.claim(execution);
+        match &mut self.pending {
+            None => return Ok(()),
+            Some((_, Outlet::Few(batch))) => {
+                let sent = send_writes(execution, batch, None).await;
+                sent.map_err(|error| self.explained(error))?;
+            }
+            Some((_, Outlet::Many(loader))) => {
+                end_load(execution, loader).await?;
+                // A load has its statement number for itself.
+                self.renumber(execution);
+            }
+        }
+        self.pending = None;
+        Ok(())
+    }
+
+    /// The same when nothing follows in the statement: an implicit transaction may commit with the writes.
+    pub async fn deliver(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        self.claim(execution);
+        let Some((_, Outlet::Few(batch))) = &mut self.pending else { return self.flush(execution).await };
+        let delivered = deliver_writes(execution, batch).await;
+        self.pending = None;
+        delivered.map_err(|error| self.explained(error))
+    }
+
+    /// Ends a bulk load of a statement that has failed; returns the error to answer with.
+    pub async fn fail(&self, execution: &mut Execution<'_>, error: Error) -> Error {
+        match &self.pending {
+            Some((_, Outlet::Many(loader))) => fail_load(execution, &loader.flight(), error).await,
+            _ => error,
+        }
+    }
+
+    /// The transaction's snapshot with all of its writes so far.
+    pub async fn current_view(&mut self, execution: &mut Execution<'_>) -> Result<ReadView> {
+        self.flush(execution).await?;
+        let view = execution.read_view();
+        self.renumber(execution);
+        Ok(view)
+    }
+
+    /// All that is committed by now, with the transaction's writes so far. It can be read while the snapshot lives.
+    pub async fn latest_view(&mut self, execution: &mut Execution<'_>) -> Result<(ReadView, Rc<Snapshot>)> {
+        self.flush(execution).await?;
+        execution.transaction();
+        let (view, snapshot) = execution.connection.latest_view().await?;
+        self.renumber(execution);
+        Ok((ReadView { schema: execution.schema_version(), ..view }, snapshot))
+    }
+
+    fn explained(&self, error: Error) -> Error {
+        let is_late = error.state() == SqlState::UNIQUE_VIOLATION && error.is_stale_snapshot();
+        if is_late && self.retries_duplicates { crate::txn::stale_snapshot() } else { error }
+    }
+}

@@ -1,0 +1,329 @@
+//! The steps that a changed row takes, in PostgreSQL's order.
+
+use super::{
+    Pipeline,
+    foreign_keys::{self, Link},
+    output::Origin,
+    program::{evaluate, input_of},
+    triggers::RowTriggers,
+    unique,
+};
+use crate::{
+    base::{
+        batch::{Batch, Column},
+        row,
+        sqlstate::SqlState,
+        value::Value,
+    },
+    catalog::{Table, show_value, trigger::TriggerEvent},
+    coordinator::{
+        dml::insert::{count_row, row_id_nearby},
+        execution::{
+            Execution,
+            write::{ROWS_BETWEEN_YIELDS, layout},
+        },
+    },
+    error::{Error, Result},
+    sql::plan::write::{RowProgram, TableRules},
+    txn::ReadView,
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+/// A row on its way through the pipeline. Values are by stored position; [`Stage::prepare`] appends those of index keys.
+#[derive(Default)]
+pub struct Row {
+    /// The user key of the old row.
+    pub key: Vec<u8>,
+    /// Empty for an insert.
+    pub old: Vec<Value>,
+    /// Empty for a delete.
+    pub new: Vec<Value>,
+    /// Its place in the batch that it came from.
+    pub place: usize,
+    /// Its line of COPY, or 0.
+    pub line: u64,
+}
+
+impl Row {
+    /// The new values, or the old ones of a deleted row.
+    pub fn values(&self) -> &[Value] {
+        if self.new.is_empty() { &self.old } else { &self.new }
+    }
+
+    /// Whether an update has changed any of these positions. An insert or a delete changes all.
+    pub fn changes(&self, positions: &[usize]) -> bool {
+        let is_same = |position: &usize| match (&self.old[*position], &self.new[*position]) {
+            (Value::Null, Value::Null) => true,
+            (Value::Null, _) | (_, Value::Null) => false,
+            (old, new) => old.compare(new).is_eq(),
+        };
+        self.old.is_empty() || self.new.is_empty() || !positions.iter().all(is_same)
+    }
+
+    fn located(&self, error: Error) -> Error {
+        if self.line > 0 && error.context().is_none() { error.with_row(self.line) } else { error }
+    }
+}
+
+/// One kind of change of one table.
+pub struct Stage {
+    pub rules: Arc<TableRules>,
+    pub event: TriggerEvent,
+    triggers: RowTriggers,
+    links: Vec<Link>,
+    /// Its writes may become a bulk load.
+    may_load: bool,
+}
+
+impl Stage {
+    /// `assigned` are the stored positions that an UPDATE sets.
+    pub fn new(
+        execution: &Execution<'_>,
+        pipeline: &Pipeline,
+        rules: &Arc<TableRules>,
+        event: TriggerEvent,
+        assigned: &[usize],
+    ) -> Stage {
+        let has_links = !pipeline.as_replica && !rules.table.foreign_keys_disabled;
+        let links = has_links.then(|| foreign_keys::links(&execution.connection.catalog(), &rules.table, event));
+        let triggers = RowTriggers::new(rules, event, assigned, pipeline.as_replica);
+        Stage { rules: rules.clone(), event, triggers, links: links.unwrap_or_default(), may_load: false }
+    }
+
+    /// Lets inserts become a bulk load, unless the table's rules may run other statements meanwhile.
+    pub fn loading(self, is_allowed: bool) -> Stage {
+        let mut expressions = self.rules.programs().flat_map(|program| &program.expressions);
+        let runs_statements = expressions.any(crate::sql::bind::write_rules::may_run_statements);
+        let may_load = is_allowed && !self.triggers.has_before() && !runs_statements;
+        drop(expressions);
+        Stage { may_load, ..self }
+    }
+
+    /// Whether each row must be written before the next one begins, so that its triggers see the earlier ones.
+    pub fn takes_single_rows(&self) -> bool {
+        self.triggers.has_before()
+    }
+
+    /// Changes rows; returns those that were not skipped, with their final values. `origin` is `None` for inserts.
+    pub async fn apply(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rows: Vec<Row>,
+        origin: Option<Origin>,
+    ) -> Result<Vec<Row>> {
+        let at_once = if self.takes_single_rows() { 1 } else { rows.len() };
+        let (mut rows, mut changed) = (rows.into_iter().peekable(), Vec::new());
+        while rows.peek().is_some() {
+            let part = self.prepare(execution, pipeline, rows.by_ref().take(at_once).collect(), origin).await?;
+            self.store(execution, pipeline, &part).await?;
+            changed.extend(part);
+        }
+        Ok(changed)
+    }
+
+    /// All steps before the writes.
+    pub async fn prepare(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        mut rows: Vec<Row>,
+        origin: Option<Origin>,
+    ) -> Result<Vec<Row>> {
+        let (rules, has_new) = (&*self.rules, self.event != TriggerEvent::Delete);
+        let domains = rules.domains.as_ref().filter(|_| has_new);
+        if let Some(domains) = domains {
+            of_new_rows(execution, pipeline, domains, &rows).await?;
+        }
+        if self.triggers.has_before() {
+            rows = Box::pin(self.triggers.fire_before(execution, pipeline, rules, rows)).await?;
+            if let Some(domains) = domains {
+                of_new_rows(execution, pipeline, domains, &rows).await?;
+            }
+        }
+        if rules.is_view || rows.is_empty() {
+            return Ok(rows);
+        }
+        if let Some(origin) = origin.filter(|origin| pipeline.output.may_be_outdated(execution, *origin)) {
+            rows = Box::pin(without_outdated(execution, pipeline, self, rows, origin)).await?;
+        }
+        if has_new {
+            complete_new_rows(execution, pipeline, rules, &mut rows).await?;
+        }
+        if let Some(keys) = &rules.index_values {
+            add_index_values(execution, pipeline, keys, self.event, &mut rows).await?;
+        }
+        Ok(rows)
+    }
+
+    /// Makes the writes of prepared rows, and queues their events.
+    pub async fn store(&self, execution: &mut Execution<'_>, pipeline: &mut Pipeline, rows: &[Row]) -> Result<()> {
+        if self.rules.is_view || rows.is_empty() {
+            return Ok(());
+        }
+        let (catalog, table) = (execution.connection.catalog(), &*self.rules.table);
+        let layout = layout(&catalog, table)?;
+        for (number, row) in rows.iter().enumerate() {
+            let writes = match self.event {
+                TriggerEvent::Insert if rows.len() == 1 && row.line == 0 => {
+                    layout.insert(&row.new, row_id_nearby(execution, table, &layout, &catalog)?)
+                }
+                TriggerEvent::Insert => layout.insert(&row.new, execution.connection.core.row_id(table)),
+                TriggerEvent::Update => layout.update(&row.key, &row.old, &row.new),
+                TriggerEvent::Delete | TriggerEvent::Truncate => layout.delete(&row.key, &row.old),
+            };
+            let writes = writes.map_err(|error| row.located(error))?;
+            if self.event == TriggerEvent::Insert && row.line == 0 {
+                count_row(execution, &catalog, table, &writes);
+            }
+            pipeline.output.push(execution, table, (writes, row.line), self.may_load).await?;
+            unique::queue(pipeline, table, &layout, row)?;
+            self.links.iter().try_for_each(|link| link.queue(pipeline, table, row))?;
+            if number % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
+                execution.connection.cancel.check()?;
+                execution.connection.core.shard.env().yield_if_needed().await;
+            }
+        }
+        self.triggers.queue_after(execution, pipeline, &self.rules, rows).await?;
+        if pipeline.events.is_large() {
+            Box::pin(super::events::shrink(execution, pipeline)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Evaluates a program for the new values. Where rows have lines, an error names the first one that causes it.
+async fn of_new_rows(
+    execution: &mut Execution<'_>,
+    pipeline: &Pipeline,
+    program: &RowProgram,
+    rows: &[Row],
+) -> Result<Batch> {
+    let input = |rows| input_of(program, rows, |row: &Row, position| row.new[position].clone());
+    let error = match evaluate(execution, program, input(rows), &pipeline.context).await {
+        Err(error) if rows.first().is_some_and(|row| row.line > 0) => error,
+        evaluated => return evaluated,
+    };
+    if !program.expressions.iter().any(crate::sql::plan::expressions::needs_coordinator) {
+        for row in rows {
+            let values = Box::pin(evaluate(execution, program, input(std::slice::from_ref(row)), &pipeline.context));
+            values.await.map_err(|error| row.located(error))?;
+        }
+    }
+    Err(error)
+}
+
+/// Generated columns, NOT NULL and CHECK.
+async fn complete_new_rows(
+    execution: &mut Execution<'_>,
+    pipeline: &Pipeline,
+    rules: &TableRules,
+    rows: &mut [Row],
+) -> Result<()> {
+    if let Some((positions, program)) = &rules.generated {
+        let values = of_new_rows(execution, pipeline, program, rows).await?;
+        for (position, column) in positions.iter().zip(&values.columns) {
+            rows.iter_mut().enumerate().for_each(|(number, row)| row.new[*position] = column.value(number));
+        }
+    }
+    let table = &*rules.table;
+    let null_column = |row: &Row| table.live_columns().find(|(at, column)| column.not_null && row.new[*at].is_null());
+    // The checks of the rows before the first NULL come first.
+    let complete = rows.iter().take_while(|row| null_column(row).is_none()).count();
+    if let Some((names, program)) = &rules.checks {
+        let results = of_new_rows(execution, pipeline, program, &rows[..complete]).await?;
+        for (number, row) in rows[..complete].iter().enumerate() {
+            let failed = results.columns.iter().position(|result| matches!(result.value(number), Value::Bool(false)));
+            if let Some(name) = failed.map(|place| &names[place]) {
+                let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
+                return Err(violation(SqlState::CHECK_VIOLATION, message, rules, row).with_constraint(name));
+            }
+        }
+    }
+    let Some((row, (_, column))) = rows.get(complete).and_then(|row| Some((row, null_column(row)?))) else {
+        return Ok(());
+    };
+    let message =
+        format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
+    Err(violation(SqlState::NOT_NULL_VIOLATION, message, rules, row).with_column(&column.name))
+}
+
+fn violation(state: SqlState, message: String, rules: &TableRules, row: &Row) -> Error {
+    let error = Error::new(state, message).with_detail(failing_row(&rules.table, &row.new));
+    row.located(error.with_table(&rules.schema, &rules.table.name))
+}
+
+/// The detail of an error about a new row.
+pub fn failing_row(table: &Table, values: &[Value]) -> String {
+    let shown = table.live_columns().map(|(position, column)| show_value(&values[position], column.data_type));
+    format!("Failing row contains ({}).", shown.collect::<Vec<_>>().join(", "))
+}
+
+async fn add_index_values(
+    execution: &mut Execution<'_>,
+    pipeline: &Pipeline,
+    program: &RowProgram,
+    event: TriggerEvent,
+    rows: &mut [Row],
+) -> Result<()> {
+    let of_row = |values: &Batch, number| values.columns.iter().map(|column| column.value(number)).collect::<Vec<_>>();
+    if event != TriggerEvent::Delete {
+        let values = of_new_rows(execution, pipeline, program, rows).await?;
+        rows.iter_mut().enumerate().for_each(|(number, row)| row.new.extend(of_row(&values, number)));
+    }
+    if event != TriggerEvent::Insert {
+        let input = input_of(program, rows, |row, position| row.old[position].clone());
+        let values = evaluate(execution, program, input, &pipeline.context).await?;
+        rows.iter_mut().enumerate().for_each(|(number, row)| row.old.extend(of_row(&values, number)));
+    }
+    Ok(())
+}
+
+/// Reads the old rows again. Writing over one that this transaction has changed meanwhile would lose that change and leave
+/// its index entries behind.
+async fn without_outdated(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    stage: &Stage,
+    mut rows: Vec<Row>,
+    origin: Origin,
+) -> Result<Vec<Row>> {
+    let (catalog, table) = (execution.connection.catalog(), &*stage.rules.table);
+    let view = ReadView { snapshot: origin.snapshot, ..pipeline.output.current_view(execution).await? };
+    let keys = rows.iter().map(|row| row.key.clone()).collect();
+    let (stored, _held) = super::lookup::values_of(execution, keys, view.of_table(table)).await?;
+    let (layout, count) = (layout(&catalog, table)?, rows.len());
+    let mut current = BTreeMap::new();
+    for (key, bytes) in stored {
+        current.insert(key, layout.encode(&decode(&stage.rules, &bytes)?));
+    }
+    rows.retain(|row| current.get(&row.key).is_some_and(|current| *current == layout.encode(&row.old)));
+    if rows.len() == count || origin.follows_with_query {
+        return Ok(rows);
+    }
+    let verb = if stage.event == TriggerEvent::Delete { "deleted" } else { "updated" };
+    let message = format!("tuple to be {verb} was already modified by an operation triggered by the current command");
+    Err(Error::new(SqlState::TRIGGERED_DATA_CHANGE_VIOLATION, message)
+        .with_hint("Consider using an AFTER trigger instead of a BEFORE trigger to propagate changes to other rows."))
+}
+
+/// The values of a stored row.
+pub fn decode(rules: &TableRules, stored: &[u8]) -> Result<Vec<Value>> {
+    let live = rules.table.live_columns().map(|(_, column)| Ok((column.data_type, column.missing_value()?)));
+    let wanted = live.collect::<Result<Vec<_>>>()?;
+    let mut columns: Vec<Column> = wanted.iter().map(|(data_type, _)| Column::new(*data_type)).collect();
+    row::decode_columns(stored, &rules.live, &wanted, &mut columns)?;
+    Ok(by_position(&rules.table, &rules.live, columns.iter().map(|column| column.value(0))))
+}
+
+/// A row with values at some stored positions, and NULL elsewhere.
+pub fn by_position(table: &Table, positions: &[usize], values: impl IntoIterator<Item = Value>) -> Vec<Value> {
+    let mut row = vec![Value::Null; table.columns.len()];
+    positions.iter().zip(values).for_each(|(position, value)| row[*position] = value);
+    row
+}
+
+/// The values of a row at some stored positions.
+pub fn at_positions(values: &[Value], positions: &[usize]) -> Vec<Value> {
+    positions.iter().map(|position| values[*position].clone()).collect()
+}

@@ -1,0 +1,238 @@
+//! Decides which triggers fire, and when.
+
+use super::{
+    Pipeline,
+    program::{evaluate, input_of, is_true},
+    rows::{Row, at_positions, by_position},
+};
+use crate::{
+    base::{ids::TableId, value::Value},
+    catalog::trigger::{Trigger, TriggerEvent, TriggerTiming},
+    coordinator::{
+        execution::{
+            Execution,
+            nested::{TriggerCall, call_trigger},
+        },
+        state::constraints::{Event, EventKind},
+    },
+    error::Result,
+    sql::plan::write::TableRules,
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The row triggers of one kind of change, as places in [`TableRules::triggers`].
+pub struct RowTriggers {
+    event: TriggerEvent,
+    /// BEFORE, or INSTEAD OF for a view.
+    before: Vec<usize>,
+    after: Vec<usize>,
+}
+
+/// The statement triggers of a statement. Each fires once, however many actions change its table.
+#[derive(Default)]
+pub struct StatementTriggers {
+    /// BEFORE triggers that have fired, by their oids.
+    fired: BTreeSet<(u32, TriggerEvent)>,
+    /// AFTER triggers that are still to fire, the last one first.
+    pending: Vec<(Arc<TableRules>, usize, TriggerEvent)>,
+}
+
+/// The enabled triggers for an event. `assigned` are the stored positions that an UPDATE sets.
+fn matching<'r>(
+    rules: &'r TableRules,
+    event: TriggerEvent,
+    assigned: &'r [usize],
+    as_replica: bool,
+) -> impl Iterator<Item = (usize, &'r Trigger)> {
+    let is_set = |position: usize| assigned.contains(&position);
+    // A generated column counts as assigned if one that it reads is.
+    let is_assigned = move |position: usize| {
+        let generated = rules.table.columns.get(position).and_then(|column| column.generated.as_ref());
+        is_set(position) || generated.is_some_and(|sql| sql.row_columns().any(|id| is_set(usize::from(id.0))))
+    };
+    rules.triggers.iter().map(|(trigger, _)| trigger).enumerate().filter(move |(_, trigger)| {
+        let is_any_update = event != TriggerEvent::Update || trigger.columns.is_empty();
+        trigger.events.contains(&event)
+            && trigger.is_enabled(as_replica)
+            && (is_any_update || trigger.columns.iter().any(|id| is_assigned(usize::from(id.0))))
+    })
+}
+
+impl RowTriggers {
+    pub fn new(rules: &TableRules, event: TriggerEvent, assigned: &[usize], as_replica: bool) -> RowTriggers {
+        let mut triggers = RowTriggers { event, before: Vec::new(), after: Vec::new() };
+        for (place, trigger) in matching(rules, event, assigned, as_replica).filter(|(_, it)| it.for_each_row) {
+            match trigger.timing {
+                TriggerTiming::Before | TriggerTiming::InsteadOf => triggers.before.push(place),
+                TriggerTiming::After => triggers.after.push(place),
+            }
+        }
+        triggers
+    }
+
+    pub fn has_before(&self) -> bool {
+        !self.before.is_empty()
+    }
+
+    /// The rows that no trigger has skipped, with the new values that the triggers returned.
+    pub async fn fire_before(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rules: &TableRules,
+        rows: Vec<Row>,
+    ) -> Result<Vec<Row>> {
+        let mut remaining = Vec::with_capacity(rows.len());
+        'rows: for mut row in rows {
+            for &place in &self.before {
+                if !conditions(execution, pipeline, rules, place, std::slice::from_ref(&row)).await?[0] {
+                    continue;
+                }
+                let rows = self.live_rows(rules, &row);
+                let Some(new) = call(execution, pipeline, (rules, place), self.event, rows).await? else {
+                    continue 'rows;
+                };
+                if self.event != TriggerEvent::Delete {
+                    row.new = by_position(&rules.table, &rules.live, new);
+                }
+            }
+            remaining.push(row);
+        }
+        Ok(remaining)
+    }
+
+    /// Queues the AFTER triggers whose conditions hold.
+    pub async fn queue_after(
+        &self,
+        execution: &mut Execution<'_>,
+        pipeline: &mut Pipeline,
+        rules: &TableRules,
+        rows: &[Row],
+    ) -> Result<()> {
+        let mut holds = Vec::with_capacity(self.after.len());
+        for &place in &self.after {
+            holds.push(Box::pin(conditions(execution, pipeline, rules, place, rows)).await?);
+        }
+        for (number, row) in rows.iter().enumerate() {
+            for (&place, _) in self.after.iter().zip(&holds).filter(|(_, holds)| holds[number]) {
+                let (Trigger { oid, deferral, .. }, (old, new)) =
+                    (&rules.triggers[place].0, self.live_rows(rules, row));
+                let kind = EventKind::Trigger { event: self.event, old, new };
+                pipeline.events.push(Event { table: rules.table.id, oid: *oid, deferral: *deferral, kind })?;
+            }
+        }
+        Ok(())
+    }
+
+    fn live_rows(&self, rules: &TableRules, row: &Row) -> OldAndNew {
+        let old = (self.event != TriggerEvent::Insert).then(|| at_positions(&row.old, &rules.live));
+        (old, (self.event != TriggerEvent::Delete).then(|| at_positions(&row.new, &rules.live)))
+    }
+}
+
+/// The live columns of the old and the new row, as far as the event has them.
+pub type OldAndNew = (Option<Vec<Value>>, Option<Vec<Value>>);
+
+/// For each row, whether the WHEN of a trigger holds.
+async fn conditions(
+    execution: &mut Execution<'_>,
+    pipeline: &Pipeline,
+    rules: &TableRules,
+    place: usize,
+    rows: &[Row],
+) -> Result<Vec<bool>> {
+    let Some(condition) = &rules.triggers[place].1 else { return Ok(vec![true; rows.len()]) };
+    let width = rules.table.columns.len();
+    let input = input_of(condition, rows, |row, position| {
+        let value = if position < width { row.old.get(position) } else { row.new.get(position - width) };
+        value.cloned().unwrap_or(Value::Null)
+    });
+    let results = evaluate(execution, condition, input, &pipeline.context).await?;
+    Ok((0..rows.len()).map(|row| is_true(&results, 0, row)).collect())
+}
+
+/// Calls the function of a trigger, which sees all writes so far.
+pub async fn call(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (rules, place): (&TableRules, usize),
+    event: TriggerEvent,
+    (old, new): OldAndNew,
+) -> Result<Option<Vec<Value>>> {
+    pipeline.output.flush(execution).await?;
+    let (table, trigger) = (&rules.table, &rules.triggers[place].0);
+    let columns: Vec<_> = table.live_columns().map(|(_, column)| (column.name.clone(), column.data_type)).collect();
+    let (relation, schema, name) = (table.id.0, table.schema, &*table.name);
+    let call = TriggerCall { trigger, relation, schema, name, columns: &columns, event, old, new };
+    Box::pin(call_trigger(execution, call)).await
+}
+
+async fn call_for_statement(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    (rules, place): (&TableRules, usize),
+    event: TriggerEvent,
+) -> Result<()> {
+    if conditions(execution, pipeline, rules, place, &[Row::default()]).await?[0] {
+        call(execution, pipeline, (rules, place), event, (None, None)).await?;
+    }
+    Ok(())
+}
+
+/// Fires the BEFORE STATEMENT triggers of a change, and notes its AFTER STATEMENT triggers.
+pub async fn begin_change(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    rules: &Arc<TableRules>,
+    event: TriggerEvent,
+    assigned: &[usize],
+) -> Result<()> {
+    let mut after = Vec::new();
+    for (place, trigger) in matching(rules, event, assigned, pipeline.as_replica).filter(|(_, it)| !it.for_each_row) {
+        if trigger.timing == TriggerTiming::After {
+            after.push((rules.clone(), place, event));
+        } else if pipeline.statement_triggers.fired.insert((trigger.oid, event)) {
+            Box::pin(call_for_statement(execution, pipeline, (rules, place), event)).await?;
+        }
+    }
+    let pending = &mut pipeline.statement_triggers.pending;
+    for added in after.into_iter().rev() {
+        if !pending.iter().any(|other| (other.0.table.id, other.1, other.2) == (rules.table.id, added.1, event)) {
+            pending.push(added);
+        }
+    }
+    Ok(())
+}
+
+impl StatementTriggers {
+    /// Whether no AFTER STATEMENT trigger is still to fire.
+    pub fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+}
+
+/// Fires the AFTER STATEMENT triggers of the tables for which no row event is queued.
+pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
+    let pending = std::mem::take(&mut pipeline.statement_triggers.pending).into_iter();
+    let (later, now): (Vec<_>, Vec<_>) = pending.partition(|(rules, ..)| pipeline.events.has_events_of(rules.table.id));
+    pipeline.statement_triggers.pending = later;
+    for (rules, place, event) in now.into_iter().rev() {
+        call_for_statement(execution, pipeline, (&rules, place), event).await?;
+    }
+    Ok(())
+}
+
+/// Fires the BEFORE or the AFTER triggers of TRUNCATE.
+pub async fn fire_truncate_triggers(execution: &mut Execution<'_>, table: TableId, before: bool) -> Result<()> {
+    if execution.connection.catalog().table(table).is_none_or(|table| table.triggers.is_empty()) {
+        return Ok(());
+    }
+    let mut pipeline = Pipeline::without_statement(execution);
+    let rules = pipeline.rules_of(execution, table).await?;
+    for (place, trigger) in matching(&rules, TriggerEvent::Truncate, &[], pipeline.as_replica) {
+        if (trigger.timing == TriggerTiming::Before) == before {
+            call_for_statement(execution, &mut pipeline, (&rules, place), TriggerEvent::Truncate).await?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,69 @@
+//! Deferrable unique constraints. Their index takes duplicates; the check locks the value and then counts its rows.
+//!
+//! Of two transactions that write the same value, the second to check waits for the first one's lock, and then sees its row.
+
+use super::{
+    Pipeline,
+    lookup::{Lookup, keys_at_once},
+    rows::{Row, at_positions},
+};
+use crate::{
+    catalog::{Index, Table, duplicate_key},
+    coordinator::{
+        execution::Execution,
+        state::constraints::{Event, EventKind},
+    },
+    error::Result,
+    sql::modify::Layout,
+};
+
+fn positions(index: &Index) -> Vec<usize> {
+    index.columns.iter().map(|part| usize::from(part.column.0)).collect()
+}
+
+/// Queues a check for each deferrable key that a row has got.
+pub fn queue(pipeline: &mut Pipeline, table: &Table, layout: &Layout<'_>, row: &Row) -> Result<()> {
+    let deferrable = table.indexes.iter().filter(|index| index.deferral.is_deferrable() && index.is_maintained());
+    for index in deferrable.filter(|_| !row.new.is_empty()) {
+        let positions = positions(index);
+        if let Some(key) = layout.unique_prefix(index, &row.new)?.filter(|_| row.changes(&positions)) {
+            let kind = EventKind::Unique { values: at_positions(&row.new, &positions), key };
+            pipeline.events.push(Event { table: table.id, oid: index.oid, deferral: index.deferral, kind })?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks the events of one index.
+pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events: Vec<Event>) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    let Some((table, index)) = events.first().and_then(|event| {
+        let table = catalog.table(event.table)?;
+        Some((table, table.indexes.iter().find(|index| index.oid == event.oid)?))
+    }) else {
+        return Ok(());
+    };
+    let positions = positions(index);
+    let checks = events.into_iter().filter_map(|event| match event.kind {
+        EventKind::Unique { values, key } => Some((key, values)),
+        _ => None,
+    });
+    let (keys, values): (Vec<_>, Vec<_>) = checks.unzip();
+    let at_once = keys_at_once(&positions);
+    for (keys, values) in keys.chunks(at_once).zip(values.chunks(at_once)) {
+        pipeline.output.flush(execution).await?;
+        let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
+        let transaction = execution.transaction();
+        let used = transaction.table_use(table).into_iter().collect();
+        cancel.race(transaction.lock(used, keys.to_vec(), lock_timeout)).await?;
+        pipeline.output.renumber(execution);
+        let mut lookup = Lookup::start(execution, pipeline, (table, &positions), values, &[]).await?;
+        let mut is_taken = vec![false; keys.len()];
+        while let Some(rows) = lookup.next(execution).await? {
+            if let Some(second) = rows.iter().find(|row| std::mem::replace(&mut is_taken[row.place], true)) {
+                return Err(duplicate_key(&catalog, &keys[second.place]));
+            }
+        }
+    }
+    Ok(())
+}

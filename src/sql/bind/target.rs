@@ -1,0 +1,251 @@
+//! The table or view that a statement changes, and its columns as targets of values.
+
+use super::{
+    Binder,
+    from::{Source, scan},
+    relation::Name,
+    scope::{Namespace, ScopeColumn, nearest},
+    view_target::ViewTarget,
+};
+use crate::{
+    base::{
+        ids::{ColumnId, KeyspaceId, StorageId, TableId},
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{Column, Privileges, StoredSql, Table, TableKind, View},
+    error::{Error, Result},
+    sql::{
+        expr::Expr,
+        names,
+        plan::{
+            expressions::{any, columns},
+            logical::Logical,
+        },
+    },
+};
+use sqlparser::{
+    ast::{self, TableFactor},
+    tokenizer::Span,
+};
+use std::sync::Arc;
+
+/// What INSERT, UPDATE, DELETE or MERGE changes.
+pub(super) struct Target {
+    /// The base table; for a view with INSTEAD OF triggers, a descriptor with the view's columns and triggers.
+    pub table: Arc<Table>,
+    name: Name,
+    alias: Option<String>,
+    view: Option<Box<ThroughView>>,
+}
+
+/// The view that the statement names. Its expressions are over the live columns of [`Target::table`].
+struct ThroughView {
+    columns: Vec<ScopeColumn>,
+    defaults: Vec<Option<StoredSql>>,
+    conditions: Vec<Expr>,
+    checks: Vec<(String, Expr)>,
+    /// The rows of a view with INSTEAD OF triggers.
+    rows: Option<Logical>,
+}
+
+impl Target {
+    pub fn is_view(&self) -> bool {
+        self.view.is_some()
+    }
+
+    /// Whether triggers run in place of the writes.
+    pub fn has_instead_triggers(&self) -> bool {
+        self.view.as_ref().is_some_and(|view| view.rows.is_some())
+    }
+
+    /// The conditions that new rows must meet, each with the name of its view.
+    pub fn view_checks(&self) -> &[(String, Expr)] {
+        self.view.as_ref().map_or(&[], |view| &view.checks)
+    }
+
+    /// What a row of the table must meet to be one of the view.
+    pub fn view_conditions(&self) -> Vec<Expr> {
+        self.view.as_ref().map(|view| view.conditions.clone()).unwrap_or_default()
+    }
+
+    /// The names of its columns.
+    pub fn namespace(&self) -> Namespace {
+        let alias = self.alias.as_deref();
+        match &self.view {
+            None => Namespace::of_target(&self.table, &self.name, alias, scan(&self.table, false).1)
+                .with_oid(self.table.id.0),
+            Some(view) => {
+                let schema = self.name.schema.as_deref().filter(|_| alias.is_none());
+                Namespace::of_table(alias.unwrap_or(&self.name.name), schema, view.columns.clone())
+            }
+        }
+    }
+
+    /// All rows with their keys. [`Target::view_conditions`] are still to be applied.
+    pub fn rows(&self) -> Source {
+        let plan = match self.view.as_ref().and_then(|view| view.rows.as_ref()) {
+            None => scan(&self.table, true).0,
+            Some(rows) => {
+                let mut expressions = columns(rows.types());
+                expressions.push(Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Bytea) });
+                rows.copy().projected(expressions)
+            }
+        };
+        (plan, self.namespace())
+    }
+
+    /// The names of the columns that INSERT without a column list fills.
+    pub fn column_names(&self) -> Vec<&str> {
+        match &self.view {
+            None => self.table.live_columns().map(|(_, column)| column.name.as_str()).collect(),
+            Some(view) => view.columns.iter().map(|column| column.name.as_str()).collect(),
+        }
+    }
+
+    /// The stored position behind a column of the view, unless the view computes it.
+    fn position_behind(&self, column: &ScopeColumn) -> Option<usize> {
+        let Expr::Column { position: place, .. } = column.expression else { return None };
+        self.table.live_columns().nth(place).map(|(position, _)| position)
+    }
+
+    /// The default that the view has for a stored position.
+    pub fn view_default(&self, position: usize) -> Option<&StoredSql> {
+        let view = self.view.as_ref()?;
+        let mut defaults = view.columns.iter().zip(&view.defaults);
+        defaults
+            .find_map(|(column, default)| default.as_ref().filter(|_| self.position_behind(column) == Some(position)))
+    }
+}
+
+/// A descriptor through which the pipeline fires the triggers of a view.
+fn table_for_triggers(view: &View) -> Table {
+    let mut table = Table::new(TableId(view.oid), view.schema, &view.name, KeyspaceId(0), StorageId::default());
+    let columns = (0..).zip(&view.columns);
+    table.columns = columns.map(|(id, column)| Column::new(ColumnId(id), &column.name, column.data_type)).collect();
+    table.triggers.clone_from(&view.triggers);
+    table
+}
+
+impl Binder<'_> {
+    /// The target of a name, on which the statement needs `privileges`.
+    pub(super) fn named_target(&mut self, name: Name, alias: Option<String>, privileges: Privileges) -> Result<Target> {
+        let (table, view) = match self.view_target(&name, privileges)? {
+            None => (self.table(&name, privileges)?, None),
+            Some(ViewTarget::Table { view: _, table, columns, defaults, conditions, checks }) => {
+                (table, Some(ThroughView { columns, defaults, conditions, checks, rows: None }))
+            }
+            Some(ViewTarget::Triggers { view, plan, columns }) => {
+                let defaults = view.columns.iter().map(|column| column.default.clone()).collect();
+                let (conditions, checks) = (Vec::new(), Vec::new());
+                let through = ThroughView { columns, defaults, conditions, checks, rows: Some(plan) };
+                (Arc::new(table_for_triggers(&view)), Some(through))
+            }
+        };
+        self.check_changeable(&table)?;
+        Ok(Target { table, name, alias, view: view.map(Box::new) })
+    }
+
+    /// Refuses a materialized view.
+    pub(super) fn check_changeable(&self, table: &Table) -> Result<()> {
+        if table.kind != TableKind::MaterializedView {
+            return Ok(());
+        }
+        let message = format!("cannot change materialized view \"{}\"", table.name);
+        Err(Error::new(SqlState::WRONG_OBJECT_TYPE, message).with_hint("Use REFRESH MATERIALIZED VIEW."))
+    }
+
+    /// The target of UPDATE, DELETE or MERGE.
+    pub(super) fn target(
+        &mut self,
+        statement: &str,
+        tree: &TableFactor,
+        privileges: Privileges,
+        span: Span,
+    ) -> Result<Target> {
+        #[rustfmt::skip]
+        let TableFactor::Table {
+            name, alias, args: None, with_hints, version, with_ordinality, partitions, json_path, sample, index_hints,
+        } = tree else {
+            return Err(self.error(SqlState::SYNTAX_ERROR, "the target must be a table", span));
+        };
+        let alias = alias.as_ref().map(|ast::TableAlias { explicit: _, name, columns, at }| {
+            (names::fold(name), !columns.is_empty() || at.is_some())
+        });
+        let foreign = [
+            (alias.as_ref().is_some_and(|(_, renames_columns)| *renames_columns), "column aliases on its target"),
+            (!with_hints.is_empty() || !index_hints.is_empty(), "table hints"),
+            (version.is_some(), "a table version"),
+            (*with_ordinality, "WITH ORDINALITY on its target"),
+            (!partitions.is_empty(), "PARTITION"),
+            (json_path.is_some(), "a path"),
+            (sample.is_some(), "TABLESAMPLE on its target"),
+        ];
+        self.reject_clauses(statement, &foreign, span)?;
+        let name = self.name(name)?;
+        self.named_target(name, alias.map(|(alias, _)| alias), privileges)
+    }
+
+    /// Notes that the statement needs more privileges on its target.
+    pub(super) fn need_on_target(&mut self, target: &Target, privileges: Privileges) -> Result<()> {
+        match target.is_view() {
+            false => self.need(&target.table, privileges),
+            true => self.need_on_view(&target.name, privileges)?,
+        }
+        Ok(())
+    }
+
+    /// Notes that the statement needs SELECT if one of the expressions reads a column of the target, which come first.
+    pub(super) fn need_to_read_target<'e>(
+        &mut self,
+        target: &Target,
+        expressions: impl IntoIterator<Item = &'e Expr>,
+    ) -> Result<()> {
+        let own = target.table.readable_columns().count();
+        let is_own = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position < own);
+        match expressions.into_iter().any(|expression| any(expression, &is_own)) {
+            true => self.need_on_target(target, Privileges::SELECT),
+            false => Ok(()),
+        }
+    }
+
+    /// The stored position of a column that is written to. `verb` is "insert into" or "update".
+    pub(super) fn column_of_target(&self, target: &Target, name: &str, verb: &str, span: Span) -> Result<usize> {
+        let Some(view) = &target.view else { return self.column_of_table(&target.table, name, span) };
+        let relation = &target.name.name;
+        let Some(column) = view.columns.iter().find(|column| column.name == name) else {
+            let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
+            return Err(self.error(SqlState::UNDEFINED_COLUMN, message, span));
+        };
+        target.position_behind(column).ok_or_else(|| {
+            let message = format!("cannot {verb} column \"{name}\" of view \"{relation}\"");
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+                .with_detail("View columns that are not columns of their base relation are not updatable.")
+        })
+    }
+
+    /// The position of a column by name, with the nearest name if there is none.
+    pub(super) fn column_of_table(&self, table: &Table, name: &str, span: Span) -> Result<usize> {
+        if let Some((position, _)) = table.column_by_name(name) {
+            return Ok(position);
+        }
+        let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+        let error = Error::new(SqlState::UNDEFINED_COLUMN, message);
+        let near = nearest(name, table.live_columns().map(|(_, column)| (None, column.name.as_str())));
+        let error = match near {
+            Some((_, near)) => error.with_hint(format!("Perhaps you meant the column \"{near}\".")),
+            None => error,
+        };
+        Err(self.at(error, span))
+    }
+
+    /// What a stored position gets where the statement gives no value.
+    pub(super) fn target_default(&mut self, target: &Target, position: usize) -> Result<Expr> {
+        let column = &target.table.columns[position];
+        match target.view_default(position) {
+            Some(sql) => self.stored_expression(sql, super::stored::Row::None, Some(column.data_type)),
+            None => self.column_default(column),
+        }
+    }
+}

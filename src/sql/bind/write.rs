@@ -1,0 +1,228 @@
+//! Statements for the write pipeline, and data-modifying WITH queries.
+//!
+//! Such a WITH query is a slot among the subplans. The slot's plan gives the rows to change; its value, once the change has
+//! run, is an array of the records that RETURNING gives.
+
+use super::{
+    Binder, Bound, Query, Returning,
+    target::Target,
+    write_rules::{may_run_statements, program},
+};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
+    error::{Error, Result},
+    sql::{
+        expr::Expr,
+        optimize,
+        plan::{
+            Field, Generator, OnConflict, SubplanKind, SubplanRuns,
+            logical::{BoundSubplan, Logical},
+            write::{Change, ChangeSource, Conflict, ConflictPrograms, RowProgram},
+        },
+        prepare::plan_query,
+    },
+};
+use sqlparser::{
+    ast::{self, SetExpr, Spanned},
+    tokenizer::Span,
+};
+use std::sync::Arc;
+
+/// As [`WritePlan`](crate::sql::plan::write::WritePlan), before it is optimized.
+#[derive(Debug)]
+pub struct BoundWrite {
+    pub input: Logical,
+    pub change: Option<Change>,
+    pub fields: Vec<Field>,
+    /// The data-modifying WITH queries, by their subplans.
+    pub with: Vec<(usize, Change)>,
+}
+
+/// The data-modifying WITH queries of the statement that is being bound.
+#[derive(Default)]
+pub(super) struct ModifyingWith {
+    /// The addresses of those at the top level, the only place where they may stand.
+    allowed: Vec<*const ast::Query>,
+    bound: Vec<(usize, Change)>,
+}
+
+/// The parts of a statement that changes rows.
+pub(super) struct ChangeParts {
+    pub source: ChangeSource,
+    pub input: Logical,
+    pub on_conflict: Option<OnConflict>,
+    pub returning: Option<Returning>,
+}
+
+/// The statement that is the body of a query, if it changes rows.
+fn modifying_body(query: &ast::Query) -> Option<&ast::Statement> {
+    match &*query.body {
+        SetExpr::Insert(statement)
+        | SetExpr::Update(statement)
+        | SetExpr::Delete(statement)
+        | SetExpr::Merge(statement) => Some(statement),
+        _ => None,
+    }
+}
+
+fn with_queries(query: &ast::Query) -> impl Iterator<Item = &ast::Query> {
+    query.with.iter().flat_map(|with| &with.cte_tables).map(|cte| &*cte.query)
+}
+
+impl Binder<'_> {
+    /// A statement that `sqlparser` takes for a query. That includes INSERT and the like after WITH.
+    pub(super) fn query_or_write(&mut self, query: &ast::Query) -> Result<Bound> {
+        self.allow_modifying_with(query);
+        let bound = match modifying_body(query) {
+            Some(_) => self.modifying(query)?,
+            None => Bound::Query(self.query(query)?),
+        };
+        Ok(self.with_modifying_queries(bound))
+    }
+
+    /// Permits data-modifying queries in the WITH clause of the statement.
+    fn allow_modifying_with(&mut self, query: &ast::Query) {
+        let modifying = with_queries(query).filter(|query| modifying_body(query).is_some());
+        self.modifying_with.allowed.extend(modifying.map(std::ptr::from_ref));
+    }
+
+    /// Whether the statement has data-modifying WITH queries, so that all of its changes need the pipeline.
+    pub(super) fn has_modifying_with(&self) -> bool {
+        !self.modifying_with.allowed.is_empty()
+    }
+
+    fn with_modifying_queries(&mut self, bound: Bound) -> Bound {
+        let with = std::mem::take(&mut self.modifying_with.bound);
+        match bound {
+            Bound::Query(Query { plan, fields }) if !with.is_empty() => {
+                Bound::Write(Box::new(BoundWrite { input: plan, change: None, fields, with }))
+            }
+            Bound::Write(write) => Bound::Write(Box::new(BoundWrite { with, ..*write })),
+            other => other,
+        }
+    }
+
+    /// A query whose body changes rows.
+    fn modifying(&mut self, query: &ast::Query) -> Result<Bound> {
+        #[rustfmt::skip]
+        let ast::Query {
+            with, body: _, order_by, limit_clause, fetch, locks, for_clause, settings, format_clause, pipe_operators,
+        } = query;
+        let has_tail = order_by.is_some() || limit_clause.is_some() || fetch.is_some() || !locks.is_empty();
+        let is_foreign = for_clause.is_some() || settings.is_some() || format_clause.is_some();
+        let statement = modifying_body(query).filter(|_| !has_tail && !is_foreign && pipe_operators.is_empty());
+        let statement = statement.ok_or_else(|| self.other_dialect("this clause after a change", query.span()))?;
+        self.with_clause(with.as_ref(), |binder| binder.sql(statement))
+    }
+
+    /// The rows of a WITH query that changes rows; `None` for any other.
+    pub(super) fn modifying_cte(&mut self, query: &ast::Query, name: &str) -> Result<Option<Query>> {
+        let Some(statement) = modifying_body(query) else { return Ok(None) };
+        let refuse = |message: &str| Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, query.span()));
+        if matches!(statement, ast::Statement::Merge(_)) {
+            return refuse("MERGE not supported in WITH query");
+        }
+        if !self.modifying_with.allowed.contains(&std::ptr::from_ref(query)) {
+            return refuse("WITH clause containing a data-modifying statement must be at the top level");
+        }
+        let Bound::Write(write) = self.modifying(query)? else {
+            return Err(Error::internal(format!("the WITH query \"{name}\" is not planned for the pipeline")));
+        };
+        let BoundWrite { input, change, fields, with: _ } = *write;
+        let number = self.slot(input);
+        self.modifying_with.bound.extend(change.map(|change| (number, change)));
+        let types = fields.iter().map(|field| field.data_type).collect();
+        Ok(Some(Query { plan: rows_of_slot(number, types), fields }))
+    }
+
+    /// Refuses to read a data-modifying WITH query that returns nothing. `plan` is what [`Binder::modifying_cte`] gave.
+    pub(super) fn check_returns_rows(&self, plan: &Logical, name: &str, span: Span) -> Result<()> {
+        let is_silent = |number: usize| {
+            self.modifying_with.bound.iter().any(|(slot, change)| *slot == number && change.returning.is_none())
+        };
+        match plan {
+            Logical::Generate { generator: Generator::Rows(Expr::Subplan { number, .. }), .. }
+                if is_silent(*number) =>
+            {
+                let message = format!("WITH query \"{name}\" does not have a RETURNING clause");
+                Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn slot(&mut self, plan: Logical) -> usize {
+        let (kind, runs) = (SubplanKind::Array, SubplanRuns::Slot);
+        self.subplans.push(BoundSubplan { plan, kind, runs, is_volatile: false });
+        self.subplans.len() - 1
+    }
+
+    /// Expressions of the statement, which may have subqueries, as a program.
+    pub(super) fn row_program(&mut self, expressions: Vec<Expr>) -> RowProgram {
+        let mut program = program(expressions);
+        if program.expressions.iter().any(optimize::holds_subquery) {
+            let slot = self.slot(Logical::one_row());
+            let rows = rows_of_slot(slot, program.inputs.iter().map(|(_, data_type)| *data_type).collect());
+            program.query = Some((slot, plan_query(rows.projected(program.expressions.clone()), self.context)));
+        }
+        program
+    }
+
+    /// Whether anything in the rows of a statement, or in its subqueries, may run other statements.
+    pub(super) fn runs_statements(&self, input: &Logical, returning: Option<&Returning>) -> bool {
+        let plans = self.subplans.iter().map(|subplan| &subplan.plan);
+        plans.chain([input]).any(|plan| plan.any_expression(&may_run_statements))
+            || returning.is_some_and(|returning| returning.expressions.iter().any(may_run_statements))
+    }
+
+    /// Whether a change must use the pipeline, whatever its table and its expressions.
+    pub(super) fn always_needs_pipeline(&self, target: &Target) -> bool {
+        self.has_modifying_with() || target.has_instead_triggers() || !target.view_checks().is_empty()
+    }
+
+    /// Refuses what the writers of a multi-leader table cannot do.
+    pub(super) fn check_multi_leader(&self, target: &Target) -> Result<()> {
+        if !self.always_needs_pipeline(target) && !self.has_rules(&target.table) && !target.is_view() {
+            return Ok(());
+        }
+        Err(Error::unsupported(format_args!("this change of multi-leader table \"{}\"", target.table.name))
+            .with_detail("Its rows are written outside of transactions, without views, constraints or WITH changes.")
+            .with_hint("Change the table itself, with a plain INSERT, UPDATE or DELETE."))
+    }
+
+    /// A change through the pipeline.
+    pub(super) fn pipelined(&mut self, target: &Target, parts: ChangeParts) -> Result<Bound> {
+        let ChangeParts { source, input, on_conflict, returning } = parts;
+        let rules = Arc::new(self.rules_of(&target.table, target.has_instead_triggers())?);
+        let may_load = matches!(source, ChangeSource::Insert)
+            && on_conflict.is_none()
+            && target.view_checks().is_empty()
+            && !self.runs_statements(&input, returning.as_ref());
+        let conflict = on_conflict.map(|clause| self.conflict_programs(clause));
+        let (names, checks): (Vec<String>, Vec<Expr>) = target.view_checks().iter().cloned().unzip();
+        let view_checks = (!names.is_empty()).then(|| (names, self.row_program(checks)));
+        let (returning, fields) = match returning {
+            Some(Returning { expressions, fields }) => (Some(self.row_program(expressions)), fields),
+            None => (None, Vec::new()),
+        };
+        let change = Some(Change { rules, source, conflict, view_checks, returning, may_load });
+        Ok(Bound::Write(Box::new(BoundWrite { input, change, fields, with: Vec::new() })))
+    }
+
+    fn conflict_programs(&mut self, clause: OnConflict) -> Conflict {
+        let update = clause.update.clone().map(|update| {
+            let (positions, values) = update.assignments.into_iter().unzip();
+            let condition = update.condition.map(|condition| self.row_program(vec![condition]));
+            ConflictPrograms { condition, positions, values: self.row_program(values) }
+        });
+        Conflict { clause, update }
+    }
+}
+
+fn rows_of_slot(number: usize, types: Vec<DataType>) -> Logical {
+    let rows = Expr::Subplan { number, data_type: DataType::array_of(TypeKind::Record) };
+    Logical::Generate { generator: Generator::Rows(rows), types }
+}

@@ -1,0 +1,205 @@
+//! Binds what the write pipeline needs of a table: its stored SQL, and queries for the rows with given keys.
+
+use super::{BindContext, Binder, stored::Row};
+use crate::{
+    base::{types::DeclaredType, value::Value},
+    catalog::{Column, Index, Table},
+    error::{Error, Result},
+    sql::{
+        expr::{Expr, functions::sequences::identity_value},
+        optimize,
+        parse::SourceText,
+        plan::{
+            Node,
+            expressions::{BOOL, any, column, move_columns, walk},
+            logical::Logical,
+            write::{RowProgram, TableRules},
+        },
+        prepare::plan_query,
+    },
+};
+use sqlparser::tokenizer::Span;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// The rules of a table that the statement does not name, such as the child of a foreign key.
+pub fn table_rules(table: &Arc<Table>, context: &BindContext<'_>) -> Result<TableRules> {
+    Binder::new(context, &SourceText::new("")).rules_of(table, false)
+}
+
+/// The defaults of the columns at some stored positions.
+pub fn column_defaults(table: &Table, positions: &[usize], context: &BindContext<'_>) -> Result<RowProgram> {
+    let source = SourceText::new("");
+    let mut binder = Binder::new(context, &source);
+    let defaults = positions.iter().map(|&position| binder.column_default(&table.columns[position]));
+    Ok(program(defaults.collect::<Result<_>>()?))
+}
+
+/// The condition of one CHECK constraint.
+pub fn check_condition(table: &Table, oid: u32, context: &BindContext<'_>) -> Result<(String, RowProgram)> {
+    let check = table.checks.iter().find(|check| check.oid == oid);
+    let check = check.ok_or_else(|| Error::internal("a missing CHECK constraint is validated"))?;
+    let condition = super::stored::bind_stored(&check.expression, Row::Table(table), Some(BOOL), context)?;
+    Ok((check.name.clone(), program(vec![condition])))
+}
+
+/// A query for `columns` and the key of the rows that have one of `keys` at `positions`. Where keys have several columns,
+/// it also finds rows that mix the values of different keys. NULL matches NULL.
+pub fn rows_with_keys(
+    table: &Arc<Table>,
+    columns: &[usize],
+    positions: &[usize],
+    keys: &[Vec<Value>],
+    context: &BindContext<'_>,
+) -> Node {
+    let mut filter = Vec::with_capacity(positions.len());
+    for (place, &position) in positions.iter().enumerate() {
+        let data_type = table.columns[position].data_type;
+        let operand = || Box::new(column(columns.partition_point(|other| *other < position), data_type));
+        let mut values: Vec<&Value> = keys.iter().map(|key| &key[place]).filter(|value| !value.is_null()).collect();
+        let has_null = values.len() < keys.len();
+        values.sort_by(|left, right| left.compare(right));
+        values.dedup_by(|left, right| left.compare(right).is_eq());
+        let mut list: Vec<Expr> =
+            values.into_iter().map(|value| Expr::Literal { value: value.clone(), data_type }).collect();
+        let is_null = Expr::IsNull { operand: operand(), negated: false };
+        let is_listed = match list.len() {
+            0 => None,
+            1 => list.pop().map(|only| Expr::Compare {
+                operator: crate::sql::expr::Comparison::Equal,
+                left: operand(),
+                right: Box::new(only),
+            }),
+            _ => Some(Expr::InList { operand: operand(), list, negated: false }),
+        };
+        filter.push(match is_listed {
+            None => is_null,
+            Some(is_listed) if has_null => Expr::Or(vec![is_listed, is_null]),
+            Some(is_listed) => is_listed,
+        });
+    }
+    plan_query(Logical::Scan { table: table.clone(), columns: columns.to_vec(), filter, with_key: true }, context)
+}
+
+/// Expressions without correlated subqueries as a program.
+pub(super) fn program(expressions: Vec<Expr>) -> RowProgram {
+    let mut expressions: Vec<Expr> = expressions.into_iter().map(optimize::folded).collect();
+    let mut read = BTreeMap::new();
+    for expression in &expressions {
+        walk(expression, &mut |part| {
+            if let Expr::Column { position, data_type } = part {
+                read.insert(*position, *data_type);
+            }
+        });
+    }
+    let inputs: Vec<_> = read.into_iter().collect();
+    for expression in &mut expressions {
+        move_columns(expression, &|position| inputs.partition_point(|(other, _)| *other < position));
+    }
+    RowProgram { inputs, expressions, query: None }
+}
+
+/// Whether evaluating an expression may run statements or take locks. Sequences do neither.
+pub fn may_run_statements(expr: &Expr) -> bool {
+    any(expr, &|part| match part {
+        Expr::Call { function, .. } => {
+            function.runs_on_coordinator() && !function.entry().is_some_and(|entry| is_of_sequence(entry.name))
+        }
+        _ => false,
+    })
+}
+
+fn is_of_sequence(function: &str) -> bool {
+    matches!(function, "nextval" | "identity_value")
+}
+
+fn declared(column: &Column) -> DeclaredType {
+    DeclaredType { data_type: column.data_type, domain: column.domain }
+}
+
+fn listed<T>(items: Vec<(T, Expr)>) -> Option<(Vec<T>, RowProgram)> {
+    let (labels, expressions): (Vec<T>, Vec<Expr>) = items.into_iter().unzip();
+    (!labels.is_empty()).then(|| (labels, program(expressions)))
+}
+
+impl Binder<'_> {
+    /// What a column gets where a statement gives no value. NULL for a generated column, which the pipeline computes.
+    pub(super) fn column_default(&mut self, column: &Column) -> Result<Expr> {
+        if let Some(identity) = column.identity {
+            return self.assign(identity_value(identity.sequence)?, &column.name, column.data_type, Span::empty());
+        }
+        if let (None, None, Some(domain)) = (&column.default, &column.generated, column.domain)
+            && let Some(default) = self.domain_default(domain)?
+        {
+            return self.assign(default, &column.name, column.data_type, Span::empty());
+        }
+        self.default_of(column)
+    }
+
+    /// Whether a column's values must be checked against a domain.
+    pub(super) fn has_domain(&self, column: &Column) -> bool {
+        self.context.catalog.has_domain(declared(column))
+    }
+
+    /// Whether any write of a row needs the pipeline.
+    pub(super) fn has_rules(&self, table: &Table) -> bool {
+        table.needs_pipeline() || table.live_columns().any(|(_, column)| self.has_domain(column))
+    }
+
+    pub(super) fn rules_of(&mut self, table: &Arc<Table>, is_view: bool) -> Result<TableRules> {
+        let (mut domains, mut generated) = (Vec::new(), Vec::new());
+        for (position, stored) in table.live_columns() {
+            if let Some(sql) = &stored.generated {
+                let value = self.stored_expression(sql, Row::Table(table), Some(stored.data_type))?;
+                generated.push((position, self.enforce_domains(value, declared(stored))?));
+            } else if self.has_domain(stored) {
+                domains.push(self.enforce_domains(column(position, stored.data_type), declared(stored))?);
+            }
+        }
+        let mut checks = Vec::with_capacity(table.checks.len());
+        for check in &table.checks {
+            checks
+                .push((check.name.clone(), self.stored_expression(&check.expression, Row::Table(table), Some(BOOL))?));
+        }
+        checks.sort_by(|left, right| left.0.cmp(&right.0));
+        let mut index_values = Vec::new();
+        for index in table.indexes.iter().filter(|index| index.is_maintained()) {
+            self.add_index_values(table, index, &mut index_values)?;
+        }
+        let mut triggers = Vec::with_capacity(table.triggers.len());
+        for trigger in &table.triggers {
+            let condition = trigger.condition.as_ref();
+            let condition = condition.map(|sql| self.stored_expression(sql, Row::OldNew(table), Some(BOOL)));
+            triggers.push((trigger.clone(), condition.transpose()?.map(|condition| program(vec![condition]))));
+        }
+        triggers.sort_by(|left, right| left.0.name.cmp(&right.0.name));
+        Ok(TableRules {
+            table: table.clone(),
+            schema: self.context.catalog.schema(table.schema).map(|schema| schema.name.clone()).unwrap_or_default(),
+            is_view,
+            live: table.live_columns().map(|(position, _)| position).collect(),
+            domains: (!domains.is_empty()).then(|| program(domains)),
+            generated: listed(generated),
+            checks: listed(checks),
+            index_values: (!index_values.is_empty()).then(|| program(index_values)),
+            triggers,
+        })
+    }
+
+    /// The keys of a partial index are computed only for its rows, since they may fail for others.
+    fn add_index_values(&mut self, table: &Table, index: &Index, values: &mut Vec<Expr>) -> Result<()> {
+        let predicate = index.predicate.as_ref().map(|sql| self.stored_expression(sql, Row::Table(table), Some(BOOL)));
+        let predicate = predicate.transpose()?;
+        for key in &index.expressions {
+            let value = self.stored_expression(&key.sql, Row::Table(table), None)?;
+            values.push(match &predicate {
+                None => value,
+                Some(predicate) => {
+                    let data_type = value.data_type();
+                    Expr::Case { branches: vec![(predicate.clone(), value)], otherwise: None, data_type }
+                }
+            });
+        }
+        values.extend(predicate);
+        Ok(())
+    }
+}
