@@ -16,7 +16,7 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{Comparison, Expr, comparable::is_incomparable, function::type_name},
-        names,
+        names, types,
     },
 };
 use sqlparser::{
@@ -27,17 +27,8 @@ use sqlparser::{
 impl Binder<'_> {
     /// The collation that `COLLATE name` gives an expression, column or index key of a type.
     pub(in crate::sql) fn collation_named(&self, name: &ast::ObjectName, data_type: DataType) -> Result<Collation> {
-        let span = name.span();
-        if !data_type.kind.is_collatable() && data_type.kind != TypeKind::Unknown {
-            let message = format!("collations are not supported by type {}", type_name(data_type));
-            return Err(self.error(SqlState::DATATYPE_MISMATCH, message, span));
-        }
         let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
-        let name = parts.join(".");
-        Collation::named(name.strip_prefix("pg_catalog.").unwrap_or(&name)).ok_or_else(|| {
-            let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
-            self.error(SqlState::UNDEFINED_OBJECT, message, span).with_hint("pg_collation lists the collations.")
-        })
+        types::collation(&parts.join("."), data_type).map_err(|error| self.at(error, name.span()))
     }
 
     /// Checks `COLLATE name` on an index key, whose entries are in byte order whatever it says.
@@ -47,12 +38,7 @@ impl Binder<'_> {
 
     /// The type of a column that is declared with `COLLATE name`.
     pub(in crate::sql) fn with_collation(&self, data_type: DataType, name: &ast::ObjectName) -> Result<DataType> {
-        let collation = self.collation_named(name, data_type)?;
-        match data_type.with_collation(collation).filter(|_| collation != Collation::DEFAULT) {
-            Some(collated) => Ok(collated),
-            None if collation.locale().is_none() => Ok(data_type.without_collation()),
-            None => Err(self.unsupported("a collation for strings with a length above 1048571", name.span())),
-        }
+        types::collated(data_type, self.collation_named(name, data_type)?).map_err(|error| self.at(error, name.span()))
     }
 
     /// `operand COLLATE name`

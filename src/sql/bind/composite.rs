@@ -269,7 +269,13 @@ impl Binder<'_> {
     }
 
     /// `a[i]` and `a[low:high]`, of any number of dimensions. Among slices, `i` means `1:i`.
-    fn subscripted(&mut self, array: Expr, chain: &[ast::AccessExpr], span: Span, scope: Scope<'_>) -> Result<Expr> {
+    pub(super) fn subscripted(
+        &mut self,
+        array: Expr,
+        chain: &[ast::AccessExpr],
+        span: Span,
+        scope: Scope<'_>,
+    ) -> Result<Expr> {
         let array_type = array.data_type();
         if array_type.kind == TypeKind::Jsonb && !array_type.array {
             return self.jsonb_subscripted(array, chain, span, scope);

@@ -4,10 +4,12 @@ use super::Binder;
 use crate::{
     base::{
         fiber,
+        ids::ColumnId,
         sqlstate::SqlState,
         types::{DataType, RowField, TypeKind},
         value::Value,
     },
+    catalog::Address,
     error::Result,
     sql::{
         expr::{
@@ -73,6 +75,9 @@ impl Binder<'_> {
             };
             return Err(self.error(SqlState::UNDEFINED_COLUMN, message, span));
         };
+        if let TypeKind::Composite(oid) = data_type.kind {
+            self.lookup.record(|meanings| meanings.uses.push(Address::column(oid, ColumnId(position as u16))));
+        }
         Ok((position, fields))
     }
 

@@ -37,6 +37,7 @@ pub(super) mod special;
 pub(crate) mod statements;
 mod strings;
 mod tokens;
+pub(crate) mod types;
 mod unsupported;
 mod utility;
 mod walk;

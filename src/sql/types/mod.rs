@@ -1,17 +1,26 @@
 //! Names of types, user-defined ones included, and the statements that create and alter types.
 
-use super::{bind::ast_type, names, parse};
+pub(super) mod composites;
+pub(super) mod domains;
+pub(super) mod enums;
+
+use super::{
+    bind::ast_type,
+    edit::{Editor, QualifiedName},
+    names, parse,
+};
 use crate::{
     base::{
         fiber,
-        ids::DatabaseId,
+        ids::{DatabaseId, RoleId, TableId},
         sqlstate::SqlState,
-        types::{DataType, DeclaredType, TypeKind, user_array_oid, user_element_oid},
+        types::{Collation, DataType, DeclaredType, TypeKind, user_array_oid, user_element_oid},
     },
-    catalog::{Catalog, temporary_alias},
+    catalog::{Catalog, Column, Object, Privileges, Table, TypeDefinition, UserType, temporary_alias},
     error::{Error, Result},
 };
 use sqlparser::ast::{self, ArrayElemTypeDef};
+use std::{collections::BTreeSet, sync::Arc};
 
 /// Finds the oid of a user-defined type or row type by its schema, if one is written, and its name.
 pub(crate) type Lookup<'a> = &'a dyn Fn(Option<&str>, &str) -> Option<u32>;
@@ -108,4 +117,122 @@ pub fn format_type(catalog: &Catalog, database: DatabaseId, search_path: &[Strin
     let schema = catalog.schema(schema).filter(|_| !is_visible).map(|schema| names::quote(&schema.name) + ".");
     let brackets = if user_element_oid(declared.oid()) == declared.oid() { "" } else { "[]" };
     format!("{}{}{brackets}", schema.unwrap_or_default(), names::quote(name))
+}
+
+/// The collation that `COLLATE name` gives a value of a type.
+pub(super) fn collation(name: &str, data_type: DataType) -> Result<Collation> {
+    if !data_type.kind.is_collatable() && data_type.kind != TypeKind::Unknown {
+        let message = format!("collations are not supported by type {}", data_type.bare());
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    Collation::named(name.strip_prefix("pg_catalog.").unwrap_or(name)).ok_or_else(|| {
+        let message = format!("collation \"{name}\" for encoding \"UTF8\" does not exist");
+        Error::new(SqlState::UNDEFINED_OBJECT, message).with_hint("pg_collation lists the collations.")
+    })
+}
+
+/// The type of a column, attribute or domain that is declared with a collation.
+pub(super) fn collated(data_type: DataType, collation: Collation) -> Result<DataType> {
+    match data_type.with_collation(collation).filter(|_| collation != Collation::DEFAULT) {
+        Some(collated) => Ok(collated),
+        None if collation.locale().is_none() => Ok(data_type.without_collation()),
+        None => Err(Error::unsupported("a collation for strings with a length above 1048571")),
+    }
+}
+
+/// The type of an attribute, or the base type of a domain, as it was written.
+#[derive(Debug)]
+pub(super) struct WrittenType {
+    pub data_type: ast::DataType,
+    pub collation: Option<String>,
+}
+
+impl WrittenType {
+    fn resolve(&self, edit: &Editor<'_>) -> Result<DeclaredType> {
+        let mut declared = edit.declared_type(&self.data_type)?;
+        require_usage(&edit.catalog, edit.role(), declared)?;
+        if let Some(name) = &self.collation {
+            declared.data_type = collated(declared.data_type, collation(name, declared.data_type)?)?;
+        }
+        Ok(declared)
+    }
+}
+
+/// Fails with 42501 unless the role may declare something with a type.
+pub(crate) fn require_usage(catalog: &Catalog, role: RoleId, declared: DeclaredType) -> Result<()> {
+    let used = declared.dependency().filter(|oid| catalog.user_type(*oid).is_some());
+    used.map_or(Ok(()), |oid| catalog.require(role, Object::Type(oid), Privileges::USAGE))
+}
+
+fn create(
+    edit: &mut Editor<'_>,
+    name: &QualifiedName,
+    define: impl FnOnce(&mut Editor<'_>) -> Result<TypeDefinition>,
+) -> Result<()> {
+    let schema = edit.creation_schema(name, false)?;
+    edit.require_free_type(schema, &name.name)?;
+    let oid = edit.catalog.next_oid();
+    let definition = define(edit)?;
+    edit.catalog.put_type(UserType { oid, schema, name: name.name.clone(), definition });
+    edit.adopt(Object::Type(oid));
+    check_nesting(&edit.catalog, oid)
+}
+
+/// Values are read, written and checked recursively.
+fn check_nesting(catalog: &Catalog, oid: u32) -> Result<()> {
+    let is_too_deep = |oid: u32| catalog.type_of_oid(oid).is_some_and(|declared| catalog.is_too_deep(declared));
+    if containers(catalog, oid).into_iter().any(is_too_deep) {
+        return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, "types are nested too deeply")
+            .with_hint("Put the attributes into fewer composite types."));
+    }
+    Ok(())
+}
+
+/// The type of a name, if the role may alter it.
+fn owned_type(edit: &Editor<'_>, name: &QualifiedName, kind: &str) -> Result<UserType> {
+    let mut schemas = edit.schemas_for(name)?.into_iter();
+    let oid = schemas.find_map(|schema| edit.catalog.type_oid_named(schema, &name.name));
+    let Some(found) = oid.and_then(|oid| edit.catalog.user_type(oid)) else {
+        return Err(match oid.is_some() || DataType::from_name(&name.name).is_some() {
+            true => wrong_kind(name, kind),
+            false => Error::new(SqlState::UNDEFINED_OBJECT, format!("type \"{name}\" does not exist")),
+        });
+    };
+    edit.require_owner(Object::Type(found.oid)).map(|()| UserType::clone(found))
+}
+
+fn wrong_kind(name: &QualifiedName, kind: &str) -> Error {
+    Error::new(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not {kind}"))
+}
+
+/// The type itself, and the types and tables that depend on it, directly or not.
+fn containers(catalog: &Catalog, oid: u32) -> BTreeSet<u32> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![oid]);
+    while let Some(next) = open.pop() {
+        let can_contain = catalog.user_type(next).is_some() || catalog.table(TableId(next)).is_some();
+        if can_contain && found.insert(next) {
+            open.extend(catalog.users_of(next));
+        }
+    }
+    found
+}
+
+/// The columns of tables whose values are of a type, or contain values of it.
+fn stored_columns(catalog: &Catalog, oid: u32) -> Vec<(Arc<Table>, Column)> {
+    let mut found = Vec::new();
+    for table in containers(catalog, oid).into_iter().filter_map(|it| catalog.table(TableId(it))) {
+        for (_, column) in table.live_columns() {
+            if catalog.types_within(DeclaredType { data_type: column.data_type, domain: column.domain }).contains(&oid)
+            {
+                found.push((table.clone(), column.clone()));
+            }
+        }
+    }
+    found
+}
+
+fn used_by(found: &UserType, table: &Table, column: &Column) -> Error {
+    let message =
+        format!("cannot alter type \"{}\" because column \"{}.{}\" uses it", found.name, table.name, column.name);
+    Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
 }
