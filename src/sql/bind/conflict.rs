@@ -82,8 +82,9 @@ impl Binder<'_> {
             let ((name, span), subplans) = (located(ident), self.subplans.len());
             match name.as_str() {
                 PREDICATE => {
-                    let bind = |tree: &ast::Expr| self.condition(tree, "WHERE", scope);
-                    known = conjuncts(folded(parse::with_expression_at(self.source, span, bind)?));
+                    let bound =
+                        parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope));
+                    known = conjuncts(folded(bound?));
                 }
                 EXPRESSION => {
                     let key = parse::with_expression_at(self.source, span, |tree| self.expression(tree, scope))?;

@@ -102,7 +102,8 @@ pub(super) fn program(expressions: Vec<Expr>) -> RowProgram {
 pub fn may_run_statements(expr: &Expr) -> bool {
     any(expr, &|part| match part {
         Expr::Call { function, .. } => {
-            function.runs_on_coordinator() && !function.entry().is_some_and(|entry| is_of_sequence(entry.name))
+            function.runs_on_coordinator()
+                && !function.entry().is_some_and(|entry| is_of_sequence(entry.signature.name))
         }
         _ => false,
     })

@@ -54,14 +54,6 @@ impl Reader<'_, '_> {
         Ok(CopyTarget::File { filename })
     }
 
-    fn string(&mut self) -> Result<String> {
-        if matches!(self.parser.peek_token_ref().token, Token::SingleQuotedString(_)) {
-            self.option_word()
-        } else {
-            self.here()
-        }
-    }
-
     fn copy_options(&mut self, options: &mut Vec<(String, CopyOptionValue)>) -> Result<()> {
         self.accept("with");
         if !self.parser.consume_token(&Token::LParen) {
