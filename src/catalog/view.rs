@@ -53,6 +53,23 @@ impl CheckOption {
 }
 
 impl View {
+    /// An ordinary view without options.
+    pub fn new(oid: u32, schema: SchemaId, name: &str, columns: Vec<ViewColumn>, query: StoredSql) -> View {
+        View {
+            oid,
+            schema,
+            name: name.into(),
+            columns,
+            query,
+            check_option: None,
+            security_barrier: false,
+            security_invoker: false,
+            is_materialized: false,
+            is_populated: true,
+            triggers: Vec::new(),
+        }
+    }
+
     /// What its query and its columns need.
     pub fn dependencies(&self) -> Vec<Dependency> {
         let types = self.columns.iter().filter_map(|column| Dependency::on_type(column.data_type));

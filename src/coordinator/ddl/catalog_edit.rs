@@ -8,7 +8,7 @@ use crate::{
         plan::{catalog_keeps_changing, with_bind_context},
     },
     error::Result,
-    sql::edit::{Editor, Effects},
+    sql::edit::{CatalogEdit, Editor, Effects},
 };
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -18,6 +18,21 @@ const ROUNDS_MAX: usize = 100;
 /// Applies `work` to the transaction's catalog. Until the catalog is locked its runs are only trials, so a statement that is
 /// refused waits for nothing.
 pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
+    // Boxed: a statement that is nested in the edit may be one itself.
+    Box::pin(edit_and_fill(execution, work)).await.map(|(value, _)| value)
+}
+
+/// Runs a statement, and gives its command tag.
+pub(super) async fn run_edit(execution: &mut Execution<'_>, statement: &dyn CatalogEdit) -> Result<String> {
+    let ((), rows) = Box::pin(edit_and_fill(execution, |edit| statement.apply(edit))).await?;
+    Ok(rows.map_or_else(|| statement.tag().to_owned(), |rows| format!("SELECT {rows}")))
+}
+
+/// Also gives the number of rows that a new table was filled with.
+async fn edit_and_fill<T>(
+    execution: &mut Execution<'_>,
+    work: impl Fn(&mut Editor<'_>) -> Result<T>,
+) -> Result<(T, Option<u64>)> {
     let mut locked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         let before = execution.connection.catalog();
@@ -33,13 +48,14 @@ pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut E
             }
         }
         let value = outcome?;
+        effects.outside_block.map_or(Ok(()), |name| execution.connection.not_in_a_block(name))?;
         lock(execution, &before, &tables, &mut locked).await?;
         if execution.connection.catalog().version() != before.version() {
             continue;
         }
         raise_versions(&before, &mut after, &tables);
         *execution.connection.catalog_mut()? = after;
-        return finish(execution, effects).await.map(|()| value);
+        return finish(execution, effects).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
 }
@@ -92,7 +108,7 @@ pub(super) fn raise_versions(before: &Catalog, after: &mut Catalog, tables: &BTr
     }
 }
 
-async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<()> {
+async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<Option<u64>> {
     for (query, error) in effects.checks {
         if Box::pin(nested::run_sql(execution, &query, &[], Vec::new())).await?.rows > 0 {
             return Err(error);
@@ -100,5 +116,8 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<()> {
     }
     effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
     effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));
-    Ok(())
+    match effects.fill {
+        Some(fill) => Box::pin(super::from_query::run(execution, fill)).await,
+        None => Ok(None),
+    }
 }

@@ -10,6 +10,7 @@ mod alter;
 pub(crate) mod catalog_edit;
 mod edit;
 mod fill;
+pub(crate) mod from_query;
 mod index;
 mod keyspace;
 mod lock;
@@ -40,10 +41,10 @@ use table::{create_table, drop_tables, truncate};
 pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
     let statement = lock_for(execution, plan).await?;
     let define = as_define(&statement)?;
-    let before = execution.connection.catalog();
+    let (before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
     check_not_built_in(define, &execution.connection.catalog())?;
     match define {
-        Define::Edit(statement) => catalog_edit::edit_catalog(execution, |edit| statement.apply(edit)).await?,
+        Define::Edit(statement) => tag = catalog_edit::run_edit(execution, &**statement).await?,
         Define::Access(statement) => access::change_access(execution, statement).await?,
         Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
@@ -66,7 +67,7 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
-    Ok(tag_of(define).to_string())
+    Ok(tag)
 }
 
 /// Waits until nobody else writes to the tables that a statement changes, nor changes the catalog; gives the statement

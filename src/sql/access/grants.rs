@@ -8,13 +8,16 @@ use super::{
 use crate::{
     base::{
         fiber,
-        ids::{RoleId, SchemaId},
+        ids::{RoleId, SchemaId, TableId},
         limits::GRANTS_MAX,
         sqlstate::SqlState,
     },
     catalog::{Acl, DefaultPrivileges, Grant, Object, ObjectKind, Privileges, Relation},
     error::{Error, Result},
-    sql::system,
+    sql::{
+        edit::target::{Finder, Kind, Target},
+        system,
+    },
 };
 
 pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Targets) -> Result<()> {
@@ -24,13 +27,12 @@ pub(super) fn change(edit: &mut Edit<'_>, change: &PrivilegeChange, targets: &Ta
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "grantor must be current user"));
     }
     let objects: Vec<Object> = match targets {
-        Targets::Named(names) => {
-            names.iter().map(|name| find_object(edit, change.kind, name)).collect::<Result<_>>()?
-        }
-        Targets::AllInSchemas(schemas) => all_in(edit, change.kind, schemas)?,
+        Targets::Named(names) => names.iter().map(|name| find_object(edit, name)).collect::<Result<_>>()?,
+        Targets::AllInSchemas(kind, schemas) => all_in(edit, *kind, schemas)?,
     };
-    let (grantees, wanted) = (grantees(edit, change)?, wanted(change)?);
+    let grantees = grantees(edit, change)?;
     for object in objects {
+        let wanted = wanted_on(edit, change, object)?;
         let (owner, mut acl) = (edit.catalog.owner(object), edit.catalog.acl(object).into_owned());
         let (grantor, allowed) = choose_grantor(edit, object, &acl, wanted);
         if allowed != wanted {
@@ -91,7 +93,7 @@ fn warn_of_missing_options(
 ) -> Result<()> {
     let name = edit.catalog.name_of(object).unwrap_or_default();
     if edit.catalog.held(edit.scope.actor.role, object).privileges.is_empty() {
-        let error = denied(format!("permission denied for {} {name}", object.kind().name()));
+        let error = denied(format!("permission denied for {} {name}", edit.catalog.kind_name(object)));
         return Err(error.with_hint("Only the owner, and roles with the grant option, can grant and revoke."));
     }
     if allowed.is_empty() || change.privileges.is_some() {
@@ -138,38 +140,41 @@ fn wanted(change: &PrivilegeChange) -> Result<Privileges> {
     }
 }
 
-/// The object of a name, given by its parts.
-pub(super) fn find_object(edit: &Edit<'_>, kind: ObjectKind, parts: &[String]) -> Result<Object> {
-    let (catalog, scope) = (&edit.catalog, &edit.scope);
-    let (schema, name) = match (kind, parts) {
-        (ObjectKind::Schema, [name]) => return find_schema(edit, name).map(Object::Schema),
-        (ObjectKind::Database, [name]) => {
-            let missing = || Error::new(SqlState::INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist"));
-            return catalog.database(name).map(|database| Object::Database(database.id)).ok_or_else(missing);
-        }
-        (_, [name]) => (None, name),
-        (_, [schema, name]) => (Some(schema.as_str()), name),
-        (_, [database, schema, name]) if catalog.database(database).is_some_and(|it| it.id == scope.database) => {
-            (Some(schema.as_str()), name)
-        }
-        _ => {
-            let message = format!("cross-database references are not implemented: \"{}\"", parts.join("."));
-            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
-        }
-    };
-    let wrong_kind = |what: &str| Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is {what}")));
-    match catalog.resolve_relation(scope.database, scope.search_path, schema, name) {
-        Some(_) if kind == ObjectKind::Sequence => wrong_kind("not a sequence"),
-        Some(Relation::Table(id)) => {
-            catalog.require_on_table(scope.actor.role, id, Privileges::NONE).map(|()| Object::Table(id))
-        }
-        Some(_) => wrong_kind("an index"),
-        None if system::relation(schema, name).is_some() => Err(of_the_system(name)),
-        None => {
-            schema.map(|schema| find_schema(edit, schema)).transpose()?;
-            Err(Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", parts.join("."))))
-        }
+/// ON TABLE also takes a sequence, to which only some privileges of tables apply.
+fn wanted_on(edit: &mut Edit<'_>, change: &PrivilegeChange, object: Object) -> Result<Privileges> {
+    if object.kind() == change.kind {
+        return wanted(change);
     }
+    let all = object.kind().all_privileges();
+    let listed = change.privileges.unwrap_or(all);
+    if !all.contains(listed) {
+        let name = edit.catalog.name_of(object).unwrap_or_default();
+        edit.warnings.push(invalid(format!("sequence \"{name}\" only supports USAGE, SELECT, and UPDATE privileges")));
+    }
+    Ok(listed & all)
+}
+
+/// The object of a name.
+pub(super) fn find_object(edit: &Edit<'_>, target: &Target) -> Result<Object> {
+    let (catalog, name) = (&edit.catalog, &target.name);
+    let finder = Finder { catalog, session: edit.scope };
+    let oid = match target.kind {
+        Kind::Schema => find_schema(edit, &name.name)?.0,
+        Kind::Table => match finder.relation(name)? {
+            None if system::relation(name.schema.as_deref(), &name.name).is_some() => {
+                return Err(of_the_system(&name.name));
+            }
+            _ => match finder.existing_relation(name)? {
+                Relation::Table(TableId(oid)) | Relation::View(oid) | Relation::Sequence(oid) => oid,
+                other => {
+                    let what = if matches!(other, Relation::Index(..)) { "an index" } else { "a composite type" };
+                    return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is {what}", name.name)));
+                }
+            },
+        },
+        _ => finder.find(target)?.oid,
+    };
+    catalog.object(oid).ok_or_else(|| Error::internal("an object has no descriptor"))
 }
 
 fn find_schema(edit: &Edit<'_>, name: &str) -> Result<SchemaId> {
@@ -186,15 +191,22 @@ fn of_the_system(name: &str) -> Error {
     )
 }
 
-fn all_in(edit: &Edit<'_>, kind: ObjectKind, schemas: &[String]) -> Result<Vec<Object>> {
+fn all_in(edit: &Edit<'_>, kind: Kind, schemas: &[String]) -> Result<Vec<Object>> {
     let (catalog, mut objects) = (&edit.catalog, Vec::new());
     for name in schemas {
         let schema = find_schema(edit, name)?;
         catalog.require(edit.scope.actor.role, Object::Schema(schema), Privileges::USAGE)?;
-        if kind == ObjectKind::Table {
-            let built_in = catalog.records_table().filter(|table| table.schema == schema && catalog.is_built_in(table));
-            objects.extend(catalog.tables_of(schema).into_iter().chain(built_in.map(|it| it.id)).map(Object::Table));
-        }
+        let built_in = catalog.records_table().filter(|table| table.schema == schema && catalog.is_built_in(table));
+        let members = catalog.members_of(schema).into_iter().chain(built_in.map(|table| table.id.0));
+        objects.extend(members.filter_map(|oid| catalog.object(oid)).filter(|object| match *object {
+            Object::Table(_) | Object::View(_) => kind == Kind::Table,
+            Object::Sequence(_) => kind == Kind::Sequence,
+            Object::Routine(oid) if catalog.routine(oid).is_some_and(|routine| routine.is_procedure) => {
+                matches!(kind, Kind::Procedure | Kind::Routine)
+            }
+            Object::Routine(_) => matches!(kind, Kind::Function | Kind::Routine),
+            _ => false,
+        }));
     }
     objects.sort_unstable_by_key(|object| object.oid());
     objects.dedup();
@@ -221,7 +233,8 @@ pub(super) fn change_defaults(
             return Err(Error::unsupported("ALTER DEFAULT PRIVILEGES for a predefined role"));
         }
         for &schema in &places {
-            let initial = if schema.is_some() { Acl::default() } else { Acl::initial(kind, role.id, Privileges::NONE) };
+            let initial =
+                if schema.is_some() { Acl::default() } else { Acl::initial(kind, role.id, kind.public_privileges()) };
             let stored = &mut role.default_privileges;
             let found = stored.iter().position(|it| (it.database, it.schema, it.kind) == (database, schema, kind));
             let mut acl = found.map_or_else(|| initial.clone(), |at| stored.remove(at).acl);

@@ -21,6 +21,7 @@ use crate::{
 };
 
 pub use authorize::{Need, check};
+pub(super) use owners::check_transfer;
 pub use roles::password_verifier;
 
 /// Who runs a statement.
@@ -138,14 +139,14 @@ pub fn apply(
     Ok(Applied { catalog: edit.catalog, notices: edit.notices, warnings: edit.warnings })
 }
 
-/// The tables that a statement would drop, which must be locked first.
+/// The tables that a statement would drop or change, which must be locked first.
 pub fn dropped_tables(statement: &AccessStatement, catalog: &Catalog, scope: Scope<'_>) -> Vec<TableId> {
     if !matches!(statement, AccessStatement::DropOwned { .. }) {
         return Vec::new();
     }
     let Ok(after) = apply(statement, catalog, scope, None) else { return Vec::new() };
-    let gone = catalog.tables().filter(|table| !table.is_companion() && after.catalog.table(table.id).is_none());
-    gone.map(|table| table.id).collect()
+    let changed = after.catalog.tables_changed_since(catalog).into_iter();
+    changed.filter(|id| catalog.table(*id).is_some_and(|table| !table.is_companion())).collect()
 }
 
 fn name_of(catalog: &Catalog, role: RoleId) -> &str {

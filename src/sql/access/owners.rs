@@ -3,15 +3,23 @@
 use super::{Edit, Scope, denied, grants::find_object, statement::RoleName};
 use crate::{
     base::{fiber, ids::RoleId, sqlstate::SqlState},
-    catalog::{Acl, Catalog, Object, ObjectKind, Privileges, Role, Security},
+    catalog::{Acl, Catalog, Node, Object, ObjectKind, Privileges, Role, Security},
     error::{Error, Result},
+    sql::edit::{
+        QualifiedName, drop_nodes,
+        target::{Kind, Target},
+    },
 };
 
 /// Objects that a message names.
 const LISTED_MAX: usize = 100;
 
 pub(super) fn set(edit: &mut Edit<'_>, kind: ObjectKind, name: &str, owner: &RoleName) -> Result<()> {
-    let (object, owner) = (find_object(edit, kind, &[name.to_owned()])?, edit.scope.holder(&edit.catalog, owner)?);
+    let target = Target::named(
+        if kind == ObjectKind::Schema { Kind::Schema } else { Kind::Database },
+        QualifiedName::plain(name),
+    );
+    let (object, owner) = (find_object(edit, &target)?, edit.scope.holder(&edit.catalog, owner)?);
     check_transfer(&edit.catalog, &edit.scope, object, owner)?;
     // In PostgreSQL the schema `public` belongs to whoever owns the database.
     if let Object::Database(database) = object
@@ -25,7 +33,12 @@ pub(super) fn set(edit: &mut Edit<'_>, kind: ObjectKind, name: &str, owner: &Rol
 }
 
 /// Fails unless the actor may give an object to `owner`.
-pub(super) fn check_transfer(catalog: &Catalog, scope: &Scope<'_>, object: Object, owner: RoleId) -> Result<()> {
+pub(in crate::sql) fn check_transfer(
+    catalog: &Catalog,
+    scope: &Scope<'_>,
+    object: Object,
+    owner: RoleId,
+) -> Result<()> {
     let actor = scope.actor.role;
     catalog.require_owner(actor, object)?;
     if catalog.roles().is_superuser(actor) || catalog.owner(object) == owner {
@@ -56,11 +69,20 @@ pub(super) fn reassign(edit: &mut Edit<'_>, roles: &[RoleName], owner: &RoleName
 
 pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool) -> Result<()> {
     let roles = former_owners(edit, roles, "drop")?;
-    // Tables come before their schemas.
-    for object in in_reach(edit, |security| roles.contains(&security.owner)).into_iter().rev() {
-        fiber::charge(1_000);
-        drop_object(&mut edit.catalog, object, cascade)?;
+    let mut targets = Vec::new();
+    for object in in_reach(edit, |security| roles.contains(&security.owner)) {
+        let catalog = &mut edit.catalog;
+        match object {
+            Object::Database(_) => {}
+            Object::Table(id)
+                if catalog.table(id).is_some_and(|it| catalog.is_built_in(it) || catalog.is_divergent_ops(it)) =>
+            {
+                catalog.set_owner(object, RoleId::ADMINISTRATOR);
+            }
+            _ => targets.push(Node::Object(object.oid())),
+        }
     }
+    edit.notices.extend(drop_nodes(&mut edit.catalog, edit.scope, &targets, cascade)?);
     let is_mentioned = |acl: &Acl| roles.iter().any(|role| acl.mentions(*role));
     for object in in_reach(edit, |security| security.acl.as_ref().is_some_and(is_mentioned)) {
         let (owner, mut acl) = (edit.catalog.owner(object), edit.catalog.acl(object).into_owned());
@@ -82,31 +104,6 @@ pub(super) fn drop_owned(edit: &mut Edit<'_>, roles: &[RoleName], cascade: bool)
                 !roles.contains(&id) && (defaults.schema.is_none() || !defaults.acl.grants().is_empty())
             });
         });
-    }
-    Ok(())
-}
-
-fn drop_object(catalog: &mut Catalog, object: Object, cascade: bool) -> Result<()> {
-    match object {
-        Object::Database(_) => {}
-        Object::View(oid)
-        | Object::Sequence(oid)
-        | Object::Routine(oid)
-        | Object::Type(oid)
-        | Object::Extension(oid) => catalog.remove_object(oid),
-        Object::Table(id) => {
-            match catalog.table(id).is_some_and(|it| catalog.is_built_in(it) || catalog.is_divergent_ops(it)) {
-                true => catalog.set_owner(object, RoleId::ADMINISTRATOR),
-                false => catalog.remove_table(id),
-            }
-        }
-        Object::Schema(id) if cascade || catalog.tables_of(id).is_empty() => catalog.remove_schema(id),
-        Object::Schema(_) => {
-            let name = catalog.name_of(object).unwrap_or_default();
-            let message = format!("cannot drop schema {name} because other objects depend on it");
-            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
-        }
     }
     Ok(())
 }
@@ -147,7 +144,7 @@ pub(super) fn check_unused(catalog: &Catalog, role: &Role) -> Result<()> {
         let how = if *owner == role.id { "owner of" } else { is_mentioned.then_some("privileges for")? };
         let database = catalog.ancestry(*object).last().filter(|top| top != object).and_then(|it| catalog.name_of(it));
         let place = database.map(|name| format!(" in database {name}")).unwrap_or_default();
-        Some(format!("{how} {} {}{place}", object.kind().name(), catalog.name_of(*object)?))
+        Some(format!("{how} {} {}{place}", catalog.kind_name(*object), catalog.name_of(*object)?))
     });
     let defaults = catalog.roles().iter().flat_map(|holder| {
         let own = holder.default_privileges.iter().filter(move |it| holder.id == role.id || it.acl.mentions(role.id));

@@ -182,6 +182,7 @@ pub(super) fn remove(edit: &mut Edit<'_>, names: &[String], if_exists: bool) -> 
         }
         owners::check_unused(&edit.catalog, &role)?;
         edit.catalog.roles_mut().remove(role.id);
+        edit.catalog.set_comment(crate::catalog::Address::of(role.id.0), None);
     }
     Ok(())
 }

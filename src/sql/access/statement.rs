@@ -1,6 +1,7 @@
 //! The statements that manage roles, owners and privileges. Their names are looked up when they run.
 
 use crate::catalog::{ObjectKind, Privileges};
+use crate::sql::edit::target::{Kind, Target};
 use std::fmt;
 
 /// One such statement.
@@ -140,7 +141,6 @@ pub struct PrivilegeChange {
 /// The objects of GRANT or REVOKE.
 #[derive(Clone, Debug)]
 pub enum Targets {
-    /// The parts of each name.
-    Named(Vec<Vec<String>>),
-    AllInSchemas(Vec<String>),
+    Named(Vec<Target>),
+    AllInSchemas(Kind, Vec<String>),
 }

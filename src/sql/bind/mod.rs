@@ -68,6 +68,7 @@ pub(crate) mod target;
 mod types;
 mod utility;
 pub(crate) mod view;
+pub(crate) mod view_target;
 mod with;
 pub(crate) mod write;
 pub(crate) mod write_rules;

@@ -18,10 +18,11 @@ use crate::{
     sql::{
         expr::{
             self, Context, Expr,
-            function::{Volatility, type_name},
+            function::{self, Function, Volatility, type_name},
+            operator, resolve,
         },
         parse,
-        plan::expressions,
+        plan::{Field, expressions},
     },
 };
 use sqlparser::{
@@ -86,10 +87,34 @@ impl Purpose {
             }
             _ => return Ok(()),
         };
-        match expr::volatility(bound) {
-            Volatility::Immutable => Ok(()),
-            _ => Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)),
+        match expressions::any(bound, &is_mutable) {
+            false => Ok(()),
+            true => Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message)),
         }
+    }
+}
+
+/// Whether a node depends on more than its operands. For the planner a function is as volatile as any of its overloads.
+fn is_mutable(node: &Expr) -> bool {
+    let of_call = |function: Function, types: &[DataType]| {
+        let overloads = function::all().chain(operator::SIGNATURES).filter(|it| it.function == function);
+        let chosen = resolve::select(overloads.copied().collect::<Vec<_>>().into_iter(), types, false);
+        chosen.map_or_else(|_| function::volatility(function), |chosen| chosen.volatility) != Volatility::Immutable
+    };
+    match node {
+        Expr::Call { function, arguments, .. } => {
+            of_call(*function, &Vec::from_iter(arguments.iter().map(Expr::data_type)))
+        }
+        Expr::Chain { operands, links } => {
+            let lefts = operands.iter().take(1).map(Expr::data_type).chain(links.iter().map(|(_, result)| *result));
+            let mut links = links.iter().zip(lefts.zip(operands.iter().skip(1)));
+            links.any(|((function, _), (left, right))| of_call(*function, &[left, right.data_type()]))
+        }
+        Expr::Cast { operand, to, explicit } => {
+            let operand = Box::new(expressions::column(0, operand.data_type()));
+            expr::volatility(&Expr::Cast { operand, to: *to, explicit: *explicit }) != Volatility::Immutable
+        }
+        _ => false,
     }
 }
 
@@ -126,6 +151,32 @@ pub fn bind_stored(stored: &StoredSql, row: Row<'_>, to: Option<DataType>, conte
         binder.over_row(tree, row, to)
     })
     .map_err(Error::without_position)
+}
+
+/// Checks the query of a view and records what its names mean. Also gives its columns.
+pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, Vec<Field>)> {
+    let stored = parse::with_query(text, |tree, source| {
+        if let ControlFlow::Break(error) = (*tree).visit(&mut ReadsOnly) {
+            return Err(error);
+        }
+        let mut binder =
+            Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
+        let fields = binder.query(tree)?.fields;
+        binder.refuse_parameters()?;
+        Ok((StoredSql::new(text, binder.lookup.take_meanings()), fields))
+    });
+    stored.map_err(Error::without_position)
+}
+
+/// The columns of a query that is about to run.
+pub fn describe_query(text: &str, context: &BindContext<'_>) -> Result<Vec<Field>> {
+    let fields = parse::with_query(text, |tree, source| {
+        let lookup = Lookup { only_describes: true, ..Lookup::default() };
+        let mut binder = Binder { lookup, style: Some(context.style), ..Binder::new(context, source) };
+        let query = binder.query(tree)?;
+        binder.refuse_parameters().map(|()| query.fields)
+    });
+    fields.map_err(Error::without_position)
 }
 
 fn store(
@@ -236,6 +287,13 @@ impl Binder<'_> {
         }
     }
 
+    fn refuse_parameters(&self) -> Result<()> {
+        match self.parameters.len() {
+            0 => Ok(()),
+            last => Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${last}"))),
+        }
+    }
+
     fn assign_stored(&mut self, bound: Expr, purpose: Purpose, column: &str, to: DataType) -> Result<Expr> {
         let from = bound.data_type();
         self.assign(bound, column, to, Span::empty()).map_err(|error| {
@@ -269,6 +327,18 @@ impl Visitor for Admissible {
             }
             _ => ControlFlow::Continue(()),
         }
+    }
+}
+
+/// Refuses INSERT, UPDATE and DELETE.
+struct ReadsOnly;
+
+impl Visitor for ReadsOnly {
+    type Break = Error;
+
+    fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<Error> {
+        let message = "views must not contain data-modifying statements in WITH";
+        ControlFlow::Break(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
     }
 }
 

@@ -4,10 +4,10 @@ use crate::{
     base::{
         ids::{DatabaseId, SchemaId},
         text::Style,
-        types::{DataType, DeclaredType},
+        types::{Collation, DataType, DeclaredType},
     },
     catalog::Catalog,
-    sql::names::quote,
+    sql::{access::Scope, names::quote, types},
 };
 
 /// What printing depends on.
@@ -19,7 +19,12 @@ pub struct Names<'a> {
     pub style: &'a Style,
 }
 
-impl Names<'_> {
+impl<'a> Names<'a> {
+    /// For a session.
+    pub fn of(catalog: &'a Catalog, scope: Scope<'a>) -> Names<'a> {
+        Names { catalog, database: scope.database, search_path: scope.search_path, style: scope.style }
+    }
+
     /// A name in a schema.
     pub fn qualified(&self, schema: SchemaId, name: &str, is_visible: bool) -> String {
         match self.catalog.schema(schema).filter(|_| !is_visible) {
@@ -70,10 +75,14 @@ impl Names<'_> {
 
     /// The same for one that may be a domain.
     pub fn declared_type(&self, declared: DeclaredType) -> String {
-        let brackets = if declared.oid() == declared.dependency().unwrap_or_default() { "" } else { "[]" };
-        match declared.dependency().and_then(|oid| self.user_type(oid)) {
-            Some(name) => name + brackets,
-            None => declared.data_type.name(),
-        }
+        types::format_type(self.catalog, self.database, self.search_path, declared)
+    }
+
+    /// The type of a column with its COLLATE clause.
+    pub fn column_type(&self, data_type: DataType) -> String {
+        let is_chosen =
+            |it: &Collation| it.oid() == data_type.collation_oid() && it.oid() != data_type.bare().collation_oid();
+        let collation = Collation::built_in().find(is_chosen).map(|it| format!(" COLLATE {}", quote(it.name())));
+        self.data_type(data_type) + &collation.unwrap_or_default()
     }
 }

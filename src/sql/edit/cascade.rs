@@ -44,8 +44,7 @@ pub(in crate::sql) fn drop_nodes(
     cascade: bool,
 ) -> Result<Option<Error>> {
     let before = catalog.clone();
-    let names =
-        Names { catalog: &before, database: scope.database, search_path: scope.search_path, style: scope.style };
+    let names = Names::of(&before, scope);
     let closure = Closure::of(&before, targets);
     targets.iter().try_for_each(|target| closure.check_not_internal(names, *target))?;
     let dependents = closure.dependents();

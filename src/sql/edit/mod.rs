@@ -3,10 +3,20 @@
 //! Such a statement is parsed into a [`CatalogEdit`], which resolves its names and checks its privileges when it runs. It is a pure
 //! function of the catalog, so the coordinator tries it out to learn which tables it must lock (`coordinator/ddl/catalog_edit.rs`).
 
+pub mod alter;
 mod cascade;
+pub mod comment;
 mod describe;
+pub mod drop;
+pub mod extension;
+pub mod from_query;
+pub mod target;
+pub mod view;
 
-use super::{BindContext, expr::Context, system};
+pub(super) use cascade::drop_nodes;
+pub use target::Finder;
+
+use super::{BindContext, deparse::Names, expr::Context, system};
 use crate::{
     base::{
         ids::{RoleId, SchemaId, TableId},
@@ -81,6 +91,10 @@ pub struct Effects {
     pub locks: Vec<TableId>,
     /// Queries that must find no row afterwards, each with the error if it does.
     pub checks: Vec<(String, Error)>,
+    /// A table to create or fill.
+    pub fill: Option<from_query::Fill>,
+    /// The name of a statement that may not run in a transaction block.
+    pub outside_block: Option<&'static str>,
     /// See [`MISSING_TEMPORARY_SCHEMA`].
     pub needs_temporary_schema: bool,
 }
@@ -118,6 +132,20 @@ impl<'a> Editor<'a> {
         self.notice(Error::new(state, format!("{}, skipping", error.message())));
     }
 
+    /// The same if the statement has that clause; otherwise it fails with the error.
+    pub fn skip_if(&mut self, has_clause: bool, error: Error) -> Result<()> {
+        if !has_clause {
+            return Err(error);
+        }
+        self.skip(error);
+        Ok(())
+    }
+
+    /// For printing names as the session would write them.
+    pub fn names(&self) -> Names<'_> {
+        Names::of(&self.catalog, self.session.scope())
+    }
+
     /// Keeps writers out of a table until the transaction ends, and has their statements planned again.
     pub fn lock(&mut self, table: TableId) {
         self.effects.locks.push(table);
@@ -128,64 +156,33 @@ impl<'a> Editor<'a> {
         self.effects.checks.push((query, error));
     }
 
-    /// Fails with 0A000 for a name in another database.
-    pub fn check_database(&self, name: &QualifiedName) -> Result<()> {
-        match &name.database {
-            Some(database) if self.catalog.database(database).is_none_or(|it| it.id != self.session.database) => {
-                let message = format!("cross-database references are not implemented: \"{database}.{name}\"");
-                Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
-            }
-            _ => Ok(()),
-        }
+    /// For looking up names in the catalog as edited so far.
+    pub fn finder(&self) -> Finder<'_> {
+        Finder { catalog: &self.catalog, session: self.session.scope() }
     }
 
-    /// A schema by name; 3F000 if there is none.
-    pub fn schema(&self, name: &str) -> Result<SchemaId> {
-        let found = self.catalog.resolve_schema(self.session.database, temporary_alias(name, self.session.search_path));
-        found.map(|schema| schema.id).ok_or_else(|| no_schema(name))
-    }
-
-    /// The schemas in which a name is looked for. A qualifier must exist and be usable.
+    /// See [`Finder::schemas_for`].
     pub fn schemas_for(&self, name: &QualifiedName) -> Result<Vec<SchemaId>> {
-        self.check_database(name)?;
-        match name.schema.as_deref() {
-            Some(schema) if system::namespace_oid(schema).is_some() => Ok(Vec::new()),
-            Some(schema) => {
-                let schema = self.schema(schema)?;
-                self.catalog.require(self.role(), Object::Schema(schema), Privileges::USAGE).map(|()| vec![schema])
-            }
-            None => Ok(self.session.search_path.iter().filter_map(|schema| self.schema(schema).ok()).collect()),
-        }
+        self.finder().schemas_for(name)
     }
 
     /// The schema that a new object goes to, if the role may create it there.
     pub fn creation_schema(&mut self, name: &QualifiedName, is_temporary: bool) -> Result<SchemaId> {
-        self.check_database(name)?;
+        self.finder().check_database(name)?;
         let schema = creation_schema(&self.bind(), name.schema.as_deref(), &name.name, is_temporary)?;
         require_create(&self.catalog, self.session.scope(), schema)?;
         self.effects.needs_temporary_schema |= schema == MISSING_TEMPORARY_SCHEMA;
         Ok(schema)
     }
 
-    /// What has a name among the relations; `None` also if its schema does not exist.
+    /// See [`Finder::relation`].
     pub fn relation(&self, name: &QualifiedName) -> Result<Option<Relation>> {
-        match self.schemas_for(name) {
-            Ok(schemas) => Ok(schemas.into_iter().find_map(|schema| self.catalog.relation(schema, &name.name))),
-            Err(error) if error.state() == SqlState::INVALID_SCHEMA_NAME => Ok(None),
-            Err(error) => Err(error),
-        }
+        self.finder().relation(name)
     }
 
-    /// The same for one that must exist and be no system catalog.
+    /// See [`Finder::existing_relation`].
     pub fn existing_relation(&self, name: &QualifiedName) -> Result<Relation> {
-        self.schemas_for(name)?;
-        self.relation(name)?.ok_or_else(|| match system::relation(name.schema.as_deref(), &name.name) {
-            Some(_) => {
-                let message = format!("permission denied: \"{}\" is a system catalog", name.name);
-                Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-            }
-            None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
-        })
+        self.finder().existing_relation(name)
     }
 
     /// The table of a name; 42P01 if there is none, 42809 if it is another kind of relation.
@@ -225,7 +222,12 @@ impl<'a> Editor<'a> {
 
     /// The type of a name; for a domain, its base type.
     pub fn data_type(&self, tree: &ast::DataType) -> Result<DataType> {
-        super::bind::ast_type(tree)
+        self.declared_type(tree).map(|declared| declared.data_type)
+    }
+
+    /// The type of a name.
+    pub fn declared_type(&self, tree: &ast::DataType) -> Result<crate::base::types::DeclaredType> {
+        self.finder().declared_type(tree)
     }
 }
 

@@ -11,13 +11,14 @@ use crate::{
     error::{Error, Result},
     sql::{
         access::statement::{AccessStatement, MembershipChange, PrivilegeChange, RoleName, Targets},
+        edit::target::Kind,
         names,
     },
 };
 use sqlparser::tokenizer::Token;
 
 /// Kinds of objects that PostgreSQL has privileges on, and distdb has not.
-const OTHER_KINDS: &str = "function procedure routine type domain language tablespace foreign large parameter";
+const OTHER_KINDS: &str = "language tablespace foreign large parameter";
 
 /// What follows GRANT or REVOKE.
 pub(super) fn grant_or_revoke(reader: &mut Reader<'_, '_>, is_grant: bool) -> Result<AccessStatement> {
@@ -70,7 +71,7 @@ pub(super) fn default_privileges(reader: &mut Reader<'_, '_>) -> Result<AccessSt
     let grant_option = !is_grant && accept_option(reader, ["grant", "option", "for"])?;
     let words = privilege_words(reader)?;
     reader.expect_word("on")?;
-    let kind = if reader.accept("schemas") { ObjectKind::Schema } else { plural_kind(reader)? };
+    let kind = if reader.accept("schemas") { ObjectKind::Schema } else { plural_kind(reader)?.1 };
     let change = change(reader, (is_grant, grant_option), kind, words)?;
     if change.granted_by.is_some() {
         return Err(Error::new(SqlState::SYNTAX_ERROR, "ALTER DEFAULT PRIVILEGES does not take GRANTED BY"));
@@ -103,35 +104,43 @@ fn privilege_words(reader: &mut Reader<'_, '_>) -> Result<Option<Vec<String>>> {
 
 fn targets(reader: &mut Reader<'_, '_>) -> Result<(ObjectKind, Targets)> {
     if reader.accept("all") {
-        let kind = plural_kind(reader)?;
+        let (kind, object_kind) = plural_kind(reader)?;
+        if kind == Kind::Type {
+            return reader.here();
+        }
         ["in", "schema"].into_iter().try_for_each(|word| reader.expect_word(word))?;
-        return Ok((kind, Targets::AllInSchemas(list(reader, name)?)));
+        return Ok((object_kind, Targets::AllInSchemas(kind, list(reader, name)?)));
     }
     // The word for a kind may also be the name of a table.
     let is_name = matches!(dialect::peek(reader.parser, 1), "to" | "from" | "," | ".");
-    let kinds = [ObjectKind::Table, ObjectKind::Sequence, ObjectKind::Schema, ObjectKind::Database];
-    let kind = kinds.into_iter().find(|kind| !is_name && reader.accept(kind.name()));
-    if kind.is_none() && !is_name {
-        refuse_other_kind(dialect::peek(reader.parser, 0))?;
-    }
-    let kind = kind.unwrap_or(ObjectKind::Table);
-    let parts_max = if matches!(kind, ObjectKind::Schema | ObjectKind::Database) { 1 } else { 3 };
-    let named = list(reader, |reader| {
-        let mut parts = vec![name(reader)?];
-        while parts.len() < parts_max && reader.parser.consume_token(&Token::Period) {
-            parts.push(names::cut(reader.word()?));
-        }
-        Ok(parts)
-    })?;
-    Ok((kind, Targets::Named(named)))
+    let word = Some(reader.peek(0)).filter(|_| !is_name).unwrap_or_default();
+    refuse_other_kind(word)?;
+    let (kind, object_kind) = match word {
+        "sequence" => (Kind::Sequence, ObjectKind::Sequence),
+        "schema" => (Kind::Schema, ObjectKind::Schema),
+        "database" => (Kind::Database, ObjectKind::Database),
+        "function" => (Kind::Function, ObjectKind::Function),
+        "procedure" => (Kind::Procedure, ObjectKind::Function),
+        "routine" => (Kind::Routine, ObjectKind::Function),
+        "type" => (Kind::Type, ObjectKind::Type),
+        "domain" => (Kind::Domain, ObjectKind::Type),
+        _ => (Kind::Table, ObjectKind::Table),
+    };
+    let _ = !is_name && reader.accept(kind.words().0);
+    Ok((object_kind, Targets::Named(reader.list(|reader| super::objects::target(reader, kind))?)))
 }
 
-fn plural_kind(reader: &mut Reader<'_, '_>) -> Result<ObjectKind> {
-    if reader.accept("sequences") {
-        return Ok(ObjectKind::Sequence);
-    }
-    refuse_other_kind(dialect::peek(reader.parser, 0).trim_end_matches('s'))?;
-    reader.expect_word("tables").map(|()| ObjectKind::Table)
+fn plural_kind(reader: &mut Reader<'_, '_>) -> Result<(Kind, ObjectKind)> {
+    let kinds = match reader.peek(0) {
+        "tables" => (Kind::Table, ObjectKind::Table),
+        "sequences" => (Kind::Sequence, ObjectKind::Sequence),
+        "functions" => (Kind::Function, ObjectKind::Function),
+        "procedures" => (Kind::Procedure, ObjectKind::Function),
+        "routines" => (Kind::Routine, ObjectKind::Function),
+        "types" => (Kind::Type, ObjectKind::Type),
+        _ => return reader.here(),
+    };
+    reader.word().map(|_| kinds)
 }
 
 fn refuse_other_kind(word: &str) -> Result<()> {
@@ -139,7 +148,7 @@ fn refuse_other_kind(word: &str) -> Result<()> {
         return Ok(());
     }
     Err(Error::unsupported(format_args!("a privilege ON {}", word.to_uppercase()))
-        .with_hint("There are privileges on databases, schemas and tables."))
+        .with_hint("There are privileges on databases, schemas, tables, views, sequences, routines and types."))
 }
 
 /// What follows the objects.
@@ -151,10 +160,6 @@ fn change(
 ) -> Result<PrivilegeChange> {
     let add = |sum: Privileges, word: &String| match Privileges::named(word) {
         Some(privilege) => Ok(sum | privilege),
-        None if word == "execute" => Err(Error::new(
-            SqlState::INVALID_GRANT_OPERATION,
-            format!("invalid privilege type EXECUTE for {}", kind.name()),
-        )),
         None => Err(Error::new(SqlState::SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""))),
     };
     Ok(PrivilegeChange {

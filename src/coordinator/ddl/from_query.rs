@@ -1,0 +1,125 @@
+//! Creates and fills the tables whose rows come from a query (`sql/edit/from_query.rs`).
+
+use super::{
+    edit::{current_table, new_storage, replace_table},
+    fill::fill_indexes,
+};
+use crate::{
+    base::{
+        ids::{IndexId, TableId},
+        sqlstate::SqlState,
+    },
+    catalog::{Object, Relation, Table, TableKind, View},
+    coordinator::execution::{
+        Execution,
+        nested::{self, Cursor, row_of},
+        write::{ROWS_BETWEEN_YIELDS, end_load, fail_load, layout, send_packs},
+    },
+    error::{Error, Result},
+    kv::Loader,
+    sql::{edit::from_query::Fill, names::quote},
+};
+
+/// Gives the number of rows, if the command tag reports it.
+pub async fn run(execution: &mut Execution<'_>, fill: Fill) -> Result<Option<u64>> {
+    let (schema, name, definition, query, view) = match fill {
+        Fill::Refresh(table) => return refresh(execution, table).await.map(|_| None),
+        Fill::Create { schema, name, definition, query, view } => (schema, name, definition, query, view),
+    };
+    // Before the table exists, which might hide one that the query reads.
+    let rows = match query {
+        Some(query) => Some(open(execution, &query).await?),
+        None => None,
+    };
+    nested::run_sql(execution, &definition, &[], Vec::new()).await?;
+    let Some(Relation::Table(id)) = execution.connection.catalog().relation(schema, &name) else {
+        return Err(Error::internal("a table that was just created is missing"));
+    };
+    let table = current_table(execution, id)?;
+    if table.is_multi() {
+        return Err(Error::unsupported("creating a multi-leader table from a query")
+            .with_hint("Create the table with a primary key, then fill it with INSERT ... SELECT."));
+    }
+    match (view, rows) {
+        (Some(view), _) => {
+            let catalog = execution.connection.catalog_mut()?;
+            catalog.put_table(Table { kind: TableKind::MaterializedView, ..Table::clone(&table) });
+            catalog.put_view(View { oid: id.0, ..*view });
+            refresh(execution, id).await
+        }
+        (None, Some(rows)) => load(execution, &table, rows).await.map(Some),
+        (None, None) => Ok(None),
+    }
+}
+
+async fn open(execution: &mut Execution<'_>, query: &str) -> Result<Cursor> {
+    let plan = nested::plan(execution, query, &[]).await?;
+    nested::open(execution, &plan, Vec::new()).await
+}
+
+/// Writes the rows into a new storage. Readers go on with the old one until the transaction commits.
+async fn refresh(execution: &mut Execution<'_>, id: TableId) -> Result<Option<u64>> {
+    let (catalog, table) = (execution.connection.catalog(), current_table(execution, id)?);
+    let rows = match catalog.materialized_view(id).filter(|view| view.is_populated) {
+        Some(view) => Some(open_definition(execution, view).await?),
+        None => None,
+    };
+    let storage = new_storage(execution)?;
+    let table = replace_table(execution, Table { storage, ..Table::clone(&table) })?;
+    let Some(rows) = rows else { return Ok(None) };
+    let count = load(execution, &Table { indexes: Vec::new(), ..Table::clone(&table) }, rows).await?;
+    let indexes: Vec<IndexId> = table.indexes.iter().filter(|it| it.is_maintained()).map(|it| it.id).collect();
+    if !indexes.is_empty() {
+        fill_indexes(execution, &table, &indexes).await?;
+    }
+    Ok(Some(count))
+}
+
+/// Begins the query of a materialized view. It is planned as that of an ordinary view of the same owner, which exists only
+/// meanwhile, and only for this transaction.
+async fn open_definition(execution: &mut Execution<'_>, view: &View) -> Result<Cursor> {
+    let catalog = execution.connection.catalog_mut()?;
+    let oid = catalog.next_oid();
+    let name = format!("pg_refresh_{oid}");
+    let schema = catalog.name_of(Object::Schema(view.schema)).map(quote).unwrap_or_default();
+    if catalog.relation(view.schema, &name).is_some() {
+        return Err(Error::new(SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists")));
+    }
+    let query = format!("SELECT * FROM {schema}.{name}");
+    catalog.put_view(View { oid, name, is_materialized: false, ..view.clone() });
+    catalog.set_owner(Object::View(oid), catalog.owner(Object::Table(TableId(view.oid))));
+    let rows = open(execution, &query).await;
+    execution.connection.catalog_mut()?.remove_object(oid);
+    rows
+}
+
+/// Loads all rows into a storage that no other transaction knows yet.
+async fn load(execution: &mut Execution<'_>, table: &Table, mut rows: Cursor) -> Result<u64> {
+    let catalog = execution.connection.catalog();
+    let mut loader = Loader::new(catalog.clone(), Vec::new());
+    let loading = async {
+        let layout = layout(&catalog, table)?;
+        let mut count = 0;
+        while let Some(batch) = rows.next(execution).await? {
+            for row in 0..batch.rows {
+                let row_id = execution.connection.core.row_id(table);
+                layout
+                    .insert(&row_of(&batch, row), row_id)?
+                    .iter()
+                    .try_for_each(|write| loader.push_write(write, 0))?;
+                if loader.is_full() {
+                    send_packs(execution, &mut loader).await?;
+                }
+                if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
+                    execution.connection.core.shard.env().yield_if_needed().await;
+                }
+            }
+            count += batch.rows as u64;
+        }
+        end_load(execution, &mut loader).await.map(|()| count)
+    };
+    match loading.await {
+        Ok(count) => Ok(count),
+        Err(error) => Err(fail_load(execution, &loader.flight(), error).await),
+    }
+}

@@ -1,0 +1,58 @@
+//! CREATE EXTENSION. The functions of the known extensions are built in; the row in the catalog makes them callable.
+
+use super::{CatalogEdit, Editor};
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::{Address, Extension, Object, Privileges},
+    error::{Error, Result},
+};
+
+/// The extensions that exist: name, version and comment. `plpgsql` is always installed, and has no row.
+pub const EXTENSIONS: [(&str, &str, &str); 3] = [
+    ("pgcrypto", "1.3", "cryptographic functions"),
+    ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
+];
+
+/// Installs an extension in the current database.
+#[derive(Debug)]
+pub struct CreateExtension {
+    pub name: String,
+    pub if_not_exists: bool,
+    pub schema: Option<String>,
+    pub version: Option<String>,
+}
+
+impl CatalogEdit for CreateExtension {
+    fn tag(&self) -> &'static str {
+        "CREATE EXTENSION"
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        let (name, database) = (&self.name, edit.session.database);
+        let Some((_, version, comment)) = EXTENSIONS.into_iter().find(|(known, ..)| known == name) else {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"))
+                .with_hint("The extensions are pgcrypto, plpgsql and uuid-ossp."));
+        };
+        if name == "plpgsql" || edit.catalog.has_extension(database, name) {
+            let error = Error::new(SqlState::DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));
+            return edit.skip_if(self.if_not_exists, error);
+        }
+        if let Some(wanted) = self.version.as_ref().filter(|wanted| *wanted != version) {
+            let message = format!("extension \"{name}\" has no version \"{wanted}\"");
+            return Err(
+                Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint(format!("Its version is {version}."))
+            );
+        }
+        edit.catalog.require(edit.role(), Object::Database(database), Privileges::CREATE)?;
+        let schema = super::creation_schema(&edit.bind(), self.schema.as_deref(), name, false)?;
+        if schema == super::MISSING_TEMPORARY_SCHEMA || edit.catalog.is_temporary(schema) {
+            return Err(Error::unsupported("an extension in a temporary schema").with_hint("Name another with SCHEMA."));
+        }
+        let oid = edit.catalog.next_oid();
+        edit.catalog.put_extension(Extension { oid, schema, name: name.clone(), version: version.into() });
+        edit.adopt(Object::Extension(oid));
+        edit.catalog.set_comment(Address::of(oid), Some(comment.into()));
+        Ok(())
+    }
+}

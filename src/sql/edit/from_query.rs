@@ -1,0 +1,137 @@
+//! Tables whose rows come from a query: CREATE TABLE AS, SELECT INTO and materialized views. They are checked here, and the
+//! coordinator creates and fills them (`coordinator/ddl/from_query.rs`).
+
+use super::{
+    CatalogEdit, Editor, QualifiedName,
+    target::{Kind, Target},
+    view::{named_columns, uses_temporary},
+};
+use crate::{
+    base::{
+        ids::{SchemaId, TableId},
+        sqlstate::SqlState,
+    },
+    catalog::{Index, Object, StoredSql, View},
+    error::{Error, Result},
+    sql::{
+        bind::stored::{describe_query, store_query},
+        names::quote,
+    },
+};
+
+/// What the coordinator has to do.
+#[derive(Debug)]
+pub enum Fill {
+    Create {
+        schema: SchemaId,
+        name: String,
+        /// The CREATE TABLE statement.
+        definition: String,
+        /// The query of CREATE TABLE AS, unless it is WITH NO DATA.
+        query: Option<String>,
+        /// The descriptor of a materialized view, but for its OID.
+        view: Option<Box<View>>,
+    },
+    /// Replaces the rows of a materialized view, or only removes them if its descriptor says that it is not populated.
+    Refresh(TableId),
+}
+
+/// CREATE TABLE AS, SELECT INTO or CREATE MATERIALIZED VIEW.
+#[derive(Debug)]
+pub struct CreateFromQuery {
+    pub is_materialized_view: bool,
+    pub name: QualifiedName,
+    pub is_temporary: bool,
+    pub is_unlogged: bool,
+    pub if_not_exists: bool,
+    pub columns: Vec<String>,
+    /// The text of the clauses that CREATE TABLE has after its columns.
+    pub options: String,
+    pub query: String,
+    pub with_data: bool,
+}
+
+impl CatalogEdit for CreateFromQuery {
+    fn tag(&self) -> &'static str {
+        if self.is_materialized_view { "CREATE MATERIALIZED VIEW" } else { "CREATE TABLE AS" }
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        let (stored, fields) = match self.is_materialized_view {
+            true => store_query(&self.query, &edit.bind()).map(|(stored, fields)| (Some(stored), fields))?,
+            false => (None, describe_query(&self.query, &edit.bind())?),
+        };
+        let (schema, name) = (edit.creation_schema(&self.name, self.is_temporary)?, &self.name.name);
+        if let Err(error) = edit.require_free_relation(schema, name) {
+            return edit.skip_if(self.if_not_exists && error.state() == SqlState::DUPLICATE_TABLE, error);
+        }
+        let is_temporary = edit.effects.needs_temporary_schema || edit.catalog.is_temporary(schema);
+        if stored.as_ref().is_some_and(|query: &StoredSql| is_temporary || uses_temporary(edit, query)) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "materialized views must not use temporary tables or views",
+            ));
+        }
+        let columns = named_columns(&fields, &self.columns, "too many column names were specified")?;
+        let names = edit.names();
+        let listed: Vec<String> =
+            columns.iter().map(|it| format!("{} {}", quote(&it.name), names.column_type(it.data_type))).collect();
+        let (persistence, qualified) =
+            (if self.is_unlogged { "UNLOGGED " } else { "" }, names.qualified(schema, name, false));
+        let definition = format!("CREATE {persistence}TABLE {qualified} ({}) {}", listed.join(", "), self.options);
+        let view = stored.map(|query| {
+            Box::new(View {
+                is_materialized: true,
+                is_populated: self.with_data,
+                ..View::new(0, schema, name, columns, query)
+            })
+        });
+        let query = (view.is_none() && self.with_data).then(|| self.query.clone());
+        edit.effects.fill = Some(Fill::Create { schema, name: name.clone(), definition, query, view });
+        Ok(())
+    }
+}
+
+/// REFRESH MATERIALIZED VIEW.
+#[derive(Debug)]
+pub struct Refresh {
+    pub name: QualifiedName,
+    pub concurrently: bool,
+    pub with_data: bool,
+}
+
+impl CatalogEdit for Refresh {
+    fn tag(&self) -> &'static str {
+        "REFRESH MATERIALIZED VIEW"
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        let id = TableId(edit.finder().find(&Target::named(Kind::MaterializedView, self.name.clone()))?.oid);
+        edit.require_owner(Object::Table(id))?;
+        let found = edit.catalog.table(id).cloned().zip(edit.catalog.materialized_view(id).cloned());
+        let (table, view) = found.ok_or_else(|| Error::internal("a materialized view has no table"))?;
+        if self.concurrently && !view.is_populated {
+            let message = "CONCURRENTLY cannot be used when the materialized view is not populated";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+        }
+        if self.concurrently && !self.with_data {
+            return Err(Error::new(
+                SqlState::SYNTAX_ERROR,
+                "CONCURRENTLY and WITH NO DATA options cannot be used together",
+            ));
+        }
+        if self.concurrently && !table.indexes.iter().any(|index: &Index| index.unique && index.is_plain()) {
+            let message = format!(
+                "cannot refresh materialized view \"{}\" concurrently",
+                edit.names().qualified(view.schema, &view.name, false)
+            );
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint(
+                "Create a unique index with no WHERE clause on one or more columns of the materialized view.",
+            ));
+        }
+        edit.catalog.put_view(View { is_populated: self.with_data, ..(*view).clone() });
+        edit.lock(id);
+        edit.effects.fill = Some(Fill::Refresh(id));
+        Ok(())
+    }
+}
