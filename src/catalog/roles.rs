@@ -77,6 +77,20 @@ pub struct Role {
     pub verifier: Option<Verifier>,
     pub member_of: Vec<Membership>,
     pub default_privileges: Vec<DefaultPrivileges>,
+    /// Those of its sessions. The administrator also has those that apply to every role.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub settings: Vec<StoredSetting>,
+}
+
+/// The initial value of a setting in new sessions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StoredSetting {
+    /// `None` is every role.
+    pub role: Option<RoleId>,
+    /// `None` is every database. It may have been dropped.
+    pub database: Option<DatabaseId>,
+    pub name: String,
+    pub value: String,
 }
 
 /// A role that another one is a direct member of.
@@ -114,6 +128,7 @@ impl Role {
             verifier: None,
             member_of: Vec::new(),
             default_privileges: Vec::new(),
+            settings: Vec::new(),
         }
     }
 
@@ -154,6 +169,21 @@ impl Roles {
     /// The verifier of the administrator's password.
     pub fn administrator_verifier(&self) -> Option<&Verifier> {
         self.stored.get(&RoleId::ADMINISTRATOR)?.verifier.as_ref()
+    }
+
+    /// The stored settings of all roles and databases.
+    pub fn settings(&self) -> impl Iterator<Item = &StoredSetting> {
+        self.stored.values().flat_map(|role| &role.settings)
+    }
+
+    /// The settings that a session begins with. Of two with one name the later one is more specific.
+    pub fn settings_of(&self, role: RoleId, database: DatabaseId) -> Vec<&StoredSetting> {
+        let of = |holder: RoleId| self.stored.get(&holder).into_iter().flat_map(|holder| &holder.settings);
+        let general = of(RoleId::ADMINISTRATOR).filter(|setting| setting.role.is_none());
+        let all = general.chain(of(role).filter(|setting| setting.role.is_some()));
+        let mut settings: Vec<_> = all.filter(|setting| setting.database.is_none_or(|it| it == database)).collect();
+        settings.sort_by_key(|setting| (setting.role.is_some(), setting.database.is_some()));
+        settings
     }
 
     /// Whether clients must log in. They must from the moment that the administrator has a password.

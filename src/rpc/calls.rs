@@ -216,6 +216,8 @@ family! {
     56 Notify { notifications: Vec<Notification> } -> (), once;
     /// The core's sessions, or its statistics of statements, tables and databases.
     57 GetActivity { request: Proto<ActivityRequest> } -> Proto<ActivityReport>, idempotent;
+    /// Makes the node drop its values of a sequence, if it has reserved them before this epoch.
+    58 VoidSequenceBlock { oid: u32, generation: u64, epoch: u64 } -> (), idempotent;
     /// Forgets these operations.
     157 ResetOps { filter: Proto<OpsFilter> } -> (), idempotent;
     /// The state of the core's multi-leader replicas.

@@ -317,6 +317,10 @@ impl Shard {
                 let handler = self.0.dispatch.on_activity.borrow().clone();
                 CoreReply::GetActivity(Proto(handler.map(|handler| handler(call.request.0)).unwrap_or_default()))
             }
+            CoreRequest::VoidSequenceBlock(call) => {
+                self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch);
+                CoreReply::VoidSequenceBlock(())
+            }
             CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
             CoreRequest::Notify(call) => {
                 self.kv().listeners().deliver(call.notifications);

@@ -3,6 +3,7 @@
 use crate::{
     base::{
         ids::{ColumnId, TableId},
+        lock_mode::LockMode,
         types::DataType,
     },
     catalog,
@@ -58,6 +59,8 @@ pub enum Utility {
         name: String,
         /// Whether it may be read backwards.
         scroll: bool,
+        /// WITH HOLD: it outlasts the commit.
+        is_held: bool,
         statement: String,
     },
     /// FETCH, or MOVE, which passes over rows.
@@ -71,6 +74,24 @@ pub enum Utility {
     /// DEALLOCATE ALL is `None`.
     Deallocate(Option<String>),
     Discard,
+    DiscardSequences,
+    Lock {
+        tables: Vec<TableId>,
+        mode: LockMode,
+        no_wait: bool,
+    },
+    Listen(String),
+    /// `UNLISTEN *` is `None`.
+    Unlisten(Option<String>),
+    Notify {
+        channel: String,
+        payload: String,
+    },
+    /// Each name with its schema, if that is given. No names stand for ALL.
+    SetConstraints {
+        names: Vec<(Option<String>, String)>,
+        deferred: bool,
+    },
     /// No table: all of the database.
     Vacuum {
         tables: Vec<AnalyzeTable>,
@@ -151,6 +172,8 @@ pub struct Copy {
     /// `true`: FROM STDIN.
     pub from: bool,
     pub options: CopyOptions,
+    /// The condition of COPY FROM … WHERE.
+    pub filter: Option<super::plan::write::RowProgram>,
 }
 
 /// What COPY reads or writes.

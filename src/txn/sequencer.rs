@@ -43,6 +43,7 @@ pub struct Sequencer {
     deposed: AtomicU64,
     waits: Waits,
     newest_catalog: super::NewestCatalog,
+    sequence_blocks: crate::catalog::sequence_blocks::SequenceBlocks,
 }
 
 impl Sequencer {
@@ -91,7 +92,13 @@ impl Sequencer {
             deposed: AtomicU64::new(0),
             waits: Waits::default(),
             newest_catalog: Default::default(),
+            sequence_blocks: Default::default(),
         }
+    }
+
+    /// The values of sequences that the node has reserved.
+    pub(crate) fn sequence_blocks(&self) -> &crate::catalog::sequence_blocks::SequenceBlocks {
+        &self.sequence_blocks
     }
 
     /// The newest catalog that any core of the node has installed.

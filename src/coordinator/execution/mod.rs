@@ -11,6 +11,7 @@ pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;
 
+pub(crate) mod locking;
 pub mod multi;
 mod multi_views;
 pub mod nested;
@@ -19,6 +20,7 @@ pub mod point;
 pub mod sample;
 pub mod stamp;
 pub mod subplans;
+pub(crate) mod utility;
 mod views;
 pub mod write;
 

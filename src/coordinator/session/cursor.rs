@@ -1,29 +1,33 @@
 //! Cursors of SQL: DECLARE, FETCH, MOVE, CLOSE. A cursor is a portal that is begun by a statement. It goes forward only,
 //! unless it is declared with SCROLL: then the rows that it has passed are kept (`scroll.rs`).
 //!
-//! A cursor sees what its transaction saw and had written when it was declared, and ends with the transaction.
+//! A cursor sees what its transaction saw and had written when it was declared, and ends with the transaction unless it is
+//! declared WITH HOLD (`ending.rs`).
 
 use super::{
     Session,
-    admit::memory_of,
-    portals::{Portal, cannot_be_run},
+    admit::{memory_of, memory_of_values},
+    locking::locks_rows,
+    portals::{Hold, Portal, cannot_be_run},
     prepared::Prepared,
     protocol::Started,
     run::{Run, split},
     scroll::Scroll,
+    utility::is_in_block,
 };
 use crate::{
     base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
-    coordinator::execution::{
-        catch_up::current_plan, gather::next_of_query, kept::Kept, point::point_read, subplans::statement_context,
-    },
+    coordinator::execution::{catch_up::current_plan, kept::Kept, point::point_read, subplans::statement_context},
     error::{Error, Result},
     sql::{
         plan::{Body, Field},
-        utility::Travel,
+        utility::{Travel, Utility},
     },
 };
 use std::rc::Rc;
+
+/// How much of a cursor WITH HOLD a commit reads into memory without need.
+const READ_AHEAD_BYTES: usize = 4 << 20;
 
 /// A FETCH that is under way.
 pub struct Fetching {
@@ -34,14 +38,30 @@ pub struct Fetching {
 }
 
 impl Fetching {
+    fn count(&mut self, batch: Batch) -> Batch {
+        self.left -= batch.rows;
+        self.given += batch.rows as u64;
+        batch
+    }
+
     /// The command tag.
     pub fn tag(&self) -> String {
         format!("FETCH {}", self.given)
     }
 }
 
-pub(super) async fn declare_cursor(session: &mut Session, name: &str, scroll: bool, text: &str) -> Result<()> {
-    session.connection.in_block("DECLARE CURSOR")?;
+pub(super) async fn declare_cursor(
+    session: &mut Session,
+    utility: &Utility,
+    values: Vec<Value>,
+    declare: &Prepared,
+) -> Result<()> {
+    let Utility::Declare { name, scroll, is_held, statement: text } = utility else {
+        return Err(Error::internal("another statement is run as DECLARE"));
+    };
+    if !is_held && !is_in_block(session) {
+        session.connection.in_block("DECLARE CURSOR")?;
+    }
     if session.portals.get(name).is_some() {
         return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
     }
@@ -50,18 +70,29 @@ pub(super) async fn declare_cursor(session: &mut Session, name: &str, scroll: bo
             .with_hint("CLOSE those that are not needed any more."));
     }
     let memory = memory_of(session, name, text)?;
-    let prepared = Rc::new(Prepared::new(session, session.parse_one(text).await?, &[]).await?.keeping(memory));
-    if !prepared.parameters().is_empty() {
-        let error = Error::unsupported("a cursor with parameters");
-        return Err(error.with_hint("Write the values into the query, or use a portal of the extended protocol."));
+    let oids: Vec<u32> = declare.parameters().iter().map(DataType::oid).collect();
+    let prepared = Rc::new(Prepared::new(session, session.parse_one(text).await?, &oids).await?.keeping(memory));
+    if (*is_held || *scroll) && locks_rows(&prepared.plan().last()) {
+        let kind = if *is_held { "CURSOR WITH HOLD" } else { "SCROLL CURSOR" };
+        let error =
+            Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("DECLARE {kind} ... FOR UPDATE is not supported"));
+        return Err(error.with_detail("Such a cursor must be READ ONLY."));
     }
     if !prepared.is_query() {
         return Err(Error::unsupported("a cursor over a statement that is not a query"));
     }
-    let mut portal = Portal::new(prepared, Vec::new(), None);
-    portal.scroll = scroll.then(|| Scroll::new(session.connection.core.shard.scratch().budget()));
+    let memory = memory_of_values(session, name, &values)?;
+    let (mut portal, core) = (Portal::new(prepared, values, Some(memory)), session.connection.core.clone());
+    let budget = core.shard.scratch().budget();
+    portal.scroll = scroll.then(|| Scroll::new(budget));
+    let sees_own_writes =
+        session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
+    portal.hold = is_held.then(|| Hold { ahead: Kept::counted(budget), sees_own_writes, is_lasting: false });
     session.portals.insert(name, portal);
-    begin_portal(session, name).await
+    let last_in_batch = session.state.last_in_batch;
+    begin_portal(session, name).await?;
+    session.state.last_in_batch = last_in_batch;
+    Ok(())
 }
 
 /// Fixes what the query of a portal sees, ahead of its first row. Other statements, and portals that were begun, stay as
@@ -81,9 +112,14 @@ pub(super) async fn begin_portal(session: &mut Session, name: &str) -> Result<()
     Ok(())
 }
 
-async fn begin_query(session: &mut Session, prepared: &Prepared, values: Vec<Value>) -> Result<Run> {
+async fn begin_query(session: &mut Session, prepared: &Rc<Prepared>, values: Vec<Value>) -> Result<Run> {
     // With a transaction, a read of one row takes its snapshot too.
     session.connection.open_transaction();
+    if locks_rows(&prepared.plan().last()) {
+        Box::pin(session.start(prepared.clone(), values)).await?;
+        return Ok(std::mem::replace(&mut session.run, Run::None));
+    }
+    session.connection.start_statement();
     let statement = current_plan(&mut session.execution(), prepared.plan(), &values).await?;
     let context = statement_context(&mut session.execution(), &statement, values).await?;
     match &statement.body {
@@ -182,10 +218,17 @@ pub(super) async fn next_of_cursor(
         return Ok(None);
     }
     let portal = session.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
+    if let Some(hold) = &mut portal.hold
+        && let Some(batch) = hold.ahead.pop()
+    {
+        let (first, rest) = split(batch, rows_max);
+        rest.into_iter().for_each(|rest| hold.ahead.put_back(rest));
+        return Ok(Some(fetching.count(first)));
+    }
     session.state.context = portal.context.clone();
     let (batch, run) = match portal.suspended.take() {
         Some(Run::Query(mut query)) => {
-            let next = next_of_query(&session.connection, &mut query).await;
+            let next = session.execution().next_batch(&mut query).await;
             let next = next
                 .and_then(|batch| query.check_room(session.connection.core.shard.scratch().budget()).map(|()| batch));
             if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
@@ -207,9 +250,22 @@ pub(super) async fn next_of_cursor(
     if let Some(portal) = session.portals.get_mut(&fetching.cursor) {
         portal.suspended = Some(run);
     }
-    fetching.left -= batch.rows;
-    fetching.given += batch.rows as u64;
-    Ok(Some(batch))
+    Ok(Some(fetching.count(batch)))
+}
+
+/// Before the commit: reads the rows of a cursor WITH HOLD into memory. A long result stays at its snapshot instead, if it can.
+pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> {
+    let Some(mut hold) = session.portals.get_mut(name).and_then(|portal| portal.hold.take()) else { return Ok(()) };
+    let (mut fetching, mut bytes) = (Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 }, 0);
+    while bytes < READ_AHEAD_BYTES || hold.sees_own_writes {
+        let Some(batch) = next_of_cursor(session, &mut fetching, usize::MAX).await? else { break };
+        bytes += batch.bytes();
+        hold.ahead.push(batch)?;
+    }
+    if let Some(portal) = session.portals.get_mut(name) {
+        portal.hold = Some(hold);
+    }
+    session.execution().apply_effects().await
 }
 
 /// How many rows a cursor without SCROLL goes.

@@ -6,6 +6,8 @@
 pub mod admit;
 mod aside;
 mod cursor;
+pub(crate) mod ending;
+pub(crate) mod locking;
 mod portals;
 pub mod prepared;
 pub mod protocol;

@@ -5,6 +5,7 @@
 use super::{admit::Retained, prepared::Prepared, run::Run, scroll::Scroll};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
+    coordinator::execution::kept::Kept,
     error::Error,
     sql::expr::Context,
 };
@@ -21,6 +22,8 @@ pub(super) struct Portal {
     pub context: Option<Arc<Context>>,
     /// Of a SCROLL cursor.
     pub scroll: Option<Scroll>,
+    /// Of a cursor WITH HOLD.
+    pub hold: Option<Hold>,
     /// It met an error, so the rest of its rows are lost.
     pub failed: bool,
     /// Portals are numbered in the order in which they are made.
@@ -29,7 +32,21 @@ pub(super) struct Portal {
     _memory: Option<Retained>,
 }
 
+/// What a cursor WITH HOLD has besides.
+pub(super) struct Hold {
+    /// Rows that the commit has read ahead. They come before the rest.
+    pub ahead: Kept,
+    /// Its query sees writes of its transaction, which it cannot read after the commit.
+    pub sees_own_writes: bool,
+    /// Its transaction has committed.
+    pub is_lasting: bool,
+}
+
 impl Portal {
+    fn is_lasting(&self) -> bool {
+        self.hold.as_ref().is_some_and(|hold| hold.is_lasting)
+    }
+
     pub fn new(prepared: Rc<Prepared>, values: Vec<Value>, memory: Option<Retained>) -> Portal {
         let values = Some(values);
         Portal {
@@ -38,6 +55,7 @@ impl Portal {
             suspended: None,
             context: None,
             scroll: None,
+            hold: None,
             failed: false,
             number: 0,
             _memory: memory,
@@ -109,7 +127,23 @@ impl Portals {
         self.named.retain(|_, portal| portal.number < mark);
     }
 
+    /// Those that have a name.
+    pub fn named(&self) -> impl Iterator<Item = (&str, &Portal)> {
+        self.named.iter().map(|(name, portal)| (name.as_str(), &**portal))
+    }
+
+    /// The cursors WITH HOLD that the open transaction has declared.
+    pub fn newly_held(&self) -> impl Iterator<Item = &str> {
+        self.named().filter(|(_, portal)| portal.hold.is_some() && !portal.is_lasting()).map(|(name, _)| name)
+    }
+
+    /// A transaction has ended: closes all but the cursors WITH HOLD of committed transactions.
     pub fn clear(&mut self) {
+        self.unnamed = None;
+        self.named.retain(|_, portal| portal.is_lasting());
+    }
+
+    pub fn close_all(&mut self) {
         self.unnamed = None;
         self.named.clear();
     }

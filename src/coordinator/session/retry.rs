@@ -4,13 +4,14 @@
 //!   its leader or a partition has moved.
 //! - A change that came too late for its snapshot runs again at a later one if the transaction allows that (`kv/transaction/refresh.rs`). In
 //!   autocommit it also starts over as a new transaction, for example after a deadlock or while a tablet is being split.
+//! - Under READ COMMITTED it always may, and as often as it takes. A query that locks rows counts as a change.
 //! - A change in a transaction that loses a leader runs again at the same snapshot.
 
 use super::Session;
 use crate::{
     coordinator::execution::{Execution, READ_TRIES_MAX},
     error::{Effect, Error, Result},
-    kv::Mark,
+    kv::{Level, Mark},
     sql::plan::MultiUse,
     txn::is_interrupted,
 };
@@ -66,9 +67,14 @@ impl Retry {
             return Err(error);
         }
         // Each damaged replica is met once, and a statement may read many. `LEADERLESS_MAX` bounds these tries.
-        self.tries_left -= u32::from(!error.is_damaged_replica());
         let connection = &mut session.connection;
+        let is_conflict =
+            !self.is_read && error.is_stale_snapshot() && !error.is_stale_catalog() && !is_interrupted(&error);
+        // Each attempt keeps its locks, so conflicts end. A duplicate key is found to be one by the next attempt.
+        let is_free = is_conflict && connection.settings.level() == Level::ReadCommitted;
+        self.tries_left -= u32::from(!error.is_damaged_replica() && !is_free);
         connection.cancel.check()?;
+        connection.undo_attempt(self.mark).await;
         // A damaged leader interrupts every try until it has handed over.
         if is_interrupted(&error) && self.tries_left < CONFLICT_TRIES_MAX - 3 {
             connection.core.shard.env().sleep(INTERRUPTED_PAUSE).await;

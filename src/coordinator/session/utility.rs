@@ -15,7 +15,10 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    coordinator::{execution::kept::Kept, state::settings::Modes},
+    coordinator::{
+        execution::{kept::Kept, utility as nestable},
+        state::settings::Modes,
+    },
     error::{Error, Result},
     sql::{
         self,
@@ -46,14 +49,22 @@ pub(super) async fn run_utility(
             set_modes(session, "transaction", *modes)?;
         }
         Utility::SetSessionCharacteristics(modes) => set_modes(session, "default_transaction", *modes)?,
-        Utility::Set { name, value, local } => {
-            if *local {
-                warn_outside_block(session, "SET LOCAL");
-            }
-            set_setting(session, name, value.as_deref(), *local)?;
+        Utility::Set { local: true, .. } => {
+            warn_outside_block(session, "SET LOCAL");
+            Box::pin(nestable::run(&mut session.execution(), utility)).await?;
         }
-        Utility::Reset(None) => reset_all(session),
-        Utility::Reset(Some(name)) => set_setting(session, name, None, false)?,
+        Utility::Lock { .. } if !is_in_block(session) => session.connection.in_block("LOCK TABLE")?,
+        Utility::Set { .. }
+        | Utility::Reset(_)
+        | Utility::Lock { .. }
+        | Utility::Listen(_)
+        | Utility::Unlisten(_)
+        | Utility::Notify { .. }
+        | Utility::DiscardSequences => _ = Box::pin(nestable::run(&mut session.execution(), utility)).await?,
+        Utility::SetConstraints { names, deferred } => {
+            warn_outside_block(session, "SET CONSTRAINTS");
+            Box::pin(crate::coordinator::dml::set_constraints(&mut session.execution(), names, *deferred)).await?;
+        }
         Utility::Show(name) => return show(session, name.as_deref(), prepared),
         Utility::ShowListing(listing) => return show_listing(session, listing, prepared),
         Utility::Copy(copy) => return session.begin_copy(copy, values).await,
@@ -64,18 +75,18 @@ pub(super) async fn run_utility(
         Utility::Execute { name, arguments } => {
             return execute_prepared(session, name, arguments, values, prepared).await;
         }
-        Utility::Declare { name, scroll, statement } => declare_cursor(session, name, *scroll, statement).await?,
+        Utility::Declare { .. } => Box::pin(declare_cursor(session, utility, values, prepared)).await?,
         Utility::Fetch { name, travel, moves: false } => return start_fetch(session, name, *travel, prepared).await,
         Utility::Fetch { name, travel, moves: true } => {
             let moved = move_cursor(session, name, *travel).await?;
             session.finish_command().await?;
             return done(&format!("MOVE {moved}"));
         }
-        Utility::Close(None) => session.portals.clear(),
+        Utility::Close(None) => session.portals.close_all(),
         Utility::Close(Some(name)) => close_cursor(session, name)?,
         Utility::Deallocate(None) => session.forget_statements(),
         Utility::Deallocate(Some(name)) => deallocate(session, name)?,
-        Utility::Discard => discard(session)?,
+        Utility::Discard => Box::pin(discard(session)).await?,
         Utility::Vacuum { .. } if session.connection.transaction.as_ref().is_some_and(|open| open.explicit) => {
             let message = "VACUUM cannot run inside a transaction block";
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
@@ -185,10 +196,12 @@ async fn roll_back_to(session: &mut Session, name: &str) -> Result<()> {
         session.connection.open_transaction().find_savepoint(name).ok_or_else(|| no_savepoint(name))?;
     session.portals.remove_since(portals);
     session.connection.settings.roll_back_to(position + 1);
-    session.connection.open_transaction().rollback_to_savepoint(position).await
+    session.connection.open_transaction().rollback_to_savepoint(position).await?;
+    session.connection.release_advisory_since_savepoint().await;
+    Ok(())
 }
 
-fn is_in_block(session: &Session) -> bool {
+pub(super) fn is_in_block(session: &Session) -> bool {
     session.in_script || session.connection.transaction.as_ref().is_some_and(|open| open.explicit)
 }
 
@@ -209,42 +222,23 @@ fn set_modes(session: &mut Session, prefix: &str, modes: TransactionModes) -> Re
         ("deferrable", deferrable.map(on_or_off)),
     ];
     for (name, value) in values.into_iter().filter(|(_, value)| value.is_some()) {
-        set_setting(session, &format!("{prefix}_{name}"), value, false)?;
+        nestable::set(&mut session.execution(), &format!("{prefix}_{name}"), value, false)?;
     }
     Ok(())
 }
 
-fn set_setting(session: &mut Session, name: &str, value: Option<&str>, local: bool) -> Result<()> {
-    // Also without BEGIN a change stands or falls with its transaction.
-    let transaction = session.connection.open_transaction();
-    let has_queried = transaction.kv.snapshot().is_some() || transaction.kv.statement() > 0;
-    session.connection.set(name, value, local, has_queried)?;
-    if matches!(name, "transaction_isolation" | "default_transaction_isolation")
-        && matches!(value.and_then(Isolation::named), Some(Isolation::ReadCommitted | Isolation::ReadUncommitted))
-    {
-        let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, "the transaction runs as REPEATABLE READ");
-        let detail = "READ COMMITTED is not supported yet; snapshot isolation is the weakest level there is.";
-        session
-            .connection
-            .notice(notice.with_detail(detail).with_hint("Retry transactions that fail with SQLSTATE 40001."));
-    }
-    Ok(())
-}
-
-fn reset_all(session: &mut Session) {
-    session.connection.open_transaction();
-    session.connection.settings.reset_all();
-}
-
-fn discard(session: &mut Session) -> Result<()> {
+async fn discard(session: &mut Session) -> Result<()> {
     if is_in_block(session) {
         let message = "DISCARD ALL cannot run inside a transaction block";
         return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message)
             .with_hint("End the transaction, and send it as a statement of its own."));
     }
     session.forget_statements();
-    session.portals.clear();
-    session.connection.open_transaction();
+    session.portals.close_all();
+    session.connection.advisory.unlock_all().await;
+    for utility in [Utility::Unlisten(None), Utility::DiscardSequences] {
+        nestable::run(&mut session.execution(), &utility).await?;
+    }
     session.connection.settings.discard_all();
     // It commits at once, as in PostgreSQL: a pooler sends the next client's statement right behind it.
     session.state.last_in_batch = true;
@@ -351,6 +345,12 @@ fn tag_of(utility: &Utility) -> &'static str {
         Utility::Deallocate(None) => "DEALLOCATE ALL",
         Utility::Deallocate(Some(_)) => "DEALLOCATE",
         Utility::Discard => "DISCARD ALL",
+        Utility::DiscardSequences => "DISCARD SEQUENCES",
+        Utility::Lock { .. } => "LOCK TABLE",
+        Utility::Listen(_) => "LISTEN",
+        Utility::Unlisten(_) => "UNLISTEN",
+        Utility::Notify { .. } => "NOTIFY",
+        Utility::SetConstraints { .. } => "SET CONSTRAINTS",
         Utility::Vacuum { .. } => "VACUUM",
         Utility::Analyze { .. } => "ANALYZE",
         Utility::Begin { tag, .. } | Utility::Accepted(tag) => tag,

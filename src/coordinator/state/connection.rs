@@ -1,9 +1,12 @@
 //! The part of a session that statements work with: its identity, settings, open transaction and notices.
 
 use super::{
+    activity::{Client, SessionActivity},
+    advisory::AdvisoryLocks,
     audit::{AuditEvent, AuditKind},
     cancel::Cancel,
     identity::{Login, Principal},
+    notifications::{Action, Listening},
     replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
@@ -12,21 +15,23 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, TableId},
+        features::Feature,
+        ids::{DatabaseId, RoleId, StorageId},
         sqlstate::SqlState,
         text::Style,
     },
     catalog::{Catalog, Object, Privileges},
     error::{Effect, Error, Result},
-    kv::{self, CatalogChange, Mark},
+    kv::{self, CatalogChange, Level, Mark},
     sql::{
         self,
         access::{Actor, Scope},
         expr::{Expr, SessionFacts},
         plan::Statement,
+        utility::Isolation,
     },
 };
-use std::{rc::Rc, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
 
 /// From the Unix epoch to 2000-01-01, in microseconds.
 pub const UNIX_TO_2000_MICROS: i64 = 946_684_800_000_000;
@@ -71,6 +76,13 @@ pub struct Connection {
     facts: Option<(u64, Arc<SessionFacts>)>,
     pub notices: Vec<Notice>,
     pub cancel: Rc<Cancel>,
+    pub activity: Rc<SessionActivity>,
+    pub advisory: AdvisoryLocks,
+    pub listening: Listening,
+    /// The owner of the SECURITY DEFINER function that is running.
+    pub definer: Option<RoleId>,
+    /// Under SERIALIZABLE: the storages of the running statement and of those within it.
+    statement_storages: BTreeSet<StorageId>,
 }
 
 impl Connection {
@@ -88,12 +100,18 @@ impl Connection {
         };
         catalog.require(principal.role(), Object::Database(database.id), Privileges::CONNECT)?;
         let connections_max = core.sessions_max.get().map(|of_core| of_core * usize::from(core.shard.count()));
-        let (settings, warning) = Settings::from_startup(&startup.parameters, &startup.user, connections_max)?;
+        let parameters = with_stored_settings(&startup, &catalog, principal.role(), database.id);
+        let (settings, warning) = Settings::from_startup(&parameters, &startup.user, connections_max)?;
         let login = Login { role: principal.role(), name: startup.user, remote: startup.remote };
         settings.role().map_or(Ok(()), |role| login.check_setting(&settings, &catalog, "role", role))?;
+        let is_superuser = catalog.roles().is_superuser(login.role);
+        startup.parameters.iter().try_for_each(|(name, _)| sql::settings::check_permitted(name, is_superuser))?;
         let cancel = Rc::new(Cancel::default());
         let secret = core.shard.env().random_u64() as i32;
-        let process_id = core.register(secret, &cancel);
+        let client =
+            Client { role: login.role, user: login.name.clone(), database: database.id, remote: login.remote.clone() };
+        let activity = core.register_session(secret, &cancel, client)?;
+        let process_id = activity.process_id;
         let mut connection = Connection {
             process_id,
             secret,
@@ -108,6 +126,11 @@ impl Connection {
             facts: None,
             notices: warning.map(|error| Notice { severity: "WARNING", error }).into_iter().collect(),
             cancel,
+            activity,
+            advisory: AdvisoryLocks::default(),
+            listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
+            definer: None,
+            statement_storages: BTreeSet::new(),
             core,
         };
         if let Some(role) = catalog.roles().get(principal.role()).filter(|role| role.id != RoleId::ADMINISTRATOR) {
@@ -119,7 +142,18 @@ impl Connection {
 
     /// The roles that the session acts as, by a catalog that it sees.
     pub fn actor<'a>(&'a self, catalog: &'a Catalog) -> Actor<'a> {
-        self.login.actor(&self.settings, catalog)
+        let actor = self.login.actor(&self.settings, catalog);
+        match self.definer.map(|definer| catalog.roles().get(definer)) {
+            None => actor,
+            Some(Some(role)) => Actor { role: role.id, name: &role.name, ..actor },
+            Some(None) => Actor { role: RoleId::NOBODY, ..actor },
+        }
+    }
+
+    /// Enters or leaves a SECURITY DEFINER function; gives the definer so far.
+    pub fn set_definer(&mut self, role: Option<RoleId>) -> Option<RoleId> {
+        self.facts = None;
+        std::mem::replace(&mut self.definer, role)
     }
 
     /// Runs `work` with the session's roles, and with the schemas of its search path that it may use.
@@ -146,8 +180,17 @@ impl Connection {
 
     /// Changes a setting as [`Settings::set`] does, if the session may.
     pub fn set(&mut self, name: &str, value: Option<&str>, local: bool, has_queried: bool) -> Result<()> {
+        if self.definer.is_some() && ["role", "session_authorization"].iter().any(|it| it.eq_ignore_ascii_case(name)) {
+            let message = format!("cannot set parameter \"{name}\" within security-definer function");
+            return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message));
+        }
+        let catalog = self.catalog();
+        sql::settings::check_permitted(name, catalog.roles().is_superuser(self.actor(&catalog).role))?;
         if let Some(value) = value {
-            self.login.check_setting(&self.settings, &self.catalog(), name, value)?;
+            self.login.check_setting(&self.settings, &catalog, name, value)?;
+            if name.ends_with("transaction_isolation") && Isolation::named(value) == Some(Isolation::Serializable) {
+                self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+            }
         }
         self.settings.set(name, value, local, has_queried)
     }
@@ -170,7 +213,76 @@ impl Connection {
 
     /// The open transaction; an implicit one is begun if there is none.
     pub fn open_transaction(&mut self) -> &mut SessionTransaction {
-        self.transaction.get_or_insert_with(|| SessionTransaction::begin(self.core.shard.kv()))
+        self.transaction.get_or_insert_with(|| {
+            let mut open = SessionTransaction::begin(self.core.shard.kv());
+            open.kv.set_session(self.process_id);
+            open.kv.set_level(self.settings.level());
+            open.kv.recorder().set_statement_storages(&self.statement_storages);
+            self.advisory.attach(self.core.shard.kv(), &mut open);
+            self.activity.begin_transaction(open.kv.id(), open.started_micros);
+            open
+        })
+    }
+
+    /// Before a statement of the client is planned. Under READ COMMITTED it gets a snapshot of its own.
+    pub fn start_statement(&mut self) {
+        self.statement_storages.clear();
+        self.advisory.start_statement();
+        let Some(open) = &mut self.transaction else { return };
+        open.kv.set_level(self.settings.level());
+        open.earlier_actions = open.actions.len();
+        open.has_queried |= open.kv.snapshot().is_some();
+        if open.kv.level() == Level::ReadCommitted {
+            open.kv.drop_snapshot();
+        }
+    }
+
+    /// Before a statement runs, also within another: tells a serializable transaction what it may read.
+    #[inline]
+    pub fn note_plan(&mut self, statement: &Statement) {
+        if self.settings.level() == Level::Serializable {
+            let catalog = self.catalog();
+            let tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
+            self.statement_storages.extend(tables.map(|table| table.storage));
+            self.kv().iter().for_each(|kv| kv.recorder().set_statement_storages(&self.statement_storages));
+        }
+    }
+
+    /// Takes back what a statement has done outside of its reads and writes, before it runs again.
+    pub async fn undo_attempt(&mut self, mark: Mark) {
+        if let Some(open) = &mut self.transaction {
+            open.actions.truncate(open.earlier_actions);
+            open.constraints.discard_from(mark.next_statement());
+        }
+        self.advisory.undo_attempt().await;
+    }
+
+    /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
+    pub fn on_commit(&mut self, action: Action) -> Result<()> {
+        if matches!(action, Action::Notify(_)) {
+            self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        }
+        self.open_transaction().kv.forbid_one_hop_commit();
+        self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
+    }
+
+    /// Releases the locks taken since the newest savepoint, after a statement has failed or the savepoint was rolled back to.
+    pub async fn release_advisory_since_savepoint(&mut self) {
+        if self.advisory.is_in_use() {
+            let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
+            Box::pin(self.advisory.release_since(since)).await;
+        }
+    }
+
+    /// Forgets a transaction that has committed in one hop.
+    pub fn end_committed_transaction(&mut self) {
+        self.transaction = None;
+        self.note_end(true);
+    }
+
+    fn note_end(&mut self, has_committed: bool) {
+        self.settings.end_transaction(has_committed);
+        self.activity.end_transaction(has_committed);
     }
 
     /// The reads, writes and locks of the open transaction, if there is one.
@@ -185,25 +297,44 @@ impl Connection {
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
     pub async fn commit(&mut self) -> Result<()> {
-        if self.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty() || !open.audited.is_empty()) {
+        let has_more = |open: &SessionTransaction| {
+            !open.deferred.is_empty()
+                || !open.audited.is_empty()
+                || !open.actions.is_empty()
+                || self.advisory.is_in_use()
+        };
+        if self.transaction.as_ref().is_some_and(has_more) {
             // Boxed: every commit would have to have room for it.
             return Box::pin(self.commit_mixed()).await;
         }
         let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
         let committed = committing.await;
-        self.settings.end_transaction(committed.is_ok());
+        self.note_end(committed.is_ok());
         committed
     }
 
-    /// Commits, and then records its DDL and sends its writes to multi-leader tables. If these are sure to fail, it rolls back instead.
+    /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
+    /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
     async fn commit_mixed(&mut self) -> Result<()> {
         let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
-        if let Err(error) = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv())) {
+        let mut checked = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv()));
+        let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
+        if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
+            checked = self.advisory.check(core.shard.kv()).await;
+        }
+        if let Err(error) = checked {
             self.roll_back().await;
             return Err(error);
         }
-        let audited = std::mem::take(&mut self.open_transaction().audited);
-        let committed = Box::pin(self.commit()).await;
+        let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
+        let committed = kv.commit().await;
+        self.note_end(committed.is_ok());
+        if committed.is_ok()
+            && let Some(warning) = self.listening.commit(actions).await
+        {
+            self.warning(warning);
+        }
+        self.advisory.release_since(0).await;
         if committed.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown) {
             for mut event in audited {
                 event.unconfirmed = committed.is_err();
@@ -225,8 +356,9 @@ impl Connection {
     /// Rolls the open transaction back.
     pub async fn roll_back(&mut self) {
         let Some(transaction) = self.transaction.take() else { return };
-        self.settings.end_transaction(false);
+        self.note_end(false);
         transaction.kv.rollback().await;
+        self.release_advisory_since_savepoint().await;
     }
 
     /// After a statement failed because the snapshot is too old: see [`kv::Transaction::refresh`].
@@ -252,12 +384,6 @@ impl Connection {
     /// Where the transaction stands, for [`Connection::refresh_snapshot`].
     pub fn mark(&self) -> Mark {
         self.kv().map(kv::Transaction::mark).unwrap_or_default()
-    }
-
-    /// Waits until no other transaction that has written to the table is open; writers then wait until this one ends.
-    pub async fn lock_table(&mut self, table: TableId) -> Result<()> {
-        let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
-        self.open_transaction().kv.lock_table(table, timeout, cancel.requested()).await
     }
 
     /// Makes the transaction one that changes the catalog.
@@ -401,7 +527,7 @@ impl Connection {
         let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
         let actor = self.actor(&catalog);
         let facts = Arc::new(SessionFacts {
-            style: self.settings.style().clone(),
+            style: Style { types: catalog.types(), ..self.settings.style().clone() },
             user: actor.name.into(),
             role: Some(actor.role),
             database: self.database_name.clone(),
@@ -420,7 +546,11 @@ impl Connection {
     pub fn style(&self) -> Style {
         let started = self.transaction.as_ref().map(|transaction| transaction.started_micros);
         let now = started.unwrap_or_else(|| self.core.shard.env().wall_micros());
-        Style { now_micros: now - UNIX_TO_2000_MICROS, ..self.settings.style().clone() }
+        Style {
+            now_micros: now - UNIX_TO_2000_MICROS,
+            types: crate::base::types::Types::new(self.catalog()),
+            ..self.settings.style().clone()
+        }
     }
 
     pub fn info(&mut self, error: Error) {
@@ -446,6 +576,24 @@ impl Connection {
     pub fn preemptible(&self) -> Preemptible {
         Preemptible { cancel: self.cancel.clone(), core: self.core.clone() }
     }
+}
+
+/// The parameters of a connection, after the settings that are stored for its role and database. The node's own sessions, which have
+/// no address, get none of these.
+fn with_stored_settings(
+    startup: &Startup,
+    catalog: &Catalog,
+    role: RoleId,
+    database: DatabaseId,
+) -> Vec<(String, String)> {
+    let roles = catalog.roles();
+    // Without passwords every client acts as the administrator, under the name that it has given.
+    let named = roles.named(&startup.user).map_or(role, |role| role.id);
+    let stored = if startup.remote.is_empty() { Vec::new() } else { roles.settings_of(named, database) };
+    // A role that was dropped or revoked must not lock its former members out.
+    let is_allowed = |name: &str| roles.named(name).is_some_and(|target| roles.is_member(role, target.id));
+    let stored = stored.into_iter().filter(|setting| setting.name != "role" || is_allowed(&setting.value));
+    stored.map(|setting| (setting.name.clone(), setting.value.clone())).chain(startup.parameters.clone()).collect()
 }
 
 impl Drop for Connection {

@@ -2,6 +2,7 @@
 //! `coordinator` build on it; it imports none of them.
 
 pub(crate) mod activity;
+pub(crate) mod advisory;
 pub mod audit;
 pub mod cancel;
 pub(crate) mod cluster_activity;
@@ -9,7 +10,9 @@ pub mod connection;
 pub(crate) mod constraints;
 pub mod identity;
 pub mod live;
+pub(crate) mod locks;
 pub mod node_access;
+pub(crate) mod notifications;
 pub mod replicas;
 pub mod report;
 pub mod settings;

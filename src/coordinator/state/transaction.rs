@@ -1,7 +1,7 @@
 //! The transaction of a session: a [`kv::Transaction`] and what SQL adds to it.
 
 use super::audit::AuditEvent;
-use super::{replicas::DeferredWrites, visibility::Made};
+use super::{constraints::DeferredChecks, notifications::PendingActions, replicas::DeferredWrites, visibility::Made};
 use crate::{
     error::Result,
     kv::{self, Kv},
@@ -20,6 +20,16 @@ pub struct SessionTransaction {
     pub deferred: Vec<DeferredWrites>,
     /// Its DDL statements, for the audit log.
     pub audited: Vec<AuditEvent>,
+    /// Its constraint checks and triggers that wait for the commit.
+    pub constraints: DeferredChecks,
+    /// Its LISTEN, UNLISTEN and NOTIFY.
+    pub actions: PendingActions,
+    /// How many of these came before the running statement.
+    pub(super) earlier_actions: usize,
+    /// A statement before the running one has taken a snapshot.
+    pub has_queried: bool,
+    /// See `advisory.rs`.
+    pub(super) link: Option<kv::Link>,
     /// At the same positions as those of `kv`.
     savepoints: Vec<Savepoint>,
     /// What now() says, in microseconds since the Unix epoch.
@@ -34,6 +44,9 @@ struct Savepoint {
     deferred: usize,
     /// And how many DDL statements.
     audited: usize,
+    actions: usize,
+    /// The first statement after it.
+    statement: u32,
 }
 
 impl SessionTransaction {
@@ -46,6 +59,11 @@ impl SessionTransaction {
             failed: false,
             deferred: Vec::new(),
             audited: Vec::new(),
+            constraints: DeferredChecks::default(),
+            actions: PendingActions::default(),
+            earlier_actions: 0,
+            has_queried: false,
+            link: None,
             savepoints: Vec::new(),
             started_micros: kv.router().env().wall_micros(),
         }
@@ -56,6 +74,11 @@ impl SessionTransaction {
         self.savepoints.len()
     }
 
+    /// The first statement after the newest savepoint, or 0.
+    pub fn undoable_from(&self) -> u32 {
+        self.savepoints.last().map_or(0, |savepoint| savepoint.statement)
+    }
+
     pub fn set_savepoint(&mut self, name: &str, portals: u64) -> Result<()> {
         self.kv.savepoint()?;
         self.savepoints.push(Savepoint {
@@ -63,6 +86,8 @@ impl SessionTransaction {
             portals,
             deferred: self.deferred.len(),
             audited: self.audited.len(),
+            actions: self.actions.len(),
+            statement: self.kv.statement() + 1,
         });
         Ok(())
     }
@@ -83,6 +108,8 @@ impl SessionTransaction {
         self.savepoints.truncate(position + 1);
         self.deferred.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.deferred));
         self.audited.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.audited));
+        self.actions.truncate(self.savepoints.last().map_or(0, |savepoint| savepoint.actions));
+        self.constraints.discard_from(self.undoable_from());
         self.kv.rollback_to_savepoint(position).await?;
         self.failed = false;
         Ok(())

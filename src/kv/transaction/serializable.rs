@@ -13,6 +13,7 @@
 use super::{Transaction, all};
 use crate::{
     base::{
+        features::Feature,
         ids::{KeyspaceId, StorageId, TabletId},
         key,
         sqlstate::SqlState,
@@ -118,6 +119,7 @@ async fn try_validate(transaction: &Transaction) -> Result<()> {
     let (Some(recorded), Some(snapshot)) = (&transaction.reads.recorder.0, &transaction.snapshot) else {
         return Ok(());
     };
+    router.require_feature(Feature::ApplicationSql)?;
     let catalog = router.catalog();
     let (from, by_tablet) = (snapshot.timestamp(), by_tablet(recorded.take(), &catalog)?);
     let reserve = |tablet: &TabletId, least| router.call(*tablet, calls::ReserveCommit { transaction: id, least });

@@ -11,6 +11,7 @@ use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
     coordinator::{Coordinator, Principal},
     error::{Error, Result},
+    kv::Inbox,
     server::{Tls, auth::Authenticator},
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
@@ -75,6 +76,10 @@ pub(super) trait Backend {
     /// The names of what a column's numbers stand for, for types that text shows by name.
     fn names_of(&mut self, column: &Column, data_type: DataType) -> Column;
     fn take_notices(&mut self) -> Vec<Notice>;
+    /// Where its notifications arrive, once it has listened.
+    fn inbox(&self) -> Option<Rc<Inbox>> {
+        None
+    }
     fn watcher(&self) -> Self::Watcher;
     /// How long the client may keep silent from now on.
     fn idle_limit(&self) -> Option<IdleLimit>;

@@ -15,8 +15,9 @@ use super::{
     values::{Columns, ResultFormats, write_rows},
 };
 use crate::{
-    base::{batch::Batch, types::TypeKind},
+    base::{batch::Batch, sqlstate::SqlState},
     error::Error,
+    kv::Inbox,
 };
 use futures_lite::{
     AsyncRead, AsyncWrite,
@@ -89,6 +90,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             self.say();
         }
         let idle = self.backend.transaction_status() == b'I' && !self.in_batch;
+        if idle && let Some(inbox) = self.backend.inbox() {
+            Box::pin(self.listen(&inbox)).await?;
+        }
         let too_long = async {
             match self.backend.idle_limit() {
                 None => pending().await,
@@ -121,6 +125,37 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             tag::TERMINATE => Err(Failure::Gone),
             // Rest of a COPY that failed: the client had not heard of it yet.
             _ => Ok(()),
+        }
+    }
+
+    /// Sends notifications as they arrive, until the client says something.
+    async fn listen(&mut self, inbox: &Inbox) -> Result<(), Failure> {
+        let watcher = self.watcher.clone();
+        let limit = self.backend.idle_limit();
+        let too_long = async {
+            let Some(IdleLimit { time, error }) = limit else { return pending().await };
+            watcher.sleep(time).await;
+            Failure::Fatal(error)
+        };
+        let mut ended = pin!(or(async { Failure::Fatal(watcher.terminated().await) }, too_long));
+        while self.connection.input.is_empty() {
+            if inbox.has_overflowed() {
+                return Err(Failure::Fatal(missed_notifications()));
+            }
+            self.put_notifications(inbox);
+            self.connection.flush().await?;
+            let arrived = async {
+                inbox.wait().await;
+                Ok(())
+            };
+            or(self.connection.read(true, ended.as_mut()), arrived).await?;
+        }
+        Ok(())
+    }
+
+    fn put_notifications(&mut self, inbox: &Inbox) {
+        while let Some(notification) = inbox.pop() {
+            self.connection.output.notification(notification.sender, &notification.channel, &notification.payload);
         }
     }
 
@@ -206,9 +241,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     /// Types like regclass are numbers, but names where they are text.
     fn name_objects(&mut self, batch: &mut Batch, fields: &[Field], formats: &ResultFormats) {
         for (position, (column, field)) in batch.columns.iter_mut().zip(fields).enumerate() {
-            let is_named =
-                matches!(field.data_type.kind, TypeKind::Regclass | TypeKind::Regnamespace | TypeKind::Regproc);
-            if is_named && !field.data_type.array && formats.get(position) == Format::Text {
+            if field.data_type.kind.is_object_name() && formats.get(position) == Format::Text {
                 *column = self.backend.names_of(column, field.data_type);
             }
         }
@@ -234,6 +267,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
     pub(super) async fn fail(&mut self, error: Error) -> Result<(), Failure> {
         self.unsaid = None;
         self.put_notices();
+        let error = self.backend.style().types.resolve_error(error);
         self.connection.output.error("ERROR", &error);
         self.connection.attend(&self.watcher, pin!(self.backend.fail(&error))).await
     }
@@ -247,6 +281,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
         let status = self.backend.transaction_status();
         if status == b'I' && !self.formats.is_empty() {
             self.formats.clear(); // portals end with their transaction
+        }
+        if let Some(inbox) = self.backend.inbox().filter(|_| status == b'I') {
+            self.put_notifications(&inbox);
         }
         self.connection.output.ready_for_query(status);
     }
@@ -272,6 +309,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'a, S, B> {
             self.connection.output.notice(&notice);
         }
     }
+}
+
+fn missed_notifications() -> Error {
+    let message = "terminating connection because it has not taken its notifications";
+    Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message)
+        .with_hint("Read from a listening connection, and keep its transactions short.")
 }
 
 /// An error of ending a batch that failed already has nothing new to say; the end of the connection has.

@@ -39,6 +39,7 @@ mod insert;
 mod join;
 mod like;
 mod literal;
+pub(crate) mod locking;
 pub(crate) mod lookup;
 pub(crate) mod merge;
 mod modes;

@@ -10,7 +10,10 @@ use crate::{
     error::{Error, Result},
     sql::{
         names,
-        parse::{AnalyzeTree, SetScope, SettingValue, UtilityTree},
+        parse::{
+            AnalyzeTree, SetScope, Tree, UtilityTree,
+            session_commands::{SessionTree, setting_text},
+        },
         utility::{AnalyzeTable, Listing, Utility},
     },
 };
@@ -21,7 +24,7 @@ impl Binder<'_> {
         Ok(match tree {
             UtilityTree::Set { scope, name, value } => Utility::Set {
                 name: name.clone(),
-                value: value.as_ref().map(|values| setting(name, values)).transpose()?,
+                value: value.as_ref().map(|values| setting_text(name, values)).transpose()?,
                 local: *scope == SetScope::Local,
             },
             UtilityTree::SetTransaction { session: false, modes } => Utility::SetTransaction(*modes),
@@ -34,8 +37,17 @@ impl Binder<'_> {
                 Utility::ShowListing(Listing::CreateTable(self.table(&name, Privileges::SELECT)?.id))
             }
             UtilityTree::Reset(name) => Utility::Reset(name.clone()),
-            UtilityTree::Declare { name, scroll, statement } => {
-                Utility::Declare { name: name.clone(), scroll: *scroll, statement: statement.clone() }
+            UtilityTree::Session(SessionTree::Ready(utility)) => Utility::clone(utility),
+            UtilityTree::Session(SessionTree::Lock { tables, mode, no_wait }) => {
+                self.lock_tables(tables, *mode, *no_wait)?
+            }
+            UtilityTree::Session(SessionTree::Declare(utility, query)) => {
+                if let (Utility::Declare { statement, .. }, Tree::Sql(query)) = (&**utility, &**query)
+                    && statement.contains('$')
+                {
+                    self.sql(query)?;
+                }
+                Utility::clone(utility)
             }
             UtilityTree::Fetch { name, travel, moves } => {
                 Utility::Fetch { name: name.clone(), travel: *travel, moves: *moves }
@@ -98,17 +110,4 @@ impl Binder<'_> {
         }
         Ok(tables)
     }
-}
-
-/// The text of a setting. Names of schemas are quoted where they must be; all else is as written.
-fn setting(name: &str, values: &[SettingValue]) -> Result<String> {
-    if values.len() > 1 && !matches!(name, "search_path" | "datestyle") {
-        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument"))
-            .with_hint("Put the whole value in single quotes."));
-    }
-    let written = values.iter().map(|value| match value {
-        SettingValue::Text(text) | SettingValue::Word(text) if name == "search_path" => names::quote(text),
-        SettingValue::Text(text) | SettingValue::Word(text) | SettingValue::Number(text) => text.clone(),
-    });
-    Ok(written.collect::<Vec<_>>().join(", "))
 }

@@ -80,13 +80,6 @@ fn drop_roles(reader: &mut Reader<'_, '_>) -> Result<AccessStatement> {
 }
 
 fn alter_role(reader: &mut Reader<'_, '_>, is_group: bool) -> Result<AccessStatement> {
-    let settings = || {
-        Error::unsupported("ALTER ROLE with SET or RESET")
-            .with_hint("Use SET in the session, or the `options` parameter of the connection.")
-    };
-    if reader.next_is("all") {
-        return Err(settings());
-    }
     if dialect::peek(reader.parser, 1) == "rename" {
         let name = new_role_name(reader)?;
         ["rename", "to"].into_iter().try_for_each(|word| reader.expect_word(word))?;
@@ -103,10 +96,7 @@ fn alter_role(reader: &mut Reader<'_, '_>, is_group: bool) -> Result<AccessState
         let change = MembershipChange { tag, is_grant, roles, members, admin_option: false, granted_by: None };
         return Ok(AccessStatement::Membership(change));
     }
-    match (dialect::peek(reader.parser, 0), dialect::peek(reader.parser, 1)) {
-        ("set" | "reset", _) | ("in", "database") => Err(settings()),
-        _ => Ok(AccessStatement::AlterRole { role, options: options(reader, false)? }),
-    }
+    Ok(AccessStatement::AlterRole { role, options: options(reader, false)? })
 }
 
 fn options(reader: &mut Reader<'_, '_>, is_new: bool) -> Result<RoleOptions> {

@@ -11,9 +11,6 @@ use sqlparser::tokenizer::Token;
 impl Reader<'_, '_> {
     pub(super) fn set(&mut self) -> Result<UtilityTree> {
         self.parser.next_token();
-        if self.accept_keyword("constraints") {
-            return self.set_constraints();
-        }
         let scope = if self.accept_keyword("local") { SetScope::Local } else { SetScope::Session };
         // SESSION may be the scope, the first word of what is set, or stand for both in turn.
         let has_scope = scope == SetScope::Session && self.accept_keyword("session");
@@ -71,24 +68,6 @@ impl Reader<'_, '_> {
         self.is_keyword(word) && self.accept(word)
     }
 
-    /// No constraint is deferrable: ALL means none of them, and IMMEDIATE is what holds already.
-    fn set_constraints(&mut self) -> Result<UtilityTree> {
-        let mut named = None;
-        if !self.accept("all") {
-            named = Some(self.setting_name()?);
-            while self.parser.consume_token(&Token::Comma) {
-                self.setting_name()?;
-            }
-        }
-        if !self.accept("immediate") {
-            self.expect_word("deferred")?;
-            if named.is_some() {
-                return Err(Error::unsupported("deferring a constraint").with_hint("Constraints are checked at once."));
-            }
-        }
-        Ok(UtilityTree::Accepted("SET CONSTRAINTS"))
-    }
-
     fn set_role(&mut self, scope: SetScope, name: &str) -> Result<UtilityTree> {
         self.parser.next_token();
         let value = self.setting_values()?;
@@ -127,7 +106,7 @@ impl Reader<'_, '_> {
     }
 
     /// `name` or `prefix.name`, lower-cased.
-    fn setting_name(&mut self) -> Result<String> {
+    pub(super) fn setting_name(&mut self) -> Result<String> {
         let mut name = self.word()?.to_ascii_lowercase();
         while self.parser.consume_token(&Token::Period) {
             name.push('.');
@@ -293,4 +272,17 @@ impl Reader<'_, '_> {
         self.expect_word("uncommitted")?;
         Ok(Isolation::ReadUncommitted)
     }
+}
+
+/// The text of a setting. Names of schemas are quoted where they must be; all else is as written.
+pub(in crate::sql) fn setting_text(name: &str, values: &[SettingValue]) -> Result<String> {
+    if values.len() > 1 && !matches!(name, "search_path" | "datestyle") {
+        return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("SET {name} takes only one argument"))
+            .with_hint("Put the whole value in single quotes."));
+    }
+    let written = values.iter().map(|value| match value {
+        SettingValue::Text(text) | SettingValue::Word(text) if name == "search_path" => crate::sql::names::quote(text),
+        SettingValue::Text(text) | SettingValue::Word(text) | SettingValue::Number(text) => text.clone(),
+    });
+    Ok(written.collect::<Vec<_>>().join(", "))
 }

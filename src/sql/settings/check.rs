@@ -39,6 +39,14 @@ pub(crate) fn check_changeable(name: &str) -> Result<String> {
     }
 }
 
+/// Fails with 42501 if only a superuser may change a setting.
+pub(crate) fn check_permitted(name: &str, is_superuser: bool) -> Result<()> {
+    if is_superuser || !name.eq_ignore_ascii_case("session_replication_role") {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, format!("permission denied to set parameter \"{name}\"")))
+}
+
 fn check_length(text: &str) -> Result<()> {
     if text.len() <= limits::SETTING_BYTES_MAX {
         return Ok(());
@@ -97,8 +105,6 @@ fn word(name: &str, value: &str, words: &[&str], missing: &[&str]) -> Result<Str
     let is_meant = |word: &&&str| word.eq_ignore_ascii_case(value.trim()) || on_or_off(value) == Some(**word);
     let hint = || format!("Available values: {}.", words.join(", "));
     match (words.iter().find(is_meant), missing.iter().find(is_meant)) {
-        (Some(&"serializable"), _) => Err(Error::unsupported("isolation level SERIALIZABLE")
-            .with_hint("Use REPEATABLE READ, which is snapshot isolation.")),
         (Some(word), _) => Ok(word.to_string()),
         (None, Some(word)) => Err(Error::unsupported(format!("{name} = {word}")).with_hint(hint())),
         (None, None) => Err(invalid(name, value).with_hint(hint())),

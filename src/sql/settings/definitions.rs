@@ -130,6 +130,7 @@ pub(crate) const DEFINITIONS: &[Definition] = &[
     reported("server_version", SERVER_VERSION, Kind::ReadOnly),
     setting("server_version_num", "150000", Kind::ReadOnly),
     reported("session_authorization", "", Kind::Text),
+    setting("session_replication_role", "origin", Kind::Word(&["origin", "replica", "local"])),
     reported("standard_conforming_strings", "on", Kind::Word(&["on"])),
     setting("statement_timeout", "0", Kind::Duration),
     setting("synchronize_seqscans", "on", Kind::Bool),

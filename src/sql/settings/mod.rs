@@ -5,8 +5,9 @@
 
 mod check;
 mod definitions;
+pub(crate) mod stored;
 mod units;
 
-pub(crate) use check::{check_changeable, checked, schema_names};
+pub(crate) use check::{check_changeable, check_permitted, checked, schema_names};
 pub(crate) use definitions::{DEFINITIONS, Kind, canonical, definition, unknown};
 pub(crate) use units::{duration_millis, size_kib};

@@ -13,6 +13,7 @@ use crate::{
         text::{ByteaOutput, Style},
     },
     error::{Error, Result},
+    kv::Level,
     sql::{
         settings::{
             DEFINITIONS, canonical, check_changeable, checked, definition, duration_millis, schema_names, size_kib,
@@ -75,10 +76,10 @@ struct Entry {
 /// The characteristics of the current transaction. They are taken from their defaults when the one before it ends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Modes {
-    /// The level that was asked for, if any. All run as snapshot isolation.
+    /// The level that was asked for, if any.
     pub isolation: Option<Isolation>,
     pub read_only: bool,
-    /// It has a meaning for serializable transactions only.
+    /// It changes nothing: a serializable transaction that only reads never fails.
     pub deferrable: bool,
 }
 
@@ -328,6 +329,15 @@ impl Settings {
         self.modes
     }
 
+    /// The level that the current transaction, or the next one, runs at.
+    pub fn level(&self) -> Level {
+        match self.modes.isolation {
+            Some(Isolation::ReadUncommitted | Isolation::ReadCommitted) => Level::ReadCommitted,
+            Some(Isolation::RepeatableRead) | None => Level::Snapshot,
+            Some(Isolation::Serializable) => Level::Serializable,
+        }
+    }
+
     /// For a transaction that takes over the modes of the one before it.
     pub fn set_modes(&mut self, modes: Modes) {
         self.version += u64::from(self.modes != modes);
@@ -435,6 +445,7 @@ impl Settings {
             array_nulls: text("array_nulls") == "on",
             zone: Zone::named(text("TimeZone")).unwrap_or_default(),
             now_micros: 0,
+            types: Default::default(),
         }
     }
 

@@ -18,6 +18,7 @@ mod format;
 mod hash;
 pub(crate) mod indirect;
 pub(crate) mod json;
+pub(crate) mod locks;
 pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;

@@ -1,0 +1,214 @@
+//! The advisory locks of a session.
+//!
+//! They are named locks on the system tablet. Since they can outlast the session's transactions, all of them belong to a transaction
+//! of their own that never commits, the *owner*. Each is one statement of it, and is released by rolling that statement back. So they
+//! end with the session or its node, and survive a planned handover, like any other lock.
+//!
+//! They are lost if the system tablet's leader fails. A transaction then cannot commit its writes, and a session that holds
+//! session-level locks is terminated.
+
+use super::{
+    cancel::{Cancel, Reason},
+    connection::Connection,
+    transaction::SessionTransaction,
+};
+use crate::{
+    base::{features::Feature, ids::TransactionId, lock_mode::LockMode, sqlstate::SqlState},
+    env::{Task, TaskClass},
+    error::{Error, Result},
+    kv::{self, AdvisoryKey, Kv, LockTarget},
+};
+use std::{cell::Cell, collections::BTreeMap, rc::Rc, time::Duration};
+
+/// How often the locks are checked in a cluster. On a single node that only keeps the owner from counting as idle.
+const RENEW_IN_CLUSTER: Duration = Duration::from_secs(1);
+const RENEW_ALONE: Duration = Duration::from_secs(600);
+/// The most locks of one session. Releasing one takes time in proportion to their number.
+const LOCKS_MAX: usize = 10_000;
+
+type Lock = (AdvisoryKey, LockMode);
+
+/// See the module.
+#[derive(Default)]
+pub struct AdvisoryLocks {
+    owner: Option<Box<Owner>>,
+    held: BTreeMap<Lock, Held>,
+    /// The session-level locks that the running statement has taken, in case it runs again.
+    in_attempt: Vec<Lock>,
+}
+
+struct Owner {
+    kv: kv::Transaction,
+    /// The statement of a request that has not succeeded. It may still wait, or have been granted.
+    unfinished: Option<u32>,
+    has_session_locks: Rc<Cell<bool>>,
+    _renewing: Task<()>,
+}
+
+struct Held {
+    /// The owner's statement.
+    statement: u32,
+    /// How often the session has taken it.
+    by_session: u32,
+    /// The statement of the open transaction that first took it.
+    by_transaction: Option<u32>,
+}
+
+impl AdvisoryLocks {
+    /// Whether the session holds any, or has asked for one in the open transaction.
+    pub fn is_in_use(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// Ties a transaction to the locks: deadlocks may run through both, and its commit has to check them.
+    pub(super) fn attach(&self, kv: &Kv, open: &mut SessionTransaction) {
+        if let Some(owner) = &self.owner {
+            open.link = Some(kv.link(owner.kv.id(), open.kv.id()));
+            open.kv.forbid_one_hop_commit();
+        }
+    }
+
+    /// A statement of the client begins.
+    pub(super) fn start_statement(&mut self) {
+        self.in_attempt.clear();
+    }
+
+    /// Gives back the session-level locks of a statement that is about to run again.
+    pub async fn undo_attempt(&mut self) {
+        for lock in std::mem::take(&mut self.in_attempt) {
+            self.unlock(lock).await;
+        }
+    }
+
+    /// Gives a session-level lock back once; false if the session does not hold it.
+    pub async fn unlock(&mut self, lock: Lock) -> bool {
+        let Some(held) = self.held.get_mut(&lock).filter(|held| held.by_session > 0) else { return false };
+        held.by_session -= 1;
+        self.release_unused().await;
+        true
+    }
+
+    /// Gives all session-level locks back.
+    pub async fn unlock_all(&mut self) {
+        self.held.values_mut().for_each(|held| held.by_session = 0);
+        self.release_unused().await;
+    }
+
+    /// Releases the transaction-level locks that were taken from this statement on.
+    pub async fn release_since(&mut self, statement: u32) {
+        self.held.values_mut().for_each(|held| _ = held.by_transaction.take_if(|by| *by >= statement));
+        self.release_unused().await;
+    }
+
+    /// Fails if the locks were lost.
+    pub(super) async fn check(&self, kv: &Kv) -> Result<()> {
+        match &self.owner {
+            Some(owner) if !self.held.is_empty() && !kv.renew_names(owner.kv.id()).await? => {
+                Err(Error::new(SqlState::SERIALIZATION_FAILURE, "the session's advisory locks were lost")
+                    .with_detail("The leader of the system partition has failed, or could not reach this node.")
+                    .with_hint("Take the locks again, and run the transaction again."))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn release_unused(&mut self) {
+        let Some(owner) = &mut self.owner else { return };
+        let unused = self.held.extract_if(.., |_, held| held.by_session == 0 && held.by_transaction.is_none());
+        let statements: Vec<u32> = unused.map(|(_, held)| held.statement).chain(owner.unfinished.take()).collect();
+        owner.has_session_locks.set(self.held.values().any(|held| held.by_session > 0));
+        if let Some(owner) = self.owner.take_if(|_| self.held.is_empty()) {
+            let Owner { kv, .. } = *owner;
+            return Box::pin(kv.rollback()).await;
+        }
+        let Some(owner) = &self.owner else { return };
+        for statement in statements {
+            if let Err(error) = Box::pin(owner.kv.release_statement(statement)).await {
+                tracing::warn!(%error, "an advisory lock may stay until its session has released all others");
+            }
+        }
+    }
+}
+
+impl Connection {
+    /// Takes an advisory lock for the session or for its transaction; false if it is taken and the caller does not wait.
+    pub async fn lock_advisory(&mut self, lock: Lock, is_for_session: bool, waits: bool) -> Result<bool> {
+        self.begin_statement();
+        if !self.advisory.held.contains_key(&lock) {
+            let acquired = self.acquire_advisory(lock, waits).await;
+            let Ok(Some(statement)) = acquired else {
+                self.advisory.release_unused().await;
+                return acquired.map(|_| false);
+            };
+            self.advisory.held.insert(lock, Held { statement, by_session: 0, by_transaction: None });
+        }
+        let statement = self.open_transaction().kv.statement();
+        let AdvisoryLocks { owner, held, in_attempt } = &mut self.advisory;
+        match held.get_mut(&lock) {
+            Some(held) if is_for_session => {
+                held.by_session = held.by_session.saturating_add(1);
+                in_attempt.extend((in_attempt.len() < LOCKS_MAX).then_some(lock));
+                owner.iter().for_each(|owner| owner.has_session_locks.set(true));
+            }
+            Some(held) => _ = held.by_transaction.get_or_insert(statement),
+            None => {}
+        }
+        self.see_previous_holder().await.map(|()| true)
+    }
+
+    /// Asks the system tablet; gives the owner's statement that holds the lock.
+    async fn acquire_advisory(&mut self, (key, mode): Lock, waits: bool) -> Result<Option<u32>> {
+        let (kv, cancel, timeout) = (self.core.shard.kv().clone(), self.cancel.clone(), self.lock_timeout());
+        kv.router().require_feature(Feature::ApplicationSql)?;
+        if self.advisory.held.len() >= LOCKS_MAX {
+            return Err(Error::new(SqlState::OUT_OF_MEMORY, "out of shared memory")
+                .with_hint(format!("A session can hold {LOCKS_MAX} advisory locks.")));
+        }
+        if self.advisory.owner.is_none() {
+            let owner = cancel.race(kv::Transaction::begin_current(&kv)).await?;
+            owner.set_session(self.process_id);
+            let has_session_locks = Rc::<Cell<bool>>::default();
+            let renewing = renew(kv.clone(), owner.id(), has_session_locks.clone(), cancel.clone());
+            let _renewing = kv.router().env().spawn(TaskClass::Background, renewing);
+            self.advisory.owner = Some(Box::new(Owner { kv: owner, unfinished: None, has_session_locks, _renewing }));
+        }
+        let (Some(open), Some(owner)) = (&mut self.transaction, &mut self.advisory.owner) else {
+            return Err(Error::internal("an advisory lock is taken outside of a transaction"));
+        };
+        // While the owner waits, the transaction depends on it, and not the other way round.
+        open.link = None;
+        open.link = Some(kv.link(open.kv.id(), owner.kv.id()));
+        open.kv.forbid_one_hop_commit();
+        owner.unfinished = Some(owner.kv.statement() + 1);
+        let locked = cancel.race(owner.kv.lock_name(LockTarget::Advisory(key), (mode, waits), timeout)).await;
+        let statement = owner.unfinished.take_if(|_| locked.is_ok());
+        open.link = None;
+        self.advisory.attach(&kv, open);
+        Ok(if locked? { statement } else { None })
+    }
+
+    /// Moves a snapshot at which nothing was read yet, so that the transaction sees what the lock's last holder has committed.
+    async fn see_previous_holder(&mut self) -> Result<()> {
+        let (core, cancel) = (self.core.clone(), self.cancel.clone());
+        let kv = &mut self.open_transaction().kv;
+        if kv.snapshot().is_none() || !kv.has_read_nothing() {
+            return Ok(());
+        }
+        if core.shard.control().clock_may_lag() {
+            cancel.race(core.shard.control().catch_up()).await?;
+        }
+        kv.move_snapshot_to_now().await.map(drop)
+    }
+}
+
+/// Runs as long as the owner exists.
+async fn renew(kv: Kv, owner: TransactionId, has_session_locks: Rc<Cell<bool>>, cancel: Rc<Cancel>) {
+    loop {
+        let pause = if kv.router().leaders_can_change() { RENEW_IN_CLUSTER } else { RENEW_ALONE };
+        kv.router().env().sleep(pause).await;
+        if has_session_locks.get() && matches!(kv.renew_names(owner).await, Ok(false)) {
+            tracing::warn!(transaction = %owner, "terminating a session that has lost its advisory locks");
+            return cancel.request(Reason::Terminated);
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! The row locks and table locks that a session's statements ask for, under its lock timeout and its cancel flag.
+
+use super::connection::Connection;
+use crate::{
+    base::{
+        features::Feature,
+        ids::TableId,
+        lock_mode::{LockMode, LockWait, RowLockMode},
+        sqlstate::SqlState,
+    },
+    catalog::Table,
+    error::{Error, Result},
+    kv::{Fencing, KeyState, Level, LockTarget},
+    txn::{LockRequest, ReadView, Snapshot},
+};
+use std::rc::Rc;
+
+impl Connection {
+    /// Locks user keys of a table until the transaction ends, and tells what became of each. A key that has changed since the
+    /// snapshot makes the statement stale, except that KEY SHARE only minds deletes.
+    pub async fn lock_rows(
+        &mut self,
+        table: &Table,
+        keys: Vec<Vec<u8>>,
+        mode: RowLockMode,
+        wait: LockWait,
+    ) -> Result<Vec<KeyState>> {
+        self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let open = self.open_transaction();
+        // A row that has changed since the statement began was locked at some time during it.
+        let is_fresh = !open.has_queried || open.kv.level() == Level::ReadCommitted;
+        let skips_changed = wait == LockWait::SkipLocked && is_fresh;
+        let request = LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed };
+        let tables = open.kv.table_use(table).into_iter().collect();
+        let states = cancel.race(open.kv.lock_rows(tables, keys, request, timeout)).await?;
+        if wait == LockWait::NoWait && states.contains(&KeyState::Skipped) {
+            let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
+            return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
+        }
+        Ok(states)
+    }
+
+    /// A view of everything that is committed by now, and of the transaction's writes so far. It can be read while the snapshot exists.
+    pub async fn latest_view(&mut self) -> Result<(ReadView, Rc<Snapshot>)> {
+        let cancel = self.cancel.clone();
+        cancel.race(self.open_transaction().kv.latest_view()).await
+    }
+
+    /// For a schema change: waits until no other transaction has written to the table or locked it; they then wait for this one.
+    pub async fn lock_table(&mut self, table: TableId) -> Result<()> {
+        // Boxed: every schema change would have to have room for it.
+        Box::pin(self.lock_table_in(table, LockMode::AccessExclusive, LockWait::Wait)).await
+    }
+
+    /// Locks a table until the transaction ends. The lock of its name excludes other such locks. Writers take none, so a mode that
+    /// conflicts with theirs also fences the table.
+    pub async fn lock_table_in(&mut self, table: TableId, mode: LockMode, wait: LockWait) -> Result<()> {
+        let (cancel, timeout, waits) = (self.cancel.clone(), self.settings.limits().lock, wait == LockWait::Wait);
+        let has_names = self.core.shard.router().is_enabled(Feature::ApplicationSql);
+        let committed = self.core.shard.catalog().table(table).map(|table| table.name.clone());
+        let not_available = || {
+            let message = format!("could not obtain lock on relation \"{}\"", committed.as_deref().unwrap_or_default());
+            Error::new(SqlState::LOCK_NOT_AVAILABLE, message)
+        };
+        let kv = &mut self.open_transaction().kv;
+        let is_own = committed.is_none() && kv.has_locked_table(table);
+        if has_names && !is_own && !cancel.race(kv.lock_name(LockTarget::Table(table), (mode, waits), timeout)).await? {
+            return Err(not_available());
+        }
+        if !mode.conflicts_with(LockMode::RowExclusive) {
+            return Ok(());
+        }
+        let fencing = Fencing { is_shared: mode == LockMode::Share, no_wait: !waits };
+        match kv.fence_table(table, fencing, timeout, cancel.requested()).await {
+            Err(error) if !waits && error.state() == SqlState::LOCK_NOT_AVAILABLE => Err(not_available()),
+            fenced => fenced,
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! LOCK, LISTEN, UNLISTEN, NOTIFY, DECLARE, DISCARD, SET CONSTRAINTS, and the statements that store settings.
+
+use super::{Tree, UtilityTree, roles, utility::Reader};
+use crate::{
+    base::{lock_mode::LockMode, sqlstate::SqlState},
+    error::{Error, Result},
+    sql::{
+        settings::stored::{AlterSettings, Change},
+        utility::Utility,
+    },
+};
+use sqlparser::{ast, parser::Parser, tokenizer::Token};
+
+pub(in crate::sql) use super::session::setting_text;
+
+/// A statement of this file.
+#[derive(Clone, Debug)]
+pub enum SessionTree {
+    Lock {
+        tables: Vec<ast::ObjectName>,
+        mode: LockMode,
+        no_wait: bool,
+    },
+    /// DECLARE, with the tree of its query, from which the types of its parameters follow.
+    Declare(Box<Utility>, Box<Tree>),
+    /// One that names nothing in the catalog.
+    Ready(Box<Utility>),
+}
+
+const LOCK_MODES: [(&[&str], LockMode); 8] = [
+    (&["access", "share", "mode"], LockMode::AccessShare),
+    (&["row", "share", "mode"], LockMode::RowShare),
+    (&["row", "exclusive", "mode"], LockMode::RowExclusive),
+    (&["share", "update", "exclusive", "mode"], LockMode::ShareUpdateExclusive),
+    (&["share", "mode"], LockMode::Share),
+    (&["share", "row", "exclusive", "mode"], LockMode::ShareRowExclusive),
+    (&["exclusive", "mode"], LockMode::Exclusive),
+    (&["access", "exclusive", "mode"], LockMode::AccessExclusive),
+];
+
+pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
+    let ready = |utility: Utility| SessionTree::Ready(Box::new(utility));
+    let tree = if reader.accept("lock") {
+        lock(reader)?
+    } else if reader.accept("declare") {
+        declare(reader)?
+    } else if reader.accept("listen") {
+        ready(Utility::Listen(roles::name(reader)?))
+    } else if reader.accept("unlisten") {
+        ready(Utility::Unlisten(if reader.accept_token(&Token::Mul) { None } else { Some(roles::name(reader)?) }))
+    } else if reader.accept("notify") {
+        let channel = roles::name(reader)?;
+        let payload = if reader.accept_token(&Token::Comma) { reader.string()? } else { String::new() };
+        ready(Utility::Notify { channel, payload })
+    } else if reader.accept_all(&["discard", "sequences"]) {
+        ready(Utility::DiscardSequences)
+    } else if reader.peek(2) != "." && reader.accept_all(&["set", "constraints"]) {
+        ready(set_constraints(reader)?)
+    } else {
+        return Ok(alter_settings(reader)?.map(Tree::edit));
+    };
+    Ok(Some(Tree::Utility(UtilityTree::Session(tree))))
+}
+
+fn lock(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
+    reader.accept("table");
+    let tables = reader.list(|reader| {
+        // No table has children.
+        reader.accept("only");
+        let name = reader.checked(|parser: &mut Parser<'_>| parser.parse_object_name(false))?;
+        reader.accept_token(&Token::Mul);
+        Ok(name)
+    })?;
+    let mut mode = LockMode::AccessExclusive;
+    if reader.accept("in") {
+        let Some((_, named)) = LOCK_MODES.iter().find(|(words, _)| reader.accept_all(words)) else {
+            return reader.here();
+        };
+        mode = *named;
+    }
+    Ok(SessionTree::Lock { tables, mode, no_wait: reader.accept("nowait") })
+}
+
+fn declare(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
+    let name = reader.identifier()?;
+    let (mut scroll, mut no_scroll) = (false, false);
+    while !reader.accept("cursor") {
+        if reader.accept("scroll") {
+            scroll = true;
+        } else if reader.accept_all(&["no", "scroll"]) {
+            no_scroll = true;
+        } else if reader.accept("binary") {
+            return Err(Error::unsupported("a BINARY cursor").with_hint("Ask for binary results in the Bind message."));
+        } else if !reader.accept("insensitive") && !reader.accept("asensitive") {
+            return reader.here();
+        }
+    }
+    if scroll && no_scroll {
+        let error = Error::new(SqlState::INVALID_CURSOR_DEFINITION, "cannot specify both SCROLL and NO SCROLL");
+        return Err(error);
+    }
+    let is_held = !reader.accept_all(&["without", "hold"]) && reader.accept_all(&["with", "hold"]);
+    reader.expect_word("for")?;
+    let start = reader.source.offset(reader.parser.peek_token_ref().span.start);
+    let stop = reader.end.map_or(reader.source.text().len(), |end| reader.source.offset(end));
+    let query = Box::new(reader.plannable()?);
+    let statement = reader.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
+    Ok(SessionTree::Declare(Box::new(Utility::Declare { name, scroll, is_held, statement }), query))
+}
+
+fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<Utility> {
+    let names = match reader.accept("all") {
+        true => Vec::new(),
+        false => reader.list(|reader| reader.qualified_name().map(|name| (name.schema, name.name)))?,
+    };
+    let deferred = !reader.accept("immediate");
+    if deferred {
+        reader.expect_word("deferred")?;
+    }
+    Ok(Utility::SetConstraints { names, deferred })
+}
+
+/// ALTER SYSTEM, ALTER DATABASE and ALTER ROLE with SET or RESET.
+fn alter_settings(reader: &mut Reader<'_, '_>) -> Result<Option<AlterSettings>> {
+    let is_change = |word: &str| matches!(word, "set" | "reset");
+    let (tag, role, database) = if reader.accept_all(&["alter", "system"]) {
+        ("ALTER SYSTEM", None, None)
+    } else if is_change(reader.peek(3)) && reader.peek(4) != "tablespace" && reader.accept_all(&["alter", "database"]) {
+        ("ALTER DATABASE", None, Some(roles::name(reader)?))
+    } else if (is_change(reader.peek(3)) || (reader.peek(3), reader.peek(4)) == ("in", "database"))
+        && (reader.accept_all(&["alter", "role"]) || reader.accept_all(&["alter", "user"]))
+    {
+        let role = if reader.accept("all") { None } else { Some(roles::role_name(reader)?) };
+        let database = if reader.accept_all(&["in", "database"]) { Some(roles::name(reader)?) } else { None };
+        ("ALTER ROLE", role, database)
+    } else {
+        return Ok(None);
+    };
+    Ok(Some(AlterSettings { tag, role, database, change: change(reader)? }))
+}
+
+fn change(reader: &mut Reader<'_, '_>) -> Result<Change> {
+    let start = reader.mark();
+    if reader.accept("set") {
+        if let Ok(name) = reader.setting_name()
+            && reader.accept_all(&["from", "current"])
+        {
+            return Ok(Change::Copy(name));
+        }
+        reader.rewind(start);
+    } else if !reader.next_is("reset") {
+        return reader.here();
+    }
+    match if reader.next_is("set") { reader.set()? } else { reader.reset()? } {
+        UtilityTree::Set { name, value: Some(values), .. } => {
+            Ok(Change::Set { value: setting_text(&name, &values)?, name })
+        }
+        UtilityTree::Set { name, value: None, .. } => Ok(Change::Reset(Some(name))),
+        UtilityTree::Reset(name) => Ok(Change::Reset(name)),
+        _ => Err(reader.error_at(start + 1)),
+    }
+}
