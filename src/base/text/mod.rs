@@ -78,7 +78,7 @@ pub(crate) fn parse_scalar(text: &str, data_type: DataType, style: &Style) -> Re
         TypeKind::Jsonb => Value::Text(Arc::from(json::canonical(text)?)),
         TypeKind::Oid | TypeKind::Xid | TypeKind::Cid => Value::Oid(plain::parse_oid(text)?),
         kind if kind.is_textual() => Value::Text(Arc::from(plain::parse_text(text, data_type)?)),
-        TypeKind::Void => Value::Null,
+        TypeKind::Void => Value::text(""),
         kind if kind.is_oid() => plain::parse_name_as_oid(text, kind).map(Value::Oid)?,
         _ => return Err(Error::unsupported(format!("input of type {data_type}"))),
     })

@@ -152,6 +152,14 @@ impl Output {
         });
     }
 
+    pub fn notification(&mut self, sender: i32, channel: &str, payload: &str) {
+        self.message(b'A', |bytes| {
+            bytes.extend_from_slice(&sender.to_be_bytes());
+            put_string(bytes, channel);
+            put_string(bytes, payload);
+        });
+    }
+
     pub fn backend_key_data(&mut self, process_id: i32, secret: i32) {
         self.message(b'K', |bytes| {
             bytes.extend_from_slice(&process_id.to_be_bytes());
