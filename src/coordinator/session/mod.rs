@@ -3,6 +3,7 @@
 //! The listeners drive it: `start_*` begins a statement, `fetch` brings its rows, `end_batch` ends the implicit transaction.
 //! A session belongs to its core and is used by one task at a time.
 
+pub(crate) mod activity;
 pub mod admit;
 mod aside;
 mod cursor;

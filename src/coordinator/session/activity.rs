@@ -1,0 +1,144 @@
+//! Tells the statistics views what a session runs.
+//!
+//! The text is hashed and the plan is inspected once, and the result stays with the prepared statement.
+
+use super::{Session, prepared::Prepared};
+use crate::{
+    base::{fiber, ids::IndexId, text::cut_to_bytes, types::DataType, value::Value},
+    coordinator::state::{
+        activity::{OwnObjects, Running, ScanKey},
+        connection::{Connection, UNIX_TO_2000_MICROS},
+        statements::StatementKey,
+    },
+    sql::{
+        parse::normalize::{self, Constants, SHOWN_BYTES_MAX},
+        plan::{Body, Node, Statement},
+    },
+};
+use std::{
+    cell::{Cell, RefCell},
+    rc::Rc,
+    sync::{Arc, Weak},
+    time::Duration,
+};
+
+/// What the statistics views know of a prepared statement.
+pub(super) struct Tracked {
+    /// On the core's clock.
+    created: Duration,
+    /// Another statement has made it: PREPARE or DECLARE.
+    is_from_sql: bool,
+    runs: Cell<u64>,
+    counters: RefCell<Option<Counters>>,
+}
+
+struct Counters {
+    /// The plan that they were chosen for. A change of role also makes a new plan.
+    plan: Weak<Statement>,
+    running: Rc<Running>,
+    scans: Vec<Rc<Cell<u64>>>,
+    reads_own_objects: bool,
+}
+
+impl Tracked {
+    pub(super) fn new(session: &Session) -> Tracked {
+        let is_from_sql = session.connection.activity.is_active();
+        Tracked { created: session.began, is_from_sql, runs: Cell::new(0), counters: RefCell::new(None) }
+    }
+}
+
+impl Counters {
+    #[cold]
+    fn new(connection: &Connection, text: &str, statement: &Arc<Statement>) -> Counters {
+        let is_definition = matches!(statement.body, Body::Define(_));
+        let constants = if is_definition { Constants::Strings } else { Constants::All };
+        let role = connection.actor(&connection.catalog()).role;
+        let key =
+            StatementKey { role, database: connection.database, query_id: normalize::fingerprint(text, constants) };
+        let entry = connection.core.activity.statements.entry(key, || normalize::normalized(text, constants));
+        let running = Rc::new(Running { text: cut_to_bytes(text, SHOWN_BYTES_MAX).into(), entry });
+        let plan = Arc::downgrade(statement);
+        let mut counters = Counters { plan, running, scans: Vec::new(), reads_own_objects: false };
+        if let Body::PointRead(read) = &statement.body {
+            counters
+                .add_scan(connection, ScanKey { table: read.table.id, index: IndexId::PRIMARY, is_sequential: false });
+        }
+        for node in main_plan(&statement.body).into_iter().chain(statement.subplans.iter().map(|it| &it.plan)) {
+            counters.add_reads(connection, node);
+        }
+        counters
+    }
+
+    fn add_scan(&mut self, connection: &Connection, key: ScanKey) {
+        self.scans.push(connection.core.activity.scans(key, || connection.catalog()));
+    }
+
+    fn add_reads(&mut self, connection: &Connection, node: &Node) {
+        match node {
+            Node::Scan(scan) => {
+                let is_sequential = scan.index == IndexId::PRIMARY && scan.bounds.is_empty() && !scan.ordered;
+                self.add_scan(connection, ScanKey { table: scan.table.id, index: scan.index, is_sequential });
+            }
+            Node::Virtual { relation, .. } => {
+                self.reads_own_objects |=
+                    matches!(relation.as_str(), "pg_catalog.pg_prepared_statements" | "pg_catalog.pg_cursors");
+            }
+            _ => fiber::recurse(|| node.inputs().into_iter().for_each(|input| self.add_reads(connection, input))),
+        }
+    }
+}
+
+fn main_plan(body: &Body) -> Option<&Node> {
+    match body {
+        Body::Query(node) => Some(node),
+        Body::Insert(insert) => Some(&insert.input),
+        Body::Update(update) => Some(&*update.input.input),
+        Body::Delete(delete) => Some(&*delete.input.input),
+        Body::ChangeFound(change) => Some(&change.input),
+        _ => None,
+    }
+}
+
+/// A statement of the client begins to run with this plan.
+pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc<Statement>) {
+    let (connection, tracked) = (&session.connection, &prepared.tracked);
+    let mut cached = tracked.counters.borrow_mut();
+    cached.take_if(|it| it.plan.as_ptr() != Arc::as_ptr(statement) || it.running.entry.is_removed.get());
+    let counters = cached.get_or_insert_with(|| Counters::new(connection, &prepared.parsed().text, statement));
+    counters.scans.iter().for_each(|scans| scans.update(|count| count + 1));
+    tracked.runs.update(|runs| runs + 1);
+    connection.activity.begin_statement(counters.running.clone(), session.began);
+    if counters.reads_own_objects {
+        connection.activity.own_objects.replace(own_objects(session));
+    }
+}
+
+/// It has succeeded with this command tag.
+pub(super) fn note_end(session: &Session, took: Duration, tag: &str) {
+    let rows = tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0);
+    session.connection.activity.end_statement(took, rows, session.rows_in_run > 0);
+    session.connection.activity.note_settings(&session.connection.settings);
+}
+
+/// The rows of `pg_prepared_statements` and `pg_cursors`.
+#[cold]
+fn own_objects(session: &Session) -> OwnObjects {
+    let env = session.connection.core.shard.env();
+    let created = |prepared: &Prepared| {
+        let age = env.now().saturating_sub(prepared.tracked.created).as_micros() as i64;
+        Value::Timestamptz(env.wall_micros() - age - UNIX_TO_2000_MICROS)
+    };
+    let text = |prepared: &Prepared| Value::text(prepared.parsed().redacted());
+    let statements = session.prepared.iter().filter(|(name, _)| !name.is_empty()).map(|(name, prepared)| {
+        let types = Value::array(prepared.parameters().iter().map(DataType::oid).map(Value::Oid).collect());
+        let (is_from_sql, runs) = (prepared.tracked.is_from_sql, prepared.tracked.runs.get());
+        let plans = [Value::Int8(runs as i64), Value::Int8(0)];
+        let row = [Value::text(name), text(prepared), created(prepared), types, Value::Bool(is_from_sql)];
+        row.into_iter().chain(plans).collect()
+    });
+    let cursors = session.portals.named().map(|(name, portal)| {
+        let [holdable, binary, scrollable] = [false, false, portal.scroll.is_some()].map(Value::Bool);
+        vec![Value::text(name), text(&portal.prepared), holdable, binary, scrollable, created(&portal.prepared)]
+    });
+    OwnObjects { prepared_statements: statements.collect(), cursors: cursors.collect() }
+}
