@@ -54,7 +54,7 @@ pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;
 pub use records::{RECORDS_COLUMNS, RECORDS_STORAGE, RecordsEntry};
-pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles};
+pub use roles::{ADMINISTRATOR_NAME, DefaultPrivileges, Membership, Role, Roles, StoredSetting};
 pub use routine::*;
 pub use salting::{SaltedKey, Salting};
 pub use security::{HeldPrivileges, Object, Security};
@@ -471,6 +471,7 @@ impl Catalog {
         let mut defaults = roles.into_values().flat_map(|role| &role.default_privileges);
         self.objects.entries.iter().next().is_some()
             || self.objects.comments.iter().next().is_some()
+            || self.roles.settings().next().is_some()
             || defaults.any(|it| matches!(it.kind, ObjectKind::Function | ObjectKind::Type))
             || self.tables_changed_since(base).into_iter().filter_map(|id| self.table(id)).any(is_new)
     }

@@ -101,6 +101,7 @@ async fn prepare_catalog(
         return prepare_guarded(kv, transaction, change, system).await;
     }
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
+    super::serializable::validate(transaction).await?;
     prepare(kv, transaction.id, &participants).await
 }
 
@@ -137,6 +138,7 @@ async fn prepare_guarded(
     }
     let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
     let others: Vec<TabletId> = participants.iter().copied().filter(|tablet| *tablet != system).collect();
+    super::serializable::validate(transaction).await?;
     let first = prepare_some(kv, transaction.id, &[system], &participants).await?;
     check_still_held(transaction, &change.base).await?;
     if let Some(&other) = others.first().filter(|_| has_rows) {
@@ -190,7 +192,11 @@ pub(super) async fn undo(transaction: &mut Transaction) {
 pub(super) async fn undo_to_savepoint(transaction: &mut Transaction) {
     let Some(savepoint) = transaction.savepoints.last() else { return };
     let (Some(saved), Some(change)) = (&savepoint.catalog_change, &mut transaction.catalog_change) else {
-        return undo(transaction).await;
+        let statement = savepoint.statement;
+        if let Some(change) = transaction.catalog_change.take() {
+            Box::pin(retire_ids(&transaction.kv, change)).await;
+        }
+        return super::table_lock::unlock_since(transaction, statement).await;
     };
     let undone = std::mem::replace(&mut change.current, saved.current.clone());
     if let Some(current) = change.current.with_counters_of(&undone) {

@@ -69,6 +69,7 @@ pub fn check(statement: &Statement, catalog: &Catalog, scope: Scope<'_>) -> Resu
         | Body::Query(_)
         | Body::PointRead(_)
         | Body::Insert(_)
+        | Body::Write(_)
         | Body::Update(_)
         | Body::Delete(_)
         | Body::ChangeFound(_) => Ok(()),
@@ -93,10 +94,16 @@ fn is_about_session(utility: &Utility) -> bool {
         | Utility::Close(_)
         | Utility::Deallocate(_)
         | Utility::Discard
+        | Utility::DiscardSequences
+        | Utility::Unlisten(_)
         | Utility::Accepted(_)
         | Utility::Empty => true,
         Utility::ShowListing(_)
         | Utility::Copy(_)
+        | Utility::Lock { .. }
+        | Utility::Listen(_)
+        | Utility::Notify { .. }
+        | Utility::SetConstraints { .. }
         | Utility::Prepare { .. }
         | Utility::Execute { .. }
         | Utility::Declare { .. }

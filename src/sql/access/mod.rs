@@ -64,7 +64,7 @@ pub fn find_role<'c>(catalog: &'c Catalog, name: &str, session_name: &str) -> Re
 
 impl Scope<'_> {
     /// The role that a name or keyword means.
-    fn role<'c>(&self, catalog: &'c Catalog, name: &RoleName) -> Result<&'c Role> {
+    pub(in crate::sql) fn role<'c>(&self, catalog: &'c Catalog, name: &RoleName) -> Result<&'c Role> {
         let id = match name {
             RoleName::Named(name) => return find_role(catalog, name, self.actor.session_name),
             RoleName::Public => return find_role(catalog, "public", ""),

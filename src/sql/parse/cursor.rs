@@ -1,4 +1,4 @@
-//! DECLARE, FETCH, MOVE and CLOSE.
+//! FETCH, MOVE and CLOSE.
 
 use super::utility::{Reader, UtilityTree};
 use crate::{
@@ -15,41 +15,6 @@ impl Reader<'_, '_> {
             return Ok(UtilityTree::Close(None));
         }
         Ok(UtilityTree::Close(Some(self.identifier()?)))
-    }
-
-    pub(super) fn declare(&mut self) -> Result<UtilityTree> {
-        self.parser.next_token();
-        let name = self.identifier()?;
-        let mut scroll = false;
-        loop {
-            if self.accept("scroll") {
-                scroll = true;
-            } else if self.accept("no") {
-                if !self.accept("scroll") {
-                    return self.here();
-                }
-            } else if self.accept("binary") {
-                return Err(Error::unsupported("a BINARY cursor"));
-            } else if !self.accept("insensitive") && !self.accept("asensitive") {
-                break;
-            }
-        }
-        if !self.accept("cursor") {
-            return self.here();
-        }
-        if self.accept("with") {
-            return Err(
-                Error::unsupported("a cursor WITH HOLD").with_hint("Without it the cursor ends with its transaction.")
-            );
-        }
-        if self.accept("without") && !self.accept("hold") || !self.accept("for") {
-            return self.here();
-        }
-        let start = self.source.offset(self.parser.peek_token_ref().span.start);
-        let stop = self.end.map_or(self.source.text().len(), |end| self.source.offset(end));
-        self.plannable()?;
-        let statement = self.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
-        Ok(UtilityTree::Declare { name, scroll, statement })
     }
 
     /// FETCH and MOVE: which rows, and of which cursor.

@@ -7,7 +7,12 @@ use crate::error::Result;
 type Group = fn(&mut Reader<'_, '_>) -> Result<Option<Tree>>;
 
 /// The first group that knows a statement reads it.
-const GROUPS: &[Group] = &[super::objects::statement, super::sequence::statement];
+const GROUPS: &[Group] = &[
+    super::session_commands::statement,
+    super::objects::statement,
+    super::types::statement,
+    super::sequence::statement,
+];
 
 /// `None` if no group knows the statement.
 pub(super) fn by_hand(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {

@@ -7,21 +7,18 @@ use std::{collections::VecDeque, ops::Range};
 
 const IN_THE_CLIENT: &str = "Run the statements one by one, with loops and conditions in the client.";
 const NOT_NEEDED: &str = "Leave it out: what it takes care of is done without being asked.";
-const NO_OBJECTS: &str = "There are databases, schemas, tables and indexes; leave out what makes other objects.";
-const NO_SETTINGS: &str = "Use SET in the session, or the flags and the configuration file of the server.";
+const NO_OBJECTS: &str = "There are no objects of this kind; leave the statement out.";
 const NO_PREPARED: &str = "Transactions end within their session; use COMMIT or ROLLBACK.";
 const NO_SEQUENCES: &str = "Give the column its values, or use uuid DEFAULT gen_random_uuid().";
-const NO_MESSAGES: &str = "Write to a table and let the other session poll it.";
 const LEAVE_OUT: &str = "Leave it out.";
 
 /// What CREATE, ALTER and DROP work on, and what to do instead.
 const OBJECTS: &[(&str, &str)] = &[
     ("procedure|function|routine|trigger|event trigger|rule", IN_THE_CLIENT),
     ("policy", "Privileges are granted on whole tables."),
-    ("sequence", NO_SEQUENCES),
     ("statistics", "ANALYZE gathers what is known of columns one by one."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
-    ("view|materialized view|type|domain|extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
+    ("extension|collation|aggregate|operator|cast|conversion|language", NO_OBJECTS),
     ("publication|subscription|server|foreign table|foreign data wrapper|transform|access method", NO_OBJECTS),
     ("text search|large object", NO_OBJECTS),
 ];
@@ -33,31 +30,24 @@ const MODIFIERS: &str = "or|replace|global|local|temp|temporary|unlogged|recursi
 const STATEMENTS: &[(&str, &str)] = &[
     ("do|call", IN_THE_CLIENT),
     ("reindex|cluster|checkpoint|load", NOT_NEEDED),
-    ("refresh materialized view|import foreign schema|security label|create default conversion", NO_OBJECTS),
-    ("alter database|alter system", NO_SETTINGS),
-    ("alter schema", "Create another schema and copy the tables."),
+    ("import foreign schema|security label|create default conversion", NO_OBJECTS),
+    ("alter database", "It takes RENAME TO, OWNER TO, SET and RESET."),
     ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),
-    ("listen|notify", NO_MESSAGES),
-    ("lock", "Leave it out: conflicting transactions fail with 40001, and can be run again."),
-    ("comment on", LEAVE_OUT),
 ];
 
 /// Clauses, with the first word of the statements that have them (empty: any). They count only at the place of the error.
 const CLAUSES: &[(&str, &str, &str)] = &[
     ("", "rows from", "Join the functions in FROM."),
     ("", "search depth first|search breadth first|) cycle", LEAVE_OUT),
-    ("", "for update of|for share of", LEAVE_OUT),
     ("", "using index tablespace|no inherit", LEAVE_OUT),
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
     ("create", "with (", "Write each option as name = value. Storage parameters have no effect."),
     ("alter", "collate", "Leave it out: the only collation is \"C\"."),
-    ("create", "as execute", "Create the table, then fill it with INSERT … SELECT."),
     (
         "alter",
         "add generated|set generated|drop identity|drop expression|restart|set increment|set start|set cache",
         NO_SEQUENCES,
     ),
-    ("alter", "set schema", "Create the table in the other schema and copy its rows."),
     ("alter", "set statistics|set storage|set compression|set tablespace|set access method|set without", LEAVE_OUT),
     ("alter", "set (|reset (|cluster on|inherit|not of|attach partition|detach partition", LEAVE_OUT),
     ("alter", "alter constraint|depends on extension|all in tablespace", LEAVE_OUT),

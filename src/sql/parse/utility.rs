@@ -50,12 +50,8 @@ pub enum UtilityTree {
         session: bool,
         modes: TransactionModes,
     },
-    Declare {
-        name: String,
-        /// Whether it may be read backwards.
-        scroll: bool,
-        statement: String,
-    },
+    /// LOCK, LISTEN, DECLARE and the like.
+    Session(super::session_commands::SessionTree),
     /// FETCH, or MOVE.
     Fetch {
         name: String,
@@ -147,7 +143,7 @@ pub struct CopyTree {
     pub target: ast::CopyTarget,
     pub options: Vec<(String, CopyOptionValue)>,
     /// COPY … FROM … WHERE.
-    pub filter: bool,
+    pub filter: Option<ast::Expr>,
 }
 
 /// The value of a COPY option.
@@ -194,7 +190,6 @@ impl Reader<'_, '_> {
             "discard" => self.discard()?,
             "prepare" => self.prepare()?,
             "execute" => self.execute()?,
-            "declare" => self.declare()?,
             "fetch" => self.fetch(false)?,
             "move" => self.fetch(true)?,
             "vacuum" => self.vacuum()?,
@@ -205,7 +200,6 @@ impl Reader<'_, '_> {
             "abort" => self.end_transaction(false)?,
             "rollback" if !self.is_rollback_to() => self.end_transaction(false)?,
             "close" => self.close()?,
-            "unlisten" => self.unlisten()?,
             "create" | "alter" | "drop" | "truncate" | "savepoint" | "release" | "rollback" => return self.grammar(),
             _ => return self.plannable(),
         };
@@ -215,7 +209,7 @@ impl Reader<'_, '_> {
     /// A statement that has a plan, as EXPLAIN, PREPARE and DECLARE take it.
     pub(super) fn plannable(&mut self) -> Result<Tree> {
         match dialect::peek(self.parser, 0) {
-            "select" | "values" | "with" | "(" | "insert" | "update" | "delete" => self.grammar(),
+            "select" | "values" | "with" | "(" | "insert" | "update" | "delete" | "merge" => self.grammar(),
             _ => self.here(),
         }
     }
@@ -329,24 +323,11 @@ impl Reader<'_, '_> {
         if self.accept("all") {
             return Ok(UtilityTree::Discard);
         }
-        let kinds = [
-            ("plans", "DISCARD PLANS"),
-            ("sequences", "DISCARD SEQUENCES"),
-            ("temp", "DISCARD TEMP"),
-            ("temporary", "DISCARD TEMP"),
-        ];
+        let kinds = [("plans", "DISCARD PLANS"), ("temp", "DISCARD TEMP"), ("temporary", "DISCARD TEMP")];
         match kinds.into_iter().find(|(word, _)| self.accept(word)) {
             Some((_, tag)) => Ok(UtilityTree::Accepted(tag)),
             None => self.here(),
         }
-    }
-
-    fn unlisten(&mut self) -> Result<UtilityTree> {
-        self.parser.next_token();
-        if !self.parser.consume_token(&Token::Mul) {
-            self.identifier()?;
-        }
-        Ok(UtilityTree::Accepted("UNLISTEN"))
     }
 
     fn vacuum(&mut self) -> Result<UtilityTree> {
