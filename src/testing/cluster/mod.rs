@@ -19,6 +19,8 @@ mod connection;
 mod deposed_tests;
 mod faults;
 #[cfg(test)]
+mod foreign_key_tests;
+#[cfg(test)]
 mod handover_tests;
 #[cfg(test)]
 mod key_value_tests;
@@ -55,7 +57,7 @@ pub use faults::Fault;
 pub use machines::Adjust;
 pub use members::Errand;
 pub use restarts::Restart;
-pub use workload::Tables;
+pub use workload::{Enforcement, Tables};
 
 use super::random::Random;
 use crate::{
@@ -83,6 +85,9 @@ const START_MAX: Duration = Duration::from_secs(30);
 /// How long everything may take to be served again once all has healed.
 pub const HEALED_MAX: Duration = Duration::from_secs(60);
 
+/// Clients of the tables with foreign keys, in the runs that have them.
+const FAMILY_CLIENTS: u64 = 4;
+
 /// What to run.
 #[derive(Clone, Debug)]
 pub struct Plan {
@@ -104,6 +109,8 @@ pub struct Plan {
     pub booking_clients: u64,
     /// Further clients, which use multi-leader tables.
     pub multi_clients: u64,
+    /// If set, further clients delete parents and insert their children.
+    pub families: Option<Enforcement>,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
     pub sync_latency: Duration,
     /// The timers of a machine gain or lose up to so much in every second.
@@ -157,6 +164,7 @@ impl Plan {
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
             multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
+            families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             sync_latency,
             drift_micros: 10_000,
             faults,
@@ -305,14 +313,7 @@ impl Scenario {
         let reshaping = faults::reshape(self.env.clone(), self.machines.clone(), Random::new(self.plan.seed, 3));
         let reshaping = self.env.spawn(TaskClass::Query, reshaping);
         let repartitioning = self.plan.repartitions.then(|| {
-            let (random, has_bookings) = (Random::new(self.plan.seed, 15), self.plan.booking_clients > 0);
-            let acting = repartition::run(
-                self.env.clone(),
-                self.machines.clone(),
-                random,
-                has_bookings,
-                self.plan.multi_clients > 0,
-            );
+            let acting = repartition::run(self.env.clone(), self.machines.clone(), self.plan.clone());
             self.env.spawn(TaskClass::Query, acting)
         });
         if !restarts::run(&self.env, &self.machines, &self.plan.restarts, Random::new(self.plan.seed, 12)).await {
@@ -349,21 +350,29 @@ impl Scenario {
             for machine in self.machines.all.iter().filter(|machine| machine.part.get() == Part::Member) {
                 let mut client = self.client(200);
                 client.only = Some(machine.id);
-                workload.read_all(&mut client).await;
-                if self.plan.booking_clients > 0 {
-                    workload.check_bookings(&mut client).await;
-                }
-                if self.plan.multi_clients > 0 {
-                    workload.check_multi(&mut client).await;
-                }
+                self.read_all(&workload, &mut client).await;
             }
             workload.check();
         }
     }
 
+    /// Reads and checks the tables of all workloads of the run.
+    async fn read_all(&self, workload: &Workload, client: &mut Client) {
+        workload.read_all(client).await;
+        if self.plan.booking_clients > 0 {
+            workload.check_bookings(client).await;
+        }
+        if self.plan.multi_clients > 0 {
+            workload.check_multi(client).await;
+        }
+        if self.plan.families.is_some() {
+            workload.check_families(client).await;
+        }
+    }
+
     /// Creates the tables, and then the clients that use them.
     async fn start_clients(&self, workload: &Rc<Workload>) -> Option<Vec<Task<()>>> {
-        let Plan { tables, clients, booking_clients, multi_clients, .. } = self.plan;
+        let Plan { tables, clients, booking_clients, multi_clients, families, .. } = self.plan;
         let mut setup = Workload::setup(tables);
         if booking_clients > 0 {
             setup.extend(Workload::setup_bookings(tables));
@@ -371,13 +380,18 @@ impl Scenario {
         if multi_clients > 0 {
             setup.extend(Workload::setup_multi(tables));
         }
+        setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
         let book = |number| self.env.spawn(TaskClass::Query, workload.clone().book(self.client(150 + number)));
         let multi = |number| self.env.spawn(TaskClass::Query, workload.clone().use_multi(self.client(170 + number)));
-        Some(
-            (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect(),
-        )
+        let mut tasks: Vec<_> =
+            (0..clients).map(work).chain((0..booking_clients).map(book)).chain((0..multi_clients).map(multi)).collect();
+        if let Some(enforcement) = families {
+            let family = |number| workload.clone().use_families(self.client(180 + number), enforcement);
+            tasks.extend((0..FAMILY_CLIENTS).map(|number| self.env.spawn(TaskClass::Query, family(number))));
+        }
+        Some(tasks)
     }
 
     /// All faults, and then their end.

@@ -17,7 +17,9 @@ const MULTI_TABLES: [(&str, u64); 4] =
 const PIDS: u64 = 3;
 
 /// Begins an action now and then, for as long as this runs.
-pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_bookings: bool, has_multi: bool) {
+pub async fn run(env: Env, machines: Rc<Machines>, plan: super::Plan) {
+    let (mut random, has_bookings, has_multi) =
+        (Random::new(plan.seed, 15), plan.booking_clients > 0, plan.multi_clients > 0);
     loop {
         env.sleep(Duration::from_millis(random.below(1500))).await;
         let doors: Vec<Door> = machines.all.iter().flat_map(|machine| machine.doors()).collect();
@@ -29,6 +31,10 @@ pub async fn run(env: Env, machines: Rc<Machines>, mut random: Random, has_booki
         let ((table, keys), pid) = (TABLES[random.below(TABLES.len() as u64) as usize], random.below(PIDS) as usize);
 
         let table = if has_bookings && random.one_in(4) { "kv.bookings" } else { table };
+        let table = match plan.families.is_some() && random.one_in(2) {
+            true => ["parents", "heirs", "wards"][random.below(3) as usize],
+            false => table,
+        };
         let (table, keys) = match has_multi && !random.one_in(4) {
             true => MULTI_TABLES[random.below(MULTI_TABLES.len() as u64) as usize],
             false => (table, keys),

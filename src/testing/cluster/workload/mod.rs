@@ -7,6 +7,7 @@
 //!   are there, and an index knows the same rows as the table.
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
+//! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
@@ -14,12 +15,14 @@
 mod accounts;
 mod bookings;
 mod events;
+mod families;
 mod generations;
 mod lists;
 mod multi;
 mod registers;
 mod schema;
 
+pub use families::Enforcement;
 pub use multi::await_convergence;
 #[cfg(test)]
 pub use multi::divergence;
@@ -86,6 +89,7 @@ pub struct Workload {
     accounts: accounts::Accounts,
     bookings: bookings::Bookings,
     events: events::Events,
+    families: families::Families,
     generations: generations::Generations,
     multi: multi::Multi,
 }
@@ -102,6 +106,7 @@ impl Workload {
             accounts: Default::default(),
             bookings: Default::default(),
             events: Default::default(),
+            families: Default::default(),
             generations: Default::default(),
             multi: Default::default(),
         }
@@ -129,6 +134,24 @@ impl Workload {
     /// Compares the bookings, as one node has them, with what their clients were told.
     pub async fn check_bookings(&self, client: &mut Client) {
         self.bookings.check(client, &self.trace).await;
+    }
+
+    /// The same for the tables of [`Workload::use_families`].
+    pub fn setup_families(tables: Tables, enforcement: Enforcement) -> Vec<String> {
+        families::setup(tables, enforcement)
+    }
+
+    /// The life of a client of tables with foreign keys.
+    pub async fn use_families(self: Rc<Self>, mut client: Client, enforcement: Enforcement) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(60))).await;
+            self.families.step(self.next(), enforcement, &mut client, &self.trace).await;
+        }
+    }
+
+    /// Looks for rows without a parent, and compares the rows with what their clients were told.
+    pub async fn check_families(&self, client: &mut Client) {
+        self.families.check(client, &self.trace).await;
     }
 
     /// The same for the tables of [`Workload::use_multi`].
