@@ -10,14 +10,14 @@ use super::{
 use crate::{
     base::{
         sqlstate::SqlState,
-        types::{DataType, RowField, TypeKind},
+        types::{DataType, DeclaredType, RowField, TypeKind},
         value::Value,
     },
     error::{Error, Result},
     sql::{
         expr::{
             Aggregate, Comparison, Expr, aggregate,
-            function::{self, Function, Volatility},
+            function::{self, AggregateFunction, Function, Volatility},
             operator,
             registry::{self, Kind},
             resolve::{Slot, is_unknown},
@@ -240,13 +240,13 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<Expr> {
         let types: Vec<DataType> = arguments.iter().map(|(argument, _)| data_type(argument)).collect();
-        if !function::exists(name)
-            && arguments.len() == 1
-            && let Some(to) = DataType::from_name(name)
+        if arguments.len() == 1
+            && (!function::exists(name) || name == "text" && function::resolve(name, &types).is_err())
+            && let Some(to) = self.type_named(name)
             && let Some((argument, tree)) = arguments.pop()
         {
             // `int4(x)` is a cast written as a call.
-            return self.explicit(argument, DataType { modifier: -1, ..to }, tree.start());
+            return self.cast_to(argument, to, tree.start());
         }
         if matches!(name, "all" | "any" | "some") {
             return Err(self.unsupported("ANY or ALL with this operator", span));
@@ -300,7 +300,13 @@ impl Binder<'_> {
             converted.push(self.argument(argument, to, tree)?);
         }
         let data_type = result_type(resolved.function, resolved.result, &converted);
-        Ok(Expr::Call { function: resolved.function, arguments: converted, data_type })
+        self.with_derived_collation(Expr::Call { function: resolved.function, arguments: converted, data_type })
+    }
+
+    fn type_named(&self, name: &str) -> Option<DeclaredType> {
+        let built_in = DataType::from_name(name).map(|found| found.with_modifier(-1).into());
+        let tree = || ast::DataType::Custom(vec![ast::Ident::with_quote('"', name)].into(), Vec::new());
+        built_in.or_else(|| self.declared_type(&tree()).ok().filter(|found| !found.data_type.kind.is_row()))
     }
 
     /// Fails with 42883 for a function of an extension that the database lacks.
@@ -453,7 +459,7 @@ impl Binder<'_> {
             Some(filter) => Some(self.condition(filter, "FILTER", Scope { clause: Clause::Filter, ..scope })?),
             None => None,
         };
-        let data_type = aggregate_type(resolved.result, &arguments);
+        let data_type = aggregate_type(resolved.result, &arguments, resolved.function);
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
         }
@@ -468,6 +474,7 @@ impl Binder<'_> {
         let expression = self.settle(bound, expr.start())?;
         self.require_ordering(data_type(&expression), expr.start())?;
         let (descending, nulls_first) = self.sort_options(key)?;
+        let expression = self.sort_key(expression.clone(), &expression)?;
         Ok(SortKey { expression, descending, nulls_first })
     }
 
@@ -559,8 +566,12 @@ pub(super) fn placed(calls: &mut Option<Vec<Aggregate>>, clause: Clause, aggrega
 }
 
 /// Aggregates without a type of their own (min of an array) keep their argument's.
-fn aggregate_type(result: DataType, arguments: &[Expr]) -> DataType {
+fn aggregate_type(result: DataType, arguments: &[Expr], function: AggregateFunction) -> DataType {
+    let compares = matches!(function, AggregateFunction::Minimum | AggregateFunction::Maximum);
     match arguments.first() {
+        Some(argument) if compares && result.kind == TypeKind::Text && data_type(argument).collation().is_some() => {
+            data_type(argument)
+        }
         Some(argument) if result.kind == TypeKind::Unknown => DataType { modifier: -1, ..data_type(argument) },
         _ => result,
     }

@@ -6,7 +6,7 @@ use crate::{
         fiber,
         limits::EXPRESSION_DEPTH_MAX,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, DeclaredType, TypeKind},
     },
     error::Result,
     sql::{
@@ -113,19 +113,20 @@ impl Binder<'_> {
         }
         let to = match data_type {
             // Without a length it is `character(1)` everywhere but here.
-            ast::DataType::Char(None) | ast::DataType::Character(None) => DataType::of(TypeKind::Bpchar),
+            ast::DataType::Char(None) | ast::DataType::Character(None) => DataType::of(TypeKind::Bpchar).into(),
+            ast::DataType::Bit(None) => DataType::of(TypeKind::Bit).into(),
             other => self.cast_type(other).map_err(|error| self.at(error, span))?,
         };
         let literal = self.literal(value)?;
         if !is_unknown(literal.data_type()) {
             return Err(self.other_dialect("a type name before a constant other than a string", span));
         }
-        self.explicit(literal, to, span)
+        self.cast_to(literal, to, span)
     }
 
-    fn cast_type(&self, name: &ast::DataType) -> Result<DataType> {
+    fn cast_type(&self, name: &ast::DataType) -> Result<DeclaredType> {
         let stored = self.is_stored_default().then(|| super::types::without_foreign_modifier(name)).flatten();
-        stored.map_or_else(|| super::types::data_type(name), Ok)
+        stored.map_or_else(|| self.declared_type(name), |it| Ok(it.into()))
     }
 
     fn cast(&mut self, operand: &ast::Expr, to: &ast::DataType, colons: bool, scope: Scope<'_>) -> Result<Expr> {
@@ -135,7 +136,7 @@ impl Binder<'_> {
             self.at(error, if colons { Span::new(behind, behind) } else { operand.start() })
         })?;
         let bound = self.expression(operand, scope)?;
-        self.explicit(bound, data_type, operand.start()).map_err(|error| {
+        self.cast_to(bound, data_type, operand.start()).map_err(|error| {
             // A missing cast is shown at the `::`, a bad value where it stands.
             if colons && error.state() == SqlState::CANNOT_COERCE {
                 let position = self.source.position(self.operator_span(operand).start);
@@ -355,8 +356,7 @@ impl Binder<'_> {
 
     fn collate(&mut self, operand: &ast::Expr, collation: &ast::ObjectName, scope: Scope<'_>) -> Result<Expr> {
         let bound = self.expression(operand, scope)?;
-        self.check_collation(collation, data_type(&bound))?;
-        self.settle(bound, operand.start())
+        self.collated(bound, collation)
     }
 
     /// `[NOT] [I]LIKE` with its ESCAPE.

@@ -156,6 +156,7 @@ pub enum Bound {
         updated: Option<Vec<usize>>,
         returning: Option<Returning>,
     },
+    Write(Box<write::BoundWrite>),
     Explain {
         statement: Box<Bound>,
         shape: ExplainShape,
@@ -171,8 +172,9 @@ impl Bound {
         match self {
             Bound::Query(query) | Bound::CopyQuery(query, _) => Some(&mut query.plan),
             Bound::Insert { input, .. } | Bound::ChangeFound { input, .. } => Some(input),
+            Bound::Write(write) => Some(&mut write.input),
             Bound::Explain { statement, .. } => statement.plan_mut(),
-            // Those that need more than a scan to find their rows are `ChangeFound`.
+            // Those that need more than a scan to find their rows are `Write`.
             Bound::Update { .. } | Bound::Delete { .. } | Bound::Define(_) | Bound::Utility(_) => None,
         }
     }
@@ -240,6 +242,7 @@ pub(in crate::sql) struct Binder<'a> {
     dependencies: Vec<(TableId, u32)>,
     needs: Vec<Need>,
     with: With,
+    modifying_with: write::ModifyingWith,
     lookup: lookup::Lookup,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
     aggregates: Option<Vec<Aggregate>>,
@@ -269,6 +272,7 @@ impl<'a> Binder<'a> {
             dependencies: Vec::new(),
             needs: Vec::new(),
             with: With::default(),
+            modifying_with: write::ModifyingWith::default(),
             lookup: lookup::Lookup::default(),
             aggregates: None,
             read: BTreeMap::new(),
@@ -316,7 +320,8 @@ impl<'a> Binder<'a> {
 
     fn sql(&mut self, statement: &ast::Statement) -> Result<Bound> {
         match statement {
-            ast::Statement::Query(query) => self.top_query(query),
+            ast::Statement::Query(query) => self.query_or_write(query),
+            ast::Statement::Merge(merge) => self.merge(merge),
             ast::Statement::Insert(insert) => self.insert(insert),
             ast::Statement::Update(update) => self.update(update),
             ast::Statement::Delete(delete) => self.delete(delete),
@@ -374,16 +379,6 @@ impl<'a> Binder<'a> {
         let need = self.need_of(Object::Table(table.id), privileges);
         if !self.needs.contains(&need) {
             self.needs.push(need);
-        }
-    }
-
-    /// Notes that the statement needs SELECT on the table that it changes if one of the expressions reads a column of it. Its
-    /// columns come first in their input.
-    fn need_to_read<'e>(&mut self, table: &Table, expressions: impl IntoIterator<Item = &'e Expr>) {
-        let own = table.readable_columns().count();
-        let is_own = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position < own);
-        if expressions.into_iter().any(|expression| super::plan::expressions::any(expression, &is_own)) {
-            self.need(table, Privileges::SELECT);
         }
     }
 

@@ -93,6 +93,12 @@ fn of_query(query: &ast::Query) -> Option<(String, bool)> {
 fn type_name(tree: &ast::DataType) -> String {
     match super::types::data_type(tree) {
         Ok(data_type) => data_type.element().catalog_name(),
-        Err(_) => ANONYMOUS.to_owned(),
+        Err(_) => match tree {
+            ast::DataType::Custom(name, _) => {
+                name.0.last().and_then(|part| part.as_ident()).map_or(ANONYMOUS.into(), names::fold)
+            }
+            ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => type_name(element),
+            _ => ANONYMOUS.to_owned(),
+        },
     }
 }

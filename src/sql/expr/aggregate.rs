@@ -9,11 +9,11 @@ use super::{
     Aggregate,
     function::unresolved,
     kinds::{
-        ANY, ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NUMERIC, OID, TEXT,
-        TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
+        ANY, ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INET, INT2, INT4, INT8, INTERVAL, NUMERIC, OID,
+        TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
     },
     registry::{self, Kind, Registered},
-    resolve::{Resolved, Signature, select, signature},
+    resolve::{Resolved, Signature, Slot, select, signature},
 };
 use crate::{
     base::types::{DataType, TypeKind},
@@ -83,6 +83,8 @@ pub const SIGNATURES: &[Signature<AggregateFunction>] = &[
     signature("min", A::Minimum, &[INTERVAL], INTERVAL),
     signature("min", A::Minimum, &[OID], OID),
     signature("min", A::Minimum, &[ARRAY], ARRAY),
+    signature("min", A::Minimum, &[Slot::AnyEnum], Slot::AnyEnum),
+    signature("min", A::Minimum, &[INET], INET),
     signature("max", A::Maximum, &[INT2], INT2),
     signature("max", A::Maximum, &[INT4], INT4),
     signature("max", A::Maximum, &[INT8], INT8),
@@ -99,6 +101,8 @@ pub const SIGNATURES: &[Signature<AggregateFunction>] = &[
     signature("max", A::Maximum, &[INTERVAL], INTERVAL),
     signature("max", A::Maximum, &[OID], OID),
     signature("max", A::Maximum, &[ARRAY], ARRAY),
+    signature("max", A::Maximum, &[Slot::AnyEnum], Slot::AnyEnum),
+    signature("max", A::Maximum, &[INET], INET),
     signature("bool_and", A::BoolAnd, &[BOOL], BOOL),
     signature("every", A::BoolAnd, &[BOOL], BOOL),
     signature("bool_or", A::BoolOr, &[BOOL], BOOL),

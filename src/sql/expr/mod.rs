@@ -26,15 +26,16 @@ pub(crate) mod testing;
 mod tests;
 
 pub use context::{Context, SessionFacts, SettingChange};
-pub(crate) use evaluate::{compare_values, float_overflow, is_too_much, out_of_range};
 pub use evaluate::{
     constant, evaluate, evaluate_borrowed, fold, predicate, predicate_at_once, project, project_at_once, volatility,
 };
+pub(crate) use evaluate::{float_overflow, is_too_much, out_of_range};
 
 use crate::{
     base::{
+        fiber,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, RowField, TypeKind},
         value::Value,
     },
     error::Error,
@@ -204,7 +205,10 @@ impl Expr {
             Expr::Cast { to, .. } => *to,
             Expr::Let { body, .. } => body.data_type(),
             Expr::Chain { links, .. } => links.last().map_or(DataType::of(TypeKind::Unknown), |(_, last)| *last),
-            Expr::Row(_) => DataType::of(TypeKind::Record),
+            Expr::Row(fields) => {
+                let field = |(at, field): (usize, &Expr)| RowField::numbered(at, fiber::recurse(|| field.data_type()));
+                DataType::record(fields.iter().enumerate().map(field).collect())
+            }
             Expr::And(_)
             | Expr::Or(_)
             | Expr::Not(_)

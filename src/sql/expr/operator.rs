@@ -5,22 +5,20 @@
 
 use super::{
     Comparison,
-    cast::is_implicit,
     function::{Function, type_name},
     kinds::{
-        ARRAY, BOOL, BPCHAR, BYTEA, CHAR, DATE, ELEMENT, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NAME, NUMERIC,
-        OID, TEXT, TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ, UUID,
+        ARRAY, BOOL, BPCHAR, BYTEA, DATE, ELEMENT, FLOAT4, FLOAT8, INT2, INT4, INT8, INTERVAL, NAME, NUMERIC, TEXT,
+        TIME, TIMESTAMP, TIMESTAMPTZ, TIMETZ,
     },
     registry::{self, Kind},
-    resolve::{Failure, Resolved, Signature, Slot, is_unknown, select, signature},
+    resolve::{Failure, Resolved, Signature, Slot, select, signature},
 };
 use crate::{
-    base::{
-        sqlstate::SqlState,
-        types::{DataType, TypeKind},
-    },
+    base::{sqlstate::SqlState, types::DataType},
     error::{Error, Result},
 };
+
+pub use super::comparable::comparison;
 
 /// Shorter to read in a table.
 const fn op(name: &'static str, function: Function, arguments: &'static [Slot], result: Slot) -> Signature<Function> {
@@ -214,30 +212,6 @@ pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<Function>>
     select(candidates(name), arguments, true).map_err(|failure| unresolved(name, arguments, failure))
 }
 
-/// Comparable types, each with all six operators; cross-type ones follow by implicit casts.
-const COMPARABLE: &[Slot] = &[
-    BOOL,
-    INT2,
-    INT4,
-    INT8,
-    FLOAT4,
-    FLOAT8,
-    NUMERIC,
-    TEXT,
-    BPCHAR,
-    CHAR,
-    NAME,
-    BYTEA,
-    DATE,
-    TIME,
-    TIMETZ,
-    TIMESTAMP,
-    TIMESTAMPTZ,
-    INTERVAL,
-    UUID,
-    OID,
-];
-
 /// The operator of a comparison's symbol.
 pub fn comparison_of(symbol: &str) -> Option<Comparison> {
     Some(match symbol {
@@ -251,125 +225,8 @@ pub fn comparison_of(symbol: &str) -> Option<Comparison> {
     })
 }
 
-/// The type that both sides of a comparison are cast to. `symbol` is for the message.
-pub fn comparison(symbol: &str, left: DataType, right: DataType) -> Result<DataType> {
-    let failed = |failure| unresolved(symbol, &[left, right], failure);
-    let (left, right) = (DataType { modifier: -1, ..left }, DataType { modifier: -1, ..right });
-    if left.kind == TypeKind::Json || right.kind == TypeKind::Json {
-        return Err(failed(Failure::None));
-    }
-    let same = |data_type: DataType| {
-        COMPARABLE.contains(&Slot::Exact(data_type))
-            || data_type.array
-            || data_type.kind == TypeKind::Record
-            || data_type.kind == TypeKind::Jsonb
-    };
-    match (is_unknown(left), is_unknown(right)) {
-        (true, true) => return Ok(DataType::of(TypeKind::Text)),
-        (true, false) if same(right) => return Ok(right),
-        (false, true) if same(left) => return Ok(left),
-        _ => {}
-    }
-    if left == right && same(left) {
-        return Ok(left);
-    }
-    if left.array || right.array {
-        return array_comparison(left, right).ok_or_else(|| failed(Failure::None));
-    }
-    if let Some(between) = family_comparison(left, right) {
-        return Ok(between);
-    }
-    let pairs = COMPARABLE.iter().map(|slot| match slot {
-        Slot::Exact(kind) => comparison_signature(*kind),
-        _ => comparison_signature(DataType::of(TypeKind::Text)),
-    });
-    let resolved = select(pairs.flatten(), &[left, right], true).map_err(failed)?;
-    Ok(resolved.function)
-}
-
-/// The signature of `T = T`; its "function" is the type itself.
-fn comparison_signature(data_type: DataType) -> Option<Signature<DataType>> {
-    macro_rules! pairs {
-        ($($kind:ident),*) => {
-            match data_type.kind {
-                $(TypeKind::$kind => {
-                    const PAIR: &[Slot] = &[
-                        Slot::Exact(DataType::of(TypeKind::$kind)),
-                        Slot::Exact(DataType::of(TypeKind::$kind)),
-                    ];
-                    Some(signature("=", data_type, PAIR, BOOL))
-                })*
-                _ => None,
-            }
-        };
-    }
-    pairs!(
-        Bool,
-        Int2,
-        Int4,
-        Int8,
-        Float4,
-        Float8,
-        Numeric,
-        Text,
-        Bpchar,
-        Char,
-        Name,
-        Bytea,
-        Date,
-        Time,
-        Timetz,
-        Timestamp,
-        Timestamptz,
-        Interval,
-        Uuid,
-        Oid
-    )
-}
-
-fn array_comparison(left: DataType, right: DataType) -> Option<DataType> {
-    let both = left.array && right.array;
-    if !both {
-        return None;
-    }
-    if is_implicit(left, right) { Some(right) } else { is_implicit(right, left).then_some(left) }
-}
-
-/// Types of one family compare by the wider one: PostgreSQL has operators across them.
-fn family_comparison(left: DataType, right: DataType) -> Option<DataType> {
-    let rank = |data_type: DataType| match data_type.kind {
-        TypeKind::Date => Some((0, 0)),
-        TypeKind::Timestamp => Some((0, 1)),
-        TypeKind::Timestamptz => Some((0, 2)),
-        TypeKind::Int2 => Some((1, 0)),
-        TypeKind::Int4 => Some((1, 1)),
-        TypeKind::Int8 => Some((1, 2)),
-        TypeKind::Float4 => Some((2, 0)),
-        TypeKind::Float8 => Some((2, 1)),
-        // name with text and varchar compares as text.
-        TypeKind::Name => Some((3, 0)),
-        TypeKind::Varchar | TypeKind::Text => Some((3, 1)),
-        TypeKind::Regclass | TypeKind::Regtype | TypeKind::Regproc | TypeKind::Regnamespace => Some((4, 0)),
-        TypeKind::Oid => Some((4, 1)),
-        TypeKind::Numeric => Some((5, 0)),
-        _ => None,
-    };
-    let ((left_family, left_rank), (right_family, right_rank)) = (rank(left)?, rank(right)?);
-    if left_family != right_family {
-        // Floats with other numbers: as the preferred type, though a numeric converts to real just as well.
-        let mixed = matches!((left_family, right_family), (1 | 5, 2) | (2, 1 | 5));
-        return mixed.then_some(DataType::of(TypeKind::Float8));
-    }
-    let wider = if left_rank >= right_rank { left } else { right };
-    Some(match left_family {
-        3 => DataType::of(TypeKind::Text),
-        4 => DataType::of(TypeKind::Oid),
-        _ => wider,
-    })
-}
-
 /// The error for an operator that cannot be resolved.
-fn unresolved(name: &str, arguments: &[DataType], failure: Failure) -> Error {
+pub(super) fn unresolved(name: &str, arguments: &[DataType], failure: Failure) -> Error {
     let call = match arguments {
         [operand] => format!("{name} {}", type_name(*operand)),
         [left, right] => format!("{} {name} {}", type_name(*left), type_name(*right)),

@@ -29,7 +29,9 @@ use std::{
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
     functions::assign::ENTRIES,
+    functions::bit_strings::ENTRIES,
     functions::bits_of_bytes::ENTRIES,
+    functions::crypto::ENTRIES,
     functions::degrees::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
@@ -37,11 +39,14 @@ const MODULES: &[&[Entry]] = &[
     functions::json::edit::ENTRIES,
     functions::json::path::ENTRIES,
     functions::json::record::ENTRIES,
+    functions::locks::ENTRIES,
+    functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
     functions::regexp::entries::ENTRIES,
     functions::sequences::ENTRIES,
     functions::statistics::ENTRIES,
     functions::unicode::ENTRIES,
+    functions::user_types::ENTRIES,
 ];
 
 /// Computes one value. A strict function gets no NULL.

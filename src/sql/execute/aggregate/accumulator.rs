@@ -134,7 +134,7 @@ impl Accumulator {
         match data_type.kind {
             _ if data_type.array => Accumulator::Extremes(Extremes::new(greatest, data_type)),
             _ if word => Accumulator::WordExtremes(WordExtremes::new(greatest, data_type)),
-            TypeKind::Text => Accumulator::TextExtremes(TextExtremes::new(greatest)),
+            TypeKind::Text if data_type.collation().is_none() => Accumulator::TextExtremes(TextExtremes::new(greatest)),
             _ => Accumulator::Extremes(Extremes::new(greatest, data_type)),
         }
     }

@@ -8,7 +8,6 @@ use crate::{
         value::Value,
     },
     error::Result,
-    sql::expr::compare_values,
 };
 
 /// Of types whose vectors hold integers. NULL until a value was seen; then compared as 64 bits.
@@ -176,14 +175,13 @@ impl Extremes {
 
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
         let column = argument(arguments)?;
-        let padded = self.data_type.kind == TypeKind::Bpchar;
         for (row, &group) in groups.iter().enumerate() {
             let value = column.value(row);
             if value.is_null() {
                 continue;
             }
             let best = &mut self.values[group as usize];
-            let order = compare_values(&value, best, padded);
+            let order = value.compare_as(best, self.data_type);
             if best.is_null() || if self.greatest { order.is_gt() } else { order.is_lt() } {
                 *best = value;
             }

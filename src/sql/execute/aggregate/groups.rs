@@ -10,7 +10,7 @@ use crate::base::{
     batch::{Column, ColumnData},
     hash,
     key::encode_value,
-    types::{DataType, TypeKind},
+    types::{DataType, Order, TypeKind},
     value::trim_blanks,
 };
 use hashbrown::HashTable;
@@ -402,10 +402,9 @@ fn encode(columns: &[&Column], types: &[DataType], row: usize, out: &mut Vec<u8>
         out.push(1);
         match &column.data {
             ColumnData::Text(strings) => {
-                let bytes = strings.get_bytes(row);
-                let bytes = if data_type.kind == TypeKind::Bpchar { trim_blanks(bytes) } else { bytes };
+                let bytes = Order::uncollated(*data_type).key(strings.get_bytes(row));
                 out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-                out.extend_from_slice(bytes);
+                out.extend_from_slice(&bytes);
             }
             ColumnData::Float8(values) => {
                 let value = values[row];
@@ -418,7 +417,7 @@ fn encode(columns: &[&Column], types: &[DataType], row: usize, out: &mut Vec<u8>
                 };
                 out.extend_from_slice(&canonical.to_bits().to_le_bytes());
             }
-            ColumnData::Values(values) => encode_value(&values[row], *data_type, false, false, out),
+            ColumnData::Values(values) => encode_value(&values[row], data_type.with_value_keys(), false, false, out),
             _ => out.extend_from_slice(&word_at(column, row).to_le_bytes()),
         }
     }

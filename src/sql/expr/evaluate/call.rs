@@ -10,7 +10,7 @@ use crate::{
     base::{
         batch::{Column, ColumnData, Strings},
         fiber,
-        types::{DataType, TypeKind},
+        types::{DataType, Order, TypeKind},
         value::Value,
     },
     error::{Error, Result},
@@ -133,8 +133,7 @@ fn typed<'a>(
         (Function::Quantified { comparison, all }, [operand, Operand::Constant(Value::Array(array))])
             if comparison == (if all { Comparison::NotEqual } else { Comparison::Equal }) =>
         {
-            let padded = first == TypeKind::Bpchar;
-            let truth = in_list::member_of(operand, &array.values, rows, all, padded);
+            let truth = in_list::member_of(operand, &array.values, rows, all, Order::uncollated(types[0]));
             Some(Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls)))
         }
         (Function::AmongRows { negated }, [operand, Operand::Constant(Value::Array(array))]) => {
@@ -142,6 +141,7 @@ fn typed<'a>(
             Some(Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls)))
         }
         (Function::Length, [Operand::Column(column)]) if first != TypeKind::Bpchar => text_length(column),
+        (Function::Lower | Function::Upper, _) if functions::strings::has_locale(data_type) => None,
         (Function::Lower, [Operand::Column(column)]) => map_bytes(column, |byte| byte.to_ascii_lowercase()),
         (Function::Upper, [Operand::Column(column)]) => map_bytes(column, |byte| byte.to_ascii_uppercase()),
         (Function::Concatenate, [left, right]) if data_type.kind == TypeKind::Text => {

@@ -1,7 +1,7 @@
 //! Evaluating ahead of time.
 
 use super::{
-    Evaluator, NODE_UNITS, Operand, compare_values,
+    Evaluator, NODE_UNITS, Operand,
     meter::{Meter, outside_bytes},
 };
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
         batch::Batch,
         fiber,
         limits::EXPRESSION_DEPTH_MAX,
-        types::{DataType, TypeKind},
+        types::{DataType, Order, TypeKind},
         value::Value,
     },
     error::Result,
@@ -50,17 +50,19 @@ pub fn volatility(expr: &Expr) -> Volatility {
 /// Text forms of times with a zone, and times of the day they are read on, depend on the session. So does the time that
 /// `now` is read as, and the text of intervals, floats, bytea and arrays.
 fn cast_volatility(from: DataType, to: DataType) -> Volatility {
-    let depends = |kind| {
-        matches!(
-            kind,
-            TypeKind::Timestamptz
-                | TypeKind::Timetz
-                | TypeKind::Date
-                | TypeKind::Timestamp
-                | TypeKind::Record
-                | TypeKind::Regclass
-                | TypeKind::Regnamespace
-        )
+    let depends = |kind: TypeKind| {
+        kind.user_oid().is_some()
+            || kind.is_object_name()
+            || matches!(
+                kind,
+                TypeKind::Timestamptz
+                    | TypeKind::Timetz
+                    | TypeKind::Date
+                    | TypeKind::Timestamp
+                    | TypeKind::Record
+                    | TypeKind::Regclass
+                    | TypeKind::Regnamespace
+            )
     };
     let read_in_style = from.kind.is_textual() && (matches!(to.kind, TypeKind::Time | TypeKind::Interval) || to.array);
     let written_in_style = to.kind.is_textual()
@@ -120,6 +122,12 @@ fn fold_below(expr: &mut Expr, limit: Volatility, context: &Context, depth: usiz
         matches!(expr, Expr::Call { function, .. } if function.runs_on_coordinator() || function.returns_set());
     if !all || is_deferred || matches!(expr, Expr::Literal { .. }) || own_volatility(expr) > limit {
         return matches!(expr, Expr::Literal { .. });
+    }
+    // The labels of enums and the fields of composites come from the catalog, which only the context of a run has.
+    let needs_catalog = |part: &Expr| part.data_type().kind.is_row() || part.data_type().kind.is_enum();
+    let is_call = matches!(expr, Expr::Call { .. } | Expr::Chain { .. });
+    if limit == Volatility::Immutable && is_call && expr.children().into_iter().chain([&*expr]).any(needs_catalog) {
+        return false;
     }
     match constant(expr, context) {
         Ok(value) if outside_bytes(&value) <= folded_bytes_max(expr) => {
@@ -187,10 +195,10 @@ fn sort_list(expr: &mut Expr) {
         _ => None,
     };
     let Some(mut members) = list.iter().map(literal).collect::<Option<Vec<Value>>>() else { return };
-    let blank_padded = operand.data_type().kind == TypeKind::Bpchar;
+    let order = Order::uncollated(operand.data_type());
     members.sort_unstable_by(|left, right| {
         fiber::charge(super::meter::reading_units(left));
-        compare_values(left, right, blank_padded)
+        order.compare_values(left, right)
     });
     let operand = Box::new(std::mem::replace(&mut **operand, Expr::Row(Vec::new())));
     *expr = Expr::InSorted { operand, members: members.into(), negated: *negated };

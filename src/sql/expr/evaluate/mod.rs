@@ -24,7 +24,6 @@ mod operand;
 mod rows;
 
 pub(crate) use arithmetic::{check_float, float_overflow, float_underflow, out_of_range, whole_values};
-pub(crate) use compare::compare_values;
 pub use fold::{constant, fold, volatility};
 pub(crate) use meter::is_too_much;
 pub(crate) use operand::Operand;

@@ -5,14 +5,13 @@ use crate::{
     base::{
         fiber,
         sqlstate::SqlState,
-        types::TypeKind,
+        types::Order,
         value::{ARRAY_DIMENSIONS_MAX, Array, ArrayBuilder, Value, too_many_dimensions},
     },
     error::{Error, Result},
     sql::expr::{
         Comparison,
         convert::to_text,
-        evaluate::compare_values,
         function::Function as F,
         kinds::{ANY, ARRAY, COMPATIBLE, ELEMENT, INT4, INT4_ARRAY, TEXT, TEXT_ARRAY},
         resolve::{Signature, signature},
@@ -46,23 +45,23 @@ pub const SIGNATURES: &[Signature<F>] = &[
 
 /// Computes a function of this file.
 pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>> {
-    let padded = call.types.first().is_some_and(|data_type| data_type.kind == TypeKind::Bpchar);
+    let order = Order::uncollated(call.types.first().copied().unwrap_or(call.result));
     let value = match call.function {
         F::NullIf => {
             let [left, right] = arguments else { return Err(Error::internal("nullif wants two arguments")) };
-            let same = !left.is_null() && !right.is_null() && compare(left, right, padded).is_eq();
+            let same = !left.is_null() && !right.is_null() && compare(left, right, order).is_eq();
             if same { Value::Null } else { left.clone() }
         }
         F::NumNulls => Value::Int4(arguments.iter().filter(|value| value.is_null()).count() as i32),
         F::NumNonNulls => Value::Int4(arguments.iter().filter(|value| !value.is_null()).count() as i32),
-        F::Quantified { comparison, all } => quantified(comparison, all, arguments, padded)?,
+        F::Quantified { comparison, all } => quantified(comparison, all, arguments, order)?,
         F::AmongRows { negated } => among_rows(negated, arguments)?,
         F::Subscript => subscript(arguments)?,
         F::Slice => slice(arguments)?,
-        F::ArrayContains => Value::Bool(contains(array(arguments, 0)?, array(arguments, 1)?, padded)),
-        F::ArrayContainedBy => Value::Bool(contains(array(arguments, 1)?, array(arguments, 0)?, padded)),
-        F::ArrayOverlaps => Value::Bool(overlaps(array(arguments, 0)?, array(arguments, 1)?, padded)),
-        F::ArrayPosition | F::ArrayPositions => positions(call.function, arguments, padded)?,
+        F::ArrayContains => Value::Bool(contains(array(arguments, 0)?, array(arguments, 1)?, order)),
+        F::ArrayContainedBy => Value::Bool(contains(array(arguments, 1)?, array(arguments, 0)?, order)),
+        F::ArrayOverlaps => Value::Bool(overlaps(array(arguments, 0)?, array(arguments, 1)?, order)),
+        F::ArrayPosition | F::ArrayPositions => positions(call.function, arguments, order)?,
         F::ArrayLength => dimension(arguments)?.map_or(Value::Null, |(length, _)| Value::Int4(length as i32)),
         F::ArrayLower => dimension(arguments)?.map_or(Value::Null, |(_, low)| Value::Int4(low)),
         F::ArrayUpper => dimension(arguments)?
@@ -76,8 +75,8 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::ArrayAppend => add_element(&arguments[0], &arguments[1], false)?,
         F::ArrayPrepend => add_element(&arguments[1], &arguments[0], true)?,
         F::ArrayConcatenate => concatenate(&arguments[0], &arguments[1])?,
-        F::ArrayRemove => remove(arguments, padded)?,
-        F::ArrayReplace => replace(arguments, padded)?,
+        F::ArrayRemove => remove(arguments, order)?,
+        F::ArrayReplace => replace(arguments, order)?,
         F::ArrayToString => array_to_string(call, arguments)?,
         F::StringToArray => string_to_array(arguments)?,
         F::ArrayFill => fill(arguments)?,
@@ -99,9 +98,9 @@ pub(super) fn elements(array: Value) -> Vec<Value> {
     if let Value::Array(array) = array { Arc::unwrap_or_clone(array).values } else { Vec::new() }
 }
 
-fn compare(left: &Value, right: &Value, padded: bool) -> Ordering {
+fn compare(left: &Value, right: &Value, order: Order) -> Ordering {
     fiber::charge(10 + left.heap_bytes().min(right.heap_bytes()) / 4);
-    compare_values(left, right, padded)
+    order.compare_values(left, right)
 }
 
 fn one_dimension(values: impl Iterator<Item = Value>, low: i32) -> Result<Value> {
@@ -110,8 +109,8 @@ fn one_dimension(values: impl Iterator<Item = Value>, low: i32) -> Result<Value>
     Ok(Value::Array(Arc::new(Array { dimensions, values })))
 }
 
-/// ANY and ALL with three-valued logic. `padded`, here and below: of `char(n)`, whose blanks at the end do not count.
-fn quantified(comparison: Comparison, all: bool, arguments: &[Value], padded: bool) -> Result<Value> {
+/// ANY and ALL with three-valued logic.
+fn quantified(comparison: Comparison, all: bool, arguments: &[Value], order: Order) -> Result<Value> {
     let left = &arguments[0];
     if arguments[1].is_null() {
         return Ok(Value::Null);
@@ -120,7 +119,7 @@ fn quantified(comparison: Comparison, all: bool, arguments: &[Value], padded: bo
     for member in charged(array(arguments, 1)?.values.iter(), 10) {
         if left.is_null() || member.is_null() {
             unknown = true;
-        } else if comparison.holds(compare(left, member, padded)) != all {
+        } else if comparison.holds(compare(left, member, order)) != all {
             return Ok(Value::Bool(!all));
         }
     }
@@ -205,33 +204,33 @@ fn slice(arguments: &[Value]) -> Result<Value> {
 /// The values of an array in order, without NULLs.
 struct Members<'a> {
     values: Vec<&'a Value>,
-    padded: bool,
+    order: Order,
 }
 
 impl Members<'_> {
-    fn of(array: &Array, padded: bool) -> Members<'_> {
+    fn of(array: &Array, order: Order) -> Members<'_> {
         let mut values: Vec<&Value> = charged(array.values.iter(), 2).filter(|value| !value.is_null()).collect();
-        values.sort_unstable_by(|a, b| compare(a, b, padded));
-        Members { values, padded }
+        values.sort_unstable_by(|a, b| compare(a, b, order));
+        Members { values, order }
     }
 
     fn have(&self, wanted: &Value) -> bool {
-        self.values.binary_search_by(|value| compare(value, wanted, self.padded)).is_ok()
+        self.values.binary_search_by(|value| compare(value, wanted, self.order)).is_ok()
     }
 }
 
 /// Whether all members of `part` are in `whole`; NULLs are in nothing.
-fn contains(whole: &Array, part: &Array, padded: bool) -> bool {
-    let present = Members::of(whole, padded);
+fn contains(whole: &Array, part: &Array, order: Order) -> bool {
+    let present = Members::of(whole, order);
     part.values.iter().all(|value| present.have(value))
 }
 
-fn overlaps(left: &Array, right: &Array, padded: bool) -> bool {
-    let present = Members::of(left, padded);
+fn overlaps(left: &Array, right: &Array, order: Order) -> bool {
+    let present = Members::of(left, order);
     charged(right.values.iter(), 2).any(|value| present.have(value))
 }
 
-fn positions(function: F, arguments: &[Value], padded: bool) -> Result<Value> {
+fn positions(function: F, arguments: &[Value], order: Order) -> Result<Value> {
     if arguments[0].is_null() {
         return Ok(Value::Null);
     }
@@ -240,7 +239,7 @@ fn positions(function: F, arguments: &[Value], padded: bool) -> Result<Value> {
         return Err(Error::unsupported("searching for elements in multidimensional arrays"));
     }
     let low = array.dimensions.first().map_or(1, |dimension| dimension.1);
-    let found = array.values.iter().enumerate().filter(|(_, value)| compare(value, wanted, padded).is_eq());
+    let found = array.values.iter().enumerate().filter(|(_, value)| compare(value, wanted, order).is_eq());
     let mut numbers = found.map(|(at, _)| low.wrapping_add(at as i32));
     if function == F::ArrayPositions {
         return one_dimension(numbers.map(Value::Int4), 1);
@@ -319,7 +318,7 @@ fn concatenate(left: &Value, right: &Value) -> Result<Value> {
     Ok(Value::Array(Arc::new(Array { dimensions, values })))
 }
 
-fn remove(arguments: &[Value], padded: bool) -> Result<Value> {
+fn remove(arguments: &[Value], order: Order) -> Result<Value> {
     if arguments[0].is_null() {
         return Ok(Value::Null);
     }
@@ -328,16 +327,16 @@ fn remove(arguments: &[Value], padded: bool) -> Result<Value> {
         return Err(Error::unsupported("removing elements from multidimensional arrays"));
     }
     let low = from.dimensions.first().map_or(1, |dimension| dimension.1);
-    let kept = from.values.iter().filter(|value| compare(value, &arguments[1], padded).is_ne());
+    let kept = from.values.iter().filter(|value| compare(value, &arguments[1], order).is_ne());
     one_dimension(kept.cloned(), low)
 }
 
-fn replace(arguments: &[Value], padded: bool) -> Result<Value> {
+fn replace(arguments: &[Value], order: Order) -> Result<Value> {
     if arguments[0].is_null() {
         return Ok(Value::Null);
     }
     let from = array(arguments, 0)?;
-    let change = |value: &Value| match compare(value, &arguments[1], padded).is_eq() {
+    let change = |value: &Value| match compare(value, &arguments[1], order).is_eq() {
         true => arguments[2].clone(),
         false => value.clone(),
     };

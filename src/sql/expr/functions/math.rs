@@ -14,7 +14,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::expr::{
-        evaluate::{compare_values, float_overflow, float_underflow, out_of_range},
+        evaluate::{float_overflow, float_underflow, out_of_range},
         function::Function as F,
         kinds::{COMPATIBLE, FLOAT4, FLOAT8, INT2, INT4, INT8, NUMERIC},
         resolve::{Signature, signature},
@@ -257,8 +257,7 @@ fn power(x: f64, exponent: f64) -> Result<f64> {
 /// GREATEST and LEAST: NULLs do not take part.
 fn extreme(call: &Call<'_>, arguments: &[Value]) -> Value {
     let known = arguments.iter().filter(|value| !value.is_null());
-    let padded = call.result.kind == TypeKind::Bpchar;
-    let by = |a: &&Value, b: &&Value| compare_values(a, b, padded);
+    let by = |a: &&Value, b: &&Value| a.compare_as(b, call.result);
     let found = if call.function == F::Greatest {
         known.reduce(|best, value| if by(&value, &best).is_gt() { value } else { best })
     } else {

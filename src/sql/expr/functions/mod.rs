@@ -11,6 +11,7 @@ pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub mod catalog;
+pub(crate) mod crypto;
 pub mod datetime;
 mod datetime_operators;
 pub(crate) mod degrees;

@@ -109,6 +109,8 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         F::Length => Value::Int4(length(call, arguments)?),
         F::OctetLength => Value::Int4(octets(arguments)?),
         F::BitLength => Value::Int4(octets(arguments)?.saturating_mul(8)),
+        F::Lower if has_locale(call.result) => Value::text(text(arguments, 0)?.to_lowercase()),
+        F::Upper if has_locale(call.result) => Value::text(text(arguments, 0)?.to_uppercase()),
         F::Lower => Value::text(text(arguments, 0)?.to_ascii_lowercase()),
         F::Upper => Value::text(text(arguments, 0)?.to_ascii_uppercase()),
         F::InitialCapitals => Value::text(initial_capitals(text(arguments, 0)?)),
@@ -160,6 +162,11 @@ fn octets(arguments: &[Value]) -> Result<i32> {
         Value::Bytea(bytes) => bytes.len() as i32,
         _ => text(arguments, 0)?.len() as i32,
     })
+}
+
+/// Whether a collation other than C applies, under which all letters have a case.
+pub(crate) fn has_locale(data_type: crate::base::types::DataType) -> bool {
+    data_type.collation().is_some_and(|collation| collation.locale().is_some())
 }
 
 /// Words are runs of letters and digits.
