@@ -103,6 +103,37 @@ impl ParameterMode {
 }
 
 impl Routine {
+    /// A function without an oid or parameters, and with the default options.
+    pub fn new(
+        schema: SchemaId,
+        name: String,
+        language: RoutineLanguage,
+        (body_form, body): (BodyForm, String),
+        result: DeclaredType,
+    ) -> Routine {
+        Routine {
+            oid: 0,
+            schema,
+            name,
+            is_procedure: false,
+            language,
+            parameters: Vec::new(),
+            result,
+            returns_set: false,
+            body,
+            body_form,
+            volatility: RoutineVolatility::Volatile,
+            is_strict: false,
+            is_security_definer: false,
+            is_leakproof: false,
+            parallel: 'u',
+            cost: None,
+            rows: None,
+            settings: Vec::new(),
+            uses: Vec::new(),
+        }
+    }
+
     /// Its types, and what a SQL-standard body names.
     pub fn dependencies(&self) -> Vec<Dependency> {
         let types = self.parameters.iter().map(|parameter| parameter.declared).chain([self.result]);

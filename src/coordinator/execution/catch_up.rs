@@ -227,6 +227,7 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.made = execution.connection.made_by_now();
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
+        execution.connection.note_plan(&statement);
         execution.state.multi_use = statement.multi_use;
         if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
             continue;

@@ -1,6 +1,6 @@
 //! EXPLAIN: shows a plan; with ANALYZE the statement is run first, and what its operators did is shown beside.
 
-use super::{Execution, gather::Query, kept::Kept, point::point_read, statement_name, subplans::statement_context};
+use super::{Execution, gather::Query, kept::Kept, point::point_read, subplans::statement_context};
 use crate::{
     base::value::Value,
     error::{Error, Result},
@@ -106,8 +106,8 @@ async fn count_rows(
             rows
         }
         Body::PointRead(read) => point_read(execution, read, context).await?.rows as u64,
-        Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) => {
-            execution.connection.check_writable(statement_name(body))?;
+        _ if body.is_change() => {
+            execution.connection.check_writable(body.command())?;
             change(execution, body, context).await?.0
         }
         _ => return Err(Error::unsupported("EXPLAIN ANALYZE of this statement")),

@@ -18,6 +18,7 @@ pub mod nested;
 pub mod plan;
 pub mod point;
 pub mod sample;
+pub(crate) mod sequences;
 pub mod stamp;
 pub mod subplans;
 pub(crate) mod utility;
@@ -33,7 +34,7 @@ use crate::{
     sql::{
         execute::Clock,
         expr::{Context, Expr},
-        plan::{Body, ChangeFound, MultiUse, Node, Targets, table_of},
+        plan::{MultiUse, Node, Targets, table_of},
     },
     txn::{ReadView, SchemaVersion},
 };
@@ -267,14 +268,5 @@ impl Execution<'_> {
             query.remember(self.connection.open_transaction().kv.reads_mut());
         }
         Ok(query)
-    }
-}
-
-/// The name that error messages use for a statement.
-pub fn statement_name(body: &Body) -> &'static str {
-    match body {
-        Body::Insert(_) => "INSERT",
-        Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE",
-        _ => "DELETE",
     }
 }

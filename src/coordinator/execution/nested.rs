@@ -12,15 +12,22 @@ use super::{
     kept::Kept,
     plan::CachedPlan,
     point::point_read,
-    statement_name,
     subplans::statement_context,
 };
 use crate::{
-    base::{batch::Batch, fiber, ids::SchemaId, sqlstate::SqlState, types::DataType, value::Value},
+    base::{
+        batch::{Batch, Column},
+        fiber,
+        ids::SchemaId,
+        sqlstate::SqlState,
+        types::DataType,
+        value::Value,
+    },
     catalog::trigger::{Trigger, TriggerEvent},
     error::{Error, Result},
     sql::{
-        parse::{Parsed, Script},
+        access::Need,
+        parse::{Parsed, Script, Tree},
         plan::{Body, Field, Statement},
     },
 };
@@ -144,6 +151,7 @@ pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
 /// Runs a query or a change of rows that the caller has planned and authorized.
 pub async fn run_planned(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Outcome> {
     let mut state = enter(execution).await?;
+    execution.connection.note_plan(statement);
     state.made = execution.connection.made_by_now();
     state.planned_with = execution.connection.committed_catalog_version();
     state.multi_use = statement.multi_use;
@@ -166,6 +174,9 @@ pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
                 inner.apply_effects().await?;
                 (0, ready, None)
+            }
+            _ if matches!(plan.parsed().tree(), Tree::Routine(_)) => {
+                (0, run_call(&mut inner, &statement, values).await?, None)
             }
             _ => start(&mut inner, &statement, values).await?,
         };
@@ -215,12 +226,44 @@ async fn start(
             (batch.rows as u64, Kept::of(batch))
         }
         body => {
-            execution.connection.check_writable(statement_name(body))?;
+            execution.connection.check_writable(body.command())?;
             runtime(execution)?.change(execution, body, &context).await?
         }
     };
     execution.apply_effects().await?;
     Ok((rows, ready, None))
+}
+
+/// Whether a query calls a function that may change something. It must then run to its end, and is retried as a change is.
+pub fn may_write(statement: &Statement) -> bool {
+    statement.needs.iter().any(|need| matches!(need, Need::Routine { may_write: true, .. }))
+}
+
+/// Runs a query to its end as the running statement, and gives the number of its rows with the rows.
+pub async fn run_query(
+    execution: &mut Execution<'_>,
+    statement: &Statement,
+    values: Vec<Value>,
+) -> Result<(u64, Kept)> {
+    let (mut rows, mut batches, query) = start(execution, statement, values).await?;
+    if let Some(mut query) = query {
+        batches = Kept::counted(execution.connection.core.shard.scratch().budget());
+        while let Some(batch) = execution.next_batch(&mut query).await? {
+            rows += batch.rows as u64;
+            batches.push(batch)?;
+        }
+    }
+    Ok((rows, batches))
+}
+
+/// Runs CALL or DO as the running statement. The only value of its plan is a record of its outputs, which become its row.
+pub async fn run_call(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Kept> {
+    let row = run_query(execution, statement, values).await?.1.pop().map(|batch| row_of(&batch, 0));
+    let Some([Value::Record(outputs)]) = row.as_deref() else { return Ok(Kept::default()) };
+    let mut batch =
+        Batch { rows: 0, columns: statement.fields.iter().map(|field| Column::new(field.data_type)).collect() };
+    batch.push_row(outputs.to_vec());
+    Ok(Kept::of(batch))
 }
 
 /// Polls one level of nested work with enough stack: all levels are polled through each other.

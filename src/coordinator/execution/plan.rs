@@ -6,6 +6,7 @@
 use super::stamp::CatalogStamp;
 use crate::{
     base::{
+        ids::RoleId,
         sqlstate::SqlState,
         text::Style,
         types::{DataType, TypeKind},
@@ -47,8 +48,8 @@ struct Plan {
     /// What it was planned for.
     search_path: Rc<[String]>,
     catalog: CatalogStamp,
-    /// The version of the session's identity, if that may run it.
-    allowed_for: Option<u64>,
+    /// The version of the session's identity, if that may run it, and the owner of the SECURITY DEFINER function that runs.
+    allowed_for: Option<(u64, Option<RoleId>)>,
     /// Indexes that it leaves aside.
     newer: Newer,
 }
@@ -62,7 +63,7 @@ impl CachedPlan {
         parameter_oids: &[u32],
         fixes_clock: bool,
     ) -> Result<CachedPlan> {
-        let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(oid)).collect();
+        let types: Vec<Option<DataType>> = parameter_oids.iter().map(|&oid| declared_type(connection, oid)).collect();
         let style = if fixes_clock { connection.style() } else { connection.settings.style().clone() };
         let plan = Plan::new(connection, &parsed, &types, &style, fixes_clock).await?;
         let parameters = plan.statement.parameters.clone();
@@ -114,7 +115,7 @@ impl CachedPlan {
     fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
         let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
-            && plan.allowed_for == Some(connection.settings.identity_version())
+            && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
             && plan.newer == connection.newer()
             && plan.search_path == *connection.settings.search_path();
         is_valid.then(|| plan.statement.clone())
@@ -182,7 +183,7 @@ impl Plan {
         let (is_allowed, statement) = connection.preemptible().run(work).await?;
         Ok(Plan {
             statement,
-            allowed_for: is_allowed.then(|| connection.settings.identity_version()),
+            allowed_for: is_allowed.then(|| (connection.settings.identity_version(), connection.definer)),
             search_path: connection.settings.search_path().clone(),
             catalog: CatalogStamp::of(&catalog, connection.catalog_change()),
             newer,
@@ -205,8 +206,9 @@ pub fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {
         .with_hint("Prepare the statement again."))
 }
 
-fn declared_type(oid: u32) -> Option<DataType> {
-    DataType::from_oid(oid).filter(|data_type| data_type.kind != TypeKind::Unknown)
+fn declared_type(connection: &Connection, oid: u32) -> Option<DataType> {
+    let found = DataType::from_oid(oid).or_else(|| Some(connection.catalog().type_of_oid(oid)?.data_type));
+    found.filter(|data_type| data_type.kind != TypeKind::Unknown)
 }
 
 /// What the optimizer may know of the tables of a catalog.

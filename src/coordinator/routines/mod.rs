@@ -1,7 +1,20 @@
 //! Users' functions, procedures and triggers while they run, and the requests that expressions make of the coordinator.
+//!
+//! Start at `call.rs`. PL/pgSQL is interpreted: `frame.rs` has the variables of a call, and `steps.rs` runs its statements.
+
+mod call;
+mod code;
+mod command;
+mod cursors;
+mod errors;
+mod frame;
+mod loops;
+mod rows;
+mod sequences;
+mod steps;
+mod values;
 
 use super::{
-    ddl::run_define,
     dml::run_change,
     execution::{
         Execution,
@@ -14,22 +27,35 @@ use super::{
 use crate::{
     base::value::Value,
     sql::{
-        expr::{
-            Context,
-            host::{HostCall, unavailable},
-        },
+        expr::{Context, host::HostCall},
         plan::Body,
     },
 };
-use std::sync::Arc;
+use std::{cell::Cell, sync::Arc};
 
 /// The runtime of one session.
 #[derive(Default)]
-pub struct Routines {}
+pub struct Routines {
+    sequences: sequences::SessionSequences,
+    code: code::CodeCache,
+    cursors: cursors::Cursors,
+    /// The plan with which a value was last checked against a domain.
+    domain_check: Cell<Option<CachedPlan>>,
+}
 
 impl Runtime for Routines {
-    fn serve<'a>(&'a self, _execution: &'a mut Execution<'_>, _call: HostCall) -> Served<'a, Value> {
-        Box::pin(async { Err(unavailable()) })
+    fn serve<'a>(&'a self, execution: &'a mut Execution<'_>, call: HostCall) -> Served<'a, Value> {
+        match call {
+            HostCall::Sequence(call) => Box::pin(self.sequences.serve(execution.connection, call)),
+            HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
+            HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
+            HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
+            HostCall::RandomBytes(count) => {
+                let mut bytes = vec![0; count];
+                execution.connection.core.shard.env().fill_random(&mut bytes);
+                Box::pin(std::future::ready(Ok(Value::bytea(bytes))))
+            }
+        }
     }
 
     fn change<'a>(
@@ -45,14 +71,20 @@ impl Runtime for Routines {
         &'a self,
         execution: &'a mut Execution<'_>,
         plan: &'a CachedPlan,
-        _: Vec<Value>,
+        values: Vec<Value>,
     ) -> Served<'a, Kept> {
-        Box::pin(async move { run_define(execution, plan).await.map(|_| Kept::default()) })
+        Box::pin(command::run(execution, plan, values))
     }
 
-    fn trigger<'a>(&'a self, _: &'a mut Execution<'_>, _: TriggerCall<'a>) -> Served<'a, Option<Vec<Value>>> {
-        Box::pin(async { Err(unavailable()) })
+    fn trigger<'a>(
+        &'a self,
+        execution: &'a mut Execution<'_>,
+        call: TriggerCall<'a>,
+    ) -> Served<'a, Option<Vec<Value>>> {
+        Box::pin(call::fire(self, execution, call))
     }
 
-    fn discard_sequences(&self) {}
+    fn discard_sequences(&self) {
+        self.sequences.clear();
+    }
 }

@@ -172,6 +172,11 @@ impl Session {
         std::mem::take(&mut self.connection.notices)
     }
 
+    /// Where its notifications arrive, once it has listened.
+    pub fn inbox(&self) -> Option<Rc<crate::kv::Inbox>> {
+        self.connection.listening.inbox().cloned()
+    }
+
     /// The session token: with it, another session reads nothing older than this one has written or read.
     pub fn token(&self) -> String {
         self.connection.settings.token().borrow().to_string()
@@ -263,8 +268,8 @@ impl Session {
 
     /// A statement without rows and data has ended when it was started.
     fn count_if_ended(&self, started: &Started) {
-        if matches!(started, Started::Command(_)) {
-            self.count_end();
+        if let Started::Command(tag) = started {
+            self.count_end(tag);
         }
     }
 

@@ -6,7 +6,7 @@ use crate::{
     coordinator::execution::plan::{CachedPlan, check_types},
     error::{Error, Result},
     sql::{
-        parse::Parsed,
+        parse::{Parsed, Tree},
         plan::{Body, ChangeFound, Field, Statement},
         utility::Utility,
     },
@@ -25,6 +25,7 @@ pub struct Prepared {
     /// What its tree and plan take, if it is kept.
     memory: Option<Retained>,
     was_run: Cell<bool>,
+    pub(super) tracked: super::activity::Tracked,
 }
 
 impl Prepared {
@@ -58,7 +59,7 @@ impl Prepared {
         let (fields, returns_rows) = match target_of(session, &statement) {
             Some(target) => (target.shared_fields(), target.returns_rows),
             None => {
-                let is_query = matches!(statement.body, Body::Query(_) | Body::PointRead(_));
+                let is_query = is_query(plan.parsed(), &statement);
                 (statement.fields.as_slice().into(), is_query || !statement.fields.is_empty())
             }
         };
@@ -69,7 +70,15 @@ impl Prepared {
         let forwards =
             matches!(statement.body, Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. }));
         drop(statement);
-        Ok(Prepared { plan, fields, returns_rows, forwards, memory: None, was_run: Cell::new(false) })
+        Ok(Prepared {
+            plan,
+            fields,
+            returns_rows,
+            forwards,
+            memory: None,
+            was_run: Cell::new(false),
+            tracked: super::activity::Tracked::new(session),
+        })
     }
 
     pub(super) fn plan(&self) -> &CachedPlan {
@@ -139,6 +148,12 @@ impl Prepared {
             Body::Insert(_) => "INSERT 0 0",
             Body::Update(_) | Body::ChangeFound(ChangeFound { updated: Some(_), .. }) => "UPDATE 0",
             Body::Delete(_) | Body::ChangeFound(_) => "DELETE 0",
+            body @ Body::Write(_) => match body.command() {
+                "INSERT" => "INSERT 0 0",
+                "UPDATE" => "UPDATE 0",
+                "DELETE" => "DELETE 0",
+                _ => "SELECT 0",
+            },
             Body::Explain(_) => "EXPLAIN",
             Body::Utility(Utility::Show(_) | Utility::ShowListing(_)) => "SHOW",
             Body::Utility(Utility::Fetch { .. }) => "FETCH 0",
@@ -148,13 +163,18 @@ impl Prepared {
 
     /// Whether it is a SELECT, VALUES or TABLE.
     pub(super) fn is_query(&self) -> bool {
-        matches!(self.plan.last().body, Body::Query(_) | Body::PointRead(_))
+        is_query(self.parsed(), &self.plan.last())
     }
 
     /// Its columns, to keep.
     pub(super) fn shared_fields(&self) -> Rc<[Field]> {
         self.fields.clone()
     }
+}
+
+/// CALL and DO have the plan of a query too.
+fn is_query(parsed: &Parsed, statement: &Statement) -> bool {
+    matches!(statement.body, Body::Query(_) | Body::PointRead(_)) && !matches!(parsed.tree(), Tree::Routine(_))
 }
 
 /// The statement whose rows an EXECUTE or a FETCH returns.

@@ -26,8 +26,8 @@ use crate::{
             explain::run_explain,
             gather::Query,
             kept::Kept,
+            nested::{may_write, run_call, run_query},
             point::point_read,
-            statement_name,
             subplans::statement_context,
         },
         state::{audit::AuditKind, connection::Connection},
@@ -36,6 +36,7 @@ use crate::{
     sql::{
         self,
         access::Need,
+        parse::Tree,
         plan::{Body, Explain, Statement},
     },
 };
@@ -61,16 +62,21 @@ impl Session {
     /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
         (self.run, self.state.ops) = (Run::None, Default::default());
+        self.connection.start_statement();
         let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
+        super::activity::note_start(self, &prepared, &statement);
         let mut retry = match &statement.body {
             // Boxed: every statement would have to have room for what these need, also on the stack.
             Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
             Body::Explain(explain) => return Box::pin(self.start_explain(explain, values, &prepared)).await,
-            Body::PointRead(_) | Body::Query(_) => Retry::of_read(&self.execution()),
-            Body::Define(_) | Body::Insert(_) | Body::Update(_) | Body::Delete(_) | Body::ChangeFound(_) => {
-                Retry::of_change(&self.execution())
+            Body::PointRead(_) | Body::Query(_)
+                if prepared.is_query() && !may_write(&statement) && !super::locking::locks_rows(&statement) =>
+            {
+                Retry::of_read(&self.execution())
             }
+            _ => Retry::of_change(&self.execution()),
         };
+        let notices = self.connection.notices.len();
         loop {
             let values_now = if retry.is_possible() { values.clone() } else { std::mem::take(&mut values) };
             let attempt = match retry.is_read() {
@@ -82,6 +88,7 @@ impl Session {
             let is_stale = error.is_stale_catalog();
             Box::pin(retry.recover(self, error)).await?;
             self.state.ops.restart();
+            self.connection.notices.truncate(notices);
             if is_stale {
                 statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
             }
@@ -93,14 +100,13 @@ impl Session {
         let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
         let (tag, batches) = if let Body::Define(_) = &statement.body {
             (Box::pin(run_define(&mut self.execution(), prepared.plan())).await?, None)
+        } else if !statement.body.is_change() {
+            Box::pin(self.run_writing_query(prepared, statement, values)).await?
         } else {
-            self.connection.check_writable(statement_name(&statement.body))?;
+            self.connection.check_writable(statement.body.command())?;
             let context = statement_context(&mut self.execution(), statement, values).await?;
             let (rows, batches) = run_change(&mut self.execution(), &statement.body, &context).await?;
-            let tag = match &statement.body {
-                Body::Insert(_) => format!("INSERT 0 {rows}"),
-                body => format!("{} {rows}", statement_name(body)),
-            };
+            let tag = statement.body.tag(rows);
             (tag, (!statement.fields.is_empty()).then_some(batches))
         };
         self.finish_command().await?;
@@ -110,6 +116,21 @@ impl Session {
         let Some(batches) = batches else { return Ok(Started::Command(tag)) };
         self.run = Run::Rows { batches, tag };
         Ok(Started::Rows(prepared.fields_of(statement)))
+    }
+
+    /// CALL, DO, or a query that locks rows or whose functions may write. Gives its tag and its rows.
+    async fn run_writing_query(
+        &mut self,
+        prepared: &Prepared,
+        statement: &Statement,
+        values: Vec<Value>,
+    ) -> Result<(String, Option<Kept>)> {
+        if let Tree::Routine(tree) = prepared.parsed().tree() {
+            let outputs = run_call(&mut self.execution(), statement, values).await?;
+            return Ok((tree.tag().to_owned(), prepared.returns_rows().then_some(outputs)));
+        }
+        let (rows, batches) = run_query(&mut self.execution(), statement, values).await?;
+        Ok((format!("SELECT {rows}"), Some(batches)))
     }
 
     async fn start_explain(&mut self, explain: &Explain, values: Vec<Value>, prepared: &Prepared) -> Result<Started> {
@@ -257,20 +278,22 @@ impl Session {
         {
             (portal.suspended, portal.context) = (Some(run), context);
         }
+        self.connection.activity.pause();
         Ok(Fetch::Suspended)
     }
 
     async fn complete(&mut self, tag: String) -> Result<Fetch> {
         self.running_portal = None;
         self.finish_command().await?;
-        self.count_end();
+        self.count_end(&tag);
         Ok(Fetch::Complete(tag))
     }
 
     /// Counts a statement that has come to its end.
-    pub(super) fn count_end(&self) {
+    pub(super) fn count_end(&self, tag: &str) {
         let took = self.connection.core.shard.env().now().saturating_sub(self.began);
         self.connection.core.metrics.statement.observe_duration(took);
+        super::activity::note_end(self, took, tag);
     }
 
     /// A statement is done: if it is the last of an implicit transaction, the transaction commits before the client is
@@ -307,8 +330,9 @@ impl Session {
         let copy = self.take_copy_in()?;
         let rows = finish_copy(&mut self.execution(), copy).await?;
         self.finish_command().await?;
-        self.count_end();
-        Ok(format!("COPY {rows}"))
+        let tag = format!("COPY {rows}");
+        self.count_end(&tag);
+        Ok(tag)
     }
 
     /// The client gave up; gives the error to answer with.
@@ -366,18 +390,17 @@ impl Session {
                 }
                 self.connection.settings.roll_back_to(transaction.savepoints());
                 transaction.kv.release_after_failure().await;
+                self.connection.release_advisory_since_savepoint().await;
             }
             Some(_) => self.roll_back().await,
             None => {}
         }
+        self.connection.activity.fail();
     }
 
     /// Commits the open transaction, which closes its portals.
     pub(super) fn commit(&mut self) -> impl Future<Output = Result<()>> {
-        if self.connection.transaction.is_some() {
-            self.portals.clear();
-        }
-        self.connection.commit()
+        super::ending::commit(self)
     }
 
     /// Rolls the open transaction back, which closes its portals.

@@ -53,6 +53,7 @@ mod position;
 mod power;
 mod query;
 mod relation;
+pub(crate) mod routine;
 pub(crate) mod rows;
 mod scope;
 mod select;

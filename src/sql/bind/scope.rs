@@ -162,12 +162,17 @@ impl Clause {
 }
 
 impl Binder<'_> {
-    /// The column that a name means.
+    /// The column that a name means, or in a function's body the variable.
     pub(super) fn column(&mut self, parts: &[Ident], scope: Scope<'_>) -> Result<Expr> {
         let span = parts.iter().fold(Span::empty(), |span, part| span.union(&part.span));
         let names: Vec<String> = parts.iter().map(names::fold).collect();
-        let found = match self.find_column(&names, scope, span) {
-            Err(error) => return self.column_around(&names, span, &error)?.ok_or(error),
+        let column = self.named_column(&names, scope, span);
+        self.variable(parts, &names, column, span)
+    }
+
+    fn named_column(&mut self, names: &[String], scope: Scope<'_>, span: Span) -> Result<Expr> {
+        let found = match self.find_column(names, scope, span) {
+            Err(error) => return self.column_around(names, span, &error)?.ok_or(error),
             Ok(found) => found,
         };
         self.count_implied(expressions::size(&found.expression) - 1)?;

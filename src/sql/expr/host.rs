@@ -17,6 +17,11 @@ use std::{
 pub enum HostCall {
     Sequence(SequenceCall),
     Routine(RoutineCall),
+    Transaction(super::functions::locks::TransactionCall),
+    /// The body of DO.
+    Block(std::sync::Arc<str>),
+    /// So many bytes that cannot be predicted. The kernel bounds their number.
+    RandomBytes(usize),
 }
 
 /// A function of sequences, which are named by their oids.

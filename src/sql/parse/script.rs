@@ -4,7 +4,7 @@
 //! thousand times the memory of a short statement, so only the first few are kept from that pass; the others are parsed again.
 
 use super::{Parsed, scan::Scanner, source::Source};
-use crate::error::Result;
+use crate::{error::Result, sql::routines::variables::Variables};
 use std::{collections::VecDeque, sync::Arc};
 
 /// Trees are kept for the first statement, and for up to this many that end within this many bytes.
@@ -24,7 +24,14 @@ pub struct Script {
 impl Script {
     /// Checks the syntax of all statements.
     pub fn new(text: &str) -> Result<Script> {
-        let source = Arc::new(Source::new(text));
+        Script::with_variables(text, Variables::default())
+    }
+
+    /// The same for statements of a function's body.
+    pub(crate) fn with_variables(text: &str, variables: Variables) -> Result<Script> {
+        let mut source = Source::new(text);
+        source.variables = variables;
+        let source = Arc::new(source);
         let mut script = Script { source: source.clone(), kept: VecDeque::new(), rest: 0, statements: 0, taken: 0 };
         let mut scanner = Scanner::new(source.text(), 0..text.len());
         while let Some(parsed) = Parsed::read(&source, &mut scanner)? {

@@ -3,6 +3,7 @@
 //! Tokens count bytes, not lines and characters: each [`Location`] is on line 1, and its column is the byte offset plus 1. Line 0
 //! is `sqlparser`'s mark for an unknown place.
 
+use crate::sql::routines::variables::Variables;
 use sqlparser::tokenizer::{Location, Span};
 use std::{collections::BTreeSet, ops::Range};
 
@@ -12,11 +13,13 @@ pub struct Source {
     text: String,
     /// Unquoted names that are folded by Unicode's rules: see [`Parsed::with_unicode_folding`](super::Parsed).
     pub(super) unicode_folded: BTreeSet<String>,
+    /// What its names may mean beside columns, if it is part of a function's body.
+    pub(in crate::sql) variables: Variables,
 }
 
 impl Source {
     pub fn new(text: &str) -> Source {
-        Source { text: text.to_owned(), unicode_folded: BTreeSet::new() }
+        Source { text: text.to_owned(), unicode_folded: BTreeSet::new(), variables: Variables::default() }
     }
 
     pub fn text(&self) -> &str {

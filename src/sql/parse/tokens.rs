@@ -59,8 +59,26 @@ pub fn read(source: &Source, scanner: &mut Scanner<'_>) -> Result<Tokens> {
             tokens.names.note(word);
         }
         tokens.list.push(TokenWithSpan { token, span: Source::span(lexeme.start..scanner.offset()) });
+        if let [first, .., begin, atomic] = tokens.list.as_slice()
+            && [text(first), text(begin), text(atomic)] == ["create", "begin", "atomic"]
+        {
+            tokens.list.push(atomic_body(source, scanner)?);
+        }
     }
     Ok(tokens)
+}
+
+/// Reads the statements after BEGIN ATOMIC and their END as one string, since their semicolons do not end the statement.
+fn atomic_body(source: &Source, scanner: &mut Scanner<'_>) -> Result<TokenWithSpan> {
+    let (start, mut is_next_statement) = (scanner.offset(), true);
+    while let Some(lexeme) = scanner.next()? {
+        if is_next_statement && lexeme.text.eq_ignore_ascii_case("end") {
+            let body = source.text().get(start..lexeme.start).unwrap_or_default().trim();
+            return Ok(at(Token::SingleQuotedString(body.to_owned()), Source::span(start..lexeme.end())));
+        }
+        is_next_statement = lexeme.text == ";";
+    }
+    Err(errors::near(source.text(), start..source.text().len(), "unterminated BEGIN ATOMIC"))
 }
 
 impl OddNames {

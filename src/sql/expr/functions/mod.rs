@@ -25,6 +25,7 @@ pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub mod quote;
 pub mod regexp;
+pub(crate) mod routines;
 pub(crate) mod sequences;
 pub mod session;
 pub(crate) mod statistics;

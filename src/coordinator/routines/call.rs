@@ -1,0 +1,243 @@
+//! Calling a function, a procedure, a trigger's function or the body of DO.
+
+use super::{
+    Routines,
+    code::{Body, Code, split},
+    frame::Frame,
+    rows::{ResultSet, RowReader},
+    values::{Typed, result_of},
+};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::{Array, Value},
+    },
+    catalog::{Object, routine::Routine},
+    coordinator::{
+        execution::{
+            Execution,
+            nested::{self, TriggerCall, with_stack},
+        },
+        state::connection::Connection,
+    },
+    error::{Error, Result},
+    sql::{
+        self,
+        expr::host::RoutineCall,
+        parse::Parsed,
+        routines::overloads::{output_fields, resolved},
+    },
+};
+use std::sync::Arc;
+
+/// Answers the call of a kernel.
+pub async fn call_routine(routines: &Routines, execution: &mut Execution<'_>, call: RoutineCall) -> Result<Value> {
+    let code = routines.code.get(execution.connection, call.oid).await?;
+    let RoutineCall { arguments, types, result, .. } = call;
+    if code.routine.is_strict && arguments.iter().any(Value::is_null) {
+        return Ok(if code.routine.returns_set { ResultSet::new(execution).finish() } else { Value::Null });
+    }
+    let arguments: Vec<Typed> =
+        arguments.into_iter().zip(types).map(|(value, data_type)| Typed { value, data_type }).collect();
+    for (argument, parameter) in arguments.iter().zip(code.routine.inputs()) {
+        check_domain(routines, execution, argument, parameter.declared.domain).await?;
+    }
+    let parameters =
+        if matches!(code.body, Body::Program(_)) { with_outputs(&code.routine, arguments) } else { arguments };
+    let value = Typed { value: run(routines, execution, &code, parameters, result).await?, data_type: result };
+    if !code.routine.returns_set {
+        check_domain(routines, execution, &value, code.routine.result.domain).await?;
+    }
+    Ok(value.value)
+}
+
+/// The values of all parameters, given those of the inputs.
+fn with_outputs(routine: &Routine, arguments: Vec<Typed>) -> Vec<Typed> {
+    let element =
+        routine.inputs().zip(&arguments).find_map(|(parameter, argument)| match parameter.declared.data_type.kind {
+            TypeKind::AnyArray | TypeKind::AnyCompatibleArray => Some(argument.data_type.element()),
+            kind => kind.is_polymorphic().then_some(argument.data_type),
+        });
+    let mut arguments = arguments.into_iter();
+    let values = routine.parameters.iter().map(|parameter| {
+        let given = parameter.mode.is_input().then(|| arguments.next()).flatten();
+        given.unwrap_or(Typed::null(resolved(parameter.declared.data_type, element)))
+    });
+    values.collect()
+}
+
+/// Runs the body of DO.
+pub async fn run_block(routines: &Routines, execution: &mut Execution<'_>, text: Arc<str>) -> Result<Value> {
+    let code = Code::of_block(execution.connection, &text).await?;
+    run(routines, execution, &code, Vec::new(), DataType::of(TypeKind::Void)).await
+}
+
+/// Runs the function of a trigger.
+pub async fn fire(
+    routines: &Routines,
+    execution: &mut Execution<'_>,
+    call: TriggerCall<'_>,
+) -> Result<Option<Vec<Value>>> {
+    let code = routines.code.get(execution.connection, call.trigger.function).await?;
+    let (facts, row_type) = (execution.connection.facts(), DataType::of(TypeKind::Composite(call.relation)));
+    let row = |values: Option<Vec<Value>>| {
+        let built = values.map(|values| {
+            let mut values = values.into_iter();
+            facts.style.types.build_row(row_type, |_| Ok(values.next().unwrap_or(Value::Null)))
+        });
+        Ok(Typed { value: built.transpose()?.unwrap_or(Value::Null), data_type: row_type })
+    };
+    let (trigger, name) = (call.trigger, |name: &str| Typed::of(Value::text(name), TypeKind::Name));
+    let count = trigger.arguments.len();
+    let arguments =
+        Array { dimensions: vec![(count as u32, 0)], values: trigger.arguments.iter().map(Value::text).collect() };
+    // In the order of `TRIGGER_VARIABLES`.
+    let variables = vec![
+        row(call.new)?,
+        row(call.old)?,
+        name(&trigger.name),
+        Typed::text(trigger.timing.name()),
+        Typed::text(if trigger.for_each_row { "ROW" } else { "STATEMENT" }),
+        Typed::text(call.event.name()),
+        Typed::of(Value::Oid(call.relation), TypeKind::Oid),
+        name(call.name),
+        name(call.name),
+        name(facts.catalog.schema(call.schema).map_or("", |schema| &schema.name)),
+        Typed::of(Value::Int4(count as i32), TypeKind::Int4),
+        Typed {
+            value: if count == 0 { Value::Null } else { Value::Array(Arc::new(arguments)) },
+            data_type: DataType::array_of(TypeKind::Text),
+        },
+    ];
+    let Value::Record(values) = run(routines, execution, &code, variables, row_type).await? else { return Ok(None) };
+    Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
+}
+
+/// Runs a body one level deeper, with its role and its settings.
+async fn run(
+    routines: &Routines,
+    outer: &mut Execution<'_>,
+    code: &Code,
+    parameters: Vec<Typed>,
+    result: DataType,
+) -> Result<Value> {
+    let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
+    state.has_old_clock = outer.state.has_old_clock;
+    let mut execution = Execution { connection: outer.connection, state: &mut state };
+    execution.connection.open_transaction();
+    let _running = routines.cursors.enter();
+    let owner = routine.is_security_definer.then(|| execution.connection.catalog().owner(Object::Routine(routine.oid)));
+    let caller = owner.map(|owner| execution.connection.set_definer(Some(owner)));
+    let mut replaced = Vec::new();
+    let running = async {
+        change_settings(execution.connection, &routine.settings, &mut replaced)?;
+        match &code.body {
+            Body::Sql(statements) => run_statements(&mut execution, code, statements, parameters, result).await,
+            Body::Program(program) => {
+                let execution = Execution { connection: execution.connection, state: execution.state };
+                Frame::new(routines, execution, (code, program), parameters, result).run().await
+            }
+        }
+    };
+    let value = with_stack(Box::pin(running)).await;
+    let restored =
+        replaced.iter().rev().try_for_each(|(name, old)| execution.connection.set(name, old.as_deref(), true, true));
+    if let Some(caller) = caller {
+        execution.connection.set_definer(caller);
+    }
+    outer.state.has_old_clock = state.has_old_clock;
+    value.map_err(Error::without_position).and_then(|value| restored.map(|()| value))
+}
+
+/// Notes in `replaced` what the settings were.
+fn change_settings<'s>(
+    connection: &mut Connection,
+    settings: &'s [(String, String)],
+    replaced: &mut Vec<(&'s str, Option<String>)>,
+) -> Result<()> {
+    for (name, value) in settings {
+        let old = connection.settings.get(name);
+        connection.set(name, Some(value), true, true)?;
+        replaced.push((name, old));
+    }
+    Ok(())
+}
+
+/// The body of a SQL routine. Its last statement gives the result.
+async fn run_statements(
+    execution: &mut Execution<'_>,
+    code: &Code,
+    statements: &[Parsed],
+    parameters: Vec<Typed>,
+    result: DataType,
+) -> Result<Value> {
+    let ((types, values), routine) = (split(parameters), &*code.routine);
+    let mut rows = ResultSet::new(execution);
+    for (number, parsed) in statements.iter().enumerate() {
+        let running = async {
+            let plan = code.plan(execution, number, &types, || Ok(parsed.clone())).await?;
+            let mut reader = RowReader::open(execution, code, &plan, values.clone()).await?;
+            if number + 1 < statements.len() || result.kind == TypeKind::Void {
+                return reader.finish(execution).await.map(|_| None);
+            }
+            let context = execution.context(Vec::new());
+            while let Some(row) = reader.next(execution).await? {
+                match result_of(row, result, &context)? {
+                    value if routine.returns_set => rows.push(value)?,
+                    value => return Ok(Some(value)),
+                }
+            }
+            Ok(None)
+        };
+        let place = || format!("SQL function \"{}\" statement {}", routine.name, number + 1);
+        if let Some(value) = running.await.map_err(|error| with_place(error, place()))? {
+            return Ok(value);
+        }
+    }
+    if routine.is_procedure && routine.outputs().next().is_some() {
+        return Ok(Value::Record(vec![Value::Null; output_fields(routine, None).len()].into()));
+    }
+    Ok(if routine.returns_set { rows.finish() } else { nothing(result) })
+}
+
+/// The result of a body that gives none.
+pub fn nothing(result: DataType) -> Value {
+    if result.kind == TypeKind::Void { Value::text("") } else { Value::Null }
+}
+
+/// Adds a line to the context of an error.
+pub fn with_place(error: Error, place: String) -> Error {
+    let context = error.context().map_or(place.clone(), |inner| format!("{inner}\n{place}"));
+    error.with_context(context)
+}
+
+/// Fails unless a value satisfies the constraints of a domain, if one is given.
+pub async fn check_domain(
+    routines: &Routines,
+    execution: &mut Execution<'_>,
+    typed: &Typed,
+    domain: Option<u32>,
+) -> Result<()> {
+    let Some(domain) = domain else { return Ok(()) };
+    let catalog = execution.connection.catalog();
+    let Some(declared) = catalog.type_of_oid(domain) else {
+        return Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("type with OID {domain} does not exist")));
+    };
+    let text =
+        format!("SELECT $1::{}", sql::types::format_type(&catalog, execution.connection.database, &[], declared));
+    let checking = async {
+        let known = routines
+            .domain_check
+            .take()
+            .filter(|plan| plan.parsed().text == text && plan.parameters() == [typed.data_type]);
+        let plan = match known {
+            Some(plan) => plan,
+            None => nested::plan(execution, &text, &[typed.data_type]).await?,
+        };
+        nested::run(execution, &plan, vec![typed.value.clone()]).await?;
+        routines.domain_check.set(Some(plan));
+        Ok(())
+    };
+    Box::pin(checking).await
+}

@@ -1,0 +1,163 @@
+//! The parsed bodies of a session's routines, with the plans of their statements.
+
+use super::values::Typed;
+use crate::{
+    base::{
+        ids::SchemaId,
+        sqlstate::SqlState,
+        types::{DataType, DeclaredType, TypeKind},
+        value::Value,
+    },
+    catalog::routine::{BodyForm, Routine, RoutineLanguage, RoutineVolatility},
+    coordinator::{
+        execution::{Execution, plan::CachedPlan, stamp::CatalogStamp},
+        state::connection::Connection,
+    },
+    error::{Error, Result},
+    sql::{
+        self,
+        parse::{Parsed, Script},
+        routines::{
+            body,
+            program::{Program, Sql},
+        },
+    },
+};
+use std::{cell::RefCell, collections::BTreeMap, rc::Rc, sync::Arc};
+
+/// Routines whose code a session keeps, and plans that it keeps of each.
+const ROUTINES_MAX: usize = 128;
+const PLANS_MAX: usize = 256;
+
+/// A parsed body.
+pub enum Body {
+    Sql(Vec<Parsed>),
+    Program(Program),
+}
+
+/// What a session has prepared of a routine.
+pub struct Code {
+    pub routine: Arc<Routine>,
+    pub body: Body,
+    /// By the number of their statement and the types of its parameters, which vary with records and polymorphic arguments.
+    plans: RefCell<Vec<(usize, Vec<DataType>, Rc<CachedPlan>)>>,
+    /// Types by their names, as of a catalog and a search path.
+    types: RefCell<BTreeMap<String, (CatalogStamp, Rc<[String]>, DeclaredType)>>,
+}
+
+/// The code of the routines that a session has called, by oid.
+#[derive(Default)]
+pub struct CodeCache(RefCell<BTreeMap<u32, Rc<Code>>>);
+
+impl CodeCache {
+    /// The code of a routine as the session sees it now.
+    pub async fn get(&self, connection: &Connection, oid: u32) -> Result<Rc<Code>> {
+        let Some(routine) = connection.catalog().routine(oid).cloned() else {
+            return Err(Error::new(SqlState::UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist")));
+        };
+        let is_current = |code: &&Rc<Code>| Arc::ptr_eq(&code.routine, &routine) || code.routine == routine;
+        if let Some(code) = self.0.borrow().get(&oid).filter(is_current) {
+            return Ok(code.clone());
+        }
+        let code = Rc::new(Box::pin(Code::new(connection, routine)).await?);
+        let mut known = self.0.borrow_mut();
+        if known.len() >= ROUTINES_MAX {
+            known.pop_first();
+        }
+        known.insert(oid, code.clone());
+        Ok(code)
+    }
+}
+
+impl Code {
+    async fn new(connection: &Connection, routine: Arc<Routine>) -> Result<Code> {
+        let parse = || match routine.language {
+            RoutineLanguage::Sql => body::statements(&routine, Vec::new()).map(Body::Sql),
+            RoutineLanguage::PlPgSql => body::program(&routine).map(Body::Program),
+        };
+        let body = connection.preemptible().run(parse).await?;
+        Ok(Code { routine, body, plans: RefCell::default(), types: RefCell::default() })
+    }
+
+    /// The body of DO, as a procedure without parameters.
+    pub async fn of_block(connection: &Connection, text: &str) -> Result<Code> {
+        let (name, result) = ("inline_code_block".to_owned(), DataType::of(TypeKind::Void).into());
+        let body = (BodyForm::Quoted, text.to_owned());
+        let routine = Routine::new(SchemaId(0), name, RoutineLanguage::PlPgSql, body, result);
+        Code::new(connection, Arc::new(Routine { is_procedure: true, ..routine })).await
+    }
+
+    /// Whether its statements may change anything.
+    pub fn may_write(&self) -> bool {
+        self.routine.volatility == RoutineVolatility::Volatile
+    }
+
+    /// The plan of a statement of a PL/pgSQL body.
+    pub async fn plan_of(&self, execution: &Execution<'_>, sql: &Sql, types: &[DataType]) -> Result<Rc<CachedPlan>> {
+        let parse =
+            || Ok(Script::with_variables(&sql.text, sql.variables.clone())?.next()?.unwrap_or_else(Parsed::empty));
+        self.plan(execution, sql.number, types, parse).await
+    }
+
+    /// The plan of a statement by its number.
+    pub async fn plan(
+        &self,
+        execution: &Execution<'_>,
+        number: usize,
+        types: &[DataType],
+        parse: impl FnOnce() -> Result<Parsed>,
+    ) -> Result<Rc<CachedPlan>> {
+        if let Some((.., plan)) = self.plans.borrow().iter().find(|(own, with, _)| *own == number && with == types) {
+            return Ok(plan.clone());
+        }
+        let planning = async {
+            let parsed = execution.connection.preemptible().run(parse).await?;
+            CachedPlan::with_types(execution.connection, parsed, types).await
+        };
+        let plan = Rc::new(Box::pin(planning).await?);
+        check_parameters(&plan, types.len())?;
+        let mut plans = self.plans.borrow_mut();
+        if plans.len() >= PLANS_MAX {
+            plans.remove(0);
+        }
+        plans.push((number, types.to_vec(), plan.clone()));
+        Ok(plan)
+    }
+
+    /// The type of a name in a declaration.
+    pub fn named_type(&self, connection: &Connection, name: &str) -> Result<DeclaredType> {
+        let (catalog, path) = (connection.catalog(), connection.settings.search_path());
+        let stamp = CatalogStamp::of(&catalog, connection.catalog_change());
+        if let Some((.., known)) = self.types.borrow().get(name).filter(|(at, with, _)| *at == stamp && with == path) {
+            return Ok(*known);
+        }
+        let found = connection
+            .with_scope(&catalog, |scope| sql::types::parse_type(&catalog, scope.database, scope.search_path, name))?;
+        self.types.borrow_mut().insert(name.to_owned(), (stamp, path.clone(), found));
+        Ok(found)
+    }
+
+    /// Its name and argument types, as the context of an error shows them.
+    pub fn shown(&self) -> String {
+        if self.routine.oid == 0 {
+            return self.routine.name.clone();
+        }
+        let types = Vec::from_iter(self.routine.inputs().map(|parameter| parameter.declared.data_type.to_string()));
+        format!("{}({})", sql::names::quote(&self.routine.name), types.join(","))
+    }
+}
+
+/// Fails for a statement that uses more parameters than it is given.
+pub fn check_parameters(plan: &CachedPlan, given: usize) -> Result<()> {
+    match plan.parameters().len() {
+        used if used > given => {
+            Err(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter ${used}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// The types and the values of parameters.
+pub fn split(parameters: impl IntoIterator<Item = Typed>) -> (Vec<DataType>, Vec<Value>) {
+    parameters.into_iter().map(|typed| (typed.data_type, typed.value)).unzip()
+}

@@ -1,0 +1,328 @@
+//! One call of a PL/pgSQL body: its variables, and how its expressions and SQL statements are run.
+
+use super::{
+    Routines,
+    call::{check_domain, nothing, with_place},
+    code::{Code, check_parameters, split},
+    rows::{ResultSet, RowReader},
+    steps::{Flow, run_block},
+    values::{Typed, is_row, is_shapeless},
+};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, DeclaredType, TypeKind},
+        value::Value,
+    },
+    coordinator::execution::{Execution, plan::CachedPlan},
+    error::{Error, Result},
+    sql::{
+        execute::memory::Held,
+        expr::{self, Context, Expr},
+        parse::Script,
+        plan::{Body, Node, Statement},
+        routines::program::{Declared, Program, Rows, Sql, Target},
+    },
+};
+use std::{rc::Rc, sync::Arc};
+
+/// A variable while its function runs.
+struct Slot {
+    typed: Typed,
+    domain: Option<u32>,
+    /// It takes the type of each value, as a `record` does.
+    is_open: bool,
+    /// Its part of [`Frame::held`].
+    bytes: usize,
+}
+
+/// The state of one call.
+pub struct Frame<'a> {
+    pub routines: &'a Routines,
+    pub execution: Execution<'a>,
+    pub code: &'a Code,
+    pub program: &'a Program,
+    slots: Vec<Slot>,
+    held: Held,
+    /// The type of its value, or of each of its rows.
+    pub result: DataType,
+    pub rows: ResultSet,
+    /// Of its last SQL statement.
+    pub row_count: u64,
+    /// The line and the name of the statement that runs; `None` while an error leaves that already says where it happened.
+    pub place: Option<(u32, &'static str)>,
+    /// The error that the innermost running handler has caught.
+    pub caught: Option<Error>,
+}
+
+impl Slot {
+    fn new(typed: Typed) -> Slot {
+        Slot { is_open: is_shapeless(typed.data_type), typed, domain: None, bytes: 0 }
+    }
+}
+
+impl<'a> Frame<'a> {
+    pub fn new(
+        routines: &'a Routines,
+        execution: Execution<'a>,
+        (code, program): (&'a Code, &'a Program),
+        parameters: Vec<Typed>,
+        result: DataType,
+    ) -> Frame<'a> {
+        let mut slots: Vec<Slot> = parameters.into_iter().map(Slot::new).collect();
+        slots.resize_with(program.variables.len(), || Slot::new(Typed::null(DataType::of(TypeKind::Record))));
+        slots[program.found] = Slot::new(Typed::of(Value::Bool(false), TypeKind::Bool));
+        let (held, rows) = (execution.connection.core.shard.scratch().budget().hold(0), ResultSet::new(&execution));
+        Frame { routines, execution, code, program, slots, held, result, rows, row_count: 0, place: None, caught: None }
+    }
+
+    /// Runs the body, and gives the function's result.
+    pub async fn run(mut self) -> Result<Value> {
+        let (program, routine) = (self.program, &*self.code.routine);
+        match run_block(&mut self, &program.block).await.map_err(|error| self.located(error))? {
+            Flow::Return(Some(value)) => Ok(value),
+            _ if routine.returns_set => Ok(self.rows.finish()),
+            _ if routine.outputs().next().is_some() => Ok(self.outputs()),
+            _ if self.result.kind == TypeKind::Void => Ok(nothing(self.result)),
+            _ => {
+                let is_trigger = routine.result.data_type.kind == TypeKind::Trigger;
+                let kind = if is_trigger { "trigger procedure" } else { "function" };
+                let message = format!("control reached end of {kind} without RETURN");
+                let error = Error::new(SqlState::FUNCTION_EXECUTED_NO_RETURN_STATEMENT, message);
+                Err(error.with_context(format!("PL/pgSQL function {}", self.code.shown())))
+            }
+        }
+    }
+
+    /// The values of its OUT parameters, as its result.
+    pub fn outputs(&self) -> Value {
+        let routine = &self.code.routine;
+        let outputs = routine.parameters.iter().zip(&self.slots).filter(|(parameter, _)| parameter.mode.is_output());
+        let mut values: Vec<Value> = outputs.map(|(_, slot)| slot.typed.value.clone()).collect();
+        if values.len() == 1 && !routine.is_procedure { values.remove(0) } else { Value::Record(values.into()) }
+    }
+
+    /// Where it is, as the context of an error says it.
+    pub fn shown_place(&self) -> Option<String> {
+        self.place.map(|(line, name)| format!("PL/pgSQL function {} line {line} at {name}", self.code.shown()))
+    }
+
+    /// An error with the running statement in its context.
+    pub fn located(&self, error: Error) -> Error {
+        match self.shown_place() {
+            Some(place) => with_place(error, place),
+            None => error,
+        }
+    }
+
+    /// For conversions.
+    pub fn context(&mut self) -> Arc<Context> {
+        self.execution.context(Vec::new())
+    }
+
+    pub fn get(&self, slot: usize) -> &Typed {
+        &self.slots[slot].typed
+    }
+
+    /// Sets a variable that the language provides.
+    pub fn provide(&mut self, slot: usize, typed: Typed) {
+        (self.slots[slot].typed, self.slots[slot].is_open) = (typed, false);
+    }
+
+    pub fn set_found(&mut self, found: bool) {
+        self.slots[self.program.found].typed.value = Value::Bool(found);
+    }
+
+    /// Gives a variable its type and its default.
+    pub async fn declare(&mut self, slot: usize) -> Result<()> {
+        let (variable, declared) = (&self.program.variables[slot], self.declared_type(slot)?);
+        let bytes = self.slots[slot].bytes;
+        self.slots[slot] = Slot { domain: declared.domain, bytes, ..Slot::new(Typed::null(declared.data_type)) };
+        let initial = match &variable.default {
+            Some(default) => self.evaluate(default).await?,
+            None if variable.cursor.is_some() => Typed::text(&variable.name),
+            None => Typed::null(declared.data_type),
+        };
+        self.assign(&Target { slot, fields: Vec::new() }, initial).await
+    }
+
+    fn declared_type(&mut self, slot: usize) -> Result<DeclaredType> {
+        let (code, program) = (self.code, self.program);
+        let (row, name) = match &program.variables[slot].declared {
+            Declared::Implicit => return Ok(DataType::of(TypeKind::Record).into()),
+            Declared::Named(name) => return code.named_type(self.execution.connection, name),
+            Declared::Like(other, None) => {
+                return Ok(DeclaredType { data_type: self.get(*other).data_type, domain: self.slots[*other].domain });
+            }
+            Declared::Like(other, Some(field)) => (self.get(*other).data_type, field),
+            Declared::Column(table, column) => (code.named_type(self.execution.connection, table)?.data_type, column),
+        };
+        let fields = Typed::null(row).fields(&self.context());
+        let found = fields.iter().find(|(field, _)| field.name == *name).map(|(field, _)| field.declared());
+        found
+            .ok_or_else(|| Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" of {row} does not exist")))
+    }
+
+    /// Stores a value in a variable or a field, in its type.
+    pub async fn assign(&mut self, target: &Target, typed: Typed) -> Result<()> {
+        let slot = &self.slots[target.slot];
+        if !target.fields.is_empty() || !slot.is_open && !typed.fits(slot.typed.data_type) {
+            return self.change(target, |_, _| Ok(typed)).await;
+        }
+        let is_record = !matches!(self.program.variables[target.slot].declared, Declared::Implicit);
+        let data_type = match slot.is_open {
+            true if is_row(typed.data_type) || !is_record => typed.data_type,
+            true if !typed.value.is_null() => {
+                let message = "cannot assign non-composite value to a record variable";
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
+            _ => slot.typed.data_type,
+        };
+        self.store(target.slot, Typed { value: typed.value, data_type }).await
+    }
+
+    /// Replaces the value of a variable or a field by what `change` makes of it.
+    pub async fn change(
+        &mut self,
+        target: &Target,
+        change: impl FnOnce(Typed, &Context) -> Result<Typed>,
+    ) -> Result<()> {
+        let (context, old) = (self.context(), self.get(target.slot).clone());
+        let (name, data_type) = (self.program.variables[target.slot].name.as_str(), old.data_type);
+        let value = old.with_field((name, &target.fields), &context, |field| change(field, &context))?;
+        self.store(target.slot, Typed { value, data_type }).await
+    }
+
+    async fn store(&mut self, slot: usize, typed: Typed) -> Result<()> {
+        let variable = &self.program.variables[slot];
+        if variable.is_not_null && typed.value.is_null() {
+            let message = format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.name);
+            return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, message));
+        }
+        check_domain(self.routines, &mut self.execution, &typed, self.slots[slot].domain).await?;
+        let (old, bytes) = (self.slots[slot].bytes, typed.value.heap_bytes());
+        match bytes.checked_sub(old) {
+            Some(0) => {}
+            Some(more) => self.held.grow(more)?,
+            None => self.held.change(self.held.bytes().saturating_sub(old - bytes)),
+        }
+        (self.slots[slot].typed, self.slots[slot].bytes) = (typed, bytes);
+        Ok(())
+    }
+
+    /// Stores a row in one row variable, or its fields in several variables.
+    pub async fn assign_row(&mut self, targets: &[Target], row: Typed) -> Result<()> {
+        if let [only] = targets
+            && only.fields.is_empty()
+            && is_row(self.get(only.slot).data_type)
+        {
+            return self.assign(only, row).await;
+        }
+        let mut fields = row.fields(&self.context()).into_iter().map(|(_, field)| field);
+        for target in targets {
+            self.assign(target, fields.next().unwrap_or(Typed::of(Value::Null, TypeKind::Text))).await?;
+        }
+        Ok(())
+    }
+
+    /// The plan of a statement, and the values of its parameters.
+    pub async fn prepare(&mut self, sql: &Sql) -> Result<(Rc<CachedPlan>, Vec<Value>)> {
+        let (types, values) = split(sql.slots.iter().map(|slot| self.get(*slot).clone()));
+        Ok((self.code.plan_of(&self.execution, sql, &types).await?, values))
+    }
+
+    /// The value of an expression.
+    pub async fn evaluate(&mut self, sql: &Sql) -> Result<Typed> {
+        let (plan, values) = self.prepare(sql).await?;
+        let statement = plan.statement(self.execution.connection).await?;
+        let [field] = statement.fields.as_slice() else {
+            let message = format!("query returned {} columns", statement.fields.len());
+            return Err(Error::new(SqlState::SYNTAX_ERROR, message));
+        };
+        let Some(expression) = only_expression(&statement) else {
+            return Ok(Typed { value: Box::pin(self.only_value(&plan, values)).await?, data_type: field.data_type });
+        };
+        let context = self.execution.context(values);
+        let value = self
+            .execution
+            .evaluate_for(std::slice::from_ref(expression), || expr::constant(expression, &context))
+            .await?;
+        self.execution.apply_effects().await?;
+        Ok(Typed { value, data_type: field.data_type })
+    }
+
+    async fn only_value(&mut self, plan: &CachedPlan, values: Vec<Value>) -> Result<Value> {
+        let mut reader = RowReader::open(&mut self.execution, self.code, plan, values).await?;
+        let Some(Typed { value: Value::Record(row), .. }) = reader.next(&mut self.execution).await? else {
+            return Ok(Value::Null);
+        };
+        match reader.next(&mut self.execution).await? {
+            None => Ok(row.first().cloned().unwrap_or(Value::Null)),
+            Some(_) => Err(Error::new(SqlState::CARDINALITY_VIOLATION, "query returned more than one row")),
+        }
+    }
+
+    /// The value of an expression in a built-in type.
+    pub async fn evaluate_as(&mut self, sql: &Sql, kind: TypeKind) -> Result<Value> {
+        let (typed, to) = (self.evaluate(sql).await?, DataType::of(kind));
+        if typed.fits(to) { Ok(typed.value) } else { typed.into_type(to, &self.context()) }
+    }
+
+    /// Whether a condition is true.
+    pub async fn holds(&mut self, condition: &Sql) -> Result<bool> {
+        Ok(matches!(self.evaluate_as(condition, TypeKind::Bool).await?, Value::Bool(true)))
+    }
+
+    /// The output form of an expression's value; `None` for NULL.
+    pub async fn text_of(&mut self, sql: &Sql) -> Result<Option<String>> {
+        Ok(self.evaluate(sql).await?.shown(&self.context()))
+    }
+
+    /// Begins a statement that is written out.
+    pub async fn open_static(&mut self, sql: &Sql) -> Result<RowReader> {
+        let (plan, values) = self.prepare(sql).await?;
+        RowReader::open(&mut self.execution, self.code, &plan, values).await
+    }
+
+    /// Begins a statement. Of several that are computed, all but the last run to their end.
+    pub async fn open(&mut self, rows: &Rows) -> Result<RowReader> {
+        let (text, using) = match rows {
+            Rows::Static(sql) => return self.open_static(sql).await,
+            Rows::Dynamic { text, using } => (self.text_of(text).await?, using),
+        };
+        let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
+        let (text, mut parameters) = (text.ok_or_else(null)?, Vec::new());
+        for value in using {
+            parameters.push(self.evaluate(value).await?);
+        }
+        let (types, values) = split(parameters);
+        // Trees and plans take many times the memory of their text.
+        let mut memory = self.execution.connection.core.shard.scratch().budget().hold(0);
+        let preemptible = self.execution.connection.preemptible();
+        memory.grow(preemptible.run(|| Ok(crate::sql::parse::memory_bytes(&text, usize::MAX))).await?)?;
+        let (mut script, mut last) = (preemptible.run(|| Script::new(&text)).await?, None::<RowReader>);
+        while let Some(parsed) = preemptible.run(|| script.next()).await? {
+            if let Some(earlier) = last.take() {
+                earlier.finish(&mut self.execution).await?;
+            }
+            let plan = Box::pin(CachedPlan::with_types(self.execution.connection, parsed, &types)).await?;
+            check_parameters(&plan, types.len())?;
+            last = Some(RowReader::open(&mut self.execution, self.code, &plan, values.clone()).await?);
+        }
+        last.ok_or_else(|| Error::internal("a script has no statement"))
+    }
+}
+
+/// The expression of a query that computes one value and reads nothing. It needs no snapshot and no operators.
+fn only_expression(statement: &Statement) -> Option<&Expr> {
+    let Body::Query(node) = &statement.body else { return None };
+    let row = match node {
+        Node::Project { input, expressions } => {
+            matches!(&**input, Node::Values { rows, types } if rows.len() == 1 && types.is_empty())
+                .then_some(expressions)?
+        }
+        Node::Values { rows, .. } if rows.len() == 1 => &rows[0],
+        _ => return None,
+    };
+    row.first().filter(|_| statement.subplans.is_empty() && !statement.reads_sizes)
+}

@@ -1,0 +1,143 @@
+//! The loops of PL/pgSQL.
+
+use super::{
+    cursors,
+    frame::Frame,
+    rows::RowReader,
+    steps::{Flow, run_steps},
+    values::Typed,
+};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::{Array, Value},
+    },
+    error::{Error, Result},
+    sql::routines::program::{LoopKind, Sql, Step, Target},
+};
+use std::sync::Arc;
+
+/// What decides whether a loop goes on, and sets its variables.
+enum Source<'p> {
+    While(Option<&'p Sql>),
+    Range { slot: usize, next: i64, last: i64, step: i64 },
+    Rows { into: &'p [Target], reader: Box<RowReader> },
+    Elements { into: &'p [Target], array: Arc<Array>, data_type: DataType, slice: usize, taken: usize },
+}
+
+pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &LoopKind, body: &[Step]) -> Result<Flow> {
+    let (mut source, mut has_run, place) = (Source::begin(frame, kind).await?, false, frame.place);
+    let flow = loop {
+        // A body may never have to wait.
+        frame.execution.connection.core.shard.env().yield_if_needed().await;
+        frame.execution.connection.cancel.check()?;
+        frame.place = place;
+        if !source.advance(frame).await? {
+            break Flow::Next;
+        }
+        has_run = true;
+        match run_steps(frame, body).await? {
+            Flow::Next => {}
+            Flow::Leave { continues, label: left } if left.is_none() || left == *label => {
+                if !continues {
+                    break Flow::Next;
+                }
+            }
+            flow => break flow,
+        }
+    };
+    if let (Source::Rows { into, reader }, false) = (&source, has_run) {
+        frame.assign_row(into, Typed::null(reader.row_type)).await?;
+    }
+    if !matches!(source, Source::While(_)) {
+        frame.set_found(has_run);
+    }
+    Ok(flow)
+}
+
+impl<'p> Source<'p> {
+    async fn begin(frame: &mut Frame<'_>, kind: &'p LoopKind) -> Result<Source<'p>> {
+        Ok(match kind {
+            LoopKind::Always => Source::While(None),
+            LoopKind::While(condition) => Source::While(Some(condition)),
+            LoopKind::Range { slot, is_reverse, from, to, by } => {
+                let (next, last) = (bound(frame, from, "lower bound").await?, bound(frame, to, "upper bound").await?);
+                let step = if let Some(by) = by { bound(frame, by, "BY value").await? } else { 1 };
+                if step <= 0 {
+                    let message = "BY value of FOR loop must be greater than zero";
+                    return Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, message));
+                }
+                Source::Range { slot: *slot, next, last, step: if *is_reverse { -step } else { step } }
+            }
+            LoopKind::Query { into, rows } => {
+                Source::Rows { into, reader: Box::new(cursors::open_query(frame, rows).await?) }
+            }
+            LoopKind::Cursor { into, cursor, arguments } => {
+                Source::Rows { into, reader: Box::new(cursors::open_bound(frame, *cursor, arguments).await?) }
+            }
+            LoopKind::Elements { into, slice, array } => {
+                let Typed { value, data_type } = frame.evaluate(array).await?;
+                let array = array_of(value, data_type, *slice)?;
+                Source::Elements { into, array, data_type, slice: *slice, taken: 0 }
+            }
+        })
+    }
+
+    /// False if the loop is over.
+    async fn advance(&mut self, frame: &mut Frame<'_>) -> Result<bool> {
+        match self {
+            Source::While(None) => {}
+            Source::While(Some(condition)) => return frame.holds(condition).await,
+            Source::Range { next, last, step, .. } if (*last - *next) * step.signum() < 0 => return Ok(false),
+            Source::Range { slot, next, step, .. } => {
+                frame.provide(*slot, Typed::of(Value::Int4(*next as i32), TypeKind::Int4));
+                *next += *step;
+            }
+            Source::Rows { into, reader } => match reader.next(&mut frame.execution).await? {
+                Some(row) => frame.assign_row(into, row).await?,
+                None => return Ok(false),
+            },
+            Source::Elements { into, array, data_type, slice, taken } => {
+                let dimensions = array.dimensions[array.dimensions.len() - *slice..].to_vec();
+                let count: usize = dimensions.iter().map(|(length, _)| *length as usize).product();
+                let Some(values) = array.values.get(*taken..*taken + count) else { return Ok(false) };
+                *taken += count;
+                let typed = match values {
+                    [value] if *slice == 0 => Typed { value: value.clone(), data_type: data_type.element() },
+                    _ => Typed {
+                        value: Value::Array(Arc::new(Array { dimensions, values: values.to_vec() })),
+                        data_type: *data_type,
+                    },
+                };
+                match into {
+                    [only] => frame.assign(only, typed).await?,
+                    several => frame.assign_row(several, typed).await?,
+                }
+            }
+        }
+        Ok(true)
+    }
+}
+
+async fn bound(frame: &mut Frame<'_>, sql: &Sql, name: &str) -> Result<i64> {
+    match frame.evaluate_as(sql, TypeKind::Int4).await? {
+        Value::Int4(number) => Ok(number.into()),
+        _ => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, format!("{name} of FOR loop cannot be null"))),
+    }
+}
+
+fn array_of(value: Value, data_type: DataType, slice: usize) -> Result<Arc<Array>> {
+    match value {
+        Value::Array(array) if slice <= array.dimensions.len() => Ok(array),
+        Value::Array(array) => {
+            let message = format!("slice dimension ({slice}) is out of the valid range 0..{}", array.dimensions.len());
+            Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, message))
+        }
+        Value::Null => Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null")),
+        _ => {
+            let message = format!("FOREACH expression must yield an array, not type {data_type}");
+            Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+        }
+    }
+}

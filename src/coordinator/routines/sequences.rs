@@ -1,0 +1,133 @@
+//! The functions of sequences as a session sees them: privileges, `currval` and `lastval`.
+
+use crate::{
+    base::{sqlstate::SqlState, value::Value},
+    catalog::{
+        Object, Privileges,
+        sequence::{Sequence, SequenceValue},
+    },
+    coordinator::{
+        execution::sequences::{current_state, next_value, set_value, take_value},
+        state::connection::Connection,
+    },
+    error::{Error, Result},
+    sql::expr::host::SequenceCall,
+};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeMap,
+    sync::Arc,
+};
+
+/// What one session has drawn.
+#[derive(Default)]
+pub struct SessionSequences {
+    /// `currval` by oid.
+    current: RefCell<BTreeMap<u32, i64>>,
+    /// The sequence of the last `nextval`.
+    last: Cell<Option<u32>>,
+}
+
+impl SessionSequences {
+    /// DISCARD SEQUENCES.
+    pub fn clear(&self) {
+        self.current.take();
+        self.last.take();
+    }
+
+    /// Answers a call.
+    pub async fn serve(&self, connection: &Connection, call: SequenceCall) -> Result<Value> {
+        let (core, cancel) = (&*connection.core, &*connection.cancel);
+        let to_read = [Privileges::USAGE, Privileges::SELECT];
+        Ok(match call {
+            SequenceCall::Next { oid, checks_privileges } => {
+                let any_of = if checks_privileges { &[Privileges::USAGE, Privileges::UPDATE][..] } else { &[] };
+                let sequence = find_writable(connection, oid, any_of, "nextval()")?;
+                let value = match take_value(core, &sequence) {
+                    Some(value) => value,
+                    // Boxed: every value would have to have room for a transaction.
+                    None => Box::pin(next_value(core, cancel, &sequence)).await?,
+                };
+                self.remember(connection, oid, value);
+                self.last.set(Some(oid));
+                Value::Int8(value)
+            }
+            SequenceCall::Current(oid) => {
+                let sequence = find(connection, oid, &to_read)?;
+                self.drawn(oid).ok_or_else(|| undefined(&format!("currval of sequence \"{}\"", sequence.name)))?
+            }
+            SequenceCall::Last => {
+                let last = self.last.get().filter(|oid| connection.catalog().sequence(*oid).is_some());
+                let oid = find(connection, last.ok_or_else(|| undefined("lastval"))?, &to_read)?.oid;
+                self.drawn(oid).ok_or_else(|| undefined("lastval"))?
+            }
+            SequenceCall::Set { oid, value, is_called } => {
+                let sequence = find_writable(connection, oid, &[Privileges::UPDATE], "setval()")?;
+                check_bounds(&sequence, value)?;
+                Box::pin(set_value(core, cancel, &sequence, SequenceValue { last_value: value, is_called })).await?;
+                if is_called {
+                    self.remember(connection, oid, value);
+                }
+                Value::Int8(value)
+            }
+            SequenceCall::Read { oid, as_relation } => {
+                let sequence = find(connection, oid, &to_read[usize::from(as_relation)..])?;
+                let (value, left) = cancel.race(Box::pin(current_state(core, &sequence))).await?;
+                Value::Record([Value::Int8(value.last_value), Value::Int8(left), Value::Bool(value.is_called)].into())
+            }
+        })
+    }
+
+    fn drawn(&self, oid: u32) -> Option<Value> {
+        self.current.borrow().get(&oid).copied().map(Value::Int8)
+    }
+
+    fn remember(&self, connection: &Connection, oid: u32, value: i64) {
+        const PRUNE_INTERVAL: usize = 1024;
+        let mut current = self.current.borrow_mut();
+        if current.insert(oid, value).is_none() && current.len().is_multiple_of(PRUNE_INTERVAL) {
+            let catalog = connection.catalog();
+            current.retain(|oid, _| catalog.sequence(*oid).is_some());
+        }
+    }
+}
+
+/// A sequence on which the session has one of these privileges, if any are given.
+fn find(connection: &Connection, oid: u32, any_of: &[Privileges]) -> Result<Arc<Sequence>> {
+    let catalog = connection.catalog();
+    let Some(sequence) = catalog.sequence(oid) else {
+        return Err(match catalog.relation_by_oid(oid).and_then(|relation| catalog.relation_name(relation)) {
+            Some((_, name)) => Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")),
+            None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")),
+        });
+    };
+    let role = connection.actor(&catalog).role;
+    if !any_of.is_empty() && !any_of.iter().any(|privilege| catalog.allows(role, Object::Sequence(oid), *privilege)) {
+        let message = format!("permission denied for sequence {}", sequence.name);
+        return Err(Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
+            .with_hint(format!("Its owner can GRANT {} on it.", any_of[0].names())));
+    }
+    Ok(sequence.clone())
+}
+
+fn find_writable(connection: &Connection, oid: u32, any_of: &[Privileges], function: &str) -> Result<Arc<Sequence>> {
+    let sequence = find(connection, oid, any_of)?;
+    match connection.check_writable(function) {
+        Err(error) if !connection.catalog().is_temporary(sequence.schema) => Err(error),
+        _ => Ok(sequence),
+    }
+}
+
+fn check_bounds(sequence: &Sequence, value: i64) -> Result<()> {
+    let (name, min, max) = (&sequence.name, sequence.options.min, sequence.options.max);
+    if (min..=max).contains(&value) {
+        return Ok(());
+    }
+    let message = format!("setval: value {value} is out of bounds for sequence \"{name}\" ({min}..{max})");
+    Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))
+}
+
+fn undefined(what: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("{what} is not yet defined in this session"))
+        .with_hint("Call nextval first.")
+}

@@ -1,0 +1,219 @@
+//! Runs the statements of a PL/pgSQL body.
+
+use super::{
+    cursors, errors,
+    frame::Frame,
+    loops::run_loop,
+    values::{Typed, is_row, result_of},
+};
+use crate::{
+    base::{sqlstate::SqlState, types::TypeKind, value::Value},
+    coordinator::execution::nested::with_stack,
+    error::{Error, Result},
+    sql::{
+        access::Need,
+        routines::{
+            overloads::call_parameters,
+            program::{Action, Block, Rows, Sql, Step, Target},
+        },
+    },
+};
+
+/// How a statement ends.
+pub enum Flow {
+    Next,
+    /// EXIT or CONTINUE, on its way to its loop or block.
+    Leave {
+        continues: bool,
+        label: Option<String>,
+    },
+    Return(Option<Value>),
+}
+
+pub async fn run_block(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
+    for slot in &block.declared {
+        Box::pin(frame.declare(*slot)).await?;
+    }
+    let flow = match block.handlers.is_empty() {
+        true => run_steps(frame, &block.body).await?,
+        false => Box::pin(errors::run_guarded(frame, block)).await?,
+    };
+    Ok(match flow {
+        Flow::Leave { label: label @ Some(_), .. } if label == block.label => Flow::Next,
+        flow => flow,
+    })
+}
+
+pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
+    let around = frame.place;
+    for step in steps {
+        frame.place = Some((step.line, step.action.name()));
+        match with_stack(Box::pin(run_action(frame, &step.action))).await? {
+            Flow::Next => {}
+            flow => return Ok(flow),
+        }
+    }
+    frame.place = around;
+    Ok(Flow::Next)
+}
+
+/// The rarer futures are boxed: this one is allocated for every statement that runs.
+async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
+    match action {
+        Action::Block(block) => return Box::pin(run_block(frame, block)).await,
+        Action::Assign { target, subscript, value } => assign(frame, target, subscript.as_ref(), value).await?,
+        Action::Choose { operand, branches, otherwise } => {
+            if let Some((slot, operand)) = operand {
+                let typed = frame.evaluate(operand).await?;
+                frame.provide(*slot, typed);
+            }
+            let chosen = first_that_holds(frame, branches).await?.or(otherwise.as_deref());
+            return Box::pin(run_steps(frame, chosen.ok_or_else(no_case)?)).await;
+        }
+        Action::Loop { label, kind, body } => return Box::pin(run_loop(frame, label, kind, body)).await,
+        Action::Leave { continues, label, condition } => {
+            if let Some(condition) = condition
+                && !frame.holds(condition).await?
+            {
+                return Ok(Flow::Next);
+            }
+            return Ok(Flow::Leave { continues: *continues, label: label.clone() });
+        }
+        Action::Return(None) => return Ok(Flow::Return(None)),
+        Action::Return(Some(value)) => return Ok(Flow::Return(Some(result(frame, value).await?))),
+        Action::ReturnNext(None) => frame.rows.push(frame.outputs())?,
+        Action::ReturnNext(Some(value)) => {
+            let row = result(frame, value).await?;
+            frame.rows.push(row)?;
+        }
+        Action::ReturnQuery(rows) => Box::pin(return_query(frame, rows)).await?,
+        Action::Raise(raise) => Box::pin(errors::raise(frame, raise)).await?,
+        Action::RaiseAgain => return Err(errors::raise_again(frame)),
+        Action::Assert { condition, message } => Box::pin(errors::assert(frame, condition, message.as_ref())).await?,
+        Action::Perform(query) => {
+            frame.row_count =
+                Box::pin(async { frame.open_static(query).await?.finish(&mut frame.execution).await }).await?;
+            frame.set_found(frame.row_count > 0);
+        }
+        Action::Run { rows, into, is_strict } => Box::pin(run_statement(frame, rows, into, *is_strict)).await?,
+        Action::Call { call, arguments } => Box::pin(call_procedure(frame, call, arguments)).await?,
+        Action::Diagnostics(items) => Box::pin(errors::diagnostics(frame, items)).await?,
+        Action::Open { cursor, arguments, rows } => {
+            Box::pin(cursors::open(frame, *cursor, arguments, rows.as_ref())).await?
+        }
+        Action::Fetch { cursor, into } => Box::pin(cursors::fetch(frame, *cursor, into)).await?,
+        Action::Close(cursor) => cursors::close(frame, *cursor)?,
+        Action::EndTransaction => {
+            return Err(Error::unsupported("COMMIT or ROLLBACK in a procedure or DO")
+                .with_hint("End transactions from the client, between calls."));
+        }
+        Action::Null => {}
+    }
+    Ok(Flow::Next)
+}
+
+async fn first_that_holds<'s>(frame: &mut Frame<'_>, branches: &'s [(Sql, Vec<Step>)]) -> Result<Option<&'s [Step]>> {
+    for (condition, steps) in branches {
+        if frame.holds(condition).await? {
+            return Ok(Some(steps));
+        }
+    }
+    Ok(None)
+}
+
+fn no_case() -> Error {
+    Error::new(SqlState::CASE_NOT_FOUND, "case not found").with_hint("CASE statement is missing ELSE part.")
+}
+
+async fn assign(frame: &mut Frame<'_>, target: &Target, subscript: Option<&Sql>, value: &Sql) -> Result<()> {
+    let typed = frame.evaluate(value).await?;
+    let Some(subscript) = subscript else { return frame.assign(target, typed).await };
+    let Value::Int4(subscript) = frame.evaluate_as(subscript, TypeKind::Int4).await? else {
+        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
+    };
+    frame.change(target, |array, context| array.with_element(subscript, typed, context)).await
+}
+
+/// The value of RETURN or RETURN NEXT, in the function's type.
+async fn result(frame: &mut Frame<'_>, value: &Sql) -> Result<Value> {
+    let (typed, to) = (frame.evaluate(value).await?, frame.result);
+    if typed.fits(to) {
+        return Ok(typed.value);
+    }
+    let context = frame.context();
+    let message = match is_row(to) {
+        true if !is_row(typed.data_type) => "cannot return non-composite value from function returning composite type",
+        true if !typed.has_width_of(to, &context) => "returned record type does not match expected record type",
+        _ => return typed.into_type(to, &context),
+    };
+    Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+}
+
+async fn return_query(frame: &mut Frame<'_>, rows: &Rows) -> Result<()> {
+    let (mut reader, context) = (cursors::open_query(frame, rows).await?, frame.context());
+    frame.row_count = 0;
+    while let Some(row) = reader.next(&mut frame.execution).await? {
+        frame.rows.push(result_of(row, frame.result, &context)?)?;
+        frame.row_count += 1;
+    }
+    frame.set_found(frame.row_count > 0);
+    Ok(())
+}
+
+/// A SQL statement or EXECUTE.
+async fn run_statement(frame: &mut Frame<'_>, rows: &Rows, into: &[Target], is_strict: bool) -> Result<()> {
+    let (mut reader, is_static) = (frame.open(rows).await?, matches!(rows, Rows::Static(_)));
+    let sets_found = is_static && reader.has_count;
+    if into.is_empty() && reader.returns_rows && is_static {
+        return Err(Error::new(SqlState::SYNTAX_ERROR, "query has no destination for result data")
+            .with_hint("If you want to discard the results of a SELECT, use PERFORM instead."));
+    } else if into.is_empty() {
+        frame.row_count = reader.finish(&mut frame.execution).await?;
+    } else if !reader.returns_rows {
+        return Err(Error::new(SqlState::SYNTAX_ERROR, "INTO used with a command that cannot return data"));
+    } else {
+        let row = reader.next(&mut frame.execution).await?;
+        if row.is_none() && is_strict {
+            return Err(Error::new(SqlState::NO_DATA_FOUND, "query returned no rows"));
+        }
+        if (is_strict || is_static && reader.is_change) && reader.next(&mut frame.execution).await?.is_some() {
+            return Err(Error::new(SqlState::TOO_MANY_ROWS, "query returned more than one row")
+                .with_hint("Make sure the query returns a single row, or use LIMIT 1."));
+        }
+        frame.row_count = row.is_some().into();
+        frame.assign_row(into, row.unwrap_or(Typed::null(reader.row_type))).await?;
+    }
+    if sets_found {
+        frame.set_found(frame.row_count > 0);
+    }
+    Ok(())
+}
+
+/// CALL. The outputs of the procedure go to the variables that were its arguments.
+async fn call_procedure(
+    frame: &mut Frame<'_>,
+    call: &Sql,
+    arguments: &[(Option<String>, Option<Target>)],
+) -> Result<()> {
+    let (plan, _) = frame.prepare(call).await?;
+    let (statement, catalog) =
+        (plan.statement(frame.execution.connection).await?, frame.execution.connection.catalog());
+    let called = |need: &Need| if let Need::Routine { oid, .. } = need { catalog.routine(*oid) } else { None };
+    let procedure = statement.needs.iter().filter_map(called).find(|routine| routine.is_procedure);
+    let mut targets = Vec::new();
+    let parameters = procedure.map(|procedure| call_parameters(procedure)).unwrap_or_default();
+    for (place, parameter) in parameters.into_iter().enumerate().filter(|(_, parameter)| parameter.mode.is_output()) {
+        let by_name = || arguments.iter().find(|(name, _)| name.is_some() && *name == parameter.name);
+        let argument = arguments.get(place).filter(|(name, _)| name.is_none()).or_else(by_name);
+        targets.push(argument.and_then(|(_, target)| target.as_ref()).ok_or_else(|| {
+            let message = "is an output parameter but corresponding argument is not writable";
+            Error::new(SqlState::SYNTAX_ERROR, format!("procedure parameter {} {message}", place + 1))
+        })?);
+    }
+    let row = frame.open_static(call).await?.next(&mut frame.execution).await?;
+    let outputs = row.map(|row| row.fields(&frame.context())).unwrap_or_default();
+    for (target, (_, value)) in targets.into_iter().zip(outputs) {
+        frame.assign(target, value).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,176 @@
+//! Values with their types, and the conversions that assignments and results need.
+
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        text,
+        types::{DataType, RowField, TypeKind},
+        value::{Array, Value},
+    },
+    error::{Error, Result},
+    sql::{
+        expr::{
+            Context,
+            cast::is_assignable,
+            convert::{convert, to_text},
+        },
+        plan::Field,
+        routines::overloads::is_same,
+    },
+};
+use std::sync::Arc;
+
+/// Elements that one assignment may add to an array.
+const ARRAY_GROWTH_MAX: i64 = 1 << 20;
+
+/// A value whose type is known only while a function runs.
+#[derive(Clone, Debug)]
+pub struct Typed {
+    pub value: Value,
+    pub data_type: DataType,
+}
+
+/// Whether values of a type are single rows.
+pub fn is_row(data_type: DataType) -> bool {
+    data_type.kind.is_row() && !data_type.array
+}
+
+/// Whether it is `record` without known fields.
+pub fn is_shapeless(data_type: DataType) -> bool {
+    data_type.kind == TypeKind::Record && data_type.shape().is_none()
+}
+
+impl Typed {
+    pub fn of(value: Value, kind: TypeKind) -> Typed {
+        Typed { value, data_type: DataType::of(kind) }
+    }
+
+    pub fn null(data_type: DataType) -> Typed {
+        Typed { value: Value::Null, data_type }
+    }
+
+    pub fn text(text: &str) -> Typed {
+        Typed::of(Value::text(text), TypeKind::Text)
+    }
+
+    /// A row of a statement.
+    pub fn row(row_type: DataType, values: Vec<Value>) -> Typed {
+        Typed { value: Value::Record(values.into()), data_type: row_type }
+    }
+
+    /// Its output form; `None` for NULL.
+    pub fn shown(&self, context: &Context) -> Option<String> {
+        (!self.value.is_null()).then(|| to_text(&self.value, self.data_type, context))
+    }
+
+    /// The fields of a row, which are all NULL in a NULL row.
+    pub fn fields(&self, context: &Context) -> Vec<(RowField, Typed)> {
+        let values = if let Value::Record(values) = &self.value { &values[..] } else { &[] };
+        let typed = |(field, value): (RowField, Value)| {
+            let data_type = field.data_type;
+            (field, Typed { value, data_type })
+        };
+        context.session.style.types.row(self.data_type, values).into_iter().map(typed).collect()
+    }
+
+    /// The value in another type: by an assignment cast if there is one, else through text. Rows convert field by field.
+    pub fn into_type(self, to: DataType, context: &Context) -> Result<Value> {
+        let from = self.data_type;
+        if self.fits(to) {
+            Ok(self.value)
+        } else if is_row(from) && is_row(to) {
+            let mut fields = self.fields(context).into_iter();
+            context.session.style.types.build_row(to, |field| match fields.next() {
+                Some((_, typed)) => typed.into_type(field.data_type, context),
+                None => Ok(Value::Null),
+            })
+        } else if is_assignable(from, to) {
+            convert(&self.value, from, to, false, context)
+        } else {
+            let read = text::parse_with(&to_text(&self.value, from, context), to.bare(), &context.style())?;
+            if to == to.bare() { Ok(read) } else { convert(&read, to.bare(), to, false, context) }
+        }
+    }
+
+    /// Whether it needs no conversion.
+    pub fn fits(&self, to: DataType) -> bool {
+        let is_plain = is_same(self.data_type, to) && to.modifier == -1;
+        self.value.is_null() || self.data_type == to || is_plain || is_shapeless(to) && self.data_type.kind.is_row()
+    }
+
+    /// Whether it is a row with as many fields as a row type has.
+    pub fn has_width_of(&self, to: DataType, context: &Context) -> bool {
+        let width = |data_type| Typed::null(data_type).fields(context).len();
+        self.fits(to) || is_row(self.data_type) && self.fields(context).len() == width(to)
+    }
+
+    /// This value with the field at the end of a path replaced by what `change` makes of it.
+    pub fn with_field(
+        self,
+        (variable, path): (&str, &[String]),
+        context: &Context,
+        change: impl FnOnce(Typed) -> Result<Typed>,
+    ) -> Result<Value> {
+        let data_type = self.data_type;
+        let Some((name, rest)) = path.split_first() else { return change(self)?.into_type(data_type, context) };
+        if is_shapeless(data_type) {
+            let message = format!("record \"{variable}\" is not assigned yet");
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        let mut fields = if is_row(data_type) { self.fields(context) } else { Vec::new() };
+        let Some((_, field)) = fields.iter_mut().find(|(field, _)| field.name == *name) else {
+            return Err(Error::new(
+                SqlState::UNDEFINED_COLUMN,
+                format!("record \"{variable}\" has no field \"{name}\""),
+            ));
+        };
+        field.value = field.clone().with_field((name, rest), context, change)?;
+        let mut values = fields.into_iter().map(|(_, field)| field.value);
+        context.session.style.types.build_row(data_type, |_| Ok(values.next().unwrap_or(Value::Null)))
+    }
+
+    /// This array with another value at a subscript. It grows as far as necessary.
+    pub fn with_element(self, subscript: i32, element: Typed, context: &Context) -> Result<Typed> {
+        let data_type = self.data_type;
+        if !data_type.array {
+            return Err(Error::unsupported(format_args!("assignment to a subscript of type {data_type}")));
+        }
+        let mut array = match self.value {
+            Value::Array(array) => Arc::unwrap_or_clone(array),
+            _ => Array::from_values(Vec::new()),
+        };
+        let (length, lower) = match array.dimensions[..] {
+            [] => (0, subscript),
+            [only] => only,
+            _ => return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")),
+        };
+        let place = i64::from(subscript) - i64::from(lower);
+        if place.abs() > i64::from(length) + ARRAY_GROWTH_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the subscript is too far outside the array"));
+        }
+        array.values.splice(0..0, std::iter::repeat_n(Value::Null, (-place).max(0) as usize));
+        let place = place.max(0) as usize;
+        array.values.resize(array.values.len().max(place + 1), Value::Null);
+        array.values[place] = element.into_type(data_type.element(), context)?;
+        array.dimensions = vec![(array.values.len() as u32, lower.min(subscript))];
+        array.check_bounds()?;
+        Ok(Typed { value: Value::Array(Arc::new(array)), data_type })
+    }
+}
+
+/// The type of a statement's rows.
+pub fn row_type(fields: &[Field]) -> DataType {
+    DataType::record(fields.iter().map(|field| RowField::new(field.name.clone(), field.data_type)).collect())
+}
+
+/// A statement's row as a function's result: its only column, or else all of them.
+pub fn result_of(row: Typed, to: DataType, context: &Context) -> Result<Value> {
+    let mut fields = row.fields(context);
+    let is_whole = |only: &Typed| !is_row(to) || is_row(only.data_type) && only.has_width_of(to, context);
+    match fields.pop() {
+        Some((_, only)) if fields.is_empty() && is_whole(&only) => only.into_type(to, context),
+        _ if is_row(to) && row.has_width_of(to, context) => row.into_type(to, context),
+        _ => Err(Error::new(SqlState::DATATYPE_MISMATCH, "structure of query does not match function result type")
+            .with_detail("The number of returned columns does not match the expected column count.")),
+    }
+}

@@ -1,0 +1,363 @@
+//! Calls of users' functions, CALL and DO, and the variables of a function's body.
+
+use super::{
+    BindContext, Binder, Bound, Query,
+    position::Start,
+    scope::{Clause, Namespace, Scope},
+};
+use crate::{
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, DeclaredType, TypeKind},
+        value::Value,
+    },
+    catalog::routine::{Routine, RoutineLanguage, RoutineVolatility},
+    error::{Error, Result},
+    sql::{
+        access::Need,
+        expr::{
+            self, Expr,
+            cast::is_assignable,
+            function::{self, Volatility},
+            functions::routines::{RUN_BLOCK, kernel_of},
+            registry::find_internal,
+            resolve::{Failure, is_unknown},
+        },
+        names,
+        parse::{self, routine::RoutineTree},
+        plan::{Field, expressions, logical::Logical},
+        routines::{
+            body,
+            overloads::{self, Arguments, Candidate, call_parameters, resolved},
+            variables::Conflict,
+        },
+    },
+};
+use sqlparser::{
+    ast::{self, Ident, Spanned},
+    tokenizer::Span,
+};
+use std::sync::Arc;
+
+/// Functions within functions that are inlined, and the nodes of one that is.
+const INLINED_DEPTH_MAX: usize = 4;
+const INLINED_NODES_MAX: usize = 500;
+const INLINED_BODY_BYTES_MAX: usize = 2 << 10;
+
+/// The default of a parameter, in its type. A polymorphic one keeps the type of its expression.
+pub fn bind_default(text: &str, to: DataType, context: &BindContext<'_>) -> Result<Expr> {
+    let bound = parse::with_expression(text, |tree, source| {
+        let (mut binder, namespace) = (Binder::new(context, source), Namespace::default());
+        binder.style = Some(context.style);
+        let value = binder.expression(tree, Scope { namespace: &namespace, clause: Clause::Default })?;
+        if !binder.subplans.is_empty() || !binder.parameters.is_empty() {
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"));
+        }
+        if to.kind.is_pseudo() {
+            binder.settle(value, Span::empty())
+        } else {
+            binder.assign(value, "DEFAULT", to, Span::empty())
+        }
+    });
+    bound.map_err(Error::without_position)
+}
+
+impl<'a> Binder<'a> {
+    /// The variable of a function's body that a name means, if it does. `column` is the outcome of looking for a column instead.
+    pub(super) fn variable(
+        &mut self,
+        parts: &[Ident],
+        names: &[String],
+        column: Result<Expr>,
+        span: Span,
+    ) -> Result<Expr> {
+        let variables = &self.source.variables;
+        let Some((number, taken)) = variables.find(names) else { return column };
+        let data_type = self.parameters.get(number).copied().flatten().unwrap_or(DataType::of(TypeKind::Unknown));
+        let is_missing =
+            |error: &Error| matches!(error.state(), SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_TABLE);
+        match (&column, variables.conflict) {
+            _ if taken < names.len() && !data_type.kind.is_row() => return column,
+            (_, Conflict::UseVariable) => {}
+            (Err(error), _) if is_missing(error) => {}
+            (Ok(_), Conflict::Error) => {
+                let message = format!("column reference \"{}\" is ambiguous", names.join("."));
+                return Err(self
+                    .error(SqlState::AMBIGUOUS_COLUMN, message, span)
+                    .with_detail("It could refer to either a PL/pgSQL variable or a table column."));
+            }
+            _ => return column,
+        }
+        if taken < names.len()
+            && data_type == DataType::of(TypeKind::Record)
+            && variables.conflict != Conflict::UseColumn
+        {
+            let message = format!("record \"{}\" is not assigned yet", names[taken - 1]);
+            return Err(Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message));
+        }
+        parts[taken..].iter().try_fold(Expr::Parameter { number, data_type }, |row, name| self.field(row, name))
+    }
+
+    /// A call of a user's function; `None` if there is none that fits better than the built-in ones.
+    pub(super) fn user_call(
+        &mut self,
+        schema: Option<&str>,
+        name: &str,
+        arguments: &[(Expr, &ast::Expr)],
+        names: &[Option<String>],
+        variadic: bool,
+        span: Span,
+    ) -> Result<Option<Expr>> {
+        let routines = self.lookup_routines(schema, name);
+        if routines.is_empty() {
+            return Ok(None);
+        }
+        let types: Vec<DataType> = arguments.iter().map(|(argument, _)| argument.data_type()).collect();
+        let given = Arguments { types: &types, names, variadic };
+        let has_built_in = schema.is_none() && (function::exists(name) || expr::aggregate::exists(name));
+        let built_in = function::resolve(name, &types).ok().filter(|_| has_built_in).map(|found| found.arguments);
+        let chosen = match choose(&routines, built_in, &given) {
+            Ok(chosen) => chosen,
+            Err(Failure::None) if has_built_in => return Ok(None),
+            Err(failure) => return Err(self.at(function::unresolved(&shown(schema, name), &types, failure), span)),
+        };
+        let Some(routine) = chosen.routine else { return Ok(None) };
+        if routine.is_procedure {
+            let error =
+                self.error(SqlState::WRONG_OBJECT_TYPE, format!("{} is a procedure", shown(schema, name)), span);
+            return Err(error.with_hint("To call a procedure, use CALL."));
+        }
+        if routine.result.data_type.kind == TypeKind::Trigger {
+            return Err(self.error(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                "trigger functions can only be called as triggers",
+                span,
+            ));
+        }
+        self.uses_routine(schema, name, routine.oid);
+        self.routine_call(routine, &chosen, arguments).map(Some)
+    }
+
+    /// The name of a call's only column in FROM, if the function gives it one.
+    pub(super) fn routine_column(&self, call: &Expr) -> Option<String> {
+        let Expr::Call { function, arguments, .. } = call else { return None };
+        let Expr::Literal { value: Value::Oid(oid), .. } = arguments.first()? else { return None };
+        let routine =
+            self.context.catalog.routine(*oid).filter(|it| kernel_of(it).is_ok_and(|kernel| kernel == *function))?;
+        routine.outputs().next().filter(|_| routine.outputs().count() == 1)?.name.clone()
+    }
+
+    /// CALL or DO. Its row has the outputs of the procedure.
+    pub(super) fn routine_statement(&mut self, tree: &RoutineTree) -> Result<Query> {
+        let call = match tree {
+            RoutineTree::Call(call) => self.procedure_call(call)?,
+            RoutineTree::Do(body) => {
+                let body = Expr::Literal { value: Value::text(body), data_type: DataType::of(TypeKind::Text) };
+                Expr::Call {
+                    function: find_internal(RUN_BLOCK)?,
+                    arguments: vec![body],
+                    data_type: DataType::of(TypeKind::Void),
+                }
+            }
+        };
+        let data_type = call.data_type();
+        let plan = Logical::Values { rows: vec![vec![call]], types: vec![data_type] };
+        let outputs = data_type.shape().unwrap_or_default();
+        let fields = outputs.iter().map(|it| Field { name: it.name.clone(), data_type: it.data_type, origin: None });
+        Ok(Query { plan, fields: fields.collect() })
+    }
+
+    fn procedure_call(&mut self, call: &ast::Function) -> Result<Expr> {
+        let (span, parts, namespace) = (call.name.span(), self.call_parts(call)?, Namespace::default());
+        let mut written: Vec<String> = call.name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
+        let (name, schema) = (written.pop().unwrap_or_default(), written.pop());
+        if parts.star || parts.distinct || parts.filter.is_some() || call.over.is_some() || !parts.order_by.is_empty() {
+            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not an aggregate function"), span));
+        }
+        let (trees, scope) = (parts.trees(), Scope { namespace: &namespace, clause: Clause::Execute });
+        let arguments =
+            trees.iter().map(|tree| Ok((self.expression(tree, scope)?, tree.as_ref()))).collect::<Result<Vec<_>>>()?;
+        if !self.subplans.is_empty() {
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, "cannot use subquery in CALL argument", span));
+        }
+        let types: Vec<DataType> = arguments.iter().map(|(argument, _)| argument.data_type()).collect();
+        let given = Arguments { types: &types, names: &parts.names, variadic: parts.variadic };
+        let (routines, name) = (self.lookup_routines(schema.as_deref(), &name), shown(schema.as_deref(), &name));
+        let chosen = choose(&routines, None, &given).map_err(|failure| {
+            let error = function::unresolved(&name, &types, failure);
+            self.error(error.state(), error.message().replacen("function", "procedure", 1), span)
+        })?;
+        match chosen.routine.filter(|routine| routine.is_procedure) {
+            Some(routine) => self.routine_call(routine, &chosen, &arguments),
+            None => Err(self
+                .error(SqlState::WRONG_OBJECT_TYPE, format!("{name} is not a procedure"), span)
+                .with_hint("To call a function, use SELECT.")),
+        }
+    }
+
+    fn routine_call(
+        &mut self,
+        routine: &Routine,
+        chosen: &Candidate<'_>,
+        given: &[(Expr, &ast::Expr)],
+    ) -> Result<Expr> {
+        let data_type = overloads::result_type(routine, chosen.element);
+        if chosen.element.is_none() && chosen.types.iter().chain([&data_type]).any(|it| it.kind.is_polymorphic()) {
+            let message = "could not determine polymorphic type because input has type unknown";
+            return Err(Error::new(SqlState::DATATYPE_MISMATCH, message).with_hint("Cast the argument to its type."));
+        }
+        let mut arguments = self.routine_arguments(routine, chosen, given)?;
+        let inlined = self.inlined(routine, &arguments, data_type);
+        let is_volatile = routine.volatility == RoutineVolatility::Volatile;
+        let need = Need::Routine { oid: routine.oid, may_write: is_volatile && inlined.is_none() };
+        if !self.needs.contains(&need) {
+            self.needs.push(need);
+        }
+        if let Some(body) = inlined {
+            self.volatile_calls += usize::from(expr::volatility(&body) == Volatility::Volatile);
+            return Ok(body);
+        }
+        self.volatile_calls += usize::from(is_volatile);
+        arguments.insert(0, Expr::Literal { value: Value::Oid(routine.oid), data_type: DataType::of(TypeKind::Oid) });
+        Ok(Expr::Call { function: kernel_of(routine)?, arguments, data_type })
+    }
+
+    /// One value for each input, in its type.
+    fn routine_arguments(
+        &mut self,
+        routine: &Routine,
+        chosen: &Candidate<'_>,
+        given: &[(Expr, &ast::Expr)],
+    ) -> Result<Vec<Expr>> {
+        let parameters = call_parameters(routine);
+        let mut values = vec![Vec::new(); parameters.len()];
+        for (((argument, tree), &place), &to) in given.iter().zip(&chosen.places).zip(&chosen.types) {
+            let to = resolved(to, chosen.element);
+            values[place].push(match to.kind {
+                TypeKind::Record if !is_unknown(argument.data_type()) => argument.clone(),
+                _ => self.convert(argument.clone(), to, false, tree.start())?,
+            });
+        }
+        let mut arguments = Vec::with_capacity(parameters.len());
+        for (place, (parameter, mut values)) in parameters.iter().zip(values).enumerate() {
+            let data_type = resolved(parameter.declared.data_type, chosen.element);
+            arguments.push(match &parameter.default {
+                _ if !parameter.mode.is_input() => continue,
+                _ if chosen.spreads && place + 1 == parameters.len() => Expr::Array { elements: values, data_type },
+                Some(text) if values.is_empty() => {
+                    let value = bind_default(text, data_type, self.context)?;
+                    self.volatile_calls += usize::from(expr::volatility(&value) == Volatility::Volatile);
+                    value
+                }
+                _ => values.pop().ok_or_else(|| Error::internal("a parameter has no argument"))?,
+            });
+        }
+        Ok(arguments)
+    }
+
+    /// The body of a SQL function with the arguments in it, if it is a simple expression and means the same so. It can then run
+    /// where the rows are.
+    fn inlined(&mut self, routine: &Routine, arguments: &[Expr], result: DataType) -> Option<Expr> {
+        let (mut body, needs) = self.simple_body(routine, arguments)?;
+        let promised = match routine.volatility {
+            RoutineVolatility::Immutable => Volatility::Immutable,
+            RoutineVolatility::Stable => Volatility::Stable,
+            RoutineVolatility::Volatile => Volatility::Volatile,
+        };
+        // The volatility of the body is that of its calls, whatever its parameters are.
+        let mut alone = body.clone();
+        replace_parameters(&mut alone, &|_, data_type| Expr::Literal { value: Value::Null, data_type });
+        if expr::volatility(&alone) > promised || !is_assignable(body.data_type(), result) {
+            return None;
+        }
+        let largest = arguments.iter().map(expressions::size).max().unwrap_or(1);
+        if expressions::size(&body) * largest > INLINED_NODES_MAX {
+            return None;
+        }
+        replace_parameters(&mut body, &|number, _| arguments[number].clone());
+        let value =
+            if body.data_type() == result { body } else { self.convert(body, result, false, Span::empty()).ok()? };
+        self.needs.extend(needs);
+        if !routine.is_strict || arguments.is_empty() {
+            return Some(value);
+        }
+        let mut tests: Vec<Expr> =
+            arguments.iter().map(|it| Expr::IsNull { operand: Box::new(it.clone()), negated: true }).collect();
+        let all = if tests.len() == 1 { tests.pop()? } else { Expr::And(tests) };
+        Some(Expr::Case { branches: vec![(all, value)], otherwise: None, data_type: result })
+    }
+
+    fn simple_body(&self, routine: &Routine, arguments: &[Expr]) -> Option<(Expr, Vec<Need>)> {
+        let around = &self.source.variables.inlined;
+        let is_plain = |declared: DeclaredType| {
+            declared.domain.is_none() && !declared.data_type.kind.is_row() && declared.data_type.kind != TypeKind::Void
+        };
+        let may_repeat = |argument: &Expr| {
+            !expressions::needs_coordinator(argument)
+                && !argument.data_type().kind.is_row()
+                && expr::volatility(argument) != Volatility::Volatile
+                && !expressions::any(
+                    argument,
+                    &|part| matches!(part, Expr::Call { function, .. } if function.returns_set()),
+                )
+        };
+        let is_simple = routine.language == RoutineLanguage::Sql
+            && !(routine.returns_set || routine.is_procedure || routine.is_security_definer)
+            && routine.settings.is_empty()
+            && routine.outputs().next().is_none()
+            && routine.body.len() <= INLINED_BODY_BYTES_MAX
+            && routine.inputs().map(|parameter| parameter.declared).chain([routine.result]).all(is_plain);
+        if !is_simple
+            || around.len() >= INLINED_DEPTH_MAX
+            || around.contains(&routine.oid)
+            || !arguments.iter().all(may_repeat)
+        {
+            return None;
+        }
+        let [parsed] =
+            <[_; 1]>::try_from(body::statements(routine, [around, &[routine.oid][..]].concat()).ok()?).ok()?;
+        let types: Vec<Option<DataType>> = arguments.iter().map(|argument| Some(argument.data_type())).collect();
+        let bound = super::statement(&parsed, self.context, &types).ok()?;
+        let Bound::Query(Query { plan: Logical::Project { input, expressions: mut list }, .. }) = bound.bound else {
+            return None;
+        };
+        let has_one_row = matches!(&*input, Logical::Values { rows, types } if rows.len() == 1 && types.is_empty());
+        let is_alone = bound.subplans.is_empty() && !bound.reads_sizes && bound.parameters.len() == types.len();
+        let body = list
+            .pop()
+            .filter(|body| has_one_row && is_alone && list.is_empty() && !expressions::needs_coordinator(body))?;
+        Some((body, bound.needs))
+    }
+}
+
+fn choose<'r>(
+    routines: &[&'r Arc<Routine>],
+    built_in: Option<Vec<DataType>>,
+    given: &Arguments<'_>,
+) -> Result<Candidate<'r>, Failure> {
+    let built_in =
+        built_in.map(|types| Candidate { routine: None, places: Vec::new(), types, spreads: false, element: None });
+    let fitting = routines.iter().filter_map(|routine| Candidate::of(routine, given));
+    let mut candidates: Vec<Candidate<'r>> = built_in.into_iter().chain(fitting).collect();
+    overloads::keep_best(&mut candidates, given.types);
+    match (candidates.pop(), candidates.is_empty()) {
+        (Some(only), true) => Ok(only),
+        (Some(_), false) => Err(Failure::Ambiguous),
+        (None, _) => Err(Failure::None),
+    }
+}
+
+/// What is put in is not looked at again: it may have parameters of its own.
+fn replace_parameters(body: &mut Expr, value: &dyn Fn(usize, DataType) -> Expr) {
+    let mut open = vec![body];
+    while let Some(part) = open.pop() {
+        match *part {
+            Expr::Parameter { number, data_type } => *part = value(number, data_type),
+            _ => open.extend(part.children_mut()),
+        }
+    }
+}
+
+fn shown(schema: Option<&str>, name: &str) -> String {
+    schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"))
+}

@@ -1,0 +1,61 @@
+//! The kernels through which expressions call users' functions. The first argument says which.
+
+use super::Call;
+use crate::{
+    base::value::Value,
+    catalog::routine::{Routine, RoutineVolatility},
+    error::{Error, Result},
+    sql::expr::{
+        function::Function,
+        host::{self, HostCall, RoutineCall},
+        registry::{Entry, Rows, find_internal, internal},
+    },
+};
+
+const CALL_IMMUTABLE: &str = "call_immutable_function";
+const CALL_STABLE: &str = "call_stable_function";
+const CALL_VOLATILE: &str = "call_function";
+const CALL_SET: &str = "call_set_function";
+/// Runs the body of DO.
+pub const RUN_BLOCK: &str = "run_block";
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    internal(CALL_IMMUTABLE, value).nullable().on_coordinator(),
+    internal(CALL_STABLE, value).nullable().stable().on_coordinator(),
+    internal(CALL_VOLATILE, value).nullable().volatile().on_coordinator(),
+    crate::sql::expr::registry::set_of(CALL_SET, &[crate::sql::expr::kinds::ANY], crate::sql::expr::kinds::ANY, rows)
+        .nullable()
+        .volatile()
+        .on_coordinator(),
+    internal(RUN_BLOCK, block).volatile().on_coordinator(),
+];
+
+/// The kernel for a routine.
+pub fn kernel_of(routine: &Routine) -> Result<Function> {
+    find_internal(match routine.volatility {
+        _ if routine.returns_set => CALL_SET,
+        RoutineVolatility::Immutable => CALL_IMMUTABLE,
+        RoutineVolatility::Stable => CALL_STABLE,
+        RoutineVolatility::Volatile => CALL_VOLATILE,
+    })
+}
+
+fn value(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let ([Value::Oid(oid), arguments @ ..], [_, types @ ..]) = (values, call.types) else { return Err(misused()) };
+    let (arguments, types) = (arguments.to_vec(), types.to_vec());
+    host::call(HostCall::Routine(RoutineCall { oid: *oid, arguments, types, result: call.result }))
+}
+
+fn rows(call: &Call<'_>, values: &[Value]) -> Result<Rows> {
+    let Value::Record(rows) = value(call, values)? else { return Err(misused()) };
+    Ok(Box::new((0..rows.len()).map(move |row| Ok(rows[row].clone()))))
+}
+
+fn block(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let [Value::Text(body)] = values else { return Err(misused()) };
+    host::call(HostCall::Block(body.clone()))
+}
+
+fn misused() -> Error {
+    Error::internal("a call of a user's function has values of other types")
+}

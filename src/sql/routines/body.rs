@@ -1,0 +1,43 @@
+//! The body of a routine, parsed.
+
+use super::{
+    program::{Program, TRIGGER_VARIABLES},
+    variables::{VariableName, Variables},
+};
+use crate::{
+    base::types::TypeKind,
+    catalog::routine::{BodyForm, Routine, RoutineParameter},
+    error::Result,
+    sql::parse::{
+        Parsed, Script,
+        plpgsql::{self, Header},
+    },
+};
+
+/// The statements of a SQL routine. Their parameters are its inputs. `inlined` is as in [`Variables`].
+pub fn statements(routine: &Routine, inlined: Vec<u32>) -> Result<Vec<Parsed>> {
+    let name = |parameter: &RoutineParameter| VariableName {
+        label: Some(routine.name.clone()),
+        name: parameter.name.clone().unwrap_or_default(),
+    };
+    let variables = Variables { list: routine.inputs().map(name).collect(), inlined, ..Variables::default() };
+    let mut script = match routine.body_form {
+        BodyForm::Return => Script::with_variables(&format!("SELECT {}", routine.body), variables)?,
+        BodyForm::Quoted | BodyForm::Atomic => Script::with_variables(&routine.body, variables)?,
+    };
+    let all: Result<Vec<Parsed>> = std::iter::from_fn(|| script.next().transpose()).collect();
+    Ok(all?.into_iter().filter(|parsed| !parsed.is_empty()).collect())
+}
+
+/// The program of a PL/pgSQL routine. Its first variables are all its parameters, or those of a trigger.
+pub fn program(routine: &Routine) -> Result<Program> {
+    let (result, has_outputs) = (routine.result.data_type.kind, routine.outputs().next().is_some());
+    let parameters = match result {
+        TypeKind::Trigger => TRIGGER_VARIABLES.to_vec(),
+        _ => routine.parameters.iter().map(|parameter| parameter.name.as_deref().unwrap_or_default()).collect(),
+    };
+    let returns_value = result != TypeKind::Void && !routine.returns_set && !has_outputs;
+    let header =
+        Header { name: &routine.name, parameters, returns_value, returns_set: routine.returns_set, has_outputs };
+    plpgsql::parse(&routine.body, &header)
+}

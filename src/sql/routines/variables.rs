@@ -1,0 +1,40 @@
+//! The names that a statement in a function's body has for its parameters.
+
+/// A variable or argument. Its place in [`Variables::list`] is the number of its parameter.
+#[derive(Clone, Debug)]
+pub struct VariableName {
+    /// The name of its function or the label of its block.
+    pub label: Option<String>,
+    pub name: String,
+}
+
+/// What a name means that is both a column and a variable.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Conflict {
+    #[default]
+    UseColumn,
+    UseVariable,
+    Error,
+}
+
+/// The variables of a statement.
+#[derive(Clone, Debug, Default)]
+pub struct Variables {
+    /// Later ones hide earlier ones.
+    pub list: Vec<VariableName>,
+    pub conflict: Conflict,
+    /// Oids of the functions whose bodies are being inlined around it.
+    pub inlined: Vec<u32>,
+}
+
+impl Variables {
+    /// The variable that a dotted name begins with, and how many parts of the name that takes.
+    pub fn find(&self, names: &[String]) -> Option<(usize, usize)> {
+        let parts = |variable: &VariableName| match names {
+            [label, name, ..] if variable.label.as_ref() == Some(label) && variable.name == *name => Some(2),
+            [name, ..] if variable.name == *name => Some(1),
+            _ => None,
+        };
+        self.list.iter().enumerate().rev().find_map(|(number, variable)| Some((number, parts(variable)?)))
+    }
+}
