@@ -47,7 +47,7 @@ mod modify;
 mod multi;
 mod order;
 pub(crate) mod ordered_set;
-mod output_name;
+pub(super) mod output_name;
 mod placement;
 mod position;
 mod power;
@@ -243,6 +243,7 @@ pub(in crate::sql) struct Binder<'a> {
     dependencies: Vec<(TableId, u32)>,
     needs: Vec<Need>,
     with: With,
+    select: select_state::SelectState,
     modifying_with: write::ModifyingWith,
     lookup: lookup::Lookup,
     /// Aggregate calls of the SELECT that is being bound, where they are allowed.
@@ -273,6 +274,7 @@ impl<'a> Binder<'a> {
             dependencies: Vec::new(),
             needs: Vec::new(),
             with: With::default(),
+            select: select_state::SelectState::default(),
             modifying_with: write::ModifyingWith::default(),
             lookup: lookup::Lookup::default(),
             aggregates: None,

@@ -7,7 +7,7 @@ use sqlparser::ast::{self, SetExpr};
 pub(super) const ANONYMOUS: &str = "?column?";
 
 /// The name of an output column.
-pub(super) fn of(tree: &ast::Expr) -> String {
+pub(in crate::sql) fn of(tree: &ast::Expr) -> String {
     find(tree).map_or_else(|| ANONYMOUS.to_owned(), |(name, _)| name)
 }
 

@@ -5,7 +5,7 @@
 
 use super::{
     Comparison, functions,
-    registry::{self, Entry, Kind, Registered},
+    registry::{self, Entry, Kernel, Kind, Registered},
     resolve::{Failure, Resolved, Signature, select},
 };
 use crate::{
@@ -292,7 +292,7 @@ impl Function {
 
     /// Whether it returns a set of rows.
     pub fn returns_set(self) -> bool {
-        self.entry().is_some_and(|entry| entry.kind == Kind::Table)
+        self.entry().is_some_and(|entry| matches!(entry.kernel, Kernel::Table(_)))
     }
 
     /// Whether it looks into [`SessionFacts::settings`](super::SessionFacts).

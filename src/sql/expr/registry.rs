@@ -136,6 +136,11 @@ pub(crate) const fn internal(name: &'static str, run: ScalarKernel) -> Entry {
     entry(name, &[kinds::ANY], kinds::ANY, Kind::Internal, Kernel::Scalar(run))
 }
 
+/// The same for a function that returns a set.
+pub(crate) const fn internal_set(name: &'static str, run: TableKernel) -> Entry {
+    entry(name, &[kinds::ANY], kinds::ANY, Kind::Internal, Kernel::Table(run))
+}
+
 /// A strict, immutable function that returns a set of single values.
 pub(crate) const fn set_of(name: &'static str, arguments: &'static [Slot], result: Slot, run: TableKernel) -> Entry {
     entry(name, arguments, result, Kind::Table, Kernel::Table(run))
