@@ -20,7 +20,7 @@ use crate::{
             function::{self, AggregateFunction, Function, Volatility},
             operator,
             registry::{self, Kind},
-            resolve::{Slot, is_unknown},
+            resolve::{Failure, Slot, is_unknown},
         },
         names,
         plan::{
@@ -69,7 +69,7 @@ impl Binder<'_> {
         let ast::Function { name, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over } =
             call;
         let span = name.span();
-        let name = self.function_name(name, span)?;
+        let (schema, name) = self.qualified_function(name, span)?;
         if *uses_odbc_syntax || !matches!(parameters, FunctionArguments::None) {
             return Err(self.other_dialect("this form of a call", span));
         }
@@ -91,10 +91,10 @@ impl Binder<'_> {
         if !within_group.is_empty() {
             return self.ordered_set_call(&name, &parts, within_group, scope, span);
         }
-        if aggregate::exists(&name) {
+        if aggregate::exists(&name) && is_built_in(schema.as_deref(), &name) {
             return self.within_aggregate(&name, scope, span, |binder| binder.aggregate_of(&name, &parts, scope, span));
         }
-        self.scalar_call(&name, parts, scope, span)
+        self.scalar_call((schema.as_deref(), &name), parts, scope, span)
     }
 
     pub(super) fn call_parts<'t>(&self, call: &'t ast::Function) -> Result<CallParts<'t>> {
@@ -165,7 +165,13 @@ impl Binder<'_> {
         self.error(SqlState::SYNTAX_ERROR, "syntax error at or near \"*\"", span)
     }
 
-    fn scalar_call(&mut self, name: &str, parts: CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Expr> {
+    fn scalar_call(
+        &mut self,
+        (schema, name): (Option<&str>, &str),
+        parts: CallParts<'_>,
+        scope: Scope<'_>,
+        span: Span,
+    ) -> Result<Expr> {
         let trees = parts.trees();
         let CallParts { arguments, names, variadic, star, distinct, order_by, filter } = parts;
         let clauses = [("DISTINCT", distinct), ("ORDER BY", !order_by.is_empty()), ("FILTER", filter.is_some())];
@@ -188,7 +194,15 @@ impl Binder<'_> {
             _ => {
                 let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
                 let bound = bound.collect::<Result<Vec<_>>>()?;
-                self.built_in_call(name, bound, (&names, variadic), span)
+                match self.user_call(schema, name, &bound, &names, variadic, span)? {
+                    Some(call) => Ok(call),
+                    None if is_built_in(schema, name) => self.built_in_call(name, bound, (&names, variadic), span),
+                    None => {
+                        let types: Vec<DataType> = bound.iter().map(|(argument, _)| data_type(argument)).collect();
+                        let name = format!("{}.{name}", schema.unwrap_or_default());
+                        Err(self.at(function::unresolved(&name, &types, Failure::None), span))
+                    }
+                }
             }
         }
     }
@@ -209,17 +223,23 @@ impl Binder<'_> {
         if is_variadic { self.variadic_call(name, bound, span) } else { self.call_bound(name, bound, span) }
     }
 
-    /// The name of a built-in function without its schema. The functions of an extension lie in the schema that it was created in.
-    pub(super) fn function_name(&self, name: &ast::ObjectName, span: Span) -> Result<String> {
-        let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
-        match parts.as_slice() {
-            [name] => Ok(name.clone()),
-            [schema, name] if schema == "pg_catalog" || extension_of(name).is_some() => Ok(name.clone()),
-            [schema, name] if schema == "information_schema" && name.starts_with("_pg_") => Ok(name.clone()),
-            _ => {
-                let message = format!("function {} does not exist", parts.join("."));
-                Err(self.error(SqlState::UNDEFINED_FUNCTION, message, span))
-            }
+    /// The schema of a function, if one is given, and its name.
+    fn qualified_function(&self, name: &ast::ObjectName, span: Span) -> Result<(Option<String>, String)> {
+        let mut parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
+        let is_own =
+            |database: &str| self.context.catalog.database(database).is_some_and(|it| it.id == self.context.database);
+        match (parts.pop(), parts.pop(), parts.as_slice()) {
+            (Some(name), schema, []) => Ok((schema, name)),
+            (Some(name), schema, [database]) if is_own(database) => Ok((schema, name)),
+            _ => Err(self.unsupported(&format!("a reference to another database, as in {name},"), span)),
+        }
+    }
+
+    /// The name of a built-in function without its schema.
+    pub(super) fn function_name(&self, tree: &ast::ObjectName, span: Span) -> Result<String> {
+        match self.qualified_function(tree, span)? {
+            (schema, name) if is_built_in(schema.as_deref(), &name) => Ok(name),
+            _ => Err(self.error(SqlState::UNDEFINED_FUNCTION, format!("function {tree} does not exist"), span)),
         }
     }
 
@@ -502,8 +522,13 @@ impl Binder<'_> {
     }
 }
 
-fn extension_of(function: &str) -> Option<&'static str> {
-    registry::named(function).find_map(|found| found.0.extension)
+/// Whether a name may mean a built-in function. Dumps name the functions of an extension with the schema that it was created in.
+fn is_built_in(schema: Option<&str>, name: &str) -> bool {
+    match schema {
+        None | Some("pg_catalog") => true,
+        Some("information_schema") => name.starts_with("_pg_"),
+        Some(_) => name == "gen_random_uuid" || registry::named(name).any(|found| found.0.extension.is_some()),
+    }
 }
 
 /// A function with several OUT parameters returns a row with their names and types.

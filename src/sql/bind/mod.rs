@@ -313,6 +313,7 @@ impl<'a> Binder<'a> {
             Tree::OwnedDatabase(statement, owner) => self.owned_database(statement, owner).map(Bound::Define),
             Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
             Tree::Edit(statement) => Ok(Bound::Define(super::define::Define::Edit(statement.clone()))),
+            Tree::Routine(tree) => self.routine_statement(tree).map(Bound::Query),
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),

@@ -43,6 +43,7 @@ const MODULES: &[&[Entry]] = &[
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
     functions::regexp::entries::ENTRIES,
+    functions::routines::ENTRIES,
     functions::sequences::ENTRIES,
     functions::statistics::ENTRIES,
     functions::unicode::ENTRIES,
