@@ -8,7 +8,7 @@ use crate::{
     sql::expr::{
         function::Function,
         host::{self, HostCall, RoutineCall},
-        registry::{Entry, Rows, find_internal, internal},
+        registry::{Entry, Rows, find_internal, internal, internal_set},
     },
 };
 
@@ -23,10 +23,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(CALL_IMMUTABLE, value).nullable().on_coordinator(),
     internal(CALL_STABLE, value).nullable().stable().on_coordinator(),
     internal(CALL_VOLATILE, value).nullable().volatile().on_coordinator(),
-    crate::sql::expr::registry::set_of(CALL_SET, &[crate::sql::expr::kinds::ANY], crate::sql::expr::kinds::ANY, rows)
-        .nullable()
-        .volatile()
-        .on_coordinator(),
+    internal_set(CALL_SET, rows).nullable().volatile().on_coordinator(),
     internal(RUN_BLOCK, block).volatile().on_coordinator(),
 ];
 
