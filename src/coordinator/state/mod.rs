@@ -18,5 +18,6 @@ pub mod report;
 pub mod settings;
 pub mod shared;
 pub(crate) mod statements;
+pub(crate) mod temporary;
 pub mod transaction;
 pub mod visibility;
