@@ -75,7 +75,7 @@ fn write(value: &Json, out: &mut Vec<u8>) {
 
 fn write_count(count: usize, out: &mut Vec<u8>) {
     match u8::try_from(count) {
-        Ok(short @ ..u8::MAX) => out.push(short),
+        Ok(short) if short < u8::MAX => out.push(short),
         _ => {
             out.push(u8::MAX);
             out.extend_from_slice(&(count as u32).to_be_bytes());

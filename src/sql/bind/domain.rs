@@ -8,12 +8,16 @@ use super::{
 use crate::{
     base::{
         fiber,
-        types::{DataType, DeclaredType, TypeKind},
+        types::{DataType, DeclaredType, TypeKind, user_element_oid},
         value::Value,
     },
     catalog::{Domain, UserType},
-    error::{Error, Result},
-    sql::{self, expr::Expr, plan::expressions::BOOL},
+    error::Result,
+    sql::{
+        self,
+        expr::{Expr, evaluate::elements::CHECK_ELEMENTS},
+        plan::expressions::BOOL,
+    },
 };
 use sqlparser::tokenizer::Span;
 
@@ -62,7 +66,7 @@ impl<'a> Binder<'a> {
     fn checked(&mut self, value: Expr, declared: DeclaredType) -> Result<Expr> {
         let Some((user_type, domain)) = self.domain(declared.domain) else {
             return match declared.data_type.array {
-                true => Err(Error::unsupported("an array whose elements have the constraints of a domain")),
+                true => self.elements_checked(value, declared),
                 false => self.fields_checked(value, declared.data_type),
             };
         };
@@ -85,6 +89,13 @@ impl<'a> Binder<'a> {
             checked = check(checked, passes, Value::text(&constraint.name))?;
         }
         Ok(checked)
+    }
+
+    fn elements_checked(&mut self, array: Expr, declared: DeclaredType) -> Result<Expr> {
+        let element =
+            DeclaredType { data_type: declared.data_type.element(), domain: declared.domain.map(user_element_oid) };
+        let check = self.enforce_domains(internal_call("current_element", Vec::new(), element.data_type)?, element)?;
+        internal_call(CHECK_ELEMENTS, vec![array, check], declared.data_type)
     }
 
     fn fields_checked(&mut self, row: Expr, data_type: DataType) -> Result<Expr> {

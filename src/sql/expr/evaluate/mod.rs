@@ -15,6 +15,7 @@ mod arithmetic;
 mod call;
 mod cast;
 mod compare;
+pub(crate) mod elements;
 mod fold;
 mod in_list;
 pub mod like;

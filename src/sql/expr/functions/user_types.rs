@@ -9,6 +9,7 @@ use crate::{
     },
     error::{Error, Result},
     sql::expr::{
+        evaluate::elements::CHECK_ELEMENTS,
         kinds::ARRAY,
         registry::{Entry, internal, scalar},
         resolve::Slot,
@@ -30,6 +31,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // The other arguments are evaluated for their errors.
     internal("first_argument", |_, arguments| Ok(arguments.first().cloned().unwrap_or(Value::Null))).nullable(),
     internal("domain_check", domain_check).nullable(),
+    // The evaluator computes these two. Being volatile keeps the element from being folded into a constant.
+    internal(CHECK_ELEMENTS, outside_evaluator).nullable(),
+    internal("current_element", outside_evaluator).volatile(),
     internal("collation_key", collation_key),
 ];
 
@@ -76,6 +80,10 @@ fn domain_check(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
         [_, Value::Bool(false), _, constraint] => Err(domain_violation(text(arguments, 2)?, constraint.as_text())),
         _ => Ok(arguments.first().cloned().unwrap_or(Value::Null)),
     }
+}
+
+fn outside_evaluator(_: &Call<'_>, _: &[Value]) -> Result<Value> {
+    Err(Error::internal("the check of an array's elements was taken apart"))
 }
 
 fn domain_violation(domain: &str, constraint: Option<&str>) -> Error {
