@@ -53,6 +53,10 @@ impl Lookup {
         Lookup { mode: Mode::Replaying(stored.clone()), ..Lookup::default() }
     }
 
+    pub fn tracing(stored: &StoredSql) -> Lookup {
+        Lookup { trace: Some(RefCell::default()), only_describes: true, ..Lookup::replaying(stored) }
+    }
+
     pub fn replayed(&self) -> Option<&Meanings> {
         if let Mode::Replaying(stored) = &self.mode { Some(stored.meanings()) } else { None }
     }

@@ -16,19 +16,17 @@ use crate::{
     catalog::{Column, StoredSql, Table},
     error::{Error, Result},
     sql::{
+        deparse::Trace,
         expr::{
             self, Context, Expr,
             function::{self, Function, Volatility, type_name},
             operator, resolve,
         },
-        parse,
+        parse::{self, SourceText, Visited},
         plan::{Field, expressions},
     },
 };
-use sqlparser::{
-    ast::{self, Visit, Visitor},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
 use std::ops::ControlFlow;
 
 /// What the columns of a stored expression are. Their positions in the bound expression are those of stored rows.
@@ -156,8 +154,9 @@ pub fn bind_stored(stored: &StoredSql, row: Row<'_>, to: Option<DataType>, conte
 /// Checks the query of a view and records what its names mean. Also gives its columns.
 pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, Vec<Field>)> {
     let stored = parse::with_query(text, |tree, source| {
-        if let ControlFlow::Break(error) = (*tree).visit(&mut ReadsOnly) {
-            return Err(error);
+        if contains(tree, |node| matches!(node, Visited::Statement)) {
+            let message = "views must not contain data-modifying statements in WITH";
+            return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
         }
         let mut binder =
             Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
@@ -166,6 +165,31 @@ pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, 
         Ok((StoredSql::new(text, binder.lookup.take_meanings()), fields))
     });
     stored.map_err(Error::without_position)
+}
+
+/// Binds the tree of a stored expression for the deparser.
+pub(in crate::sql) fn trace_expression(
+    stored: &StoredSql,
+    tree: &ast::Expr,
+    source: &SourceText,
+    (row, to): (Row<'_>, Option<DataType>),
+    context: &BindContext<'_>,
+) -> Result<(Trace, Expr)> {
+    let mut binder = Binder { lookup: Lookup::tracing(stored), ..Binder::new(context, source) };
+    let bound = binder.over_row(tree, row, to)?;
+    Ok((binder.lookup.trace.take().unwrap_or_default().into_inner(), bound))
+}
+
+/// The same for a stored query.
+pub(in crate::sql) fn trace_query(
+    stored: &StoredSql,
+    tree: &ast::Query,
+    source: &SourceText,
+    context: &BindContext<'_>,
+) -> Result<Trace> {
+    let mut binder = Binder { lookup: Lookup::tracing(stored), ..Binder::new(context, source) };
+    binder.query(tree)?;
+    Ok(binder.lookup.trace.take().unwrap_or_default().into_inner())
 }
 
 /// The columns of a query that is about to run.
@@ -187,8 +211,11 @@ fn store(
     context: &BindContext<'_>,
 ) -> Result<(StoredSql, Expr)> {
     let stored = parse::with_expression(text, |tree, source| {
-        if let ControlFlow::Break(error) = tree.visit(&mut Admissible(purpose)) {
-            return Err(error);
+        if contains(tree, |node| matches!(node, Visited::Query)) {
+            return Err(Error::new(
+                SqlState::FEATURE_NOT_SUPPORTED,
+                format!("cannot use subquery in {}", purpose.name()),
+            ));
         }
         let mut binder =
             Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
@@ -200,6 +227,7 @@ fn store(
             (None, Some((column, to))) => binder.assign_stored(bound, purpose, column, to)?,
             (None, None) => binder.settle(bound, Span::empty())?,
         };
+        binder.refuse_parameters()?;
         if !binder.subplans.is_empty() {
             return Err(Error::unsupported(format_args!("this function in a {}", purpose.name())));
         }
@@ -277,8 +305,10 @@ impl Binder<'_> {
     pub(super) fn over_row(&mut self, tree: &ast::Expr, row: Row<'_>, to: Option<DataType>) -> Result<Expr> {
         let mut namespace = namespace(row, self.lookup.replayed().map_or(&[], |meanings| &meanings.row));
         // The table may have had another name, or the expression may have been copied from another.
-        if let (Row::Table(_), [table]) = (row, namespace.tables.as_mut_slice()) {
-            let _ = tree.visit(&mut Qualifier(&mut table.name));
+        if let (Row::Table(_), [table]) = (row, namespace.tables.as_mut_slice())
+            && let Some(name) = qualifier(tree)
+        {
+            table.name = name;
         }
         let bound = self.expression(tree, Scope { namespace: &namespace, clause: Clause::Default })?;
         match to {
@@ -309,50 +339,20 @@ impl Binder<'_> {
     }
 }
 
-/// Refuses subqueries and parameters.
-struct Admissible(Purpose);
-
-impl Visitor for Admissible {
-    type Break = Error;
-
-    fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<Error> {
-        let message = format!("cannot use subquery in {}", self.0.name());
-        ControlFlow::Break(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
-    }
-
-    fn pre_visit_value(&mut self, value: &ast::ValueWithSpan) -> ControlFlow<Error> {
-        match &value.value {
-            ast::Value::Placeholder(name) if name.bytes().skip(1).all(|byte| byte.is_ascii_digit()) => {
-                ControlFlow::Break(Error::new(SqlState::UNDEFINED_PARAMETER, format!("there is no parameter {name}")))
-            }
-            _ => ControlFlow::Continue(()),
-        }
-    }
+/// Whether a tree has a node that `test` picks.
+fn contains(tree: &impl ast::Visit, test: fn(&Visited<'_>) -> bool) -> bool {
+    parse::visit(tree, &mut |node| if test(&node) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        .is_break()
 }
 
-/// Refuses INSERT, UPDATE and DELETE.
-struct ReadsOnly;
-
-impl Visitor for ReadsOnly {
-    type Break = Error;
-
-    fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<Error> {
-        let message = "views must not contain data-modifying statements in WITH";
-        ControlFlow::Break(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message))
-    }
-}
-
-/// Finds the name that qualifies the columns of an expression over one table.
-struct Qualifier<'n>(&'n mut String);
-
-impl Visitor for Qualifier<'_> {
-    type Break = ();
-
-    fn pre_visit_expr(&mut self, tree: &ast::Expr) -> ControlFlow<()> {
-        let ast::Expr::CompoundIdentifier(parts) = tree else { return ControlFlow::Continue(()) };
-        if let [table, _] = parts.as_slice() {
-            *self.0 = crate::sql::names::fold(table);
+/// The name that qualifies the columns of an expression over one table.
+fn qualifier(tree: &ast::Expr) -> Option<String> {
+    let mut found = None;
+    let _ = parse::visit(tree, &mut |node| {
+        if let Visited::Expression(ast::Expr::CompoundIdentifier(parts)) = node {
+            found = parts.iter().nth_back(1).map(crate::sql::names::fold);
         }
-        ControlFlow::Break(())
-    }
+        ControlFlow::Continue(())
+    });
+    found
 }

@@ -1,7 +1,137 @@
 //! Stored SQL as text, in the form in which PostgreSQL prints it. ORMs and `pg_dump` parse that form.
+//!
+//! The stored text is parsed and bound again, and its syntax tree is printed with what the binder has found out ([`Trace`]): the
+//! present names of objects and columns, the values of literals, and the casts that were implied.
 
+mod call;
+mod constant;
+mod expression;
+mod from;
 mod names;
+mod query;
 mod trace;
 
+use super::{
+    BindContext,
+    access::Actor,
+    bind::stored::{Row, describe_query, trace_expression, trace_query},
+    parse::{self, SourceText},
+    plan::statistics::Unknown,
+};
+use crate::{
+    base::{ids::TableId, types::DataType},
+    catalog::{Meanings, StoredSql, View},
+    error::Result,
+};
 pub use names::Names;
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
 pub(in crate::sql) use trace::Trace;
+
+/// The state of printing one text.
+struct Printer<'a> {
+    names: Names<'a>,
+    trace: &'a Trace,
+    source: &'a SourceText,
+    meanings: &'a Meanings,
+    /// Every name in the text.
+    words: BTreeSet<String>,
+    /// The WITH queries in scope.
+    with_names: RefCell<Vec<String>>,
+    /// `None` in a query.
+    row: Option<Row<'a>>,
+    /// Leaves out the parentheses that PostgreSQL knows to be redundant.
+    is_pretty: bool,
+    /// The column at which the clauses of a nested query begin.
+    indent: Cell<usize>,
+}
+
+/// A stored expression, as `pg_get_expr` prints it. `to` is the type that it is assigned to.
+pub fn expression(
+    stored: &StoredSql,
+    row: Row<'_>,
+    to: Option<DataType>,
+    names: Names<'_>,
+    pretty: bool,
+) -> Result<String> {
+    with_context(names, |context| {
+        parse::with_expression(stored.text(), |tree, source| {
+            let (trace, bound) = trace_expression(stored, tree, source, (row, to), context)?;
+            Ok(Printer::new(stored, (&trace, source), Some(row), names, pretty).assigned(tree, &bound))
+        })
+    })
+}
+
+/// The query of a view, as `pg_get_viewdef` prints it.
+pub fn view(view: &View, names: Names<'_>, pretty: bool) -> Result<String> {
+    let columns: Vec<&str> = match names.catalog.table(TableId(view.oid)) {
+        Some(table) => table.live_columns().map(|(_, column)| column.name.as_str()).collect(),
+        None => view.columns.iter().map(|column| column.name.as_str()).collect(),
+    };
+    with_context(names, |context| {
+        let printed = parse::with_query(view.query.text(), |tree, source| {
+            let trace = trace_query(&view.query, tree, source, context)?;
+            Ok(Printer::new(&view.query, (&trace, source), None, names, pretty).query(tree, &columns))
+        })?;
+        // A dump must load, so a clause that the printer gets wrong is shown as it was written, if that still binds.
+        let binds = |text: &str| describe_query(text, context).is_ok_and(|fields| fields.len() == columns.len());
+        Ok(if binds(&printed) || !binds(view.query.text()) {
+            printed + ";"
+        } else {
+            format!(" {};", view.query.text())
+        })
+    })
+}
+
+/// Binding for printing needs no session: no privilege is checked, and no plan is made.
+fn with_context<T>(names: Names<'_>, work: impl FnOnce(&BindContext<'_>) -> T) -> T {
+    let Names { catalog, database, search_path, style } = names;
+    let (actor, settings) = (Actor::administrator(""), &|_: &str| None);
+    work(&BindContext {
+        catalog,
+        database,
+        search_path,
+        actor,
+        settings,
+        style,
+        fixes_clock: false,
+        statistics: &Unknown,
+    })
+}
+
+impl<'a> Printer<'a> {
+    fn new(
+        stored: &'a StoredSql,
+        (trace, source): (&'a Trace, &'a SourceText),
+        row: Option<Row<'a>>,
+        names: Names<'a>,
+        is_pretty: bool,
+    ) -> Printer<'a> {
+        let (meanings, words) = (stored.meanings(), parse::names_in(stored.text()));
+        Printer {
+            names,
+            trace,
+            source,
+            meanings,
+            words,
+            with_names: RefCell::default(),
+            row,
+            is_pretty,
+            indent: Cell::new(0),
+        }
+    }
+
+    /// A line break, and so many spaces beyond the present indentation.
+    fn line(&self, spaces: usize) -> String {
+        format!("\n{}", " ".repeat(self.indent.get() + spaces))
+    }
+
+    fn indented<T>(&self, by: usize, print: impl FnOnce() -> T) -> T {
+        self.indent.set(self.indent.get() + by);
+        let printed = crate::base::fiber::recurse(print);
+        self.indent.set(self.indent.get() - by);
+        printed
+    }
+}

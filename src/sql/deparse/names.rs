@@ -37,6 +37,11 @@ impl<'a> Names<'a> {
         self.search_path.iter().filter_map(|name| self.catalog.resolve_schema(self.database, name)).map(|it| it.id)
     }
 
+    /// Whether a schema is in the search path.
+    pub fn is_searched(&self, schema: SchemaId) -> bool {
+        self.searched().any(|searched| searched == schema)
+    }
+
     /// A table, index, view, sequence or composite type.
     pub fn relation(&self, oid: u32) -> Option<String> {
         let relation = self.catalog.relation_by_oid(oid)?;

@@ -61,11 +61,11 @@ use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use tokens::{OddNames, Tokens};
 
 pub(super) use deferred::{items, rows, with_expression_at};
-pub(super) use rewrite::{CONFLICT_PREDICATE, LIKE_CLAUSE};
+pub(super) use rewrite::LIKE_CLAUSE;
 pub use script::Script;
 pub use source::Source as SourceText;
 pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};
-pub(super) use walk::walk;
+pub(super) use walk::{Visited, visit, walk};
 pub use weight::{kept_bytes, memory_bytes, text_bytes_max};
 
 /// Stack for a statement, and for one that nests deeply: trees are built, bound and dropped by recursion. Grammar that was compiled
@@ -94,6 +94,8 @@ pub enum Tree {
     Access(Arc<AccessStatement>),
     /// A statement that only edits the catalog.
     Edit(Arc<dyn CatalogEdit>),
+    /// DO or CALL.
+    Routine(Box<routine::RoutineTree>),
     Utility(UtilityTree),
     Explain(ExplainTree),
     Copy(Box<CopyTree>),
@@ -246,16 +248,16 @@ pub fn with_expression<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source) -> 
 }
 
 /// Parses a stored query, and shows it to `walk`, which recurses over it.
-pub fn with_query<T>(text: &str, walk: impl FnOnce(&mut ast::Query, &Source) -> Result<T>) -> Result<T> {
+pub fn with_query<T>(text: &str, walk: impl FnOnce(&ast::Query, &Source) -> Result<T>) -> Result<T> {
     let source = Source::new(text);
     let tokens = tokens::read(&source, &mut Scanner::new(text, 0..text.len()))?;
-    let (mut tree, height) = dialect::parse(&source, tokens, |dialect, parser| {
+    let (tree, height) = dialect::parse(&source, tokens, |dialect, parser| {
         utility::Reader { source: &source, dialect, parser, end: None }.checked(Parser::parse_query)
     })?;
     let source = &source;
     on_stack(height.is_deep(), move || match height.is_deep() {
         true => Err(crate::sql::expr::too_deep()),
-        false => walk(&mut tree, source),
+        false => walk(&tree, source),
     })
 }
 

@@ -12,6 +12,8 @@ const GROUPS: &[Group] = &[
     super::objects::statement,
     super::types::statement,
     super::sequence::statement,
+    super::routine::statement,
+    super::trigger::statement,
 ];
 
 /// `None` if no group knows the statement.

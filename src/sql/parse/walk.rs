@@ -45,3 +45,36 @@ pub fn walk<V: VisitorMut>(tree: &mut impl VisitMut, visitor: &mut V) -> Control
     let _ = tree.visit(&mut Erased(&mut forward));
     outcome
 }
+
+/// What [`visit`] meets.
+pub enum Visited<'t> {
+    Expression(&'t ast::Expr),
+    ExpressionEnd,
+    Query,
+    Statement,
+}
+
+/// The same for a tree that is only read.
+pub fn visit(tree: &impl ast::Visit, visitor: &mut dyn FnMut(Visited<'_>) -> ControlFlow<()>) -> ControlFlow<()> {
+    struct Reading<'v>(&'v mut dyn FnMut(Visited<'_>) -> ControlFlow<()>);
+    impl ast::Visitor for Reading<'_> {
+        type Break = ();
+
+        fn pre_visit_expr(&mut self, node: &ast::Expr) -> ControlFlow<()> {
+            (self.0)(Visited::Expression(node))
+        }
+
+        fn post_visit_expr(&mut self, _: &ast::Expr) -> ControlFlow<()> {
+            (self.0)(Visited::ExpressionEnd)
+        }
+
+        fn pre_visit_query(&mut self, _: &ast::Query) -> ControlFlow<()> {
+            (self.0)(Visited::Query)
+        }
+
+        fn pre_visit_statement(&mut self, _: &ast::Statement) -> ControlFlow<()> {
+            (self.0)(Visited::Statement)
+        }
+    }
+    ast::Visit::visit(tree, &mut Reading(visitor))
+}

@@ -1,0 +1,176 @@
+//! FROM, and the names of the columns that it offers.
+
+use super::{Printer, expression::Piece, trace::TracedColumn};
+use crate::{
+    base::ids::{ColumnId, TableId},
+    sql::{
+        bind::{lookup::recorded, stored::Row},
+        expr::Expr,
+        names::{fold, quote},
+    },
+};
+use sqlparser::ast::{self, JoinConstraint, JoinOperator, TableFactor};
+
+impl Printer<'_> {
+    /// A name in an expression.
+    pub(super) fn column(&self, parts: &[ast::Ident], bound: Option<&Expr>) -> Piece {
+        let traced = parts.first().and_then(|first| self.trace.columns_at(first.span.start).first());
+        Piece::atom(match (traced, parts) {
+            (Some(column), _) => self.traced(column).0,
+            (None, [table]) if bound.is_some_and(|bound| bound.data_type().kind.is_row()) => {
+                format!("{}.*", self.whole_row(Some(table)))
+            }
+            (None, _) => parts.iter().map(|part| quote(&fold(part))).collect::<Vec<_>>().join("."),
+        })
+    }
+
+    /// A column as it is to be written now, and its name alone.
+    pub(super) fn traced(&self, column: &TracedColumn) -> (String, String) {
+        let name = self.present_name(column).unwrap_or(&column.name).to_owned();
+        let qualifier = match (self.row, &column.table) {
+            (Some(Row::Value(_)), _) => return ("VALUE".to_owned(), name),
+            (Some(Row::None | Row::Table(_)), _) | (_, None) => String::new(),
+            (Some(Row::OldNew(_)), Some(table)) => format!("{table}."),
+            (None, Some(table)) => format!("{}.", quote(self.exposed(table))),
+        };
+        (qualifier + &quote(&name), name)
+    }
+
+    /// `None` if the name is not that of a column of a table or view, but an alias.
+    fn present_name(&self, column: &TracedColumn) -> Option<&str> {
+        let (oid, number) = column.origin?;
+        let id = ColumnId(number.checked_sub(1)?);
+        if let Some(Row::Table(table) | Row::OldNew(table)) = self.row {
+            return Some(&table.columns.get(usize::from(id.0))?.name);
+        }
+        let (_, recorded) = self.meanings.columns.iter().find(|(relation, _)| *relation == oid)?;
+        recorded.iter().find(|(it, name)| *it == id && *name == column.name)?;
+        match self.names.catalog.table(TableId(oid)) {
+            Some(table) => Some(&table.columns.get(usize::from(id.0))?.name),
+            None => Some(&self.names.catalog.view(oid)?.columns.get(usize::from(id.0))?.name),
+        }
+    }
+
+    /// The name that an item of FROM goes by now. That of a renamed relation follows it, unless the text uses the new name.
+    fn exposed<'n>(&'n self, written: &'n str) -> &'n str {
+        let relation = self.meanings.relations.iter().find(|it| it.name == written);
+        let present = relation.and_then(|it| self.names.catalog.schema_and_name(it.oid)).map(|(_, name)| name);
+        present.filter(|name| !self.words.contains(*name)).unwrap_or(written)
+    }
+
+    /// The qualifier of `t.*`.
+    pub(super) fn whole_row(&self, table: Option<&ast::Ident>) -> String {
+        let written = table.map(fold).unwrap_or_default();
+        match self.row {
+            Some(Row::Table(table)) => quote(&table.name),
+            Some(_) => written,
+            None => quote(self.exposed(&written)),
+        }
+    }
+
+    /// An item of FROM with its joins.
+    pub(super) fn joins(&self, item: &ast::TableWithJoins) -> String {
+        let mut text = self.factor(&item.relation);
+        for join in &item.joins {
+            let (kind, constraint) = match &join.join_operator {
+                JoinOperator::Join(constraint) | JoinOperator::Inner(constraint) => ("JOIN", constraint),
+                JoinOperator::Left(constraint) | JoinOperator::LeftOuter(constraint) => ("LEFT JOIN", constraint),
+                JoinOperator::Right(constraint) | JoinOperator::RightOuter(constraint) => ("RIGHT JOIN", constraint),
+                JoinOperator::FullOuter(constraint) => ("FULL JOIN", constraint),
+                _ => ("CROSS JOIN", &JoinConstraint::None),
+            };
+            let (natural, condition) = match constraint {
+                JoinConstraint::On(tree) if self.is_pretty => ("", format!(" ON {}", self.expression(tree, None).text)),
+                JoinConstraint::On(tree) => ("", format!(" ON ({})", self.expression(tree, None).text)),
+                JoinConstraint::Using(names) => {
+                    ("", format!(" USING ({})", names.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")))
+                }
+                JoinConstraint::Natural => ("NATURAL ", String::new()),
+                JoinConstraint::None => ("", String::new()),
+            };
+            let line = format!("\n{}", " ".repeat(self.indent.get().saturating_sub(3)));
+            text += &format!("{line}{natural}{kind} {}{condition}", self.factor(&join.relation));
+            if !self.is_pretty {
+                text = format!("({text})");
+            }
+        }
+        text
+    }
+
+    fn factor(&self, factor: &TableFactor) -> String {
+        let ordinality = |is_numbered: &bool| if *is_numbered { " WITH ORDINALITY" } else { "" };
+        let lateral = |is_lateral: &bool| if *is_lateral { "LATERAL " } else { "" };
+        let call = |name: &ast::ObjectName, arguments: &[ast::FunctionArg]| {
+            let (name, routine) = self.function_name(name);
+            format!("{name}({})", self.argument_list(arguments, routine, None))
+        };
+        let (text, alias) = match factor {
+            TableFactor::Table { name, alias, args: None, sample, .. } => {
+                let sample = match sample {
+                    Some(ast::TableSampleKind::BeforeTableAlias(it) | ast::TableSampleKind::AfterTableAlias(it)) => {
+                        format!(" {it}")
+                    }
+                    None => String::new(),
+                };
+                return self.relation(name, alias.as_ref()) + &sample;
+            }
+            TableFactor::Table { name, alias, args: Some(arguments), with_ordinality, .. } => {
+                (call(name, &arguments.args) + ordinality(with_ordinality), alias)
+            }
+            TableFactor::Function { lateral: is_lateral, name, args, with_ordinality, alias } => {
+                (format!("{}{}{}", lateral(is_lateral), call(name, args), ordinality(with_ordinality)), alias)
+            }
+            TableFactor::UNNEST { alias, array_exprs, with_ordinality, .. } => {
+                let arrays: Vec<String> = array_exprs.iter().map(|array| self.expression(array, None).text).collect();
+                (format!("unnest({}){}", arrays.join(", "), ordinality(with_ordinality)), alias)
+            }
+            TableFactor::Derived { lateral: is_lateral, subquery, alias, .. } => {
+                (format!("{}{}", lateral(is_lateral), self.subquery(subquery)), alias)
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } if self.is_pretty => {
+                (format!("({})", self.indented(0, || self.joins(table_with_joins))), alias)
+            }
+            TableFactor::NestedJoin { table_with_joins, alias } => {
+                (self.indented(0, || self.joins(table_with_joins)), alias)
+            }
+            other => return self.generic(other, 0),
+        };
+        text + &alias.iter().map(|alias| format!(" {}", self.alias(alias))).collect::<String>()
+    }
+
+    fn relation(&self, written: &ast::ObjectName, alias: Option<&ast::TableAlias>) -> String {
+        let mut parts: Vec<String> = written.0.iter().filter_map(|part| part.as_ident()).map(fold).collect();
+        let (name, schema) = (parts.pop().unwrap_or_default(), parts.pop());
+        let is_with_query = schema.is_none() && self.with_names.borrow().contains(&name);
+        let oid =
+            recorded(&self.meanings.relations, schema.as_deref(), &name).first().copied().filter(|_| !is_with_query);
+        let (text, own) =
+            match oid.and_then(|oid| self.names.relation(oid).zip(self.names.catalog.schema_and_name(oid))) {
+                Some((text, (_, present))) => (text, present),
+                None => match schema.filter(|schema| schema != "pg_catalog") {
+                    Some(schema) => (format!("{}.{}", quote(&schema), quote(&name)), name.as_str()),
+                    None => (quote(&name), name.as_str()),
+                },
+            };
+        match alias {
+            Some(alias) => format!("{text} {}", self.alias(alias)),
+            None if self.exposed(&name) != own => format!("{text} {}", quote(self.exposed(&name))),
+            None => text,
+        }
+    }
+
+    fn alias(&self, alias: &ast::TableAlias) -> String {
+        quote(self.exposed(&fold(&alias.name))) + &self.alias_columns(alias)
+    }
+
+    /// `(a, b)`, with types for a function that returns records; empty if the alias has no columns.
+    pub(super) fn alias_columns(&self, alias: &ast::TableAlias) -> String {
+        let column = |column: &ast::TableAliasColumnDef| {
+            let declared = column.data_type.as_ref().and_then(|tree| self.written_type(tree));
+            quote(&fold(&column.name))
+                + &declared.map(|it| format!(" {}", self.names.declared_type(it))).unwrap_or_default()
+        };
+        let columns: Vec<String> = alias.columns.iter().map(column).collect();
+        if columns.is_empty() { String::new() } else { format!("({})", columns.join(", ")) }
+    }
+}

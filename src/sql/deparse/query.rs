@@ -1,0 +1,205 @@
+//! Queries, with PostgreSQL's line breaks and indentation.
+
+use super::{
+    Printer,
+    constant::{is_untyped, unnested},
+};
+use crate::sql::{
+    bind::output_name,
+    names::{fold, quote},
+};
+use sqlparser::ast::{self, SelectItem, SetExpr, Spanned};
+
+/// The indentation of a nested query.
+const LEVEL: usize = 8;
+
+/// An item of a select list.
+struct Output {
+    text: String,
+    /// The name that the stored text knows it by.
+    name: String,
+    /// The name that it gets without AS, if it is a column.
+    implied: Option<String>,
+    is_constant: bool,
+}
+
+impl Printer<'_> {
+    /// A query in parentheses.
+    pub(super) fn subquery(&self, query: &ast::Query) -> String {
+        format!("({})", self.query(query, &[]))
+    }
+
+    /// `columns` replace the names of its first outputs.
+    pub(super) fn query(&self, query: &ast::Query, columns: &[&str]) -> String {
+        let visible = self.with_names.borrow().len();
+        let mut text = query.with.iter().map(|with| self.with(with)).collect::<String>();
+        let (body, outputs) = self.body(&query.body, columns, false);
+        text += &body;
+        if let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), .. }) = &query.order_by {
+            let is_select = matches!(*query.body, SetExpr::Select(_));
+            let keys: Vec<String> =
+                self.indented(LEVEL, || keys.iter().map(|key| self.sort_key(key, &outputs, is_select)).collect());
+            text += &format!("{}ORDER BY {}", self.line(2), keys.join(", "));
+        }
+        match &query.limit_clause {
+            Some(ast::LimitClause::LimitOffset { limit, offset, .. }) => {
+                let clauses = [("OFFSET", offset.as_ref().map(|offset| &offset.value)), ("LIMIT", limit.as_ref())];
+                for (keyword, count) in clauses.into_iter().filter_map(|(keyword, count)| Some((keyword, count?))) {
+                    text += &format!("{}{keyword} {}", self.line(1), self.expression(count, None).text);
+                }
+            }
+            Some(other) => text += &other.to_string(),
+            None => {}
+        }
+        text.extend(query.fetch.iter().map(|fetch| self.line(1) + &self.generic(fetch, 0)));
+        text.extend(query.locks.iter().map(|lock| self.line(1) + &lock.to_string()));
+        self.with_names.borrow_mut().truncate(visible);
+        text
+    }
+
+    fn with(&self, with: &ast::With) -> String {
+        let name = |cte: &ast::Cte| fold(&cte.alias.name);
+        self.with_names.borrow_mut().extend(with.cte_tables.iter().filter(|_| with.recursive).map(name));
+        let define = |cte: &ast::Cte| {
+            let materialized = cte.materialized.iter().map(|it| format!("{it} ")).collect::<String>();
+            let (line, query) = self.indented(LEVEL, || (self.line(0), self.query(&cte.query, &[])));
+            self.with_names.borrow_mut().push(name(cte));
+            format!("{}{} AS {materialized}({line}{query}{line})", quote(&name(cte)), self.alias_columns(&cte.alias))
+        };
+        let definitions: Vec<String> = with.cte_tables.iter().map(define).collect();
+        format!(" WITH {}{}{}", if with.recursive { "RECURSIVE " } else { "" }, definitions.join(", "), self.line(0))
+    }
+
+    /// Also gives the outputs, or those of the leftmost operand. In an operand an untyped literal takes the type of its column.
+    fn body(&self, body: &SetExpr, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
+        match body {
+            SetExpr::Select(select) => self.select(select, columns, is_operand),
+            SetExpr::Query(query) => (format!("({})", self.indented(0, || self.query(query, columns))), Vec::new()),
+            SetExpr::SetOperation { left, op, set_quantifier, right } => {
+                let (left, outputs) = self.indented(0, || self.body(left, columns, true));
+                let (right, _) = self.indented(0, || self.body(right, columns, true));
+                let all = if *set_quantifier == ast::SetQuantifier::All { " ALL" } else { "" };
+                (format!("{left}{0}{op}{all}{0}{right}", self.line(0)), outputs)
+            }
+            SetExpr::Values(values) => {
+                let row = |row: &ast::Parens<Vec<ast::Expr>>| {
+                    let items: Vec<String> = row.content.iter().map(|item| self.expression(item, None).text).collect();
+                    let text = items.join(",");
+                    // A part of a long list comes with its own parentheses.
+                    let is_part = matches!(row.content.as_slice(), [ast::Expr::Value(it)] if matches!(it.value, ast::Value::Placeholder(_)));
+                    if is_part { text } else { format!("({text})") }
+                };
+                (format!(" VALUES {}", values.rows.iter().map(row).collect::<Vec<_>>().join(", ")), Vec::new())
+            }
+            other => (format!(" {other}"), Vec::new()),
+        }
+    }
+
+    fn select(&self, select: &ast::Select, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
+        let nested = |print: &dyn Fn() -> Vec<String>, separator: &str| self.indented(LEVEL, print).join(separator);
+        let outputs: Vec<Output> =
+            self.indented(LEVEL, || select.projection.iter().flat_map(|it| self.outputs(it, is_operand)).collect());
+        let keys =
+            |trees: &[ast::Expr]| nested(&|| trees.iter().map(|tree| self.key(tree, &outputs, true)).collect(), ", ");
+        let mut text = match &select.distinct {
+            Some(ast::Distinct::On(trees)) => format!(" SELECT DISTINCT ON ({})", keys(trees)),
+            Some(ast::Distinct::Distinct) => " SELECT DISTINCT".to_owned(),
+            _ => " SELECT".to_owned(),
+        };
+        for (position, output) in outputs.iter().enumerate() {
+            let name = columns.get(position).copied().unwrap_or(&output.name);
+            let is_named = output.implied.as_deref() == Some(name) || output.text.ends_with('*');
+            let alias = if is_named { String::new() } else { format!(" AS {}", quote(name)) };
+            let start = match (position, output.text.starts_with('\n')) {
+                (_, true) => String::new(),
+                (0, false) => " ".to_owned(),
+                (_, false) => self.line(4),
+            };
+            text += &format!("{}{start}{}{alias}", if position > 0 { "," } else { "" }, output.text);
+        }
+        let condition =
+            |tree: &Option<ast::Expr>| nested(&|| tree.iter().map(|it| self.expression(it, None).text).collect(), "");
+        let groups = match &select.group_by {
+            ast::GroupByExpr::Expressions(trees, _) => keys(trees),
+            ast::GroupByExpr::All(_) => String::new(),
+        };
+        let from = nested(&|| select.from.iter().map(|item| self.joins(item)).collect(), &format!(",{}", self.line(4)));
+        let windows = nested(&|| select.named_window.iter().map(|window| self.generic(window, 0)).collect(), ", ");
+        let clauses = [
+            (3, "FROM", from),
+            (2, "WHERE", condition(&select.selection)),
+            (2, "GROUP BY", groups),
+            (1, "HAVING", condition(&select.having)),
+            (2, "WINDOW", windows),
+        ];
+        for (spaces, keyword, clause) in clauses.into_iter().filter(|(_, _, clause)| !clause.is_empty()) {
+            text += &format!("{}{keyword} {clause}", self.line(spaces));
+        }
+        (text, outputs)
+    }
+
+    fn outputs(&self, item: &SelectItem, is_operand: bool) -> Vec<Output> {
+        let star = |start, written: String| {
+            let column = |column| {
+                let (text, implied) = self.traced(column);
+                Output { text, name: column.name.clone(), implied: Some(implied), is_constant: false }
+            };
+            match self.trace.columns_at(start) {
+                [] => vec![Output { text: written, name: String::new(), implied: None, is_constant: false }],
+                columns => columns.iter().map(column).collect(),
+            }
+        };
+        let (tree, name) = match item {
+            SelectItem::UnnamedExpr(tree) => (tree, output_name::of(tree)),
+            SelectItem::ExprWithAlias { expr, alias } => (expr, fold(alias)),
+            SelectItem::Wildcard(options) => return star(options.wildcard_token.0.span.start, "*".to_owned()),
+            SelectItem::QualifiedWildcard(ast::SelectItemQualifiedWildcardKind::ObjectName(table), _) => {
+                return star(table.span().start, format!("{table}.*"));
+            }
+            other => return star(sqlparser::tokenizer::Location::new(0, 1), self.generic(other, 0)),
+        };
+        let first = match unnested(tree) {
+            ast::Expr::QualifiedWildcard(table, _) => return star(table.span().start, format!("{table}.*")),
+            ast::Expr::Identifier(first) => Some(first),
+            ast::Expr::CompoundIdentifier(parts) => parts.first(),
+            _ => None,
+        };
+        let implied =
+            first.and_then(|first| self.trace.columns_at(first.span.start).first()).map(|it| self.traced(it).1);
+        let text = if is_operand { self.expression(tree, None) } else { self.settled(tree) }.text;
+        // A whole row that is an output must not be expanded.
+        let text = if first.is_some() { text.trim_end_matches(".*").to_owned() } else { text };
+        let is_constant = is_untyped(tree) || matches!(unnested(tree), ast::Expr::Value(_) | ast::Expr::UnaryOp { .. });
+        vec![Output { text, name, implied, is_constant }]
+    }
+
+    /// A key of GROUP BY, DISTINCT ON or ORDER BY. One that names an output is replaced by it, since outputs may be renamed.
+    fn key(&self, tree: &ast::Expr, outputs: &[Output], is_of_select: bool) -> String {
+        let position = match tree {
+            ast::Expr::Identifier(name) if self.trace.columns_at(name.span.start).is_empty() => {
+                outputs.iter().position(|output| output.name == fold(name))
+            }
+            ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Number(number, _), .. }) => {
+                number.parse::<usize>().ok().and_then(|number| number.checked_sub(1))
+            }
+            _ => None,
+        };
+        match position.map(|position| (position, outputs.get(position))) {
+            Some((_, Some(output))) if is_of_select && !output.is_constant && !output.text.ends_with('*') => {
+                if output.implied.is_some() || output.text.starts_with('(') {
+                    output.text.clone()
+                } else {
+                    format!("({})", output.text)
+                }
+            }
+            Some((position, _)) => (position + 1).to_string(),
+            None => self.expression(tree, None).text,
+        }
+    }
+
+    fn sort_key(&self, key: &ast::OrderByExpr, outputs: &[Output], is_of_select: bool) -> String {
+        let options = key.options.to_string();
+        let options = options.replace(" ASC", "").replace("DESC NULLS FIRST", "DESC");
+        self.key(&key.expr, outputs, is_of_select) + if options == " NULLS LAST" { "" } else { &options }
+    }
+}
