@@ -108,6 +108,10 @@ impl Backend for Session {
         Session::take_notices(self)
     }
 
+    fn inbox(&self) -> Option<Rc<crate::kv::Inbox>> {
+        Session::inbox(self)
+    }
+
     fn watcher(&self) -> coordinator::Watcher {
         Session::watcher(self)
     }
