@@ -79,6 +79,7 @@ pub struct Connection {
     pub activity: Rc<SessionActivity>,
     pub advisory: AdvisoryLocks,
     pub listening: Listening,
+    pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,
     /// Under SERIALIZABLE: the storages of the running statement and of those within it.
@@ -129,6 +130,7 @@ impl Connection {
             activity,
             advisory: AdvisoryLocks::default(),
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
+            temporary: Default::default(),
             definer: None,
             statement_storages: BTreeSet::new(),
             core,
@@ -167,6 +169,8 @@ impl Connection {
         let is_limited = actor.role != RoleId::NOBODY && !catalog.roles().is_superuser(actor.role);
         let usable: Option<Vec<String>> = is_limited.then(|| path.iter().filter(is_usable).cloned().collect());
         let search_path = usable.as_deref().unwrap_or(path);
+        let with_temporary = self.temporary.search_path(catalog, self.database, search_path);
+        let search_path = with_temporary.as_deref().unwrap_or(search_path);
         work(Scope { actor, database: self.database, search_path, style: self.settings.style() })
     }
 
@@ -218,6 +222,9 @@ impl Connection {
             open.kv.set_session(self.process_id);
             open.kv.set_level(self.settings.level());
             open.kv.recorder().set_statement_storages(&self.statement_storages);
+            if self.temporary.acts_on_commit() {
+                open.kv.forbid_one_hop_commit();
+            }
             self.advisory.attach(self.core.shard.kv(), &mut open);
             self.activity.begin_transaction(open.kv.id(), open.started_micros);
             open
