@@ -314,6 +314,7 @@ impl<'a> Binder<'a> {
             Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
             Tree::Edit(statement) => Ok(Bound::Define(super::define::Define::Edit(statement.clone()))),
             Tree::Routine(tree) => self.routine_statement(tree).map(Bound::Query),
+            Tree::Table(statement) => self.table_statement(statement).map(Bound::Define),
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),
@@ -329,7 +330,6 @@ impl<'a> Binder<'a> {
             ast::Statement::Insert(insert) => self.insert(insert),
             ast::Statement::Update(update) => self.update(update),
             ast::Statement::Delete(delete) => self.delete(delete),
-            ast::Statement::Truncate(truncate) => self.truncate(truncate).map(Bound::Define),
             ast::Statement::Savepoint { name } => {
                 Ok(Bound::Utility(super::utility::Utility::Savepoint(super::names::fold(name))))
             }

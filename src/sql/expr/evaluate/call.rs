@@ -24,6 +24,9 @@ use std::borrow::Cow;
 
 impl<'a> Evaluator<'a, '_> {
     pub(super) fn call(&self, function: Function, arguments: &[Expr], data_type: DataType) -> Result<Operand<'a>> {
+        if let Some(checked) = self.checked_elements(function, arguments) {
+            return checked;
+        }
         if is_strict(function) && arguments.iter().any(|argument| self.is_null_constant(argument)) {
             return Ok(Operand::Constant(Value::Null));
         }
