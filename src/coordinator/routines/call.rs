@@ -86,7 +86,7 @@ pub async fn fire(
             let mut values = values.into_iter();
             facts.style.types.build_row(row_type, |_| Ok(values.next().unwrap_or(Value::Null)))
         });
-        Ok(Typed { value: built.transpose()?.unwrap_or(Value::Null), data_type: row_type })
+        Ok::<_, Error>(Typed { value: built.transpose()?.unwrap_or(Value::Null), data_type: row_type })
     };
     let (trigger, name) = (call.trigger, |name: &str| Typed::of(Value::text(name), TypeKind::Name));
     let count = trigger.arguments.len();
