@@ -163,7 +163,8 @@ impl Coordinator {
     /// Begins a session of somebody who has logged in. It also fails without CONNECT on the database (42501), and when the role
     /// has as many sessions as it may (53300).
     pub fn open_session_as(&self, principal: &Principal, startup: Startup) -> Result<Session> {
-        Connection::open(self.0.clone(), principal, startup).map(Session::new).inspect_err(|error| {
+        let opened = Connection::open(self.0.clone(), principal, startup);
+        opened.inspect(|it| it.activity.note_settings(&it.settings)).map(Session::new).inspect_err(|error| {
             if principal.0.is_some() {
                 self.access().audit(principal, AuditKind::LoginFailed, error.message());
             }

@@ -37,6 +37,11 @@ pub(crate) fn version() -> &'static str {
     &current().version
 }
 
+/// The names of all zones.
+pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+    current().zones.iter().map(|zone| zone.name.as_str())
+}
+
 /// A zone by its name in any case.
 pub(super) fn find(name: &str) -> Option<(&'static Rules, &'static TimeZone)> {
     let zones = &current().zones;

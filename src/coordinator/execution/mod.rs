@@ -3,6 +3,7 @@
 //! An [`Execution`] is what INSERT, UPDATE, DELETE, COPY, DDL and ANALYZE are given. It knows no prepared statements and no
 //! portals, and it neither retries a statement nor ends an explicit transaction: the session does that.
 
+pub(crate) mod backend;
 pub mod catch_up;
 pub mod explain;
 mod followers;
@@ -20,6 +21,7 @@ pub mod point;
 pub mod sample;
 pub(crate) mod sequences;
 pub mod stamp;
+pub(crate) mod statistics_views;
 pub mod subplans;
 pub(crate) mod utility;
 mod views;

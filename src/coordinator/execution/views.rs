@@ -1,6 +1,6 @@
 //! Scans of system relations, and the rows of the views of schema `system`, whose columns are in `sql/system/placement.rs`.
 
-use super::multi_views;
+use super::{multi_views, statistics_views};
 use crate::{
     base::{
         batch::Batch,
@@ -52,17 +52,24 @@ impl ViewScan {
 
     async fn batches(&self, core: &Core, held: &mut Held) -> Result<Vec<Batch>> {
         let (relation, session) = (system::find(&self.relation)?, &self.context.session);
-        if relation.schema == system::placement::SCHEMA {
-            let reader = (session.database_id, session.current_role());
-            let rows = rows(core, relation.name, &session.catalog, reader, held).await?;
-            return Ok(system::batches(relation.with_system_columns(rows), &self.columns, &self.types));
-        }
         let cached = core.system_rows.borrow().get(session, relation, &self.columns);
-        if let Some(batches) = cached {
+        // The values of sequences change without a change of the catalog.
+        if let Some(batches) = cached.filter(|_| relation.name != "pg_sequences") {
             return Ok(batches);
         }
-        let make = || Ok(relation.batches(&self.context));
+        let live = if relation.schema == system::placement::SCHEMA {
+            let reader = (session.database_id, session.current_role());
+            let rows = rows(core, relation.name, &session.catalog, reader, held).await?;
+            Some(rows.into_iter().map(system::row::Row::of).collect())
+        } else {
+            statistics_views::rows(core, relation, &self.columns, &self.context).await?
+        };
+        let is_live = live.is_some();
+        let make = || relation.batches(live.unwrap_or_else(|| relation.rows(&self.context)));
         let whole = core.shard.env().run_preemptible(make).await?;
+        if is_live {
+            return Ok(system::projected(&whole, &self.columns));
+        }
         Ok(core.system_rows.borrow_mut().insert(session, relation, whole, &self.columns))
     }
 }

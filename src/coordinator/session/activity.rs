@@ -137,7 +137,7 @@ fn own_objects(session: &Session) -> OwnObjects {
         row.into_iter().chain(plans).collect()
     });
     let cursors = session.portals.named().map(|(name, portal)| {
-        let [holdable, binary, scrollable] = [false, false, portal.scroll.is_some()].map(Value::Bool);
+        let [holdable, binary, scrollable] = [portal.hold.is_some(), false, portal.scroll.is_some()].map(Value::Bool);
         vec![Value::text(name), text(&portal.prepared), holdable, binary, scrollable, created(&portal.prepared)]
     });
     OwnObjects { prepared_statements: statements.collect(), cursors: cursors.collect() }

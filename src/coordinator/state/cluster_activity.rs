@@ -34,7 +34,7 @@ pub(super) fn answer(core: &Core, request: ActivityRequest) -> ActivityReport {
     if request.sessions {
         let sessions = core.session_activities().into_iter();
         let wanted = sessions.filter(|session| request.process_id == 0 || session.process_id == request.process_id);
-        report.sessions = wanted.map(|session| session.report(env)).collect();
+        report.sessions = wanted.map(|session| session.report(env)).filter(|session| session.database != 0).collect();
     }
     if request.statements {
         report.statements = activity.statements.report();
@@ -88,11 +88,6 @@ impl ClusterActivity {
             }
         }
         Ok(all)
-    }
-
-    /// The sessions of the cluster.
-    pub async fn of_sessions(core: &Core) -> Result<ClusterActivity> {
-        ClusterActivity::collect(core, ActivityRequest { sessions: true, ..ActivityRequest::default() }).await
     }
 
     pub fn sessions(&self) -> impl Iterator<Item = (Seat, &SessionReport)> {

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{Seat, ShardId, TabletId},
+        ids::{DatabaseId, RoleId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -90,6 +90,8 @@ pub struct Core {
     /// The open sessions, by their number on this node.
     sessions: RefCell<BTreeMap<u32, Canceller>>,
     next_session: Cell<u32>,
+    /// When the core began to serve, in microseconds since the Unix epoch.
+    pub started_micros: i64,
     /// The counters of the statistics views.
     pub activity: Activity,
     /// The rows of system relations that were made last.
@@ -115,13 +117,15 @@ impl Core {
     /// The shared state of a shard's core. It receives the cancel requests for the core's sessions.
     pub fn new(shard: Shard, metrics: Metrics) -> Rc<Core> {
         // A process id from before a restart should not name a new session.
-        let first_session = shard.env().wall_micros() as u32 & SESSION_MASK;
+        let started_micros = shard.env().wall_micros();
+        let first_session = started_micros as u32 & SESSION_MASK;
         let core = Rc::new(Core {
             shard,
             metrics,
             sessions: RefCell::default(),
             next_session: Cell::new(first_session),
 
+            started_micros,
             activity: Activity::default(),
             system_rows: RefCell::default(),
             live: Rc::default(),
@@ -218,8 +222,9 @@ impl Core {
         Ok(activity)
     }
 
+    /// Enters a job of the node itself, so that a shutdown cancels it. It has no database, and the views do not list it.
     pub fn register(&self, secret: i32, cancel: &Rc<Cancel>) -> i32 {
-        let (role, database) = (crate::base::ids::RoleId::ADMINISTRATOR, Default::default());
+        let (role, database) = (RoleId::ADMINISTRATOR, DatabaseId::default());
         let client = Client { role, user: String::new(), database, remote: String::new() };
         self.register_session(secret, cancel, client).map_or(0, |activity| activity.process_id)
     }

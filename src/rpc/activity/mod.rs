@@ -8,6 +8,25 @@ pub use generated::{
     ActivityReport, ActivityRequest, DatabaseReport, ScanReport, SessionReport, StatementReport, WriteReport,
 };
 
+impl SessionReport {
+    /// Its state, in the words of `pg_stat_activity`.
+    pub fn state(&self) -> &'static str {
+        match self.transaction {
+            _ if self.is_active => "active",
+            0 => "idle",
+            _ if self.has_failed => "idle in transaction (aborted)",
+            _ => "idle in transaction",
+        }
+    }
+}
+
+impl StatementReport {
+    /// The mean time of a call.
+    pub fn mean_ms(&self) -> f64 {
+        self.total_ms / self.calls.max(1) as f64
+    }
+}
+
 #[cfg(test)]
 mod tests {
     #[test]

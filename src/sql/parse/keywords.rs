@@ -85,6 +85,11 @@ fn entry(word: &str) -> Option<&'static Entry> {
     ENTRIES.binary_search_by_key(&word, |entry| entry.word).ok().and_then(|index| ENTRIES.get(index))
 }
 
+/// Every keyword with its category, and whether it names an output column only after AS.
+pub fn all() -> impl Iterator<Item = (&'static str, Category, bool)> {
+    ENTRIES.iter().map(|entry| (entry.word, entry.category, entry.needs_as))
+}
+
 /// The category of a word in lower case.
 pub fn category(word: &str) -> Category {
     entry(word).map_or(Category::Unreserved, |entry| entry.category)

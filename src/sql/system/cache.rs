@@ -3,7 +3,7 @@
 //! Reflection queries read the same relation in a subquery for each column of each table. Its rows depend only on the
 //! session's facts, which are replaced whenever the catalog, the role or a setting changes.
 
-use super::Relation;
+use super::{Relation, projected};
 use crate::{base::batch::Batch, sql::expr::SessionFacts};
 use std::{
     collections::BTreeMap,
@@ -58,12 +58,4 @@ impl Cache {
         }
         wanted
     }
-}
-
-fn projected(whole: &[Batch], columns: &[usize]) -> Vec<Batch> {
-    let project = |batch: &Batch| Batch {
-        rows: batch.rows,
-        columns: columns.iter().filter_map(|&column| batch.columns.get(column).cloned()).collect(),
-    };
-    whole.iter().map(project).collect()
 }

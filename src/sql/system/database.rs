@@ -1,131 +1,101 @@
-//! Databases and settings.
+//! Databases, settings and time zones.
 
 use super::{
-    OWNER_OID, Relation, View,
-    words::{BOOL, CHAR, INT4, NAME, NO, NULL, OID, TEXT, TEXT_ARRAY, YES, ZERO, text},
+    OWNER_OID, Provider, Viewer,
+    row::{Row, row},
 };
-use crate::base::value::Value;
+use crate::{
+    base::{
+        datetime::{Zone, tzdb},
+        value::{Interval, Value},
+    },
+    catalog::{Database, Object},
+    sql::settings::{self, DEFINITIONS, Kind},
+};
 
 /// UTF8, as PostgreSQL numbers encodings.
 const ENCODING_UTF8: i32 = 6;
-/// The oid of the tablespace `pg_default`.
-const DEFAULT_TABLESPACE_OID: u32 = 1663;
+/// There is no choice of tablespaces, but clients look these up.
+pub(super) const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
+const HALF_YEAR_MICROS: i64 = 182 * 86_400_000_000;
 
-pub(super) const ALL: &[Relation] = &[
-    Relation {
-        oid: 1262,
-        schema: "pg_catalog",
-        name: "pg_database",
-        columns: &[
-            ("oid", OID),
-            ("datname", NAME),
-            ("datdba", OID),
-            ("encoding", INT4),
-            ("datlocprovider", CHAR),
-            ("datistemplate", BOOL),
-            ("datallowconn", BOOL),
-            ("datconnlimit", INT4),
-            ("datfrozenxid", INT4),
-            ("datminmxid", INT4),
-            ("dattablespace", OID),
-            ("datcollate", TEXT),
-            ("datctype", TEXT),
-            ("daticulocale", TEXT),
-            ("datcollversion", TEXT),
-            ("datacl", TEXT_ARRAY),
-        ],
-        rows: databases,
-    },
-    Relation {
-        oid: 12_002,
-        schema: "pg_catalog",
-        name: "pg_settings",
-        columns: &[
-            ("name", TEXT),
-            ("setting", TEXT),
-            ("unit", TEXT),
-            ("category", TEXT),
-            ("short_desc", TEXT),
-            ("extra_desc", TEXT),
-            ("context", TEXT),
-            ("vartype", TEXT),
-            ("source", TEXT),
-            ("min_val", TEXT),
-            ("max_val", TEXT),
-            ("enumvals", TEXT_ARRAY),
-            ("boot_val", TEXT),
-            ("reset_val", TEXT),
-            ("sourcefile", TEXT),
-            ("sourceline", INT4),
-            ("pending_restart", BOOL),
-        ],
-        rows: settings,
-    },
-    Relation {
-        oid: 1213,
-        schema: "pg_catalog",
-        name: "pg_tablespace",
-        columns: &[
-            ("oid", OID),
-            ("spcname", NAME),
-            ("spcowner", OID),
-            ("spcacl", TEXT_ARRAY),
-            ("spcoptions", TEXT_ARRAY),
-        ],
-        rows: tablespaces,
-    },
+pub(super) const ROWS: &[Provider] = &[
+    ("pg_database", |viewer| viewer.catalog.databases().map(|it| database(viewer, it)).collect()),
+    ("pg_settings", setting_rows),
+    ("pg_tablespace", |_| TABLESPACES.map(|(oid, name)| row! { oid: oid, spcname: name, spcowner: OWNER_OID }).into()),
+    ("pg_timezone_names", time_zones),
 ];
 
-fn databases(view: &View<'_>) -> Vec<Vec<Value>> {
-    let row = |database: &std::sync::Arc<crate::catalog::Database>| {
-        let (owner, acl) = view.security(crate::catalog::Object::Database(database.id));
-        vec![
-            Value::Oid(database.id.0),
-            text(&database.name),
-            Value::Oid(owner.0),
-            Value::Int4(ENCODING_UTF8),
-            text("c"),
-            NO,
-            YES,
-            Value::Int4(-1),
-            ZERO,
-            ZERO,
-            Value::Oid(DEFAULT_TABLESPACE_OID),
-            text("C"),
-            text("C"),
-            NULL,
-            NULL,
-            acl,
-        ]
-    };
-    view.catalog.databases().map(row).collect()
+fn database(viewer: &Viewer<'_>, database: &Database) -> Row {
+    row! {
+        oid: database.id.0,
+        datname: &database.name,
+        datdba: viewer.catalog.owner(Object::Database(database.id)),
+        encoding: ENCODING_UTF8,
+        datlocprovider: 'c',
+        datallowconn: true,
+        datconnlimit: -1,
+        dattablespace: TABLESPACES[0].0,
+        datcollate: "C",
+        datctype: "C",
+        datacl: viewer.acl(Object::Database(database.id)),
+    }
 }
 
-fn settings(view: &View<'_>) -> Vec<Vec<Value>> {
+fn setting_rows(viewer: &Viewer<'_>) -> Vec<Row> {
+    let session = &viewer.context.session;
     let row = |(name, value): (&String, &String)| {
-        vec![
-            text(name),
-            text(value),
-            NULL,
-            text("Settings"),
-            text(""),
-            NULL,
-            text("user"),
-            text("string"),
-            text("session"),
-            NULL,
-            NULL,
-            NULL,
-            text(value),
-            text(value),
-            NULL,
-            NULL,
-            NO,
-        ]
+        let definition = DEFINITIONS.iter().find(|definition| definition.name.eq_ignore_ascii_case(name));
+        let (name, kind) = definition.map_or((name.as_str(), Kind::Text), |it| (it.name, it.kind));
+        let default = definition.map_or("", |it| it.default_value());
+        let initial = session.initial_settings.get(name).map_or(default, String::as_str);
+        let is_fixed = matches!(kind, Kind::ReadOnly);
+        values_of(kind).and(row! {
+            name: name,
+            setting: in_base_unit(kind, value),
+            category: if is_fixed { "Preset Options" } else { "Client Connection Defaults" },
+            short_desc: "",
+            context: if is_fixed { "internal" } else { "user" },
+            source: if is_fixed || value == default { "default" } else if value == initial { "client" } else { "session" },
+            boot_val: in_base_unit(kind, default),
+            reset_val: in_base_unit(kind, if is_fixed { value } else { initial }),
+            pending_restart: false,
+        })
     };
-    view.context.session.settings.iter().map(row).collect()
+    session.settings.iter().map(row).collect()
 }
 
-fn tablespaces(_: &View<'_>) -> Vec<Vec<Value>> {
-    vec![vec![Value::Oid(DEFAULT_TABLESPACE_OID), text("pg_default"), Value::Oid(OWNER_OID), NULL, NULL]]
+fn in_base_unit(kind: Kind, value: &str) -> String {
+    let number = match kind {
+        Kind::Duration => settings::duration_millis(value).map(|millis| millis.to_string()),
+        Kind::Size { .. } => settings::size_kib(value).map(|kib| kib.to_string()),
+        _ => None,
+    };
+    number.unwrap_or_else(|| value.to_owned())
+}
+
+/// The columns that say which values a setting takes.
+fn values_of(kind: Kind) -> Row {
+    match kind {
+        Kind::Bool => row! { vartype: "bool" },
+        Kind::Integer(min, max) => row! { vartype: "integer", min_val: min, max_val: max },
+        Kind::Real(min, max) => row! { vartype: "real", min_val: min.to_string(), max_val: max.to_string() },
+        Kind::Duration => row! { unit: "ms", vartype: "integer", min_val: 0, max_val: i32::MAX },
+        Kind::Size { least } => row! { unit: "kB", vartype: "integer", min_val: least, max_val: i32::MAX },
+        Kind::Word(words) | Kind::Only(words, _) => row! { vartype: "enum", enumvals: words.to_vec() },
+        _ => row! { vartype: "string" },
+    }
+}
+
+fn time_zones(viewer: &Viewer<'_>) -> Vec<Row> {
+    let now = viewer.context.transaction_timestamp();
+    let row = |name: &str| {
+        let zone = Zone::named(name)?;
+        let (offset, seasons) =
+            (zone.offset_at(now), [-2, -1, 1, 2].map(|quarters| now + quarters * HALF_YEAR_MICROS / 2));
+        let interval = Value::Interval(Interval { micros: i64::from(offset) * 1_000_000, ..Interval::default() });
+        let is_summer = seasons.into_iter().any(|then| zone.offset_at(then) < offset);
+        Some(row! { name: name, abbrev: zone.abbreviation_at(now), utc_offset: interval, is_dst: is_summer })
+    };
+    tzdb::names().filter_map(row).collect()
 }

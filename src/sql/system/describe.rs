@@ -1,20 +1,24 @@
-//! What functions tell about objects: definitions of indexes and constraints, sizes, names.
+//! What functions tell about objects: names, visibility and sizes.
 //!
 //! Sizes are estimates from the statistics in the session's catalog, in PostgreSQL's pages. The coordinator brings those up
 //! to date for a statement that asks for a size.
 
-use super::{View, constraints, namespace_oid, relations};
+use super::{
+    PG_CATALOG_OID, Viewer,
+    class::{self, Class, Source},
+    constraints, definitions, functions, privileges, relations, resolve, routines,
+};
 use crate::{
     base::{
-        ids::TableId,
+        ids::{RoleId, SchemaId},
         text,
-        types::{DataType, TypeKind},
+        types::{Collation, DataType, DeclaredType, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, Relation, Schema, Table},
-    sql::{expr::Context, names},
+    catalog::{Catalog, Table},
+    error::Result,
+    sql::{expr::Context, names::quote},
 };
-use std::sync::Arc;
 
 /// What of a relation a size is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
@@ -27,113 +31,99 @@ pub enum Part {
     All,
 }
 
-/// What the session sees.
-fn view(context: &Context) -> View<'_> {
-    let session = &context.session;
-    View { catalog: &session.catalog, database: session.database_id, context }
-}
-
 /// CREATE INDEX, as `pg_get_indexdef` gives it; with a number only that column of it, without its order.
 pub fn index_definition(context: &Context, oid: u32, column: usize) -> Option<String> {
-    let view = view(context);
-    let (schema, table) = view.tables().find(|(_, table)| relations::index_names(table).any(|index| index.0 == oid))?;
-    match column.checked_sub(1) {
-        None => relations::definition_of(schema, table, oid),
-        Some(place) => {
-            let primary = table.primary_key.as_ref().filter(|key| key.oid == oid);
-            let positions: Vec<usize> = match primary {
-                Some(_) => table.key_positions().collect(),
-                None => {
-                    let index = table.indexes.iter().find(|index| index.oid == oid)?;
-                    if let Some(field) = crate::sql::names::index_expression(table, index).filter(|_| place == 0) {
-                        return Some(field);
-                    }
-                    index.columns.iter().map(|part| usize::from(part.column.0)).collect()
-                }
-            };
-            Some(positions.get(place).map(|&position| relations::column_name(table, position)).unwrap_or_default())
-        }
-    }
+    printed_index(&Viewer::of(context), oid, column, false)?.ok()
+}
+
+pub(crate) fn printed_index(viewer: &Viewer<'_>, oid: u32, column: usize, pretty: bool) -> Option<Result<String>> {
+    let Source::Index(table, index) = class::find(viewer, oid)?.source else { return None };
+    Some(match column.checked_sub(1) {
+        None => definitions::index(viewer, table, &index, pretty),
+        Some(place) => definitions::index_column(viewer, table, &index, place, pretty),
+    })
 }
 
 /// A constraint as ALTER TABLE … ADD CONSTRAINT takes it.
 pub fn constraint_definition(context: &Context, oid: u32) -> Option<String> {
-    let view = view(context);
-    view.tables().find_map(|(_, table)| {
-        let key = constraints::keys(table).into_iter().find(|key| constraints::oid(key) == oid)?;
-        let columns: Vec<String> =
-            key.columns.iter().map(|&position| relations::column_name(table, position)).collect();
-        let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
-        Some(format!("{kind} ({})", columns.join(", ")))
-    })
+    let viewer = Viewer::of(context);
+    definitions::constraint(&viewer, &constraints::find(&viewer, oid)?, false).ok()
 }
 
 /// The oid of a relation by its name as SQL writes it.
 pub fn relation_oid(context: &Context, written: &str) -> Option<u32> {
-    let parts: Vec<String> = written.split('.').map(names::unquoted).collect();
-    let (schema, name) = match parts.as_slice() {
-        [name] => (None, name),
-        [schema, name] => (Some(schema.as_str()), name),
-        _ => return None,
-    };
-    find(context, schema, name)
+    resolve::relation(Viewer::of(context).names(), written).ok()
 }
 
 /// Whether a relation is found by its name alone: its schema is in the search path, and none before it has the name too.
 /// `None` if there is no relation with this oid.
 pub fn is_visible(context: &Context, oid: u32) -> Option<bool> {
-    let (_, name) = relation_named(context, oid)?;
-    Some(find(context, None, name) == Some(oid))
+    let viewer = Viewer::of(context);
+    class::find(&viewer, oid).map(|class| is_class_visible(&viewer, &class))
 }
 
-/// The schema and name of a relation of the session's database.
-fn relation_named(context: &Context, oid: u32) -> Option<(&str, &str)> {
-    if let Some(relation) = super::all().find(|relation| relation.oid == oid) {
-        return Some((relation.schema, relation.name));
-    }
-    let session = &context.session;
-    let own = |table: &Arc<Table>| {
-        let schema = session.catalog.schema(table.schema).filter(|schema| schema.database == session.database_id);
-        schema.map(|schema| schema.name.as_str())
-    };
-    if let Some(table) = session.catalog.table(TableId(oid)) {
-        return Some((own(table)?, table.name.as_str()));
-    }
-    session.catalog.tables().find_map(|table| {
-        let (_, name) = relations::index_names(table).find(|&(known, _)| known == oid)?;
-        Some((own(table)?, name))
-    })
+pub(super) fn is_class_visible(viewer: &Viewer<'_>, class: &Class<'_>) -> bool {
+    resolve::find_relation(viewer.names(), None, class.name) == Some(class.oid)
 }
 
-/// What text shows in place of the number of an object: a relation's name, with its schema where the name alone means
-/// something else, or a schema's or function's. `None` if there is no such object.
+/// The same for a type.
+pub(crate) fn is_type_visible(viewer: &Viewer<'_>, oid: u32) -> Option<bool> {
+    let Some(element) = viewer.catalog.type_of_oid(oid)?.dependency() else { return Some(true) };
+    let (_, name) = viewer.catalog.schema_and_name(element)?;
+    let mut schemas = viewer.search_path().iter().filter_map(|it| viewer.catalog.resolve_schema(viewer.database, it));
+    Some(schemas.find_map(|schema| viewer.catalog.type_oid_named(schema.id, name)) == Some(element))
+}
+
+/// The same for a function or operator.
+pub(crate) fn is_function_visible(viewer: &Viewer<'_>, oid: u32) -> Option<bool> {
+    if let Some(routine) = viewer.catalog.routine(oid) {
+        return Some(routines::is_visible(viewer, routine));
+    }
+    let Some(found) = functions::find(oid) else { return functions::name_of(oid).map(|_| true) };
+    let schema = found.schema(viewer)?;
+    Some(schema.0 == PG_CATALOG_OID || viewer.search_path().iter().any(|name| name == viewer.schema_name(schema)))
+}
+
+/// The same for an operator class or family. All of them are in `pg_catalog`.
+pub(crate) fn is_operator_class_visible(oid: u32) -> Option<bool> {
+    super::types::is_operator_class(oid).then_some(true)
+}
+
+/// `format_type`. Without a modifier, `character` and `bit` stand for any length, and not for one.
+pub(crate) fn format_type(viewer: &Viewer<'_>, oid: u32, modifier: Option<i32>) -> String {
+    let Some(declared) = viewer.catalog.type_of_oid(oid) else { return if oid == 0 { "-" } else { "???" }.to_owned() };
+    let data_type = declared.data_type;
+    match modifier {
+        _ if declared.dependency().is_some() || data_type.is_vector() => viewer.type_name(declared),
+        None => format!("{}{}", data_type.kind.shown(), if data_type.array { "[]" } else { "" }),
+        Some(modifier) => viewer.type_name(DeclaredType::from(data_type.with_modifier(modifier.max(-1)))),
+    }
+}
+
+/// What text shows in place of the number of an object: its name, with its schema where the name alone means something else.
+/// `None` if there is no such object.
 pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String> {
-    if kind == TypeKind::Regproc {
-        return super::functions::name_of(oid);
-    }
-    if kind == TypeKind::Regnamespace {
-        let session = &context.session;
-        let schema = session.catalog.schemas(session.database_id).find(|schema| schema.id.0 == oid);
-        let system = || ["pg_catalog", "information_schema"].into_iter().find(|name| namespace_oid(name) == Some(oid));
-        return schema.map(|schema| schema.name.as_str()).or_else(system).map(names::quote);
-    }
-    let (schema, name) = relation_named(context, oid)?;
-    match find(context, None, name) == Some(oid) {
-        true => Some(names::quote(name)),
-        false => Some(format!("{}.{}", names::quote(schema), names::quote(name))),
-    }
-}
-
-fn find(context: &Context, schema: Option<&str>, name: &str) -> Option<u32> {
-    let session = &context.session;
-    let found = session.catalog.resolve_relation(session.database_id, &session.search_path, schema, name);
-    match found {
-        Some(Relation::Table(id)) => Some(id.0),
-        Some(Relation::Index(id, index)) => session.catalog.table(id).and_then(|table| match index {
-            Some(index) => table.index(index).map(|index| index.oid),
-            None => table.primary_key.as_ref().map(|key| key.oid),
+    let viewer = Viewer::of(context);
+    let function = || match viewer.catalog.routine(oid) {
+        Some(routine) => Some((routines::name(&viewer, routine), routine.signature())),
+        None => Some((functions::name_of(oid)?, functions::find(oid).map(|it| it.argument_oids()).unwrap_or_default())),
+    };
+    match kind {
+        _ if oid == 0 => Some("-".to_owned()),
+        TypeKind::Regproc | TypeKind::Regoper => function().map(|(name, _)| name),
+        TypeKind::Regprocedure | TypeKind::Regoperator => function().map(|(name, types)| {
+            format!("{name}({})", Vec::from_iter(types.iter().map(|oid| format_type(&viewer, *oid, None))).join(","))
         }),
-        None => super::relation(schema, name).map(|relation| relation.oid),
+        TypeKind::Regnamespace => Some(viewer.schema_name(SchemaId(oid))).filter(|name| !name.is_empty()).map(quote),
+        TypeKind::Regrole => {
+            viewer.catalog.roles().get(RoleId(oid)).map(|_| quote(&privileges::role_name(context, oid)))
+        }
+        TypeKind::Regcollation => Collation::built_in().find(|it| it.oid() == oid).map(|it| quote(it.name())),
+        TypeKind::Regtype => viewer.catalog.type_of_oid(oid).map(|_| format_type(&viewer, oid, None)),
+        TypeKind::Regclass => {
+            class::find(&viewer, oid).map(|it| viewer.shortest(it.schema, it.name, is_class_visible(&viewer, &it)))
+        }
+        _ => None,
     }
 }
 
@@ -170,21 +160,18 @@ pub(crate) fn value_bytes(value: &Value, data_type: DataType) -> usize {
 
 /// Bytes of a relation; `None` if there is none with this oid.
 pub fn relation_bytes(context: &Context, oid: u32, part: Part) -> Option<i64> {
-    let catalog = &context.session.catalog;
-    if let Some(table) = catalog.table(TableId(oid)) {
-        return Some(table_bytes(catalog, table, part));
-    }
-    if super::all().any(|relation| relation.oid == oid) {
-        return Some(0);
-    }
-    let owner = catalog.tables().find(|table| relations::index_names(table).any(|index| index.0 == oid))?;
-    Some(if part == Part::Indexes { 0 } else { relations::bytes(catalog, owner, "i") })
+    let viewer = Viewer::of(context);
+    Some(match class::find(&viewer, oid)?.source {
+        Source::Table(table) => table_bytes(viewer.catalog, table, part),
+        Source::Index(table, _) if part != Part::Indexes => relations::bytes(viewer.catalog, table, true),
+        _ => 0,
+    })
 }
 
-fn table_bytes(catalog: &Catalog, table: &Arc<Table>, part: Part) -> i64 {
-    let own = if part == Part::Indexes { 0 } else { relations::bytes(catalog, table, "r") };
-    let count = if part == Part::Own { 0 } else { relations::index_names(table).count() as i64 };
-    own + count * relations::bytes(catalog, table, "i")
+fn table_bytes(catalog: &Catalog, table: &Table, part: Part) -> i64 {
+    let own = if part == Part::Indexes { 0 } else { relations::bytes(catalog, table, false) };
+    let count = if part == Part::Own { 0 } else { class::indexes(table).count() as i64 };
+    own + count * relations::bytes(catalog, table, true)
 }
 
 /// Bytes of all tables of a database with their indexes; `None` if there is no such database.
@@ -194,7 +181,7 @@ pub fn database_bytes(context: &Context, name: Option<&str>, oid: u32) -> Option
         Some(name) => database.name == name,
         None => database.id.0 == oid,
     })?;
-    let here = |schema: &Arc<Schema>| schema.database == database.id;
-    let tables = catalog.tables().filter(|table| catalog.schema(table.schema).is_some_and(here));
+    let tables =
+        catalog.tables().filter(|table| catalog.schema(table.schema).is_some_and(|it| it.database == database.id));
     Some(tables.map(|table| table_bytes(catalog, table, Part::All)).sum())
 }

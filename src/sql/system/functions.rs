@@ -1,190 +1,225 @@
-//! Functions and aggregates.
+//! The built-in functions, aggregates and operators, from the function registry, and the languages.
 
 use super::{
-    OWNER_OID, PG_CATALOG_OID, Relation, View,
-    words::{
-        BOOL, CHAR, FLOAT4, INT2, NAME, NO, NO_OID, NULL, OID, OID_ARRAY, OID_VECTOR, REGPROC, TEXT, TEXT_ARRAY, int2,
-        text, vector,
-    },
+    OWNER_OID, PG_CATALOG_OID, Provider, Viewer, routines,
+    row::{Row, row},
 };
 use crate::{
-    base::value::Value,
+    base::{ids::SchemaId, types::TypeKind},
+    catalog::Extension,
     sql::expr::{
-        aggregate, function,
-        resolve::{Signature, Slot, Volatility},
+        function,
+        registry::{self, Definition, Kind},
+        resolve::{Slot, Volatility},
     },
 };
+use std::sync::LazyLock;
 
-/// What a function's row is numbered from; the numbers mean nothing outside of the running program.
-const FUNCTION_OID_BASE: u32 = 1 << 28;
-/// The language `internal`.
-const INTERNAL_LANGUAGE_OID: u32 = 12;
-/// `any`, `anyarray`, `anyelement` and `anycompatible`.
-const ANY_OID: u32 = 2276;
-const ANY_ARRAY_OID: u32 = 2277;
-const ANY_ELEMENT_OID: u32 = 2283;
-const ANY_COMPATIBLE_OID: u32 = 5077;
+/// What built-in functions and operators are numbered from; the numbers mean nothing outside of the running program.
+const FIRST_OID: u32 = 1 << 28;
+pub(super) const INTERNAL_LANGUAGE_OID: u32 = 12;
+const C_LANGUAGE_OID: u32 = 13;
+pub(super) const SQL_LANGUAGE_OID: u32 = 14;
+pub(super) const PLPGSQL_LANGUAGE_OID: u32 = 13_564;
+pub(super) const LANGUAGES: [(u32, &str); 4] = [
+    (INTERNAL_LANGUAGE_OID, "internal"),
+    (C_LANGUAGE_OID, "c"),
+    (SQL_LANGUAGE_OID, "sql"),
+    (PLPGSQL_LANGUAGE_OID, "plpgsql"),
+];
 
-pub(super) const ALL: &[Relation] = &[Relation {
-    oid: 1255,
-    schema: "pg_catalog",
-    name: "pg_proc",
-    columns: &[
-        ("oid", OID),
-        ("proname", NAME),
-        ("pronamespace", OID),
-        ("proowner", OID),
-        ("prolang", OID),
-        ("procost", FLOAT4),
-        ("prorows", FLOAT4),
-        ("provariadic", OID),
-        ("prosupport", REGPROC),
-        ("prokind", CHAR),
-        ("prosecdef", BOOL),
-        ("proleakproof", BOOL),
-        ("proisstrict", BOOL),
-        ("proretset", BOOL),
-        ("provolatile", CHAR),
-        ("proparallel", CHAR),
-        ("pronargs", INT2),
-        ("pronargdefaults", INT2),
-        ("prorettype", OID),
-        ("proargtypes", OID_VECTOR),
-        ("proallargtypes", OID_ARRAY),
-        ("proargmodes", TEXT_ARRAY),
-        ("proargnames", TEXT_ARRAY),
-        ("proargdefaults", TEXT),
-        ("prosrc", TEXT),
-        ("probin", TEXT),
-        ("prosqlbody", TEXT),
-        ("proconfig", TEXT_ARRAY),
-        ("proacl", TEXT_ARRAY),
-    ],
-    rows: functions,
-}];
+pub(super) const ROWS: &[Provider] =
+    &[("pg_proc", procs), ("pg_operator", operator_rows), ("pg_aggregate", aggregates), ("pg_language", languages)];
 
-/// A function or aggregate without what it computes.
-struct Described {
-    name: &'static str,
-    kind: &'static str,
-    arguments: &'static [Slot],
-    result: Slot,
-    variadic: bool,
-    strict: bool,
-    volatility: Volatility,
+static DEFINITIONS: LazyLock<Vec<Definition>> = LazyLock::new(|| registry::definitions().collect());
+
+/// A built-in function or operator.
+#[derive(Clone, Copy)]
+pub(crate) struct BuiltIn {
+    pub oid: u32,
+    pub definition: &'static Definition,
 }
 
-fn described<F>(signature: &Signature<F>, kind: &'static str) -> Described {
-    Described {
-        name: signature.name,
-        kind,
-        arguments: signature.arguments,
-        result: signature.result,
-        variadic: signature.variadic,
-        strict: signature.strict && kind == "f",
-        volatility: signature.volatility,
+/// All of them, also those of extensions that are not installed.
+pub(super) fn built_in() -> impl Iterator<Item = BuiltIn> {
+    DEFINITIONS.iter().zip(FIRST_OID..).map(|(definition, oid)| BuiltIn { oid, definition })
+}
+
+pub(crate) fn find(oid: u32) -> Option<BuiltIn> {
+    Some(BuiltIn { oid, definition: DEFINITIONS.get(oid.checked_sub(FIRST_OID)? as usize)? })
+}
+
+impl BuiltIn {
+    pub fn name(self) -> &'static str {
+        self.definition.signature.name
     }
-}
 
-/// Every function with its oid.
-fn all() -> impl Iterator<Item = (u32, Described)> {
-    let plain = function::all().map(|signature| described(signature, "f"));
-    let aggregates = aggregate::SIGNATURES.iter().map(|signature| described(signature, "a"));
-    plain.chain(aggregates).zip(FUNCTION_OID_BASE..).map(|(found, oid)| (oid, found))
+    pub fn is_operator(self) -> bool {
+        self.definition.kind == Kind::Operator
+    }
+
+    pub fn argument_oids(self) -> Vec<u32> {
+        self.definition.signature.arguments.iter().copied().map(slot_oid).collect()
+    }
+
+    /// The installed extension that it belongs to.
+    pub fn extension<'a>(self, viewer: &Viewer<'a>) -> Option<&'a Extension> {
+        viewer.catalog.extension_named(viewer.database, self.definition.extension?).map(|found| &**found)
+    }
+
+    /// `None` if its extension is not installed.
+    pub fn schema(self, viewer: &Viewer<'_>) -> Option<SchemaId> {
+        match self.definition.extension {
+            None => Some(SchemaId(PG_CATALOG_OID)),
+            Some(_) => self.extension(viewer).map(|extension| extension.schema),
+        }
+    }
 }
 
 /// The name that `regproc` shows for an oid.
 pub(super) fn name_of(oid: u32) -> Option<String> {
-    match oid {
-        0 => Some("-".to_owned()),
-        FUNCTION_OID_BASE.. => all().find(|(number, _)| *number == oid).map(|(_, found)| found.name.to_owned()),
-        _ => super::types::io_functions().find(|(number, _)| *number == oid).map(|(_, name)| name),
-    }
+    let of_type = || super::types::io_functions().find(|(number, _)| *number == oid).map(|(_, name)| name);
+    find(oid).map(|found| found.name().to_owned()).or_else(of_type)
 }
 
-/// The oid of the first function with a name, which may be qualified by `pg_catalog`.
+/// The oid of the first built-in function with a name, which may be qualified by `pg_catalog`.
 pub(crate) fn oid_of(written: &str) -> Option<u32> {
     let name = crate::sql::names::unquoted(written.strip_prefix("pg_catalog.").unwrap_or(written));
-    let callable = all().find(|(_, found)| found.name == name).map(|(oid, _)| oid);
+    let callable = built_in().find(|found| found.name() == name).map(|found| found.oid);
     callable.or_else(|| super::types::io_functions().find(|(_, known)| *known == name).map(|(oid, _)| oid))
 }
 
-/// What a function with this oid takes, as `pg_get_function_arguments` shows it.
+/// What a built-in function with this oid takes, as `pg_get_function_arguments` shows it.
 pub fn arguments(oid: u32) -> Option<String> {
-    let (_, found) = all().find(|(number, _)| *number == oid)?;
-    let last = found.arguments.len();
-    let shown = found.arguments.iter().enumerate().map(|(place, &slot)| {
-        let prefix = if found.variadic && place + 1 == last { "VARIADIC " } else { "" };
+    let Definition { signature, columns, .. } = find(oid)?.definition;
+    let inputs = signature.arguments.iter().enumerate().map(|(place, &slot)| {
+        let prefix = if signature.variadic && place + 1 == signature.arguments.len() { "VARIADIC " } else { "" };
         format!("{prefix}{}", slot_name(slot))
     });
-    Some(shown.collect::<Vec<_>>().join(", "))
+    let outputs = columns.iter().map(|(name, slot)| format!("OUT {name} {}", slot_name(*slot)));
+    Some(Vec::from_iter(inputs.chain(outputs)).join(", "))
 }
 
-/// What a function with this oid gives.
+/// What a built-in function with this oid gives.
 pub fn result(oid: u32) -> Option<String> {
-    all().find(|(number, _)| *number == oid).map(|(_, found)| slot_name(found.result))
+    let Definition { signature, kind, .. } = find(oid)?.definition;
+    Some(format!("{}{}", if *kind == Kind::Table { "SETOF " } else { "" }, slot_name(signature.result)))
+}
+
+fn pseudo_type(slot: Slot) -> TypeKind {
+    match slot {
+        Slot::AnyElement => TypeKind::AnyElement,
+        Slot::AnyArray => TypeKind::AnyArray,
+        Slot::AnyCompatible => TypeKind::AnyCompatible,
+        Slot::AnyEnum => TypeKind::AnyEnum,
+        Slot::AsText => TypeKind::AnyNonArray,
+        _ => TypeKind::Any,
+    }
 }
 
 fn slot_name(slot: Slot) -> String {
-    match slot {
-        Slot::Exact(data_type) => function::type_name(data_type),
-        Slot::Any | Slot::AsText => "\"any\"".to_owned(),
-        Slot::AnyElement => "anyelement".to_owned(),
-        Slot::AnyArray => "anyarray".to_owned(),
-        Slot::AnyCompatible => "anycompatible".to_owned(),
+    if let Slot::Exact(data_type) = slot {
+        function::type_name(data_type)
+    } else {
+        pseudo_type(slot).shown().to_owned()
     }
 }
 
 fn slot_oid(slot: Slot) -> u32 {
-    match slot {
-        Slot::Exact(data_type) => data_type.oid(),
-        Slot::Any | Slot::AsText => ANY_OID,
-        Slot::AnyElement => ANY_ELEMENT_OID,
-        Slot::AnyArray => ANY_ARRAY_OID,
-        Slot::AnyCompatible => ANY_COMPATIBLE_OID,
+    if let Slot::Exact(data_type) = slot { data_type.oid() } else { pseudo_type(slot).oid() }
+}
+
+fn procs(viewer: &Viewer<'_>) -> Vec<Row> {
+    let functions = built_in().filter(|found| !found.is_operator());
+    let functions = functions.filter_map(|found| Some(proc_row(found, found.schema(viewer)?)));
+    // Drivers join `pg_type.typinput` and `typreceive` with these.
+    let of_types = super::types::io_functions().map(|(oid, name)| {
+        let (owner, language) = (OWNER_OID, INTERNAL_LANGUAGE_OID);
+        row! { oid: oid, proname: &name, pronamespace: PG_CATALOG_OID, proowner: owner, prolang: language, prokind: 'f' }
+            .and(row! { provolatile: 'i', proparallel: 's', proargtypes: Vec::<u32>::new(), prosrc: name })
+    });
+    functions.chain(of_types).chain(viewer.routines().map(|routine| routines::proc_row(viewer, routine))).collect()
+}
+
+fn proc_row(found: BuiltIn, schema: SchemaId) -> Row {
+    let Definition { signature, kind, columns, .. } = found.definition;
+    let (inputs, has_outputs) = (signature.arguments.iter(), !columns.is_empty());
+    let types = inputs.clone().chain(columns.iter().map(|(_, slot)| slot)).copied().map(slot_oid);
+    let modes = inputs.clone().map(|_| 'i').chain(columns.iter().map(|_| 'o'));
+    let names = inputs.map(|_| "").chain(columns.iter().map(|(name, _)| *name));
+    row! {
+        oid: found.oid,
+        proname: found.name(),
+        pronamespace: schema,
+        proowner: OWNER_OID,
+        prolang: INTERNAL_LANGUAGE_OID,
+        procost: 1,
+        prorows: if *kind == Kind::Table { 1000 } else { 0 },
+        provariadic: signature.arguments.last().filter(|_| signature.variadic).map_or(0, |&slot| slot_oid(slot)),
+        prokind: match kind {
+            Kind::Aggregate | Kind::OrderedSet => 'a',
+            Kind::Window => 'w',
+            _ => 'f',
+        },
+        proisstrict: signature.strict && matches!(kind, Kind::Scalar | Kind::Table),
+        proretset: *kind == Kind::Table,
+        provolatile: match signature.volatility {
+            Volatility::Immutable => 'i',
+            Volatility::Stable => 's',
+            Volatility::Volatile => 'v',
+        },
+        proparallel: 's',
+        pronargs: signature.arguments.len(),
+        pronargdefaults: signature.optional,
+        prorettype: slot_oid(signature.result),
+        proargtypes: found.argument_oids(),
+        proallargtypes: has_outputs.then(|| Vec::from_iter(types)),
+        proargmodes: has_outputs.then(|| Vec::from_iter(modes)),
+        proargnames: has_outputs.then(|| Vec::from_iter(names)),
+        prosrc: found.name(),
     }
 }
 
-fn functions(_: &View<'_>) -> Vec<Vec<Value>> {
-    all().map(|(oid, found)| row(oid, &found)).collect()
+fn operator_rows(viewer: &Viewer<'_>) -> Vec<Row> {
+    let row = |found: BuiltIn| {
+        let (kind, left, right) = match found.argument_oids()[..] {
+            [right] => ('l', 0, right),
+            [left, right] => ('b', left, right),
+            _ => return None,
+        };
+        Some(row! {
+            oid: found.oid,
+            oprname: found.name(),
+            oprnamespace: found.schema(viewer)?,
+            oprowner: OWNER_OID,
+            oprkind: kind,
+            oprleft: left,
+            oprright: right,
+            oprresult: slot_oid(found.definition.signature.result),
+        })
+    };
+    built_in().filter(|found| found.is_operator()).filter_map(row).collect()
 }
 
-fn row(oid: u32, found: &Described) -> Vec<Value> {
-    let volatility = match found.volatility {
-        Volatility::Immutable => "i",
-        Volatility::Stable => "s",
-        Volatility::Volatile => "v",
+fn aggregates(_: &Viewer<'_>) -> Vec<Row> {
+    let row = |found: BuiltIn| {
+        let (kind, direct) = match found.definition.kind {
+            Kind::Aggregate => ('n', 0),
+            Kind::OrderedSet => ('o', found.definition.signature.arguments.len().saturating_sub(1)),
+            _ => return None,
+        };
+        let state = TypeKind::Internal.oid();
+        Some(
+            row! { aggfnoid: found.oid, aggkind: kind, aggnumdirectargs: direct, aggfinalmodify: 'r', aggmfinalmodify: 'r', aggtranstype: state },
+        )
     };
-    let variadic = found.arguments.last().filter(|_| found.variadic).map_or(0, |&slot| slot_oid(slot));
-    vec![
-        Value::Oid(oid),
-        text(found.name),
-        Value::Oid(PG_CATALOG_OID),
-        Value::Oid(OWNER_OID),
-        Value::Oid(INTERNAL_LANGUAGE_OID),
-        Value::Float4(1.0),
-        Value::Float4(0.0),
-        Value::Oid(variadic),
-        NO_OID,
-        text(found.kind),
-        NO,
-        NO,
-        Value::Bool(found.strict),
-        NO,
-        text(volatility),
-        text("s"),
-        int2(found.arguments.len()),
-        int2(0),
-        Value::Oid(slot_oid(found.result)),
-        vector(found.arguments.iter().map(|&slot| Value::Oid(slot_oid(slot)))),
-        NULL,
-        NULL,
-        NULL,
-        NULL,
-        text(found.name),
-        NULL,
-        NULL,
-        NULL,
-        NULL,
-    ]
+    built_in().filter_map(row).collect()
+}
+
+fn languages(_: &Viewer<'_>) -> Vec<Row> {
+    let row = |(oid, name): (u32, &str)| {
+        let (is_procedural, is_trusted) = (oid == PLPGSQL_LANGUAGE_OID, oid >= SQL_LANGUAGE_OID);
+        row! { oid: oid, lanname: name, lanowner: OWNER_OID, lanispl: is_procedural, lanpltrusted: is_trusted }
+    };
+    LANGUAGES.map(row).into()
 }

@@ -1,124 +1,51 @@
 //! The catalog as tables: `pg_catalog` and `information_schema`, made from the [`Catalog`] when they are read.
 //!
-//! Each relation has its columns as in PostgreSQL 15 and a function that makes its rows; those of features that do not
-//! exist here are empty. Nothing is stored. Start with [`relation`] and [`rows`].
+//! `relations.txt` declares each relation with its columns as in PostgreSQL 15. A module provides its rows in its `ROWS`; the
+//! relations of features that do not exist here are empty. The coordinator provides those that show the running cluster.
+//! Nothing is stored. Start with [`relation`] and [`rows`].
 
+pub(crate) mod acl;
 mod cache;
+pub(crate) mod class;
 mod columns;
-mod constraints;
+pub(crate) mod constraints;
 mod database;
+pub(crate) mod definitions;
+pub(crate) mod dependencies;
 pub mod describe;
-mod empty;
 pub mod functions;
 mod information;
 pub(crate) mod placement;
 pub(crate) mod privileges;
-mod relations;
+pub(crate) mod relations;
+pub(crate) mod resolve;
 mod roles;
+pub(crate) mod routines;
+pub(crate) mod row;
 pub(crate) mod show;
 mod statistics;
 mod types;
+mod viewer;
 
 pub(crate) use cache::Cache;
+pub(crate) use viewer::Viewer;
 
 use super::expr::Context;
 use crate::{
     base::{
         batch::Batch,
+        fiber,
         ids::{DatabaseId, RoleId},
         limits::BATCH_ROWS,
         sqlstate::SqlState,
-        types::DataType,
+        types::{DataType, KINDS, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, Object, Privileges, Schema, Table},
+    catalog::Catalog,
     error::{Error, Result},
 };
-use std::sync::Arc;
-
-/// A relation of the system.
-pub struct Relation {
-    pub oid: u32,
-    pub schema: &'static str,
-    pub name: &'static str,
-    pub columns: &'static [(&'static str, DataType)],
-    rows: fn(&View<'_>) -> Vec<Vec<Value>>,
-}
-
-impl Relation {
-    /// Appends `tableoid` and `xmin`. Rows have no versions, so all of them count as frozen.
-    pub(crate) fn with_system_columns(&self, mut rows: Vec<Vec<Value>>) -> Vec<Vec<Value>> {
-        rows.iter_mut().for_each(|row| row.extend([Value::Oid(self.oid), Value::Oid(2)]));
-        rows
-    }
-
-    /// All its rows and columns, with the system columns.
-    pub(crate) fn batches(&self, context: &Context) -> Vec<Batch> {
-        let session = &context.session;
-        let rows = (self.rows)(&View { catalog: &session.catalog, database: session.database_id, context });
-        let types: Vec<DataType> = self.columns.iter().map(|column| column.1).chain([words::OID; 2]).collect();
-        batches(self.with_system_columns(rows), &Vec::from_iter(0..types.len()), &types)
-    }
-
-    /// Whether it shows password verifiers, or values of every table.
-    pub fn is_for_superusers(&self) -> bool {
-        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
-    }
-}
-
-/// What rows are made from.
-struct View<'a> {
-    catalog: &'a Catalog,
-    database: DatabaseId,
-    context: &'a Context,
-}
-
-impl<'a> View<'a> {
-    /// Schemas of the database, but for the system's own.
-    fn schemas(&self) -> impl Iterator<Item = &'a Arc<Schema>> {
-        let catalog = self.catalog;
-        let schemas = catalog.schemas(self.database);
-        schemas.filter(|schema| !catalog.is_built_in_schema(schema.id) && !catalog.is_divergent_ops_schema(schema))
-    }
-
-    /// Tables of the database, with their schemas.
-    fn tables(&self) -> impl Iterator<Item = (&'a Arc<Schema>, &'a Arc<Table>)> {
-        let (catalog, database) = (self.catalog, self.database);
-        catalog.user_tables().filter_map(move |table| {
-            let schema = catalog.schema(table.schema).filter(|schema| schema.database == database)?;
-            Some((schema, table))
-        })
-    }
-
-    /// Those of them that the session's role owns or has some privilege on, as `information_schema` lists them.
-    fn accessible_tables(&self) -> impl Iterator<Item = (&'a Arc<Schema>, &'a Arc<Table>)> {
-        self.tables().filter(move |(_, table)| self.is_accessible(Object::Table(table.id)))
-    }
-
-    fn is_accessible(&self, object: Object) -> bool {
-        let held = self.catalog.held(self.role(), object);
-        held.privileges | held.grantable != Privileges::NONE
-    }
-
-    fn role(&self) -> RoleId {
-        self.context.session.current_role()
-    }
-
-    fn role_name(&self, role: RoleId) -> String {
-        privileges::role_name(self.context, role.0)
-    }
-
-    /// The owner of an object, and its list of grants as a column shows it.
-    fn security(&self, object: Object) -> (RoleId, Value) {
-        let acl = self.catalog.changed_acl(object).map_or(Value::Null, |acl| roles::acl_items(self, acl));
-        (self.catalog.owner(object), acl)
-    }
-
-    fn database_name(&self) -> String {
-        let mut databases = self.catalog.databases();
-        databases.find(|database| database.id == self.database).map(|found| found.name.clone()).unwrap_or_default()
-    }
-}
+use row::Row;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 /// The oid of `pg_catalog`.
 pub const PG_CATALOG_OID: u32 = 11;
@@ -126,29 +53,137 @@ pub const PG_CATALOG_OID: u32 = 11;
 pub const INFORMATION_SCHEMA_OID: u32 = 13_000;
 /// The owner of the system's objects.
 pub const OWNER_OID: u32 = RoleId::ADMINISTRATOR.0;
+/// PostgreSQL's catalog tables have lower oids than its views.
+const FIRST_VIEW_OID: u32 = 12_000;
+/// The `xmin` of every row. Rows have no versions, so they count as frozen.
+const FROZEN_XID: u32 = 2;
 
-/// All relations.
+/// The name of a relation, and what makes its rows.
+type Provider = (&'static str, fn(&Viewer<'_>) -> Vec<Row>);
+
+const PROVIDERS: &[&[Provider]] = &[
+    columns::ROWS,
+    constraints::ROWS,
+    database::ROWS,
+    dependencies::ROWS,
+    functions::ROWS,
+    information::constraints::ROWS,
+    information::grants::ROWS,
+    information::routines::ROWS,
+    information::tables::ROWS,
+    information::types::ROWS,
+    relations::ROWS,
+    roles::ROWS,
+    statistics::ROWS,
+    types::ROWS,
+];
+
+/// A relation of the system.
+pub struct Relation {
+    pub oid: u32,
+    pub schema: &'static str,
+    pub name: &'static str,
+    pub columns: &'static [(&'static str, DataType)],
+    rows: fn(&Viewer<'_>) -> Vec<Row>,
+}
+
+impl Relation {
+    /// Whether it shows password verifiers, or values of every table.
+    pub fn is_for_superusers(&self) -> bool {
+        matches!(self.name, "pg_authid" | "pg_shadow" | "pg_statistic")
+    }
+
+    /// Whether PostgreSQL stores it as a table.
+    fn is_table(&self) -> bool {
+        self.oid < FIRST_VIEW_OID
+    }
+
+    /// Its rows for a session.
+    pub(crate) fn rows(&self, context: &Context) -> Vec<Row> {
+        (self.rows)(&Viewer::of(context))
+    }
+
+    /// Some of its rows as batches of all its columns, followed by `tableoid` and `xmin`.
+    pub(crate) fn batches(&self, rows: Vec<Row>) -> Result<Vec<Batch>> {
+        let types = || self.columns.iter().map(|column| column.1).chain([DataType::of(TypeKind::Oid); 2]);
+        let (unset, mut batches) = (self.unset_values(), Vec::<Batch>::new());
+        for row in rows {
+            fiber::charge(50 * self.columns.len());
+            let values = row.into_values(self, unset.clone())?;
+            if batches.last().is_none_or(|batch| batch.rows == BATCH_ROWS) {
+                batches.push(Batch::new(types()));
+            }
+            if let Some(batch) = batches.last_mut() {
+                batch.push_row(values.into_iter().chain([Value::Oid(self.oid), Value::Oid(FROZEN_XID)]));
+            }
+        }
+        Ok(batches)
+    }
+
+    /// What a row has in the columns that it does not name. In PostgreSQL's catalog tables those of fixed width are not NULL.
+    fn unset_values(&self) -> Vec<Value> {
+        let unset = |&(_, data_type): &(&str, DataType)| match data_type.kind {
+            _ if data_type.array || !self.is_table() => Value::Null,
+            TypeKind::Bool => Value::Bool(false),
+            TypeKind::Char => Value::text(""),
+            kind if kind.is_number() || kind.is_oid() => row::fitted(Value::Int8(0), data_type),
+            _ => Value::Null,
+        };
+        self.columns.iter().map(unset).collect()
+    }
+}
+
+static RELATIONS: LazyLock<Vec<Relation>> = LazyLock::new(|| {
+    let mut relations = Vec::new();
+    let lines = include_str!("relations.txt").lines().filter(|line| !line.starts_with('#'));
+    let mut words = lines.flat_map(str::split_ascii_whitespace).peekable();
+    while let (Some(oid), Some(name)) = (words.next(), words.next()) {
+        let columns = std::iter::from_fn(|| words.next_if(|word| word.contains(':'))?.split_once(':'));
+        let columns = columns.map(|(name, of)| (name, type_named(of))).collect::<Vec<_>>().leak();
+        let (schema, name) = name.split_once('.').unwrap_or_default();
+        let provider = PROVIDERS.iter().copied().flatten().find(|provider| provider.0 == name);
+        let rows = provider.map_or(no_rows as fn(&Viewer<'_>) -> Vec<Row>, |provider| provider.1);
+        relations.push(Relation { oid: oid.parse().unwrap_or(0), schema, name, columns, rows });
+    }
+    relations
+});
+
+static BY_NAME: LazyLock<BTreeMap<&'static str, Vec<&'static Relation>>> = LazyLock::new(|| {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    all().chain(placement::ALL).for_each(|relation| by_name.entry(relation.name).or_default().push(relation));
+    by_name
+});
+
+fn no_rows(_: &Viewer<'_>) -> Vec<Row> {
+    Vec::new()
+}
+
+/// A type by its `typname`. One that does not exist here reads as text.
+fn type_named(name: &str) -> DataType {
+    let kind = |name: &str| KINDS.iter().copied().find(|kind| kind.name() == name).unwrap_or(TypeKind::Text);
+    match (name.strip_prefix('_'), name.strip_suffix("vector")) {
+        (Some(element), _) => DataType::array_of(kind(element)),
+        (_, Some(element)) => DataType::vector_of(kind(element)),
+        _ => DataType::of(kind(name)),
+    }
+}
+
+/// The relations of `pg_catalog` and `information_schema`.
 fn all() -> impl Iterator<Item = &'static Relation> {
-    [
-        relations::ALL,
-        columns::ALL,
-        types::ALL,
-        constraints::ALL,
-        database::ALL,
-        roles::ALL,
-        information::ALL,
-        empty::ALL,
-        functions::ALL,
-        statistics::ALL,
-    ]
-    .into_iter()
-    .flatten()
+    RELATIONS.iter()
 }
 
 /// A system relation by name; without a schema those of `pg_catalog` are found.
 pub fn relation(schema: Option<&str>, name: &str) -> Option<&'static Relation> {
-    let schema = schema.unwrap_or("pg_catalog");
-    all().chain(placement::ALL).find(|relation| relation.schema == schema && relation.name == name)
+    // PostgreSQL has the views of an extension in the schema that it was installed in.
+    let schema = schema.filter(|schema| *schema != "public" || !name.starts_with("pg_stat_statements"));
+    BY_NAME.get(name)?.iter().copied().find(|relation| relation.schema == schema.unwrap_or("pg_catalog"))
+}
+
+/// A system relation by its name as `schema.name`.
+pub(crate) fn find(name: &str) -> Result<&'static Relation> {
+    let found = name.split_once('.').and_then(|(schema, name)| relation(Some(schema), name));
+    found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
 }
 
 /// The oid of a system schema.
@@ -162,17 +197,9 @@ pub fn namespace_oid(name: &str) -> Option<u32> {
 
 /// All rows of a relation, named `schema.name`, as a session in `database` sees them.
 pub fn rows(relation: &str, catalog: &Catalog, database: DatabaseId, context: &Context) -> Result<Vec<Vec<Value>>> {
-    let found = relation.split_once('.').and_then(|(schema, name)| self::relation(Some(schema), name));
-    let Some(found) = found else {
-        return Err(Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{relation}\" does not exist")));
-    };
-    Ok((found.rows)(&View { catalog, database, context }))
-}
-
-/// A system relation by its name as `schema.name`.
-pub(crate) fn find(name: &str) -> Result<&'static Relation> {
-    let found = name.split_once('.').and_then(|(schema, name)| relation(Some(schema), name));
-    found.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
+    let found = find(relation)?;
+    let rows = (found.rows)(&Viewer::new(catalog, database, context));
+    rows.into_iter().map(|row| row.into_values(found, found.unset_values())).collect()
 }
 
 /// Rows as batches of the columns at `columns`, whose types are `types`.
@@ -188,55 +215,13 @@ pub fn batches(rows: Vec<Vec<Value>>, columns: &[usize], types: &[DataType]) -> 
     batches
 }
 
-/// Short words for the tables of columns and values.
-mod words {
-    use crate::base::{
-        types::{DataType, TypeKind},
-        value::Value,
+/// These columns of some batches.
+pub(crate) fn projected(whole: &[Batch], columns: &[usize]) -> Vec<Batch> {
+    let project = |batch: &Batch| Batch {
+        rows: batch.rows,
+        columns: columns.iter().filter_map(|&column| batch.columns.get(column).cloned()).collect(),
     };
-
-    pub const OID: DataType = DataType::of(TypeKind::Oid);
-    pub const NAME: DataType = DataType::of(TypeKind::Name);
-    pub const TEXT: DataType = DataType::of(TypeKind::Text);
-    pub const BOOL: DataType = DataType::of(TypeKind::Bool);
-    pub const CHAR: DataType = DataType::of(TypeKind::Char);
-    pub const INT2: DataType = DataType::of(TypeKind::Int2);
-    pub const INT4: DataType = DataType::of(TypeKind::Int4);
-    pub const INT8: DataType = DataType::of(TypeKind::Int8);
-    pub const FLOAT4: DataType = DataType::of(TypeKind::Float4);
-    pub const TIMESTAMPTZ: DataType = DataType::of(TypeKind::Timestamptz);
-    pub const REGPROC: DataType = DataType::of(TypeKind::Regproc);
-    pub const INT2_ARRAY: DataType = DataType::array_of(TypeKind::Int2);
-    pub const OID_ARRAY: DataType = DataType::array_of(TypeKind::Oid);
-    pub const INT2_VECTOR: DataType = DataType::vector_of(TypeKind::Int2);
-    pub const OID_VECTOR: DataType = DataType::vector_of(TypeKind::Oid);
-    pub const TEXT_ARRAY: DataType = DataType::array_of(TypeKind::Text);
-    pub const NULL: Value = Value::Null;
-    pub const NO: Value = Value::Bool(false);
-    pub const YES: Value = Value::Bool(true);
-    pub const ZERO: Value = Value::Int4(0);
-    pub const NO_OID: Value = Value::Oid(0);
-
-    pub fn text(text: impl AsRef<str>) -> Value {
-        Value::text(text)
-    }
-
-    pub fn int2(number: usize) -> Value {
-        Value::Int2(i16::try_from(number).unwrap_or(i16::MAX))
-    }
-
-    pub fn int4(number: usize) -> Value {
-        Value::Int4(i32::try_from(number).unwrap_or(i32::MAX))
-    }
-
-    pub fn vector(values: impl Iterator<Item = Value>) -> Value {
-        Value::vector(values.collect())
-    }
-
-    /// Column numbers as an array.
-    pub fn numbers(positions: impl Iterator<Item = usize>) -> Value {
-        Value::array(positions.map(|position| int2(position + 1)).collect())
-    }
+    whole.iter().map(project).collect()
 }
 
 #[cfg(test)]

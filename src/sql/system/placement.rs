@@ -1,14 +1,17 @@
 //! The views of schema `system`, which show where tables lie. Their rows come from the running cluster, so the coordinator makes
 //! them. A user's table of the same name takes precedence.
 
-use super::{
-    Relation,
-    words::{BOOL, INT4, INT8, TEXT, TEXT_ARRAY},
-};
+use super::Relation;
 use crate::base::types::{DataType, TypeKind};
 
 /// The schema of these views.
 pub const SCHEMA: &str = "system";
+
+const BOOL: DataType = DataType::of(TypeKind::Bool);
+const INT4: DataType = DataType::of(TypeKind::Int4);
+const INT8: DataType = DataType::of(TypeKind::Int8);
+const TEXT: DataType = DataType::of(TypeKind::Text);
+const TEXT_ARRAY: DataType = DataType::array_of(TypeKind::Text);
 
 pub(super) const ALL: &[Relation] = &[
     view(

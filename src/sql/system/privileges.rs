@@ -1,9 +1,13 @@
 //! `has_table_privilege` and related functions.
 
-use super::{describe, namespace_oid};
+use super::{
+    Viewer,
+    class::{self, Source},
+    describe, functions, namespace_oid, resolve,
+};
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, SchemaId, TableId},
+        ids::{DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
         types::TypeKind,
         value::Value,
@@ -23,6 +27,10 @@ pub enum Securable {
     Database,
     Role,
     Sequence,
+    Function,
+    Type,
+    Language,
+    Tablespace,
 }
 
 impl Securable {
@@ -34,6 +42,9 @@ impl Securable {
             Securable::Database => "create connect temporary temp",
             Securable::Role => "member usage",
             Securable::Sequence => "usage select update",
+            Securable::Function => "execute",
+            Securable::Type | Securable::Language => "usage",
+            Securable::Tablespace => "create",
         }
     }
 }
@@ -54,7 +65,11 @@ pub(crate) fn has_privilege(context: &Context, kind: Securable, arguments: &[Val
     };
     let found = match kind {
         Securable::Table | Securable::AnyColumn | Securable::Column => relation(context, object, column.first())?,
-        Securable::Sequence => no_sequence(context, object)?,
+        Securable::Sequence => sequence(context, object)?,
+        Securable::Function => function_or_type(context, object, TypeKind::Regprocedure, Privileges::EXECUTE)?,
+        Securable::Type => function_or_type(context, object, TypeKind::Regtype, Privileges::USAGE)?,
+        Securable::Language => built_in(object, "language", &functions::LANGUAGES, Privileges::USAGE)?,
+        Securable::Tablespace => built_in(object, "tablespace", &super::database::TABLESPACES, Privileges::NONE)?,
         Securable::Schema => schema(context, object)?,
         Securable::Database => database(context, object)?.map(|id| Target::Object(Object::Database(id))),
         Securable::Role => Some(Target::Role(role_id(context, object)?)),
@@ -120,44 +135,53 @@ fn oid(object: &Value) -> u32 {
     object.as_integer().map_or(0, |number| number as u32)
 }
 
-fn relation_oid(context: &Context, object: &Value) -> Result<u32> {
+/// The oid of an object that is given by its oid or by its name.
+fn named_oid(context: &Context, object: &Value, kind: TypeKind) -> Result<u32> {
     let Some(name) = object.as_text() else { return Ok(oid(object)) };
-    describe::relation_oid(context, name)
-        .ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")))
+    resolve::reg_oid(Viewer::of(context).names(), context.session.login_name(), kind, name)
 }
 
-fn no_sequence(context: &Context, object: &Value) -> Result<Option<Target>> {
-    match describe::object_name(context, relation_oid(context, object)?, TypeKind::Regclass) {
-        Some(name) => Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence"))),
-        None => Ok(None),
+fn sequence(context: &Context, object: &Value) -> Result<Option<Target>> {
+    match class::find(&Viewer::of(context), named_oid(context, object, TypeKind::Regclass)?) {
+        Some(class) if class.kind() != 'S' => {
+            Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", class.name)))
+        }
+        found => Ok(found.and_then(|class| class.object()).map(Target::Object)),
+    }
+}
+
+fn function_or_type(context: &Context, object: &Value, kind: TypeKind, public: Privileges) -> Result<Option<Target>> {
+    let oid = named_oid(context, object, kind)?;
+    let own = context.session.catalog.object(oid).filter(|it| matches!(it, Object::Routine(_) | Object::Type(_)));
+    Ok(describe::object_name(context, oid, kind)
+        .filter(|_| oid != 0)
+        .map(|_| own.map_or(Target::System(public), Target::Object)))
+}
+
+fn built_in(object: &Value, what: &str, known: &[(u32, &str)], public: Privileges) -> Result<Option<Target>> {
+    match object.as_text() {
+        Some(name) if known.iter().all(|it| it.1 != name) => {
+            Err(Error::new(SqlState::UNDEFINED_OBJECT, format!("{what} \"{name}\" does not exist")))
+        }
+        None if known.iter().all(|it| it.0 != oid(object)) => Ok(None),
+        _ => Ok(Some(Target::System(public))),
     }
 }
 
 fn relation(context: &Context, object: &Value, column: Option<&Value>) -> Result<Option<Target>> {
-    let oid = relation_oid(context, object)?;
-    let Some(relation) = describe::object_name(context, oid, TypeKind::Regclass) else { return Ok(None) };
-    let (target, columns): (Target, Vec<(usize, &str)>) = match context.session.catalog.table(TableId(oid)) {
-        Some(table) => {
-            let columns = table.live_columns().map(|(position, column)| (position, column.name.as_str()));
-            (Target::Object(Object::Table(table.id)), columns.collect())
-        }
-        None => match super::all().find(|system| system.oid == oid) {
-            Some(system) => {
-                let public = if system.is_for_superusers() { Privileges::NONE } else { Privileges::SELECT };
-                (Target::System(public), system.columns.iter().map(|(name, _)| *name).enumerate().collect())
-            }
-            // An index.
-            None => return Ok(Some(Target::System(Privileges::NONE))),
-        },
+    let oid = named_oid(context, object, TypeKind::Regclass)?;
+    let Some(class) = class::find(&Viewer::of(context), oid) else { return Ok(None) };
+    let target = match class.source {
+        Source::System(system) if !system.is_for_superusers() => Target::System(Privileges::SELECT),
+        Source::Index(..) => Target::System(Privileges::NONE),
+        _ => class.object().map_or(Target::System(Privileges::NONE), Target::Object),
     };
     let Some(column) = column else { return Ok(Some(target)) };
+    let (relation, mut columns) = (class.name, class.live_attributes());
     let Some(name) = column.as_text() else {
-        return Ok(columns
-            .iter()
-            .any(|(position, _)| column.as_integer() == Some(*position as i64 + 1))
-            .then_some(target));
+        return Ok(columns.any(|it| column.as_integer() == Some(it.number as i64)).then_some(target));
     };
-    if columns.iter().all(|(_, known)| *known != name) {
+    if columns.all(|it| it.name != name) {
         let message = format!("column \"{name}\" of relation \"{relation}\" does not exist");
         return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
     }
@@ -176,7 +200,7 @@ fn schema(context: &Context, object: &Value) -> Result<Option<Target>> {
         Some(schema) => Target::Object(Object::Schema(schema.id)),
         None => Target::System(Privileges::USAGE),
     };
-    Ok(describe::object_name(context, oid, TypeKind::Regnamespace).map(|_| target))
+    Ok(describe::object_name(context, oid, TypeKind::Regnamespace).filter(|_| oid != 0).map(|_| target))
 }
 
 fn database(context: &Context, object: &Value) -> Result<Option<DatabaseId>> {

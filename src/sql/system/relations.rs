@@ -1,392 +1,261 @@
-//! Schemas, tables and indexes.
+//! Schemas, tables, indexes, views and sequences.
 
 use super::{
-    INFORMATION_SCHEMA_OID, OWNER_OID, PG_CATALOG_OID, Relation, View, all,
-    words::{
-        BOOL, CHAR, FLOAT4, INT2, INT2_VECTOR, INT4, NAME, NO, NO_OID, NULL, OID, OID_VECTOR, TEXT, TEXT_ARRAY, YES,
-        ZERO, int2, text, vector,
-    },
+    INFORMATION_SCHEMA_OID, OWNER_OID, PG_CATALOG_OID, Provider, Viewer, acl,
+    class::{self, Class, Source},
+    constraints::number,
+    definitions::{self, StoredAt},
+    row::{Row, non_empty, row},
+    types,
 };
 use crate::{
-    base::value::Value,
-    catalog::{Catalog, Index, Object, Schema, Table, TableStatistics},
-    sql::names::quote,
+    base::{ids::RoleId, value::Value},
+    catalog::{Catalog, Index, IndexState, Object, Schema, Sequence, Table, TableKind, View},
 };
-use std::sync::Arc;
 
-/// Access methods, as PostgreSQL numbers them.
-const HEAP_OID: u32 = 2;
-const BTREE_OID: u32 = 403;
-const HASH_OID: u32 = 405;
 /// Bytes of a page, as clients take them to be.
 const PAGE_BYTES: f64 = 8192.0;
 /// About the length of an index entry.
 const INDEX_ENTRY_BYTES: f64 = 24.0;
-/// NULLS FIRST and DESC in `indoption`.
-const OPTION_DESCENDING: i16 = 1;
-const OPTION_NULLS_FIRST: i16 = 2;
+/// From the oid of a view to that of its rule.
+const RULE_OID_OFFSET: u32 = 1 << 29;
 
-pub(super) const ALL: &[Relation] = &[
-    Relation {
-        oid: 2615,
-        schema: "pg_catalog",
-        name: "pg_namespace",
-        columns: &[("oid", OID), ("nspname", NAME), ("nspowner", OID), ("nspacl", TEXT_ARRAY)],
-        rows: namespaces,
-    },
-    Relation {
-        oid: 1259,
-        schema: "pg_catalog",
-        name: "pg_class",
-        columns: &[
-            ("oid", OID),
-            ("relname", NAME),
-            ("relnamespace", OID),
-            ("reltype", OID),
-            ("reloftype", OID),
-            ("relowner", OID),
-            ("relam", OID),
-            ("relfilenode", OID),
-            ("reltablespace", OID),
-            ("relpages", INT4),
-            ("reltuples", FLOAT4),
-            ("relallvisible", INT4),
-            ("reltoastrelid", OID),
-            ("relhasindex", BOOL),
-            ("relisshared", BOOL),
-            ("relpersistence", CHAR),
-            ("relkind", CHAR),
-            ("relnatts", INT2),
-            ("relchecks", INT2),
-            ("relhasrules", BOOL),
-            ("relhastriggers", BOOL),
-            ("relhassubclass", BOOL),
-            ("relrowsecurity", BOOL),
-            ("relforcerowsecurity", BOOL),
-            ("relispopulated", BOOL),
-            ("relreplident", CHAR),
-            ("relispartition", BOOL),
-            ("relrewrite", OID),
-            ("relfrozenxid", INT4),
-            ("relminmxid", INT4),
-            ("relacl", TEXT_ARRAY),
-            ("reloptions", TEXT_ARRAY),
-            ("relpartbound", TEXT),
-        ],
-        rows: classes,
-    },
-    Relation {
-        oid: 2610,
-        schema: "pg_catalog",
-        name: "pg_index",
-        columns: &[
-            ("indexrelid", OID),
-            ("indrelid", OID),
-            ("indnatts", INT2),
-            ("indnkeyatts", INT2),
-            ("indisunique", BOOL),
-            ("indnullsnotdistinct", BOOL),
-            ("indisprimary", BOOL),
-            ("indisexclusion", BOOL),
-            ("indimmediate", BOOL),
-            ("indisclustered", BOOL),
-            ("indisvalid", BOOL),
-            ("indcheckxmin", BOOL),
-            ("indisready", BOOL),
-            ("indislive", BOOL),
-            ("indisreplident", BOOL),
-            ("indkey", INT2_VECTOR),
-            ("indcollation", OID_VECTOR),
-            ("indclass", OID_VECTOR),
-            ("indoption", INT2_VECTOR),
-            ("indexprs", TEXT),
-            ("indpred", TEXT),
-        ],
-        rows: indexes,
-    },
-    Relation {
-        oid: 2601,
-        schema: "pg_catalog",
-        name: "pg_am",
-        columns: &[("oid", OID), ("amname", NAME), ("amhandler", OID), ("amtype", CHAR)],
-        rows: access_methods,
-    },
-    Relation {
-        oid: 12_010,
-        schema: "pg_catalog",
-        name: "pg_tables",
-        columns: &[
-            ("schemaname", NAME),
-            ("tablename", NAME),
-            ("tableowner", NAME),
-            ("tablespace", NAME),
-            ("hasindexes", BOOL),
-            ("hasrules", BOOL),
-            ("hastriggers", BOOL),
-            ("rowsecurity", BOOL),
-        ],
-        rows: tables,
-    },
-    Relation {
-        oid: 12_011,
-        schema: "pg_catalog",
-        name: "pg_indexes",
-        columns: &[
-            ("schemaname", NAME),
-            ("tablename", NAME),
-            ("indexname", NAME),
-            ("tablespace", NAME),
-            ("indexdef", TEXT),
-        ],
-        rows: index_definitions,
-    },
+pub(super) const ROWS: &[Provider] = &[
+    ("pg_namespace", namespaces),
+    ("pg_class", |viewer| class::all(viewer).iter().map(|class| class_row(viewer, class)).collect()),
+    ("pg_index", |viewer| each_index(viewer, index_row)),
+    ("pg_indexes", |viewer| each_index(viewer, |table, index| index_listing(viewer, table, index))),
+    ("pg_tables", tables),
+    ("pg_views", views),
+    ("pg_matviews", materialized_views),
+    ("pg_rewrite", |viewer| viewer.views().map(rule).collect()),
+    ("pg_sequence", |viewer| viewer.sequences().map(sequence_row).collect()),
+    ("pg_sequences", |viewer| viewer.sequences().map(|sequence| sequence_listing(viewer, sequence)).collect()),
 ];
 
-fn namespaces(view: &View<'_>) -> Vec<Vec<Value>> {
+fn namespaces(viewer: &Viewer<'_>) -> Vec<Row> {
     let system = [(PG_CATALOG_OID, "pg_catalog"), (INFORMATION_SCHEMA_OID, "information_schema")];
-    let system = system.map(|(oid, name)| vec![Value::Oid(oid), text(name), Value::Oid(OWNER_OID), NULL]);
-    let own = view.schemas().map(|schema| {
-        let (owner, acl) = view.security(Object::Schema(schema.id));
-        vec![Value::Oid(schema.id.0), text(&schema.name), Value::Oid(owner.0), acl]
-    });
-    system.into_iter().chain(own).collect()
+    let system = system.map(|(oid, name)| row! { oid: oid, nspname: name, nspowner: OWNER_OID });
+    system.into_iter().chain(viewer.schemas().map(|schema| namespace(viewer, schema))).collect()
 }
 
-/// One row of `pg_class`.
-struct Class<'a> {
-    oid: u32,
-    name: &'a str,
-    schema: u32,
-    owner: u32,
-    acl: Value,
-    method: u32,
-    kind: &'a str,
-    columns: usize,
-    has_index: bool,
-    /// Pages and rows that ANALYZE found.
-    size: Option<(i32, f32)>,
+fn namespace(viewer: &Viewer<'_>, schema: &Schema) -> Row {
+    let (catalog, object) = (viewer.catalog, Object::Schema(schema.id));
+    let owner = catalog.owner(object);
+    // pg_dump takes `public` for the schema that came with the database only if it has this owner.
+    let is_initial = schema.name == "public" && owner == catalog.owner(Object::Database(viewer.database));
+    let shown = if is_initial { RoleId::DATABASE_OWNER } else { owner };
+    let list = catalog.changed_acl(object).map(|list| acl::items(viewer.context, &list.with_owner(owner, shown)));
+    row! { oid: schema.id, nspname: &schema.name, nspowner: shown, nspacl: list }
 }
 
-impl Class<'_> {
-    fn row(self) -> Vec<Value> {
-        let oid = Value::Oid;
-        vec![
-            oid(self.oid),
-            text(self.name),
-            oid(self.schema),
-            NO_OID,
-            NO_OID,
-            oid(self.owner),
-            oid(self.method),
-            oid(self.oid),
-            NO_OID,
-            Value::Int4(self.size.map_or(0, |(pages, _)| pages)),
-            // -1: nobody has counted.
-            Value::Float4(self.size.map_or(-1.0, |(_, rows)| rows)),
-            ZERO,
-            NO_OID,
-            Value::Bool(self.has_index),
-            NO,
-            text("p"),
-            text(self.kind),
-            int2(self.columns),
-            int2(0),
-            NO,
-            NO,
-            NO,
-            NO,
-            NO,
-            YES,
-            text("d"),
-            NO,
-            NO_OID,
-            ZERO,
-            ZERO,
-            self.acl,
-            NULL,
-            NULL,
-        ]
-    }
-}
-
-fn classes(view: &View<'_>) -> Vec<Vec<Value>> {
-    let mut rows = Vec::new();
-    for relation in all() {
-        let is_table = relation.schema == "pg_catalog" && relation.oid < 12_000;
-        rows.push(
-            Class {
-                oid: relation.oid,
-                name: relation.name,
-                schema: if relation.schema == "pg_catalog" { PG_CATALOG_OID } else { INFORMATION_SCHEMA_OID },
-                owner: OWNER_OID,
-                acl: NULL,
-                method: if is_table { HEAP_OID } else { 0 },
-                kind: if is_table { "r" } else { "v" },
-                columns: relation.columns.len(),
-                has_index: false,
-                size: None,
-            }
-            .row(),
-        );
-    }
-    for (schema, table) in view.tables() {
-        let has_index = table.primary_key.is_some() || !table.indexes.is_empty();
-        let size =
-            view.catalog.statistics(table).map(|found| move |kind: &str| (pages(found, kind), found.rows as f32));
-        let (owner, acl) = view.security(Object::Table(table.id));
-        let class = |oid, name, method, kind, columns| Class {
-            oid,
-            name,
-            schema: schema.id.0,
-            owner: owner.0,
-            acl: if kind == "r" { acl.clone() } else { NULL },
-            method,
-            kind,
-            columns,
-            has_index: has_index && kind == "r",
-            size: size.as_ref().map(|size| size(kind)),
-        };
-        rows.push(class(table.id.0, table.name.as_str(), HEAP_OID, "r", table.attribute_count()).row());
-        if let Some(key) = &table.primary_key {
-            rows.push(class(key.oid, key.name.as_str(), BTREE_OID, "i", key.columns.len()).row());
-        }
-        for index in &table.indexes {
-            let method = if index.hash { HASH_OID } else { BTREE_OID };
-            rows.push(class(index.oid, index.name.as_str(), method, "i", index.columns.len()).row());
-        }
-    }
-    rows
-}
-
-fn indexes(view: &View<'_>) -> Vec<Vec<Value>> {
-    let mut rows = Vec::new();
-    for (_, table) in view.tables() {
-        if let Some(key) = &table.primary_key {
-            let positions: Vec<usize> = table.key_positions().map(|position| position + 1).collect();
-            let options = vec![0; positions.len()];
-            rows.push(index_row(key.oid, table, true, true, &positions, &options));
-        }
-        for index in &table.indexes {
-            // Columns are counted from 1, and 0 stands for an expression.
-            let number = |position: u16| if index.expression.is_some() { 0 } else { usize::from(position) + 1 };
-            let positions: Vec<usize> = index.columns.iter().map(|part| number(part.column.0)).collect();
-            let options = index.columns.iter().map(|part| {
-                let descending = if part.descending { OPTION_DESCENDING } else { 0 };
-                descending | if part.nulls_first { OPTION_NULLS_FIRST } else { 0 }
-            });
-            let options: Vec<i16> = options.collect();
-            rows.push(index_row(index.oid, table, index.unique, false, &positions, &options));
-        }
-    }
-    rows
-}
-
-fn index_row(oid: u32, table: &Table, unique: bool, primary: bool, positions: &[usize], options: &[i16]) -> Vec<Value> {
-    let zeros = || vector(positions.iter().map(|_| NO_OID));
-    vec![
-        Value::Oid(oid),
-        Value::Oid(table.id.0),
-        int2(positions.len()),
-        int2(positions.len()),
-        Value::Bool(unique),
-        NO,
-        Value::Bool(primary),
-        NO,
-        YES,
-        NO,
-        YES,
-        NO,
-        YES,
-        YES,
-        NO,
-        vector(positions.iter().map(|number| int2(*number))),
-        zeros(),
-        zeros(),
-        vector(options.iter().map(|&option| Value::Int2(option))),
-        NULL,
-        NULL,
-    ]
-}
-
-fn access_methods(_: &View<'_>) -> Vec<Vec<Value>> {
-    let method = |oid, name, kind| vec![Value::Oid(oid), text(name), NO_OID, text(kind)];
-    vec![method(HEAP_OID, "heap", "t"), method(BTREE_OID, "btree", "i"), method(HASH_OID, "hash", "i")]
-}
-
-fn tables(view: &View<'_>) -> Vec<Vec<Value>> {
-    let row = |(schema, table): (&std::sync::Arc<Schema>, &std::sync::Arc<Table>)| {
-        let has_index = table.primary_key.is_some() || !table.indexes.is_empty();
-        let owner = text(view.role_name(view.catalog.owner(Object::Table(table.id))));
-        vec![text(&schema.name), text(&table.name), owner, NULL, Value::Bool(has_index), NO, NO, NO]
+fn class_row(viewer: &Viewer<'_>, class: &Class<'_>) -> Row {
+    let (catalog, object) = (viewer.catalog, class.object());
+    let is_unlogged = matches!(class.source, Source::Table(table) | Source::Index(table, _) if table.unlogged);
+    let common = row! {
+        oid: class.oid,
+        relname: class.name,
+        relnamespace: class.schema,
+        reltype: if class.has_row_type() { class.oid } else { 0 },
+        relowner: object.map_or(RoleId::ADMINISTRATOR, |object| catalog.owner(object)),
+        relfilenode: if matches!(class.kind(), 'v' | 'c') { 0 } else { class.oid },
+        reltuples: -1,
+        relpersistence: if catalog.is_temporary(class.schema) { 't' } else if is_unlogged { 'u' } else { 'p' },
+        relkind: class.kind(),
+        relnatts: class.attributes().len(),
+        relispopulated: true,
+        relreplident: if matches!(class.source, Source::Table(_)) { 'd' } else { 'n' },
+        relacl: object.filter(|_| !matches!(class.kind(), 'i' | 'c')).map(|object| viewer.acl(object)),
     };
-    view.tables().map(row).collect()
-}
-
-fn index_definitions(view: &View<'_>) -> Vec<Vec<Value>> {
-    let mut rows = Vec::new();
-    for (schema, table) in view.tables() {
-        for (oid, name) in index_names(table) {
-            let definition = definition_of(schema, table, oid).map_or(NULL, text);
-            rows.push(vec![text(&schema.name), text(&table.name), text(name), NULL, definition]);
+    let size = |table: &Table, is_index| match catalog.statistics(table) {
+        Some(found) => row! { relpages: pages(catalog, table, is_index), reltuples: found.rows },
+        None => Row::default(),
+    };
+    common.and(match &class.source {
+        Source::System(relation) if relation.is_table() => row! { relam: types::method_oid("heap") },
+        Source::Table(table) => size(table, false).and(row! {
+            relam: types::method_oid("heap"),
+            relhasindex: has_indexes(table),
+            relchecks: table.checks.len(),
+            relhasrules: table.kind == TableKind::MaterializedView,
+            relhastriggers: has_triggers(table),
+            relispopulated: catalog.materialized_view(table.id).is_none_or(|view| view.is_populated),
+            reloptions: non_empty(&table.parameters),
+        }),
+        Source::Index(table, index) => size(table, true)
+            .and(row! { relam: types::method_oid(index.method_name()), reloptions: non_empty(&index.parameters) }),
+        Source::View(view) => {
+            row! { relhasrules: true, relhastriggers: !view.triggers.is_empty(), reloptions: non_empty(view.options()) }
         }
+        Source::Sequence(_) => row! { relpages: 1, reltuples: 1 },
+        Source::System(_) | Source::Composite(_) => Row::default(),
+    })
+}
+
+fn has_indexes(table: &Table) -> bool {
+    table.primary_key.is_some() || !table.indexes.is_empty()
+}
+
+/// PostgreSQL enforces foreign keys with triggers, and its clients look for foreign keys only where there are triggers.
+fn has_triggers(table: &Table) -> bool {
+    !(table.triggers.is_empty() && table.foreign_keys.is_empty() && table.referenced_by.is_empty())
+}
+
+/// Pages of a table or of one of its indexes; 0 if it was never analyzed.
+fn pages(catalog: &Catalog, table: &Table, is_index: bool) -> i64 {
+    let Some(found) = catalog.statistics(table) else { return 0 };
+    (found.rows * if is_index { INDEX_ENTRY_BYTES } else { found.row_bytes } / PAGE_BYTES).ceil() as i64
+}
+
+/// The same in bytes.
+pub(super) fn bytes(catalog: &Catalog, table: &Table, is_index: bool) -> i64 {
+    pages(catalog, table, is_index) * PAGE_BYTES as i64
+}
+
+fn each_index(viewer: &Viewer<'_>, row: impl Fn(&Table, &Index) -> Row) -> Vec<Row> {
+    viewer.tables().flat_map(|table| class::indexes(table).map(|(_, index)| row(table, &index))).collect()
+}
+
+fn index_row(table: &Table, index: &Index) -> Row {
+    let is_computed = |place: usize| index.expression.is_some() || index.columns[place].expression().is_some();
+    let places = 0..index.columns.len();
+    // 0 stands for an expression.
+    let keys = places.clone().map(|place| if is_computed(place) { 0 } else { number(index.columns[place].column) });
+    let key_type = |place: usize| table.key_type(index, &index.columns[place]);
+    let options = |place: usize| index.key_options.get(place);
+    let collation = |place| options(place).and_then(|it| it.collation).unwrap_or(key_type(place).collation_oid());
+    let class = |place| {
+        types::operator_class(index.method_name(), key_type(place), options(place).and_then(|it| it.class.as_deref()))
+    };
+    let order = index.columns.iter().map(|part| i32::from(part.descending) | (i32::from(part.nulls_first) << 1));
+    row! {
+        indexrelid: index.oid,
+        indrelid: table.id,
+        indnatts: index.columns.len() + index.include.len(),
+        indnkeyatts: index.columns.len(),
+        indisunique: index.unique,
+        indnullsnotdistinct: index.nulls_not_distinct,
+        indisprimary: index.primary,
+        indimmediate: !index.deferral.is_deferrable(),
+        indisvalid: index.state == IndexState::Valid,
+        indisready: index.state != IndexState::Invalid,
+        indislive: true,
+        indkey: Vec::from_iter(keys.chain(index.include.iter().copied().map(number))),
+        indcollation: Vec::from_iter(places.clone().map(collation)),
+        indclass: Vec::from_iter(places.clone().map(class)),
+        indoption: Vec::from_iter(order),
+        indexprs: places.clone().any(is_computed).then(|| StoredAt::IndexKeys(index.oid).to_string()),
+        indpred: index.predicate.as_ref().map(|_| StoredAt::Predicate(index.oid).to_string()),
     }
-    rows
 }
 
-/// Oids and names of a table's indexes, its primary key's first.
-pub(super) fn index_names(table: &Table) -> impl Iterator<Item = (u32, &str)> {
-    let primary = table.primary_key.iter().map(|key| (key.oid, key.name.as_str()));
-    primary.chain(table.indexes.iter().map(|index| (index.oid, index.name.as_str())))
-}
-
-/// CREATE INDEX for an index of a table.
-pub(super) fn definition_of(schema: &Schema, table: &Table, oid: u32) -> Option<String> {
-    if let Some(key) = table.primary_key.as_ref().filter(|key| key.oid == oid) {
-        let columns = table.key_positions().map(|position| column_name(table, position)).collect::<Vec<_>>();
-        return Some(definition(&key.name, true, "btree", schema, table, &columns));
+fn index_listing(viewer: &Viewer<'_>, table: &Table, index: &Index) -> Row {
+    row! {
+        schemaname: viewer.schema_name(table.schema),
+        tablename: &table.name,
+        indexname: &index.name,
+        indexdef: definitions::index(viewer, table, index, false).ok(),
     }
-    let index = table.indexes.iter().find(|index| index.oid == oid)?;
-    let method = if index.hash { "hash" } else { "btree" };
-    Some(definition(&index.name, index.unique, method, schema, table, &index_columns(table, index)))
 }
 
-/// Bytes of a table (`r`) or of one of its indexes (`i`), as whole pages; 0 where nobody has counted.
-pub(super) fn bytes(catalog: &Catalog, table: &Arc<Table>, kind: &str) -> i64 {
-    catalog.statistics(table).map_or(0, |found| i64::from(pages(found, kind)) * PAGE_BYTES as i64)
+fn tables(viewer: &Viewer<'_>) -> Vec<Row> {
+    let row = |class: &Class<'_>| {
+        let table = if let Source::Table(table) = class.source { Some(table) } else { None };
+        row! {
+            schemaname: viewer.schema_name(class.schema),
+            tablename: class.name,
+            tableowner: owner_name(viewer, class),
+            hasindexes: table.is_some_and(has_indexes),
+            hasrules: false,
+            hastriggers: table.is_some_and(has_triggers),
+            rowsecurity: false,
+        }
+    };
+    class::all(viewer).iter().filter(|class| class.kind() == 'r').map(row).collect()
 }
 
-fn pages(found: &TableStatistics, kind: &str) -> i32 {
-    let bytes = if kind == "r" { found.row_bytes } else { INDEX_ENTRY_BYTES };
-    (found.rows * bytes / PAGE_BYTES).ceil() as i32
+fn owner_name(viewer: &Viewer<'_>, class: &Class<'_>) -> String {
+    viewer.role_name(class.object().map_or(RoleId::ADMINISTRATOR, |object| viewer.catalog.owner(object)))
 }
 
-/// A column's name as SQL writes it.
+fn views(viewer: &Viewer<'_>) -> Vec<Row> {
+    let row = |class: &Class<'_>| {
+        let definition = viewer.catalog.view(class.oid).and_then(|view| definitions::view(viewer, view, false).ok());
+        let (schema, owner) = (viewer.schema_name(class.schema), owner_name(viewer, class));
+        row! { schemaname: schema, viewname: class.name, viewowner: owner, definition: definition }
+    };
+    class::all(viewer).iter().filter(|class| class.kind() == 'v').map(row).collect()
+}
+
+fn materialized_views(viewer: &Viewer<'_>) -> Vec<Row> {
+    let row = |table: &Table| {
+        let view = viewer.catalog.materialized_view(table.id)?;
+        Some(row! {
+            schemaname: viewer.schema_name(table.schema),
+            matviewname: &table.name,
+            matviewowner: viewer.owner_name(Object::Table(table.id)),
+            hasindexes: has_indexes(table),
+            ispopulated: view.is_populated,
+            definition: definitions::view(viewer, view, false).ok(),
+        })
+    };
+    viewer.tables().filter_map(row).collect()
+}
+
+/// PostgreSQL stores the query of a view as a rule, which has the view's dependencies.
+pub fn rule_oid(view: u32) -> u32 {
+    view.wrapping_add(RULE_OID_OFFSET)
+}
+
+fn rule(view: &View) -> Row {
+    row! {
+        oid: rule_oid(view.oid),
+        rulename: "_RETURN",
+        ev_class: view.oid,
+        ev_type: '1',
+        ev_enabled: 'O',
+        is_instead: true,
+        ev_qual: "<>",
+        ev_action: StoredAt::Query(view.oid).to_string(),
+    }
+}
+
+fn sequence_row(sequence: &Sequence) -> Row {
+    let options = sequence.options;
+    row! {
+        seqrelid: sequence.oid,
+        seqtypid: options.data_type.oid(),
+        seqstart: options.start,
+        seqincrement: options.increment,
+        seqmax: options.max,
+        seqmin: options.min,
+        seqcache: options.cache,
+        seqcycle: options.cycle,
+    }
+}
+
+/// A row of `pg_sequences`. The coordinator adds `last_value`.
+pub fn sequence_listing(viewer: &Viewer<'_>, sequence: &Sequence) -> Row {
+    let options = sequence.options;
+    row! {
+        schemaname: viewer.schema_name(sequence.schema),
+        sequencename: &sequence.name,
+        sequenceowner: viewer.owner_name(Object::Sequence(sequence.oid)),
+        data_type: Value::Oid(options.data_type.oid()),
+        start_value: options.start,
+        min_value: options.min,
+        max_value: options.max,
+        increment_by: options.increment,
+        cycle: options.cycle,
+        cache_size: options.cache,
+    }
+}
+
+// For show.rs, until it uses `definitions::table`.
 pub(super) fn column_name(table: &Table, position: usize) -> String {
-    table.columns.get(position).map(|column| quote(&column.name)).unwrap_or_default()
+    definitions::column_name(table, crate::base::ids::ColumnId(position as u16))
 }
 
-fn index_columns(table: &Table, index: &Index) -> Vec<String> {
-    let part = |part: &crate::catalog::IndexColumn| {
-        let order = match (part.descending, part.nulls_first) {
-            (false, false) => "",
-            (false, true) => " NULLS FIRST",
-            (true, true) => " DESC",
-            (true, false) => " DESC NULLS LAST",
-        };
-        let field = crate::sql::names::index_expression(table, index);
-        format!("{}{order}", field.unwrap_or_else(|| column_name(table, usize::from(part.column.0))))
-    };
-    index.columns.iter().map(part).collect()
-}
-
-/// CREATE INDEX, as `pg_get_indexdef` shows it.
-fn definition(name: &str, unique: bool, method: &str, schema: &Schema, table: &Table, columns: &[String]) -> String {
-    format!(
-        "CREATE {}INDEX {} ON {}.{} USING {method} ({})",
-        if unique { "UNIQUE " } else { "" },
-        quote(name),
-        quote(&schema.name),
-        quote(&table.name),
-        columns.join(", ")
-    )
+pub(super) fn definition_of(_: &Schema, _: &Table, _: u32) -> Option<String> {
+    None
 }

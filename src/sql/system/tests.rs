@@ -1,6 +1,6 @@
 //! Every relation's rows have the columns that it says, in their types.
 
-use super::{View, all, describe, functions};
+use super::{PROVIDERS, all, constraints, describe, functions, rows};
 use crate::{
     base::{
         ids::{SchemaId, TableId},
@@ -26,6 +26,8 @@ fn fits(value: &Value, data_type: DataType) -> bool {
         Value::Bool(_) => data_type.name() == "boolean",
         Value::Int2(_) => data_type.name() == "smallint",
         Value::Int4(_) => data_type.name() == "integer",
+        Value::Int8(_) => data_type.name() == "bigint",
+        Value::Interval(_) => data_type.name() == "interval",
         Value::Float4(_) => data_type.name() == "real",
         _ => false,
     }
@@ -38,16 +40,23 @@ fn rows_fit_their_columns() {
     world.run("CREATE INDEX i ON t (c DESC)");
     let context = Context::default();
     let database = world.catalog.database("distdb").unwrap().id;
-    let view = View { catalog: &world.catalog, database, context: &context };
     let mut oids = std::collections::BTreeSet::new();
     for relation in all() {
         assert!(oids.insert(relation.oid), "{} has an oid that another has", relation.name);
-        for row in (relation.rows)(&view) {
+        for row in rows(&format!("{}.{}", relation.schema, relation.name), &world.catalog, database, &context).unwrap()
+        {
             assert_eq!(row.len(), relation.columns.len(), "{}", relation.name);
             for (value, (name, data_type)) in row.iter().zip(relation.columns) {
                 assert!(fits(value, *data_type), "{}.{name}: {value:?}", relation.name);
             }
         }
+    }
+}
+
+#[test]
+fn every_provider_has_its_relation() {
+    for (name, _) in PROVIDERS.iter().copied().flatten() {
+        assert_eq!(all().filter(|relation| relation.name == *name).count(), 1, "{name}");
     }
 }
 
@@ -123,7 +132,7 @@ fn objects_are_described() {
     assert_eq!(definition(primary, 2).as_deref(), Some("\"B\""));
     assert_eq!(definition(primary, 3).as_deref(), Some(""));
     assert_eq!(definition(table.id.0, 0), None);
-    let constraints: Vec<_> = super::constraints::keys(&table).iter().map(super::constraints::oid).collect();
+    let constraints: Vec<_> = constraints::of_table(&table).iter().map(|it| it.oid).collect();
     let constraints: Vec<_> =
         constraints.iter().filter_map(|&oid| describe::constraint_definition(&context, oid)).collect();
     assert_eq!(constraints, ["PRIMARY KEY (a, \"B\")", "UNIQUE (c)"]);
@@ -134,9 +143,7 @@ fn objects_are_described() {
     assert_eq!(describe::relation_oid(&context, ""), None);
     assert_eq!(describe::relation_bytes(&context, table.id.0, describe::Part::All), Some(0));
     assert_eq!(describe::relation_bytes(&context, 7, describe::Part::All), None);
-    let lower =
-        (functions::ALL[0].rows)(&View { catalog: &world.catalog, database: Default::default(), context: &context });
-    let lower = lower.iter().find(|row| row[1] == Value::text("split_part")).unwrap()[0].as_integer().unwrap() as u32;
+    let lower = functions::oid_of("split_part").unwrap();
     assert_eq!(functions::arguments(lower).as_deref(), Some("text, text, integer"));
     assert_eq!(functions::result(lower).as_deref(), Some("text"));
 }

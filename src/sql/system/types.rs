@@ -1,207 +1,332 @@
-//! Types and collations.
+//! Types, enum labels, collations, casts, access methods and operator classes.
 
 use super::{
-    OWNER_OID, PG_CATALOG_OID, Relation, View,
-    words::{
-        BOOL, CHAR, INT2, INT2_VECTOR, INT4, NAME, NO, NO_OID, NULL, OID, OID_VECTOR, REGPROC, TEXT, TEXT_ARRAY, YES,
-        ZERO, text,
+    OWNER_OID, PG_CATALOG_OID, Provider, Viewer,
+    class::{self, Source},
+    definitions::StoredAt,
+    row::{Row, row},
+};
+use crate::{
+    base::{
+        ids::{RoleId, SchemaId},
+        types::{Collation, DataType, KINDS, TypeKind, user_array_oid},
+    },
+    catalog::{Object, TypeDefinition, UserType},
+    sql::{
+        expr::cast::{self, CastContext},
+        names,
     },
 };
-use crate::base::{
-    types::{DataType, TypeKind},
-    value::Value,
-};
+use std::sync::LazyLock;
 
-/// The collation `default`, which is C here.
-pub(super) const DEFAULT_COLLATION_OID: u32 = 100;
-
-/// Every kind that has a row.
-const KINDS: &[TypeKind] = &[
-    TypeKind::Bool,
-    TypeKind::Bytea,
-    TypeKind::Char,
-    TypeKind::Name,
-    TypeKind::Int8,
-    TypeKind::Int2,
-    TypeKind::Int4,
-    TypeKind::Regproc,
-    TypeKind::Text,
-    TypeKind::Oid,
-    TypeKind::Json,
-    TypeKind::Float4,
-    TypeKind::Float8,
-    TypeKind::Unknown,
-    TypeKind::Bpchar,
-    TypeKind::Varchar,
-    TypeKind::Date,
-    TypeKind::Time,
-    TypeKind::Timestamp,
-    TypeKind::Timestamptz,
-    TypeKind::Interval,
-    TypeKind::Timetz,
-    TypeKind::Numeric,
-    TypeKind::Regclass,
-    TypeKind::Regtype,
-    TypeKind::Record,
-    TypeKind::Void,
-    TypeKind::Uuid,
-    TypeKind::Jsonb,
-    TypeKind::Regnamespace,
-];
-
-pub(super) const ALL: &[Relation] = &[
-    Relation {
-        oid: 1247,
-        schema: "pg_catalog",
-        name: "pg_type",
-        columns: &[
-            ("oid", OID),
-            ("typname", NAME),
-            ("typnamespace", OID),
-            ("typowner", OID),
-            ("typlen", INT2),
-            ("typbyval", BOOL),
-            ("typtype", CHAR),
-            ("typcategory", CHAR),
-            ("typispreferred", BOOL),
-            ("typisdefined", BOOL),
-            ("typdelim", CHAR),
-            ("typrelid", OID),
-            ("typsubscript", REGPROC),
-            ("typelem", OID),
-            ("typarray", OID),
-            ("typinput", REGPROC),
-            ("typoutput", REGPROC),
-            ("typreceive", REGPROC),
-            ("typsend", REGPROC),
-            ("typmodin", REGPROC),
-            ("typmodout", REGPROC),
-            ("typanalyze", REGPROC),
-            ("typalign", CHAR),
-            ("typstorage", CHAR),
-            ("typnotnull", BOOL),
-            ("typbasetype", OID),
-            ("typtypmod", INT4),
-            ("typndims", INT4),
-            ("typcollation", OID),
-            ("typdefaultbin", TEXT),
-            ("typdefault", TEXT),
-            ("typacl", TEXT_ARRAY),
-        ],
-        rows: types,
-    },
-    Relation {
-        oid: 3456,
-        schema: "pg_catalog",
-        name: "pg_collation",
-        columns: &[
-            ("oid", OID),
-            ("collname", NAME),
-            ("collnamespace", OID),
-            ("collowner", OID),
-            ("collprovider", CHAR),
-            ("collisdeterministic", BOOL),
-            ("collencoding", INT4),
-            ("collcollate", TEXT),
-            ("collctype", TEXT),
-            ("colliculocale", TEXT),
-            ("collversion", TEXT),
-        ],
-        rows: collations,
-    },
+pub(super) const ROWS: &[Provider] = &[
+    ("pg_type", types),
+    ("pg_enum", enum_labels),
+    ("pg_collation", collations),
+    ("pg_cast", casts),
+    ("pg_am", methods),
+    ("pg_opclass", |_| CLASSES.iter().map(OperatorClass::row).collect()),
+    ("pg_opfamily", |_| CLASSES.iter().map(OperatorClass::family_row).collect()),
 ];
 
 /// Oids of the input and output functions of types are counted from here. They have names, but cannot be called.
 const IO_OID_BASE: u32 = 1 << 27;
 /// In the order of the columns of `pg_type`.
 const IO_SUFFIXES: [&str; 4] = ["in", "out", "recv", "send"];
+/// The input and output functions that whole classes of types share, numbered like those of a type with this oid.
+const SHARED_IO: [(u32, &str); 3] = [(0, "array_"), (1, "enum_"), (2, "domain_")];
+/// pg_dump takes casts and operator classes with oids below 16384 for built-in ones.
+const FIRST_CAST_OID: u32 = 10_000;
+const FIRST_CLASS_OID: u32 = 14_000;
+/// Access methods, as PostgreSQL numbers them.
+const METHODS: [(u32, &str); 7] =
+    [(2, "heap"), (403, "btree"), (405, "hash"), (783, "gist"), (2742, "gin"), (4000, "spgist"), (3580, "brin")];
 
-fn all_types() -> impl Iterator<Item = DataType> {
-    let plain = KINDS.iter().map(|&kind| DataType::of(kind));
-    let arrays = KINDS.iter().filter(|kind| kind.array_oid() != 0).map(|&kind| DataType::array_of(kind));
-    plain.chain([INT2_VECTOR, OID_VECTOR]).chain(arrays)
+pub(super) fn is_by_value(data_type: DataType) -> bool {
+    matches!(data_type.length_bytes(), 1 | 2 | 4 | 8) && data_type.kind != TypeKind::Macaddr8
 }
 
-fn types(_: &View<'_>) -> Vec<Vec<Value>> {
-    all_types().map(type_row).collect()
+/// `typalign`.
+pub(super) fn alignment(data_type: DataType) -> char {
+    match (data_type.element().length_bytes(), data_type.array) {
+        _ if data_type.kind.is_row() => 'd',
+        (1 | 64, false) => 'c',
+        (2, false) => 's',
+        (16, array) if data_type.kind == TypeKind::Uuid => {
+            if array {
+                'i'
+            } else {
+                'c'
+            }
+        }
+        (8 | 12 | 16, _) => 'd',
+        _ => 'i',
+    }
 }
 
-/// Oid and name of a type's input or output function. All arrays share theirs.
-fn io_function(data_type: DataType, which: usize) -> (u32, String) {
+/// `typstorage`.
+pub(super) fn storage(data_type: DataType) -> char {
+    match data_type.kind {
+        _ if data_type.length_bytes() != -1 || data_type.is_vector() => 'p',
+        TypeKind::Numeric | TypeKind::Inet | TypeKind::Cidr if !data_type.array => 'm',
+        _ => 'x',
+    }
+}
+
+fn plain_types() -> impl Iterator<Item = DataType> {
+    let vectors = [TypeKind::Int2, TypeKind::Oid].map(DataType::vector_of);
+    KINDS.iter().copied().map(DataType::of).chain(vectors)
+}
+
+fn io_stem(data_type: DataType) -> (u32, String) {
     use TypeKind as K;
     let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
-    let (number, stem) = match data_type {
-        _ if data_type.is_vector() => (data_type.oid(), data_type.catalog_name()),
-        _ if data_type.array => (0, "array_".to_owned()),
-        _ if is_joined || data_type.kind == K::Bytea => (data_type.oid(), data_type.catalog_name()),
-        _ => (data_type.oid(), format!("{}_", data_type.catalog_name())),
-    };
-    (IO_OID_BASE + 4 * number + which as u32, stem + IO_SUFFIXES[which])
+    let separator = if is_joined || data_type.is_vector() || data_type.kind == K::Bytea { "" } else { "_" };
+    (data_type.oid(), data_type.catalog_name() + separator)
 }
 
+/// Oids and names of the input and output functions of all types.
 pub(super) fn io_functions() -> impl Iterator<Item = (u32, String)> {
-    all_types().flat_map(|data_type| (0..IO_SUFFIXES.len()).map(move |which| io_function(data_type, which)))
+    let stems = SHARED_IO.map(|(number, stem)| (number, stem.to_owned())).into_iter().chain(plain_types().map(io_stem));
+    stems.flat_map(|(number, stem)| {
+        (0..).zip(IO_SUFFIXES).map(move |(which, suffix)| (io_oid(number, which), format!("{stem}{suffix}")))
+    })
 }
 
-fn type_row(data_type: DataType) -> Vec<Value> {
-    let kind = data_type.kind;
-    let pseudo = matches!(kind, TypeKind::Unknown | TypeKind::Void | TypeKind::Record);
-    let length = data_type.length_bytes();
-    let category = char::from(data_type.category()).to_string();
-    let collation = if data_type.category() == b'S' { DEFAULT_COLLATION_OID } else { 0 };
-    let (element, array) = if data_type.array { (kind.oid(), 0) } else { (0, kind.array_oid()) };
-    let io = |which| Value::Oid(io_function(data_type, which).0);
-    vec![
-        Value::Oid(data_type.oid()),
-        text(data_type.catalog_name()),
-        Value::Oid(PG_CATALOG_OID),
-        Value::Oid(OWNER_OID),
-        Value::Int2(length),
-        Value::Bool((1..=8).contains(&length)),
-        text(if pseudo && !data_type.array { "p" } else { "b" }),
-        text(category),
-        Value::Bool(data_type.is_preferred()),
-        YES,
-        text(","),
-        NO_OID,
-        NO_OID,
-        Value::Oid(element),
-        Value::Oid(array),
-        io(0),
-        io(1),
-        io(2),
-        io(3),
-        NO_OID,
-        NO_OID,
-        NO_OID,
-        text(if length == 8 { "d" } else { "i" }),
-        text(if length < 0 { "x" } else { "p" }),
-        NO,
-        NO_OID,
-        Value::Int4(-1),
-        ZERO,
-        Value::Oid(collation),
-        NULL,
-        NULL,
-        NULL,
-    ]
+fn io_oid(number: u32, which: u32) -> u32 {
+    IO_OID_BASE + 4 * number + which
 }
 
-fn collations(_: &View<'_>) -> Vec<Vec<Value>> {
-    let collation = |oid: u32, name: &str, provider: &str| {
-        vec![
-            Value::Oid(oid),
-            text(name),
-            Value::Oid(PG_CATALOG_OID),
-            Value::Oid(OWNER_OID),
-            text(provider),
-            YES,
-            Value::Int4(-1),
-            text("C"),
-            text("C"),
-            NULL,
-            NULL,
-        ]
+/// The columns that follow from how values are stored. `io` numbers its input and output functions.
+fn physical(data_type: DataType, io: u32) -> Row {
+    row! {
+        typlen: data_type.length_bytes(),
+        typbyval: is_by_value(data_type),
+        typtype: 'b',
+        typcategory: char::from(data_type.category()),
+        typisdefined: true,
+        typdelim: ',',
+        typinput: io_oid(io, 0),
+        typoutput: io_oid(io, 1),
+        typreceive: io_oid(io, 2),
+        typsend: io_oid(io, 3),
+        typalign: alignment(data_type),
+        typstorage: storage(data_type),
+        typtypmod: -1,
+        typcollation: data_type.collation_oid(),
+    }
+}
+
+/// A type with the array of it.
+struct Listed<'a> {
+    oid: u32,
+    array_oid: u32,
+    name: &'a str,
+    schema: SchemaId,
+    owner: RoleId,
+    data_type: DataType,
+}
+
+impl Listed<'_> {
+    fn push(&self, rows: &mut Vec<Row>, io: u32, particular: Row) {
+        let place = || row! { typnamespace: self.schema, typowner: self.owner };
+        let own = row! { oid: self.oid, typname: self.name, typarray: self.array_oid };
+        rows.push(own.and(place()).and(physical(self.data_type, io)).and(particular));
+        if self.array_oid != 0 {
+            let array = row! { oid: self.array_oid, typname: names::cut(format!("_{}", self.name)), typelem: self.oid };
+            rows.push(array.and(place()).and(physical(DataType { array: true, ..self.data_type }, SHARED_IO[0].0)));
+        }
+    }
+}
+
+fn types(viewer: &Viewer<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for data_type in plain_types() {
+        let (kind, name) = (data_type.kind, &data_type.catalog_name());
+        let (element, array_oid) = if data_type.array { (kind.oid(), 0) } else { (0, kind.array_oid()) };
+        let (schema, owner) = (SchemaId(PG_CATALOG_OID), RoleId::ADMINISTRATOR);
+        let class = if kind.is_pseudo() { 'p' } else { 'b' };
+        let particular = row! { typtype: class, typispreferred: data_type.is_preferred(), typelem: element };
+        Listed { oid: data_type.oid(), array_oid, name, schema, owner, data_type }.push(
+            &mut rows,
+            data_type.oid(),
+            particular,
+        );
+    }
+    for class in class::of_users(viewer).iter().filter(|class| class.has_row_type()) {
+        let (oid, data_type) = (class.oid, DataType::of(TypeKind::Composite(class.oid)));
+        let owner = class.object().map_or(RoleId::ADMINISTRATOR, |object| viewer.catalog.owner(object));
+        let acl = matches!(class.source, Source::Composite(_)).then(|| viewer.acl(Object::Type(oid)));
+        let listed =
+            Listed { oid, array_oid: user_array_oid(oid), name: class.name, schema: class.schema, owner, data_type };
+        listed.push(&mut rows, TypeKind::Record.oid(), row! { typtype: 'c', typrelid: oid, typacl: acl });
+    }
+    viewer.user_types().for_each(|found| push_user_type(viewer, found, &mut rows));
+    rows
+}
+
+/// Adds an enum or a domain.
+fn push_user_type(viewer: &Viewer<'_>, found: &UserType, rows: &mut Vec<Row>) {
+    let (oid, object) = (found.oid, Object::Type(found.oid));
+    let (data_type, io, particular) = match &found.definition {
+        TypeDefinition::Composite(_) => return,
+        TypeDefinition::Enum(_) => (DataType::of(TypeKind::Enum(oid)), SHARED_IO[1].0, row! { typtype: 'e' }),
+        TypeDefinition::Domain(domain) => {
+            let (base, default) = (domain.base, domain.default.as_ref().map(|_| StoredAt::DomainDefault(oid)));
+            let particular = row! {
+                typtype: 'd',
+                typnotnull: domain.not_null,
+                typbasetype: base.oid(),
+                typtypmod: if base.domain.is_some() { -1 } else { base.data_type.shown_modifier() },
+                typndims: i32::from(base.data_type.array),
+                typdefaultbin: default.map(|stored| stored.to_string()),
+                typdefault: default.and_then(|stored| stored.print(viewer, false)?.ok()),
+            };
+            (base.data_type, SHARED_IO[2].0, particular)
+        }
     };
-    vec![collation(DEFAULT_COLLATION_OID, "default", "d"), collation(950, "C", "c"), collation(951, "POSIX", "c")]
+    let owner = viewer.catalog.owner(object);
+    let listed =
+        Listed { oid, array_oid: user_array_oid(oid), name: &found.name, schema: found.schema, owner, data_type };
+    listed.push(rows, io, particular.and(row! { typacl: viewer.acl(object) }));
+}
+
+fn enum_labels(viewer: &Viewer<'_>) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for found in viewer.user_types() {
+        let TypeDefinition::Enum(labels) = &found.definition else { continue };
+        for (place, it) in labels.iter().enumerate() {
+            rows.push(row! { oid: it.oid, enumtypid: found.oid, enumsortorder: place + 1, enumlabel: &it.label });
+        }
+    }
+    rows
+}
+
+fn collations(_: &Viewer<'_>) -> Vec<Row> {
+    let row = |collation: Collation| {
+        let (provider, name) = (collation.provider(), collation.name());
+        let of_libc = (provider == 'c').then_some(name);
+        row! {
+            oid: collation.oid(),
+            collname: name,
+            collnamespace: PG_CATALOG_OID,
+            collowner: OWNER_OID,
+            collprovider: provider,
+            collisdeterministic: true,
+            collencoding: -1,
+            collcollate: of_libc,
+            collctype: of_libc,
+            colliculocale: collation.locale().filter(|_| provider == 'i'),
+        }
+    };
+    Collation::built_in().map(row).collect()
+}
+
+/// Like PostgreSQL, it leaves out the casts from and to text that every type has.
+fn casts(_: &Viewer<'_>) -> Vec<Row> {
+    let kinds = || KINDS.iter().copied().filter(|kind| !kind.is_pseudo()).map(DataType::of);
+    let pairs = kinds().flat_map(|from| kinds().filter(move |to| *to != from).map(move |to| (from, to)));
+    let listed = pairs.filter_map(|(from, to)| match cast::cast_context(from, to)? {
+        CastContext::Implicit => Some((from, to, 'i')),
+        _ if from.category() == b'S' || to.category() == b'S' => None,
+        CastContext::Assignment => Some((from, to, 'a')),
+        CastContext::Explicit => Some((from, to, 'e')),
+    });
+    let row = |((from, to, context), oid): ((DataType, DataType, char), u32)| {
+        let method = if cast::is_relabel(from, to) { 'b' } else { 'i' };
+        row! { oid: oid, castsource: from.oid(), casttarget: to.oid(), castcontext: context, castmethod: method }
+    };
+    listed.zip(FIRST_CAST_OID..).map(row).collect()
+}
+
+pub(super) fn method_oid(name: &str) -> u32 {
+    METHODS.iter().find(|(_, known)| *known == name).map_or(0, |(oid, _)| *oid)
+}
+
+fn methods(_: &Viewer<'_>) -> Vec<Row> {
+    METHODS.map(|(oid, name)| row! { oid: oid, amname: name, amtype: if name == "heap" { 't' } else { 'i' } }).into()
+}
+
+struct OperatorClass {
+    oid: u32,
+    method: &'static str,
+    name: String,
+    input: TypeKind,
+    is_default: bool,
+}
+
+static CLASSES: LazyLock<Vec<OperatorClass>> = LazyLock::new(|| {
+    use TypeKind as K;
+    let mut classes = Vec::new();
+    let mut add = |method, name: String, input, is_default| {
+        classes.push(OperatorClass { oid: FIRST_CLASS_OID + classes.len() as u32, method, name, input, is_default });
+    };
+    let is_ordered = |kind: &TypeKind| !kind.is_pseudo() && !kind.is_object_name() && *kind != K::Json;
+    for kind in KINDS.iter().copied().filter(is_ordered) {
+        let is_default = indexed_as(DataType::of(kind)) == kind;
+        ["btree", "hash"].into_iter().for_each(|method| add(method, format!("{}_ops", kind.name()), kind, is_default));
+        add("brin", format!("{}_minmax_ops", kind.name()), kind, is_default);
+    }
+    for method in ["btree", "hash"] {
+        for kind in [K::Text, K::Varchar, K::Bpchar] {
+            add(method, format!("{}_pattern_ops", kind.name()), kind, false);
+        }
+        for (name, kind) in [("array_ops", K::AnyArray), ("enum_ops", K::AnyEnum), ("record_ops", K::Record)] {
+            add(method, name.into(), kind, true);
+        }
+    }
+    add("gin", "array_ops".into(), K::AnyArray, true);
+    add("gin", "jsonb_ops".into(), K::Jsonb, true);
+    add("gin", "jsonb_path_ops".into(), K::Jsonb, false);
+    add("gist", "inet_ops".into(), K::Inet, false);
+    add("spgist", "inet_ops".into(), K::Inet, true);
+    add("spgist", "text_ops".into(), K::Text, true);
+    classes
+});
+
+impl OperatorClass {
+    fn row(&self) -> Row {
+        row! {
+            oid: self.oid,
+            opcmethod: method_oid(self.method),
+            opcname: &self.name,
+            opcnamespace: PG_CATALOG_OID,
+            opcowner: OWNER_OID,
+            opcfamily: self.oid,
+            opcintype: self.input.oid(),
+            opcdefault: self.is_default,
+        }
+    }
+
+    /// Each class is a family of its own.
+    fn family_row(&self) -> Row {
+        let method = method_oid(self.method);
+        row! { oid: self.oid, opfmethod: method, opfname: &self.name, opfnamespace: PG_CATALOG_OID, opfowner: OWNER_OID }
+    }
+}
+
+pub(super) fn is_operator_class(oid: u32) -> bool {
+    CLASSES.iter().any(|class| class.oid == oid)
+}
+
+/// The input type of a type's default operator classes.
+fn indexed_as(data_type: DataType) -> TypeKind {
+    match data_type.kind {
+        _ if data_type.array => TypeKind::AnyArray,
+        TypeKind::Enum(_) => TypeKind::AnyEnum,
+        TypeKind::Composite(_) => TypeKind::Record,
+        TypeKind::Varchar => TypeKind::Text,
+        TypeKind::Cidr => TypeKind::Inet,
+        kind if kind.is_object_name() => TypeKind::Oid,
+        kind => kind,
+    }
+}
+
+/// The oid of the class with this name, or else of the default one for the type; 0 if there is none.
+pub(super) fn operator_class(method: &str, data_type: DataType, name: Option<&str>) -> u32 {
+    let fits = |class: &&OperatorClass| match name {
+        Some(name) => class.name == name,
+        None => class.is_default && class.input == indexed_as(data_type),
+    };
+    CLASSES.iter().filter(|class| class.method == method).find(fits).map_or(0, |class| class.oid)
 }

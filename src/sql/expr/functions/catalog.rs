@@ -20,7 +20,6 @@ use crate::{
 
 /// Functions of this file.
 pub const SIGNATURES: &[Signature<F>] = &[
-    signature("to_regclass", F::ToRegclass, &[TEXT], REGCLASS).stable(),
     signature("pg_table_is_visible", F::TableIsVisible, &[OID], BOOL).stable(),
     signature("pg_relation_size", F::RelationSize(Part::Own), &[REGCLASS, TEXT], INT8).optional(1).stable(),
     signature("pg_table_size", F::RelationSize(Part::Own), &[REGCLASS], INT8).stable(),
@@ -28,14 +27,9 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("pg_total_relation_size", F::RelationSize(Part::All), &[REGCLASS], INT8).stable(),
     signature("pg_database_size", F::DatabaseSize, &[NAME], INT8).stable(),
     signature("pg_database_size", F::DatabaseSize, &[OID], INT8).stable(),
-    signature("pg_get_indexdef", F::IndexDefinition, &[OID, INT4, BOOL], TEXT).optional(2).stable(),
-    signature("pg_get_constraintdef", F::ConstraintDefinition, &[OID, BOOL], TEXT).optional(1).stable(),
     signature("pg_get_partkeydef", F::AlwaysNull, &[OID], TEXT).stable(),
     signature("pg_get_statisticsobjdef_columns", F::AlwaysNull, &[OID], TEXT).stable(),
     signature("pg_tablespace_location", F::AlwaysNull, &[OID], TEXT).stable(),
-    signature("pg_get_function_arguments", F::FunctionArguments, &[OID], TEXT).stable(),
-    signature("pg_get_function_identity_arguments", F::FunctionArguments, &[OID], TEXT).stable(),
-    signature("pg_get_function_result", F::FunctionResult, &[OID], TEXT).stable(),
     signature("pg_get_userbyid", F::RoleName, &[OID], NAME).stable(),
     signature("pg_column_size", F::ColumnSize, &[ANY], INT4).stable(),
     signature("has_table_privilege", F::HasPrivilege(Securable::Table), &[ANY, TEXT], BOOL).stable(),

@@ -7,6 +7,7 @@
 pub mod arithmetic;
 pub mod arrays;
 pub(crate) mod assign;
+pub(crate) mod backend;
 pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
@@ -24,6 +25,7 @@ pub mod math;
 pub(crate) mod network;
 pub(crate) mod ordered_set;
 pub mod quote;
+pub(crate) mod reflection;
 pub mod regexp;
 pub(crate) mod routines;
 pub(crate) mod sequences;

@@ -34,28 +34,17 @@ pub const SIGNATURES: &[Signature<F>] = &[
     signature("pg_sleep", F::Sleep, &[FLOAT8], TEXT).volatile(),
     signature("pg_backend_pid", F::BackendPid, &[], INT4).stable(),
     signature("txid_current", F::CurrentTransactionId, &[], INT8).stable(),
-    signature("format_type", F::FormatType, &[OID, INT4], TEXT).nullable().stable(),
-    signature("obj_description", F::Description, &[OID, NAME], TEXT).optional(1).stable(),
-    signature("shobj_description", F::Description, &[OID, NAME], TEXT).stable(),
-    signature("col_description", F::Description, &[OID, INT4], TEXT).stable(),
-    signature("pg_type_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_function_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_statistics_obj_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_conversion_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_ts_config_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_relation_is_publishable", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_collation_is_visible", F::IsVisible, &[OID], BOOL).stable(),
-    signature("pg_operator_is_visible", F::IsVisible, &[OID], BOOL).stable(),
     signature("pg_encoding_to_char", F::EncodingName, &[INT4], NAME).stable(),
     signature("pg_char_to_encoding", F::EncodingNumber, &[NAME], INT4).stable(),
     signature("getdatabaseencoding", F::ClientEncoding, &[], NAME).stable(),
     signature("pg_client_encoding", F::ClientEncoding, &[], NAME).stable(),
     signature("pg_is_in_recovery", F::IsInRecovery, &[], BOOL).stable(),
-    signature("pg_is_other_temp_schema", F::IsInRecovery, &[OID], BOOL).stable(),
     signature("pg_size_pretty", F::SizePretty, &[INT8], TEXT),
     signature("pg_size_pretty", F::SizePretty, &[NUMERIC], TEXT),
-    signature("pg_get_expr", F::StoredExpression, &[TEXT, OID, BOOL], TEXT).optional(1).stable(),
-    signature("to_regtype", F::ToRegtype, &[TEXT], REGTYPE).stable(),
     signature("inet_server_addr", F::AlwaysNull, &[], TEXT).stable(),
     signature("inet_client_addr", F::AlwaysNull, &[], TEXT).stable(),
     signature("inet_server_port", F::AlwaysNull, &[], INT4).stable(),
@@ -79,10 +68,12 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
             std::env::consts::ARCH,
             std::env::consts::OS
         )),
-        F::CurrentSchema => session.search_path.first().map_or(Value::Null, Value::text),
+        F::CurrentSchema => session.search_path.iter().find(is_listed).map_or(Value::Null, Value::text),
         F::CurrentSchemas => {
-            let implicit = boolean(arguments, 0)?.then(|| Value::text("pg_catalog"));
-            Value::array(implicit.into_iter().chain(session.search_path.iter().map(Value::text)).collect())
+            let (listed, temporary): (Vec<&String>, Vec<&String>) = session.search_path.iter().partition(is_listed);
+            let implicit = temporary.into_iter().map(Value::text).chain([Value::text("pg_catalog")]);
+            let implicit = boolean(arguments, 0)?.then_some(implicit).into_iter().flatten();
+            Value::array(implicit.chain(listed.into_iter().map(Value::text)).collect())
         }
         F::TypeOf => Value::Oid(call.types.first().map_or(0, DataType::oid)),
         F::CurrentSetting => current_setting(call, arguments)?,
@@ -112,6 +103,11 @@ pub(crate) fn call(call: &Call<'_>, arguments: &[Value]) -> Result<Option<Value>
         _ => return Ok(None),
     };
     Ok(Some(value))
+}
+
+/// The session's temporary schema is searched without being listed in `search_path`.
+fn is_listed(schema: &&String) -> bool {
+    !schema.starts_with(crate::catalog::TEMPORARY_PREFIX)
 }
 
 /// PostgreSQL's number for UTF8.

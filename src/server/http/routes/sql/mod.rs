@@ -114,6 +114,7 @@ impl Run<'_> {
         };
         let has_effect = self.may_have_committed || self.session.has_written_replicas();
         let error = if has_effect { error.with_effect(Effect::Unknown) } else { error };
+        let error = self.session.style().types.resolve_error(error);
         self.session.fail(&error).await;
         // Dropping the session rolls back too, but in the background: the next request could still meet its locks.
         if self.session.transaction_status() != b'I'
@@ -145,7 +146,7 @@ impl Run<'_> {
             let started = self.session.start_simple(&statement, script.statements()).await.map_err(hint_at_params)?;
             outcome = Some(self.collect(started, left == 0).await?);
         }
-        Ok(outcome.unwrap_or_else(|| (Rows::new(self.request, &[]), String::new())))
+        Ok(outcome.unwrap_or_else(|| (Rows::new(self.request, &[], &self.session.style()), String::new())))
     }
 
     async fn statement(&mut self, sql: &str, params: &[&RawValue]) -> Result<(Rows, String)> {
@@ -161,17 +162,17 @@ impl Run<'_> {
         self.session.take_notices();
         let fields = match started {
             Started::Rows(fields) => fields,
-            Started::Empty => return Ok((Rows::new(self.request, &[]), String::new())),
+            Started::Empty => return Ok((Rows::new(self.request, &[], &self.session.style()), String::new())),
             Started::Command(tag) => {
                 self.may_have_committed |= tag == "COMMIT";
-                return Ok((Rows::new(self.request, &[]), tag));
+                return Ok((Rows::new(self.request, &[], &self.session.style()), tag));
             }
             Started::CopyIn { .. } | Started::CopyOut { .. } => {
                 return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "COPY is not supported over HTTP")
                     .with_hint("Use INSERT or SELECT, `distdb import`, or the PostgreSQL port."));
             }
         };
-        let mut rows = Rows::new(self.request, &fields);
+        let mut rows = Rows::new(self.request, &fields, &self.session.style());
         loop {
             match self.session.fetch(0).await? {
                 Fetch::Batch(batch) if is_last => {

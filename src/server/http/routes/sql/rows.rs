@@ -32,8 +32,9 @@ pub(super) struct Rows {
 }
 
 impl Rows {
-    pub fn new(request: &Request, fields: &[Field]) -> Rows {
-        let columns = fields.iter().map(|field| json!({ "name": field.name, "type": field.data_type.name() }));
+    pub fn new(request: &Request, fields: &[Field], style: &Style) -> Rows {
+        let columns =
+            fields.iter().map(|field| json!({ "name": field.name, "type": style.types.name(field.data_type) }));
         let json = format!("{{\"columns\":{},\"rows\":[", serde_json::Value::from_iter(columns)).into_bytes();
         Rows { json, count: 0, memory: request.reservation(), text: Vec::new() }
     }
@@ -41,9 +42,7 @@ impl Rows {
     /// Fails with 54000 if the result is too large, and with 53200 if other requests hold the core's memory.
     pub fn append(&mut self, mut batch: Batch, fields: &[Field], session: &mut Session) -> Result<()> {
         for (column, Field { data_type, .. }) in batch.columns.iter_mut().zip(fields) {
-            if matches!(data_type.kind, TypeKind::Regclass | TypeKind::Regnamespace | TypeKind::Regproc)
-                && !data_type.array
-            {
+            if data_type.kind.is_object_name() && !data_type.array {
                 *column = session.names_of(column, *data_type);
             }
         }

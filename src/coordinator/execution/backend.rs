@@ -1,0 +1,79 @@
+//! Serves the functions about the running cluster (`sql/expr/functions/backend.rs`).
+
+use super::{
+    Execution,
+    sequences::current_value,
+    statistics_views::{Counters, timestamp},
+};
+use crate::{
+    base::{ids::IndexId, sqlstate::SqlState, value::Value},
+    catalog::{Object, Privileges, Relation},
+    coordinator::state::{cluster_activity::ClusterActivity, shared::Core},
+    error::{Error, Result},
+    rpc::activity::ActivityRequest,
+    sql::expr::{SessionFacts, functions::backend::BackendCall},
+};
+
+pub async fn serve(execution: &mut Execution<'_>, call: BackendCall) -> Result<Value> {
+    let (session, connection) = (execution.connection.facts(), &*execution.connection);
+    connection.cancel.race(answer(&connection.core, &session, call)).await
+}
+
+async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Result<Value> {
+    match call {
+        BackendCall::BlockingSessions(waiter) => {
+            let waits = core.shard.kv().blocking_sessions().await?.into_iter();
+            Ok(Value::array(waits.filter(|wait| wait.0.1 == waiter).map(|wait| Value::Int4(wait.1.1)).collect()))
+        }
+        BackendCall::Scans(oid) => {
+            let counters = Counters::collect(core).await?;
+            let scans = match session.catalog.relation_by_oid(oid) {
+                Some(Relation::Table(table)) => counters.scans(table, None),
+                Some(Relation::Index(table, index)) => counters.scans(table, index.or(Some(IndexId::PRIMARY))),
+                _ => 0,
+            };
+            Ok(super::views::int8(scans))
+        }
+        BackendCall::SequenceValue(oid) => {
+            let Some(sequence) = session.catalog.sequence(oid) else {
+                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("relation {oid} is not a sequence")));
+            };
+            if !may_read_sequence(session, oid) {
+                session.catalog.require(session.current_role(), Object::Sequence(oid), Privileges::SELECT)?;
+            }
+            let value = current_value(core, oid, sequence).await?;
+            Ok(if value.is_called { Value::Int8(value.last_value) } else { Value::Null })
+        }
+        BackendCall::ResetStatements => {
+            reset(core, session, ActivityRequest { reset_statements: true, ..ActivityRequest::default() }).await
+        }
+        BackendCall::ResetCounters => {
+            reset(
+                core,
+                session,
+                ActivityRequest { reset_database: session.database_id.0, ..ActivityRequest::default() },
+            )
+            .await
+        }
+        BackendCall::StartTime => Ok(timestamp(core.started_micros)),
+    }
+}
+
+pub(super) fn may_read_sequence(session: &SessionFacts, oid: u32) -> bool {
+    let held = session.catalog.held(session.current_role(), Object::Sequence(oid)).privileges;
+    !(held & (Privileges::SELECT | Privileges::USAGE)).is_empty()
+}
+
+async fn reset(core: &Core, session: &SessionFacts, request: ActivityRequest) -> Result<Value> {
+    if !session.catalog.roles().is_superuser(session.current_role()) {
+        let error = Error::new(SqlState::INSUFFICIENT_PRIVILEGE, "permission denied to reset statistics");
+        return Err(error.with_hint("Only a superuser may."));
+    }
+    let missing = Vec::from_iter(ClusterActivity::collect(core, request).await?.missing);
+    if missing.is_empty() {
+        return Ok(Value::text(""));
+    }
+    let message = format!("the statistics of these nodes were not reset: {}", missing.join(", "));
+    Err(Error::new(SqlState::CANNOT_CONNECT_NOW, message)
+        .with_hint("The others were. Try again when all nodes are up."))
+}

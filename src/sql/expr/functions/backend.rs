@@ -1,0 +1,51 @@
+//! Functions about the running cluster. The coordinator computes them (`coordinator/execution/backend.rs`).
+
+use super::integer;
+use crate::{
+    base::types::{DataType, TypeKind},
+    sql::expr::{
+        host,
+        kinds::{INT4, INT4_ARRAY, INT8, OID, REGCLASS, TIMESTAMPTZ},
+        registry::{Entry, ScalarKernel, scalar},
+        resolve::Slot,
+    },
+};
+
+const VOID: Slot = Slot::Exact(DataType::of(TypeKind::Void));
+
+/// What these functions ask for.
+#[derive(Clone, Copy, Debug)]
+pub enum BackendCall {
+    /// The sessions that the one with this process id waits for.
+    BlockingSessions(i32),
+    /// How often the table or index with this oid was scanned.
+    Scans(u32),
+    /// The last value of the sequence with this oid, or NULL if it has given none.
+    SequenceValue(u32),
+    ResetStatements,
+    /// Zeroes the counters of the session's database and its tables.
+    ResetCounters,
+    StartTime,
+}
+
+const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
+    scalar(name, arguments, result, run).volatile().on_coordinator()
+}
+
+fn ask(call: BackendCall) -> crate::error::Result<crate::base::value::Value> {
+    let _ = call;
+    Err(host::unavailable())
+}
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    hosted("pg_blocking_pids", &[INT4], INT4_ARRAY, |_, all| {
+        ask(BackendCall::BlockingSessions(integer(all, 0)? as i32))
+    }),
+    hosted("pg_stat_get_numscans", &[OID], INT8, |_, all| ask(BackendCall::Scans(integer(all, 0)? as u32))),
+    hosted("pg_sequence_last_value", &[REGCLASS], INT8, |_, all| {
+        ask(BackendCall::SequenceValue(integer(all, 0)? as u32))
+    }),
+    hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
+    hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
+    hosted("pg_postmaster_start_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),
+];

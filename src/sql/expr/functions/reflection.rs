@@ -1,0 +1,355 @@
+//! The functions that clients and pg_dump describe the catalog with: definitions, comments, names, visibility and privileges.
+
+use super::{Call, rows_of, text};
+use crate::{
+    base::{
+        ids::{ColumnId, RoleId, SchemaId},
+        sqlstate::SqlState,
+        types::{Collation, DataType, TypeKind},
+        value::Value,
+    },
+    catalog::{Address, Relation},
+    error::{Error, Result},
+    sql::{
+        expr::{
+            kinds::{ANY, ARRAY, BOOL, CHAR, ELEMENT, INT4, NAME, OID, REGCLASS, REGTYPE, TEXT, TEXT_ARRAY},
+            registry::{Entry, Rows, ScalarKernel, scalar, set_of, table},
+            resolve::Slot,
+        },
+        parse::keywords::{self, Category},
+        system::{
+            Viewer, acl, class, constraints,
+            definitions::{self, StoredAt},
+            dependencies, describe, functions,
+            privileges::{Securable, has_privilege},
+            resolve, routines,
+        },
+    },
+};
+
+const ACL: Slot = Slot::Exact(DataType::array_of(TypeKind::Aclitem));
+
+const fn of(kind: TypeKind) -> Slot {
+    Slot::Exact(DataType::of(kind))
+}
+
+/// A function of the session's catalog, which has its temporary and uncommitted objects only on the coordinator.
+const fn reflect(name: &'static str, arguments: &'static [Slot], result: Slot, run: ScalarKernel) -> Entry {
+    scalar(name, arguments, result, run).stable().reads_catalog().on_coordinator()
+}
+
+/// The arguments are `[role,] object, privileges`.
+const fn privilege(name: &'static str, with_role: bool, run: ScalarKernel) -> Entry {
+    reflect(name, if with_role { &[ANY, ANY, TEXT] } else { &[ANY, TEXT] }, BOOL, run)
+}
+
+/// A function about objects of a kind that does not exist here.
+const fn about_nothing(name: &'static str, arguments: &'static [Slot], result: Slot) -> Entry {
+    scalar(name, arguments, result, |_, _| Ok(Value::Null)).stable()
+}
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    reflect("pg_get_expr", &[TEXT, OID, BOOL], TEXT, expression).optional(1),
+    reflect("pg_get_indexdef", &[OID, INT4, BOOL], TEXT, index_definition).optional(2),
+    reflect("pg_get_constraintdef", &[OID, BOOL], TEXT, constraint_definition).optional(1),
+    reflect("pg_get_triggerdef", &[OID, BOOL], TEXT, trigger_definition).optional(1),
+    reflect("pg_get_viewdef", &[OID, BOOL], TEXT, view_definition).optional(1),
+    reflect("pg_get_viewdef", &[OID, INT4], TEXT, view_definition),
+    reflect("pg_get_viewdef", &[TEXT, BOOL], TEXT, view_definition).optional(1),
+    reflect("pg_get_ruledef", &[OID, BOOL], TEXT, rule_definition).optional(1),
+    reflect("pg_get_functiondef", &[OID], TEXT, function_definition),
+    reflect("pg_get_function_arguments", &[OID], TEXT, |call, values| function_arguments(call, values, true)),
+    reflect("pg_get_function_identity_arguments", &[OID], TEXT, |call, values| function_arguments(call, values, false)),
+    reflect("pg_get_function_result", &[OID], TEXT, function_result),
+    reflect("pg_get_function_sqlbody", &[OID], TEXT, function_body),
+    reflect("pg_get_serial_sequence", &[TEXT, TEXT], TEXT, serial_sequence),
+    reflect("format_type", &[OID, INT4], TEXT, format_type).nullable(),
+    reflect("obj_description", &[OID, NAME], TEXT, description).optional(1),
+    reflect("shobj_description", &[OID, NAME], TEXT, description),
+    reflect("col_description", &[OID, INT4], TEXT, description),
+    reflect("to_regclass", &[TEXT], REGCLASS, to_reg),
+    reflect("to_regtype", &[TEXT], REGTYPE, to_reg),
+    reflect("to_regproc", &[TEXT], of(TypeKind::Regproc), to_reg),
+    reflect("to_regprocedure", &[TEXT], of(TypeKind::Regprocedure), to_reg),
+    reflect("to_regoper", &[TEXT], of(TypeKind::Regoper), to_reg),
+    reflect("to_regoperator", &[TEXT], of(TypeKind::Regoperator), to_reg),
+    reflect("to_regnamespace", &[TEXT], of(TypeKind::Regnamespace), to_reg),
+    reflect("to_regrole", &[TEXT], of(TypeKind::Regrole), to_reg),
+    reflect("to_regcollation", &[TEXT], of(TypeKind::Regcollation), to_reg),
+    reflect("pg_type_is_visible", &[OID], BOOL, |call, values| {
+        truth(describe::is_type_visible(&viewer(call), oid(values)))
+    }),
+    reflect("pg_function_is_visible", &[OID], BOOL, is_function_visible),
+    reflect("pg_operator_is_visible", &[OID], BOOL, is_function_visible),
+    reflect("pg_collation_is_visible", &[OID], BOOL, |_, values| {
+        truth(Collation::built_in().any(|collation| collation.oid() == oid(values)).then_some(true))
+    }),
+    reflect("pg_opclass_is_visible", &[OID], BOOL, |_, values| truth(describe::is_operator_class_visible(oid(values)))),
+    reflect("pg_opfamily_is_visible", &[OID], BOOL, |_, values| {
+        truth(describe::is_operator_class_visible(oid(values)))
+    }),
+    reflect("pg_is_other_temp_schema", &[OID], BOOL, |call, values| {
+        Ok(Value::Bool(viewer(call).is_temporary_of_another(SchemaId(oid(values)))))
+    }),
+    reflect("pg_my_temp_schema", &[], OID, own_temporary_schema),
+    reflect("pg_relation_is_updatable", &[REGCLASS, BOOL], INT4, updatable_events),
+    reflect("pg_column_is_updatable", &[REGCLASS, of(TypeKind::Int2), BOOL], BOOL, is_column_updatable),
+    reflect("row_security_active", &[REGCLASS], BOOL, |_, _| Ok(Value::Bool(false))),
+    reflect("acldefault", &[CHAR, OID], ACL, default_acl),
+    privilege("has_function_privilege", false, |call, values| has_privilege(call.context, Securable::Function, values)),
+    privilege("has_function_privilege", true, |call, values| has_privilege(call.context, Securable::Function, values)),
+    privilege("has_type_privilege", false, |call, values| has_privilege(call.context, Securable::Type, values)),
+    privilege("has_type_privilege", true, |call, values| has_privilege(call.context, Securable::Type, values)),
+    privilege("has_language_privilege", false, |call, values| has_privilege(call.context, Securable::Language, values)),
+    privilege("has_language_privilege", true, |call, values| has_privilege(call.context, Securable::Language, values)),
+    privilege("has_tablespace_privilege", false, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
+    privilege("has_tablespace_privilege", true, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
+    about_nothing("pg_get_statisticsobjdef", &[OID], TEXT),
+    about_nothing("pg_get_partition_constraintdef", &[OID], TEXT),
+    about_nothing("pg_partition_root", &[REGCLASS], REGCLASS),
+    about_nothing("pg_ts_parser_is_visible", &[OID], BOOL),
+    about_nothing("pg_ts_dict_is_visible", &[OID], BOOL),
+    about_nothing("pg_ts_template_is_visible", &[OID], BOOL),
+    about_nothing("has_server_privilege", &[OID, TEXT], BOOL),
+    about_nothing("has_foreign_data_wrapper_privilege", &[OID, TEXT], BOOL),
+    // No table is a partition.
+    set_of("pg_partition_ancestors", &[REGCLASS], REGCLASS, |_, _| Ok(rows_of(Vec::new())))
+        .with_columns(&[("relid", REGCLASS)]),
+    table(
+        "aclexplode",
+        &[ACL],
+        &[("grantor", OID), ("grantee", OID), ("privilege_type", TEXT), ("is_grantable", BOOL)],
+        explode,
+    )
+    .stable()
+    .reads_catalog()
+    .on_coordinator(),
+    table("pg_options_to_table", &[TEXT_ARRAY], &[("option_name", TEXT), ("option_value", TEXT)], options),
+    table("_pg_expandarray", &[ARRAY], &[("x", ELEMENT), ("n", INT4)], expand_array),
+    table("pg_get_keywords", &[], KEYWORD_COLUMNS, keyword_rows),
+];
+
+const KEYWORD_COLUMNS: &[(&str, Slot)] =
+    &[("word", TEXT), ("catcode", CHAR), ("barelabel", BOOL), ("catdesc", TEXT), ("baredesc", TEXT)];
+
+fn viewer<'a>(call: &Call<'a>) -> Viewer<'a> {
+    Viewer::of(call.context)
+}
+
+/// The first argument.
+fn oid(values: &[Value]) -> u32 {
+    values.first().and_then(Value::as_integer).unwrap_or(0) as u32
+}
+
+/// The last argument says so. A column to wrap lines at implies it.
+fn is_pretty(values: &[Value]) -> bool {
+    matches!(values, [_, .., Value::Bool(true)] | [_, Value::Int4(_)])
+}
+
+fn printed(found: Option<Result<String>>) -> Result<Value> {
+    Ok(found.transpose()?.map_or(Value::Null, Value::text))
+}
+
+fn truth(found: Option<bool>) -> Result<Value> {
+    Ok(found.map_or(Value::Null, Value::Bool))
+}
+
+fn expression(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    match StoredAt::parse(text(values, 0)?) {
+        Some(stored) => printed(stored.print(&viewer(call), is_pretty(values))),
+        None => Ok(values[0].clone()),
+    }
+}
+
+fn index_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    // PostgreSQL shows the whole for any column that cannot be.
+    let column = values.get(1).and_then(Value::as_integer).and_then(|column| usize::try_from(column).ok());
+    printed(describe::printed_index(
+        &viewer(call),
+        oid(values),
+        column.unwrap_or(0),
+        values.len() > 2 && is_pretty(values),
+    ))
+}
+
+fn constraint_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    printed(constraints::find(&viewer, oid(values)).map(|it| definitions::constraint(&viewer, &it, is_pretty(values))))
+}
+
+fn trigger_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    let found = constraints::find_trigger(&viewer, oid(values));
+    printed(found.map(|(class, trigger)| definitions::trigger(&viewer, &class, trigger, is_pretty(values))))
+}
+
+fn view_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    let oid = values[0].as_text().map_or(Ok(oid(values)), |name| resolve::relation(viewer.names(), name))?;
+    printed(StoredAt::Query(oid).print(&viewer, is_pretty(values)))
+}
+
+fn rule_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    let found = viewer.views().find(|view| crate::sql::system::relations::rule_oid(view.oid) == oid(values));
+    printed(found.map(|view| {
+        let (name, query) =
+            (viewer.qualified(view.schema, &view.name), definitions::view(&viewer, view, is_pretty(values))?);
+        Ok(format!("CREATE RULE \"_RETURN\" AS\n    ON SELECT TO {name} DO INSTEAD {query}"))
+    }))
+}
+
+fn routine<'a>(viewer: &Viewer<'a>, values: &[Value]) -> Option<&'a crate::catalog::Routine> {
+    viewer.catalog.routine(oid(values)).filter(|routine| viewer.has_schema(routine.schema)).map(|routine| &**routine)
+}
+
+fn function_definition(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let (viewer, oid) = (viewer(call), oid(values));
+    let built_in = || {
+        let (name, arguments, result) =
+            (functions::find(oid)?.name(), functions::arguments(oid)?, functions::result(oid)?);
+        let head = format!("CREATE OR REPLACE FUNCTION pg_catalog.{name}({arguments})\n RETURNS {result}");
+        Some(format!("{head}\n LANGUAGE internal\nAS $function${name}$function$\n"))
+    };
+    printed(routine(&viewer, values).map(|routine| routines::definition(&viewer, routine)).or_else(built_in).map(Ok))
+}
+
+fn function_arguments(call: &Call<'_>, values: &[Value], with_defaults: bool) -> Result<Value> {
+    let viewer = viewer(call);
+    let own = routine(&viewer, values).map(|routine| routines::arguments(&viewer, routine, with_defaults));
+    printed(own.or_else(|| functions::arguments(oid(values))).map(Ok))
+}
+
+fn function_result(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    let own = routine(&viewer, values).and_then(|routine| routines::result(&viewer, routine));
+    printed(own.or_else(|| functions::result(oid(values))).map(Ok))
+}
+
+fn function_body(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    printed(routine(&viewer(call), values).and_then(routines::sql_body).map(Ok))
+}
+
+fn is_function_visible(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    truth(describe::is_function_visible(&viewer(call), oid(values)))
+}
+
+fn serial_sequence(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let (viewer, name) = (viewer(call), text(values, 1)?);
+    let Some(class) = class::find(&viewer, resolve::relation(viewer.names(), text(values, 0)?)?) else {
+        return Ok(Value::Null);
+    };
+    let Some(column) = class.live_attributes().find(|attribute| attribute.name == name) else {
+        let message = format!("column \"{name}\" of relation \"{}\" does not exist", class.name);
+        return Err(Error::new(SqlState::UNDEFINED_COLUMN, message));
+    };
+    let mut sequences = viewer.catalog.users_of(class.oid).filter_map(|oid| viewer.catalog.sequence(oid));
+    let found = sequences.find(|it| it.owned_by.is_some_and(|owner| usize::from(owner.column.0) + 1 == column.number));
+    printed(found.map(|sequence| Ok(viewer.qualified(sequence.schema, &sequence.name))))
+}
+
+fn format_type(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let modifier = values.get(1).and_then(Value::as_integer).map(|modifier| modifier as i32);
+    printed(values[0].as_integer().map(|oid| Ok(describe::format_type(&viewer(call), oid as u32, modifier))))
+}
+
+/// Oids are unique over all catalogs, so the name of the catalog is not needed.
+fn description(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let column = match values.get(1) {
+        Some(Value::Int4(0)) | Some(Value::Text(_)) | None => None,
+        Some(number) => {
+            Some(ColumnId(number.as_integer().and_then(|it| u16::try_from(it - 1).ok()).unwrap_or(u16::MAX)))
+        }
+    };
+    Ok(dependencies::comment(&viewer(call), Address { oid: oid(values), column }).map_or(Value::Null, Value::text))
+}
+
+fn to_reg(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let name = text(values, 0)?;
+    match resolve::reg_oid(viewer(call).names(), call.context.session.login_name(), call.result.kind, name) {
+        // A number is a name here.
+        Ok(oid) if oid != 0 && name.trim().parse::<u32>().is_err() => Ok(Value::Oid(oid)),
+        Err(error) if !matches!(error.state().as_str(), "42P01" | "42704" | "42883" | "42725" | "3F000") => Err(error),
+        _ => Ok(Value::Null),
+    }
+}
+
+fn own_temporary_schema(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+    let viewer = viewer(call);
+    let own = viewer.schemas().find(|it| viewer.catalog.is_temporary(it.id) && !viewer.is_temporary_of_another(it.id));
+    Ok(Value::Oid(own.map_or(0, |schema| schema.id.0)))
+}
+
+/// For each column of the relation, whether it can be written.
+fn updatable(call: &Call<'_>, values: &[Value]) -> Vec<bool> {
+    let viewer = viewer(call);
+    match viewer.catalog.relation_by_oid(oid(values)) {
+        Some(Relation::View(oid)) => viewer.catalog.view(oid).map(|view| definitions::updatable_columns(&viewer, view)),
+        Some(Relation::Table(id)) if viewer.catalog.materialized_view(id).is_none() => {
+            viewer.catalog.table(id).map(|table| table.columns.iter().map(|column| !column.dropped).collect())
+        }
+        _ => None,
+    }
+    .unwrap_or_default()
+}
+
+fn updatable_events(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    /// PostgreSQL's bits for UPDATE, INSERT and DELETE.
+    const ALL_EVENTS: i32 = 4 | 8 | 16;
+    Ok(Value::Int4(if updatable(call, values).contains(&true) { ALL_EVENTS } else { 0 }))
+}
+
+fn is_column_updatable(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let position = values[1].as_integer().and_then(|number| usize::try_from(number - 1).ok());
+    Ok(Value::Bool(position.is_some_and(|position| updatable(call, values).get(position) == Some(&true))))
+}
+
+fn default_acl(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    Ok(acl::items(call.context, &acl::initial(text(values, 0)?, RoleId(oid(&values[1..])))?))
+}
+
+fn elements(values: &[Value]) -> &[Value] {
+    if let [Value::Array(array), ..] = values { &array.values } else { &[] }
+}
+
+fn record<const N: usize>(fields: [Value; N]) -> Value {
+    Value::Record(fields.into())
+}
+
+fn explode(call: &Call<'_>, values: &[Value]) -> Result<Rows> {
+    let mut rows = Vec::new();
+    for item in elements(values).iter().filter_map(Value::as_text) {
+        let grant = acl::parse(call.context, item)?;
+        rows.extend(grant.privileges.each().map(|(privilege, name, _)| {
+            let is_grantable = Value::Bool(grant.grantable.contains(privilege));
+            record([Value::Oid(grant.grantor.0), Value::Oid(grant.grantee.0), Value::text(name), is_grantable])
+        }));
+    }
+    Ok(rows_of(rows))
+}
+
+fn options(_: &Call<'_>, values: &[Value]) -> Result<Rows> {
+    let row = |option: &str| match option.split_once('=') {
+        Some((name, value)) => record([Value::text(name), Value::text(value)]),
+        None => record([Value::text(option), Value::Null]),
+    };
+    Ok(rows_of(elements(values).iter().filter_map(Value::as_text).map(row).collect()))
+}
+
+fn expand_array(_: &Call<'_>, values: &[Value]) -> Result<Rows> {
+    Ok(rows_of(elements(values).iter().zip(1..).map(|(value, n)| record([value.clone(), Value::Int4(n)])).collect()))
+}
+
+fn keyword_rows(_: &Call<'_>, _: &[Value]) -> Result<Rows> {
+    let rows = keywords::all().map(|(word, category, needs_as)| {
+        let (code, meaning) = match category {
+            Category::Unreserved => ("U", "unreserved"),
+            Category::ColumnName => ("C", "unreserved (cannot be function or type name)"),
+            Category::FunctionName => ("T", "reserved (can be function or type name)"),
+            Category::Reserved => ("R", "reserved"),
+        };
+        let label = Value::text(if needs_as { "requires AS" } else { "can be bare label" });
+        record([Value::text(word), Value::text(code), Value::Bool(!needs_as), Value::text(meaning), label])
+    });
+    Ok(rows_of(rows.collect()))
+}

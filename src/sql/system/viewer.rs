@@ -1,0 +1,136 @@
+//! The catalog as one session sees it: the objects of its database, their owners, and the names that find them.
+
+use super::{INFORMATION_SCHEMA_OID, PG_CATALOG_OID, acl, privileges};
+use crate::{
+    base::{
+        ids::{DatabaseId, RoleId, SchemaId},
+        types::DeclaredType,
+        value::Value,
+    },
+    catalog::{Catalog, Extension, Object, Privileges, Routine, Schema, Sequence, Table, UserType, View},
+    sql::{deparse::Names, expr::Context, names::quote},
+};
+
+/// What rows and definitions are made from.
+pub struct Viewer<'a> {
+    pub catalog: &'a Catalog,
+    pub database: DatabaseId,
+    pub context: &'a Context,
+}
+
+impl<'a> Viewer<'a> {
+    pub fn new(catalog: &'a Catalog, database: DatabaseId, context: &'a Context) -> Viewer<'a> {
+        Viewer { catalog, database, context }
+    }
+
+    pub fn of(context: &'a Context) -> Viewer<'a> {
+        Viewer::new(&context.session.catalog, context.session.database_id, context)
+    }
+
+    pub fn search_path(&self) -> &'a [String] {
+        &self.context.session.search_path
+    }
+
+    /// What the deparser needs.
+    pub fn names(&self) -> Names<'a> {
+        let style = &self.context.session.style;
+        Names { catalog: self.catalog, database: self.database, search_path: self.search_path(), style }
+    }
+
+    /// Schemas of the database, but for the system's own.
+    pub fn schemas(&self) -> impl Iterator<Item = &'a Schema> {
+        self.catalog.schemas(self.database).map(|schema| &**schema).filter(|schema| self.has_schema(schema.id))
+    }
+
+    /// Whether a schema is one of [`Viewer::schemas`].
+    pub fn has_schema(&self, id: SchemaId) -> bool {
+        let schema = self.catalog.schema(id).filter(|schema| schema.database == self.database);
+        schema
+            .is_some_and(|schema| !self.catalog.is_built_in_schema(id) && !self.catalog.is_divergent_ops_schema(schema))
+    }
+
+    /// Tables and materialized views.
+    pub fn tables(&self) -> impl Iterator<Item = &'a Table> {
+        self.catalog.user_tables().map(|table| &**table).filter(|table| self.has_schema(table.schema))
+    }
+
+    /// Views, materialized or not.
+    pub fn views(&self) -> impl Iterator<Item = &'a View> {
+        self.catalog.views().map(|view| &**view).filter(|view| self.has_schema(view.schema))
+    }
+
+    pub fn sequences(&self) -> impl Iterator<Item = &'a Sequence> {
+        self.catalog.sequences().map(|sequence| &**sequence).filter(|sequence| self.has_schema(sequence.schema))
+    }
+
+    pub fn routines(&self) -> impl Iterator<Item = &'a Routine> {
+        self.catalog.routines().map(|routine| &**routine).filter(|routine| self.has_schema(routine.schema))
+    }
+
+    pub fn user_types(&self) -> impl Iterator<Item = &'a UserType> {
+        self.catalog.user_types().map(|found| &**found).filter(|found| self.has_schema(found.schema))
+    }
+
+    pub fn extensions(&self) -> impl Iterator<Item = &'a Extension> {
+        self.catalog.extensions().map(|found| &**found).filter(|found| self.has_schema(found.schema))
+    }
+
+    /// The name of any schema; empty if there is none.
+    pub fn schema_name(&self, id: SchemaId) -> &'a str {
+        match id.0 {
+            PG_CATALOG_OID => "pg_catalog",
+            INFORMATION_SCHEMA_OID => "information_schema",
+            _ => self.catalog.schema(id).map_or("", |schema| &schema.name),
+        }
+    }
+
+    pub fn database_name(&self) -> &'a str {
+        self.catalog.name_of(Object::Database(self.database)).unwrap_or_default()
+    }
+
+    /// A name with its schema, as SQL writes it.
+    pub fn qualified(&self, schema: SchemaId, name: &str) -> String {
+        let is_temporary = self.catalog.is_temporary(schema) && !self.is_temporary_of_another(schema);
+        format!("{}.{}", quote(if is_temporary { "pg_temp" } else { self.schema_name(schema) }), quote(name))
+    }
+
+    /// The same without the schema, if the name alone finds the object.
+    pub fn shortest(&self, schema: SchemaId, name: &str, is_visible: bool) -> String {
+        if is_visible { quote(name) } else { self.qualified(schema, name) }
+    }
+
+    pub fn type_name(&self, declared: DeclaredType) -> String {
+        crate::sql::types::format_type(self.catalog, self.database, self.search_path(), declared)
+    }
+
+    pub fn is_temporary_of_another(&self, schema: SchemaId) -> bool {
+        self.catalog.is_temporary(schema) && self.search_path().iter().all(|name| name != self.schema_name(schema))
+    }
+
+    /// Whether the session's role owns it or has some privilege on it, as `information_schema` requires.
+    pub fn is_accessible(&self, object: Object) -> bool {
+        let held = self.catalog.held(self.role(), object);
+        held.privileges | held.grantable != Privileges::NONE
+    }
+
+    pub fn owns(&self, object: Object) -> bool {
+        self.catalog.is_owned_by(object, self.role())
+    }
+
+    pub fn role(&self) -> RoleId {
+        self.context.session.current_role()
+    }
+
+    pub fn role_name(&self, role: RoleId) -> String {
+        privileges::role_name(self.context, role.0)
+    }
+
+    pub fn owner_name(&self, object: Object) -> String {
+        self.role_name(self.catalog.owner(object))
+    }
+
+    /// The grants on an object as `aclitem[]`; NULL if it has its initial privileges.
+    pub fn acl(&self, object: Object) -> Value {
+        self.catalog.changed_acl(object).map_or(Value::Null, |list| acl::items(self.context, list))
+    }
+}
