@@ -50,6 +50,7 @@ impl Runtime for Routines {
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
+            HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
             HostCall::RandomBytes(count) => {
                 let mut bytes = vec![0; count];
                 execution.connection.core.shard.env().fill_random(&mut bytes);

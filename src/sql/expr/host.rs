@@ -18,6 +18,7 @@ pub enum HostCall {
     Sequence(SequenceCall),
     Routine(RoutineCall),
     Transaction(super::functions::locks::TransactionCall),
+    Backend(super::functions::backend::BackendCall),
     /// The body of DO.
     Block(std::sync::Arc<str>),
     /// So many bytes that cannot be predicted. The kernel bounds their number.
