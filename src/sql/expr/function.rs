@@ -339,12 +339,15 @@ pub fn all() -> impl Iterator<Item = &'static Signature<Function>> {
     tables().into_iter().flatten()
 }
 
-/// Overloads of a function name (lower case, without a schema), set-returning ones included. An entry of the registry replaces
-/// an older overload with the same arguments.
+/// Overloads of a function name (lower case, without a schema), set-returning ones included.
 pub fn candidates(name: &str) -> impl Iterator<Item = Signature<Function>> {
-    let registered = move || registry::candidates(name, Kind::Scalar).chain(registry::candidates(name, Kind::Table));
-    let is_replaced = move |older: &Signature<Function>| registered().any(|newer| newer.arguments == older.arguments);
-    all().filter(move |signature| signature.name == name && !is_replaced(signature)).copied().chain(registered())
+    let older = all().filter(move |signature| signature.name == name && !is_replaced(signature));
+    older.copied().chain(registry::candidates(name, Kind::Scalar)).chain(registry::candidates(name, Kind::Table))
+}
+
+/// Whether the registry has an entry with the name and the arguments of an older overload.
+pub(super) fn is_replaced(older: &Signature<Function>) -> bool {
+    registry::named(older.name).any(|newer| newer.0.signature.arguments == older.arguments)
 }
 
 /// Whether any function has this name; for the hint of an error, see [`names`].

@@ -29,6 +29,7 @@ use std::{
 /// The entries of every module that has some.
 const MODULES: &[&[Entry]] = &[
     functions::assign::ENTRIES,
+    functions::backend::ENTRIES,
     functions::bit_strings::ENTRIES,
     functions::bits_of_bytes::ENTRIES,
     functions::crypto::ENTRIES,
@@ -42,6 +43,7 @@ const MODULES: &[&[Entry]] = &[
     functions::locks::ENTRIES,
     functions::network::ENTRIES,
     functions::ordered_set::ENTRIES,
+    functions::reflection::ENTRIES,
     functions::regexp::entries::ENTRIES,
     functions::routines::ENTRIES,
     functions::sequences::ENTRIES,
@@ -340,7 +342,8 @@ pub(crate) fn definitions() -> impl Iterator<Item = Definition> {
         columns: entry.columns,
         extension: entry.extension,
     });
-    let scalars = function::all().map(|signature| plain(signature, Kind::Scalar));
+    let scalars =
+        function::all().filter(|older| !function::is_replaced(older)).map(|signature| plain(signature, Kind::Scalar));
     let aggregates = aggregate::SIGNATURES.iter().map(|signature| plain(signature, Kind::Aggregate));
     let operators = operator::SIGNATURES.iter().map(|signature| plain(signature, Kind::Operator));
     scalars.chain(aggregates).chain(operators).chain(registered)
