@@ -189,6 +189,11 @@ impl Catalog {
         self.schema(schema).is_some_and(|schema| schema.name.starts_with(TEMPORARY_PREFIX))
     }
 
+    /// The temporary schemas of all sessions.
+    pub fn temporary_schemas(&self) -> impl Iterator<Item = &Arc<super::Schema>> {
+        self.schemas.values().filter(|schema| schema.name.starts_with(TEMPORARY_PREFIX))
+    }
+
     /// What an OID stands for, if that has an owner.
     pub fn object(&self, oid: u32) -> Option<Object> {
         if self.table(TableId(oid)).is_some() {

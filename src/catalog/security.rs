@@ -102,7 +102,7 @@ impl Catalog {
 
     fn initially_public(&self, object: Object) -> Privileges {
         let is_shared = |id: SchemaId| {
-            self.schema(id).is_some_and(|schema| schema.name == "public")
+            self.schema(id).is_some_and(|schema| schema.name == "public" || self.is_temporary(id))
                 || self.records_entry().is_some_and(|entry| entry.schema == id)
         };
         match object {

@@ -20,10 +20,9 @@ pub async fn change_access(execution: &mut Execution<'_>, statement: &AccessStat
     connection.core.shard.env().fill_random(&mut salt);
     let (catalog, shared) = (connection.catalog(), &*connection);
     let work = || shared.with_scope(&catalog, |scope| access::apply(statement, &catalog, scope, Some(salt)));
-    let mut applied = shared.preemptible().run(work).await?;
+    let applied = shared.preemptible().run(work).await?;
     let changed = applied.catalog.tables_changed_since(&catalog);
-    super::catalog_edit::raise_versions(&catalog, &mut applied.catalog, &changed);
-    *connection.catalog_mut()? = applied.catalog;
+    super::catalog_edit::install(execution, &catalog, applied.catalog, &changed).await?;
     // Before the notices, which announce the change.
     check_readable_by_all_nodes(execution)?;
     let connection = &mut *execution.connection;

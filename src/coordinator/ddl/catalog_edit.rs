@@ -3,6 +3,7 @@
 use crate::{
     base::ids::TableId,
     catalog::{Catalog, Table},
+    coordinator::dml::check_no_pending_events,
     coordinator::execution::{
         Execution, nested,
         plan::{catalog_keeps_changing, with_bind_context},
@@ -36,7 +37,7 @@ async fn edit_and_fill<T>(
     let mut locked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
         let before = execution.connection.catalog();
-        let (outcome, mut after, effects) = attempt(execution, &before, &work).await;
+        let (outcome, after, effects) = attempt(execution, &before, &work).await;
         let mut tables = after.tables_changed_since(&before);
         tables.extend(&effects.locks);
         tables.retain(|id| before.table(*id).is_some_and(|table| !table.is_companion()));
@@ -49,12 +50,15 @@ async fn edit_and_fill<T>(
         }
         let value = outcome?;
         effects.outside_block.map_or(Ok(()), |name| execution.connection.not_in_a_block(name))?;
+        if effects.needs_temporary_schema {
+            super::temporary::create_schema(execution).await?;
+            continue;
+        }
         lock(execution, &before, &tables, &mut locked).await?;
         if execution.connection.catalog().version() != before.version() {
             continue;
         }
-        raise_versions(&before, &mut after, &tables);
-        *execution.connection.catalog_mut()? = after;
+        install(execution, &before, after, &tables).await?;
         return finish(execution, effects).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
@@ -97,15 +101,30 @@ async fn lock(
     Ok(())
 }
 
-/// So that tablets refuse the statements that were planned for the old descriptors.
-pub(super) fn raise_versions(before: &Catalog, after: &mut Catalog, tables: &BTreeSet<TableId>) {
-    for &id in tables {
-        if let Some((old, new)) = before.table(id).zip(after.table(id))
-            && old.version == new.version
-        {
-            after.put_table(Table { version: old.version + 1, ..Table::clone(new) });
+/// Makes an edited catalog the transaction's. `tables` are those to get a new version, so that tablets refuse the statements that
+/// were planned before. They are locked.
+pub(super) async fn install(
+    execution: &mut Execution<'_>,
+    before: &Catalog,
+    mut after: Catalog,
+    tables: &BTreeSet<TableId>,
+) -> Result<()> {
+    let mut keyless = Vec::new();
+    for old in tables.iter().filter_map(|id| before.table(*id)) {
+        let Some(new) = after.table(old.id).cloned() else {
+            check_no_pending_events(execution, old, "DROP TABLE")?;
+            continue;
+        };
+        keyless.extend((old.primary_key.is_some() && new.primary_key.is_none()).then_some(old));
+        if old.version == new.version {
+            after.put_table(Table { version: old.version + 1, ..Table::clone(&new) });
         }
     }
+    *execution.connection.catalog_mut()? = after;
+    for old in keyless {
+        Box::pin(super::fill::follow_lost_key(execution, old)).await?;
+    }
+    Ok(())
 }
 
 async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<Option<u64>> {
@@ -116,6 +135,9 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<Optio
     }
     effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
     effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));
+    if let Some(script) = &effects.script {
+        Box::pin(super::schema::run_script(execution, script)).await?;
+    }
     match effects.fill {
         Some(fill) => Box::pin(super::from_query::run(execution, fill)).await,
         None => Ok(None),

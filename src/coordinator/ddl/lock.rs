@@ -5,7 +5,7 @@ use crate::{
     catalog::Catalog,
     sql::{
         access::{Scope, dropped_tables},
-        define::Define,
+        define::{AlterTable, Define},
     },
 };
 
@@ -15,9 +15,7 @@ pub fn tables_changed(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> V
     let mut tables: Vec<TableId> = match define {
         Define::CreateDatabase { .. }
         | Define::CreateSchema { .. }
-        | Define::CreateTable(_)
         | Define::Edit(_)
-        | Define::DropAbsent { .. }
         | Define::AlterMissingTable { .. } => Vec::new(),
         Define::Access(statement) => dropped_tables(statement, catalog, scope),
         Define::DropDatabase { name, .. } => {
@@ -25,14 +23,14 @@ pub fn tables_changed(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> V
             let schemas = database.into_iter().flat_map(|database| catalog.schemas(database.id));
             schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
         }
-        Define::DropSchema { names, .. } => {
-            let schemas = names.iter().filter_map(|name| catalog.resolve_schema(own, name));
-            schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect()
-        }
-        Define::DropTable { tables, .. } | Define::Truncate { tables } => tables.clone(),
+        Define::Truncate { tables, .. } => tables.clone(),
         Define::CreateIndex(create) => vec![create.table],
-        Define::DropIndex { indexes, .. } => indexes.iter().map(|(table, _)| *table).collect(),
-        Define::AlterTable { table, .. } => vec![*table],
+        Define::CreateTable(create) => create.steps.iter().filter_map(AlterTable::parent).collect(),
+        Define::AlterTable { table, actions } => {
+            actions.iter().filter_map(AlterTable::parent).chain([*table]).collect()
+        }
+        Define::Reindex(reindex) => reindex.tables.clone(),
+        Define::AlterIndex { table, .. } => Vec::from_iter(*table),
     };
     // Always in the same order, so that two who change the same tables do not block each other.
     tables.sort_unstable();

@@ -18,6 +18,7 @@ mod quorums;
 mod schema;
 pub(crate) mod sequence;
 mod table;
+pub(crate) mod temporary;
 
 use crate::{
     base::{features::Feature, sqlstate::SqlState},
@@ -26,16 +27,17 @@ use crate::{
     error::{Error, Result},
     sql::{
         define::Define,
+        edit::MISSING_TEMPORARY_SCHEMA,
         plan::{Body, Statement},
     },
 };
 use alter::alter_table;
-use edit::{skip_missing, skipping};
-use index::{create_index, drop_indexes};
+use edit::skipping;
+use index::create_index;
 use lock::tables_changed;
-use schema::{create_database, create_schema, drop_database, drop_schemas};
+use schema::{create_database, create_schema, drop_database};
 use std::sync::Arc;
-use table::{create_table, drop_tables, truncate};
+use table::{create_table, truncate};
 
 /// Carries out a DDL statement; gives the command tag.
 pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
@@ -49,15 +51,16 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
         Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,
         Define::CreateSchema { name, if_not_exists, owner } => create_schema(execution, name, *if_not_exists, *owner)?,
-        Define::DropSchema { names, if_exists, cascade } => {
-            drop_schemas(execution, names, *if_exists, *cascade).await?
+        Define::CreateTable(create) => {
+            create_table(execution, create).await?;
+            temporary::note_created(execution, create, before.oids_end());
         }
-        Define::CreateTable(create) => create_table(execution, create).await?,
-        Define::DropTable { tables, missing } => drop_tables(execution, tables, missing).await?,
-        Define::DropAbsent { tag: _, kind, missing } => skip_missing(execution, kind, missing),
-        Define::Truncate { tables } => truncate(execution, tables).await?,
+        Define::Truncate { tables, cascaded, restart_identity } => {
+            truncate(execution, tables, *cascaded, *restart_identity).await?
+        }
+        Define::Reindex(reindex) => index::reindex(execution, reindex).await?,
+        Define::AlterIndex { table, name, set, reset } => index::alter_index(execution, *table, name, (set, reset))?,
         Define::CreateIndex(create) => create_index(execution, create).await?,
-        Define::DropIndex { indexes, missing } => drop_indexes(execution, indexes, missing).await?,
         Define::AlterTable { table, actions } => alter_table(execution, *table, actions).await?,
         Define::AlterMissingTable { name } => {
             let message = format!("relation \"{name}\" does not exist, skipping");
@@ -85,6 +88,10 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
             // It finds and locks its tables itself.
             return Ok(statement);
         }
+        if matches!(define, Define::CreateTable(create) if create.schema == MISSING_TEMPORARY_SCHEMA) {
+            temporary::create_schema(execution).await?;
+            continue;
+        }
         for &table in &tables {
             execution.connection.lock_table(table).await?;
         }
@@ -104,7 +111,6 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
 /// Fails with 42501 for a statement that would drop or alter `system.divergent_ops`, whose rows only DELETE and TRUNCATE remove.
 fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
     let tables = match define {
-        Define::DropTable { tables, .. } => &tables[..],
         Define::AlterTable { table, .. } => std::slice::from_ref(table),
         _ => &[],
     };
@@ -140,13 +146,11 @@ fn tag_of(define: &Define) -> &'static str {
         Define::CreateDatabase { .. } => "CREATE DATABASE",
         Define::DropDatabase { .. } => "DROP DATABASE",
         Define::CreateSchema { .. } => "CREATE SCHEMA",
-        Define::DropSchema { .. } => "DROP SCHEMA",
         Define::CreateTable(_) => "CREATE TABLE",
-        Define::DropTable { .. } => "DROP TABLE",
-        Define::DropAbsent { tag, .. } => tag,
         Define::Truncate { .. } => "TRUNCATE TABLE",
         Define::CreateIndex(_) => "CREATE INDEX",
-        Define::DropIndex { .. } => "DROP INDEX",
+        Define::Reindex(_) => "REINDEX",
+        Define::AlterIndex { .. } => "ALTER INDEX",
         Define::AlterTable { .. } | Define::AlterMissingTable { .. } => "ALTER TABLE",
     }
 }

@@ -1,19 +1,16 @@
 //! Databases and schemas.
 
-use super::{edit::skipping, table::drop_tables};
+use super::edit::skipping;
 use crate::{
     base::{
-        ids::{DatabaseId, RoleId, SchemaId, TableId},
+        ids::{DatabaseId, RoleId, SchemaId},
         sqlstate::SqlState,
     },
     catalog::{Database, Object, Schema},
-    coordinator::execution::Execution,
+    coordinator::execution::{Execution, nested},
     error::{Error, Result},
-    sql::system,
+    sql::{edit::schema::SchemaScript, names::quote, system},
 };
-
-/// Tables that a message names.
-const LISTED_MAX: usize = 100;
 
 pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId) -> Result<()> {
     execution.connection.not_in_a_block("CREATE DATABASE")?;
@@ -45,11 +42,6 @@ pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists:
     if database == execution.connection.database {
         return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
     }
-    let schemas: Vec<SchemaId> = execution.connection.catalog().schemas(database).map(|schema| schema.id).collect();
-    for schema in schemas {
-        let tables = execution.connection.catalog().tables_of(schema);
-        drop_tables(execution, &tables, &[]).await?;
-    }
     execution.connection.catalog_mut()?.remove_database(database);
     Ok(())
 }
@@ -78,59 +70,23 @@ pub fn create_schema(execution: &mut Execution<'_>, name: &str, if_not_exists: b
     Ok(())
 }
 
-pub async fn drop_schemas(
-    execution: &mut Execution<'_>,
-    names: &[String],
-    if_exists: bool,
-    cascade: bool,
-) -> Result<()> {
-    for name in names {
-        if system::namespace_oid(name).is_some() {
-            let message = format!("cannot drop schema {name} because it is required by the database system");
-            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
+/// Creates a schema and its elements. They find it first in the search path, and belong to its owner.
+pub async fn run_script(execution: &mut Execution<'_>, script: &SchemaScript) -> Result<()> {
+    let id = SchemaId(execution.connection.catalog().oids_end());
+    nested::run_sql(execution, &script.head, &[], Vec::new()).await?;
+    let (catalog, connection) = (execution.connection.catalog(), &mut *execution.connection);
+    let schema = catalog.schema(id).ok_or_else(|| Error::unsupported("CREATE SCHEMA kv with elements"))?;
+    let path = connection.settings.get("search_path").unwrap_or_default();
+    let first: Vec<String> = [quote(&schema.name), path.clone()].into_iter().filter(|part| !part.is_empty()).collect();
+    connection.set("search_path", Some(&first.join(", ")), true, false)?;
+    let definer = connection.set_definer(Some(catalog.owner(Object::Schema(id))));
+    let mut outcome = Ok(());
+    for element in &script.elements {
+        outcome = nested::run_sql(execution, element, &[], Vec::new()).await.map(drop);
+        if outcome.is_err() {
+            break;
         }
-        let Some(schema) =
-            execution.connection.catalog().resolve_schema(execution.connection.database, name).map(|schema| schema.id)
-        else {
-            let message = format!("schema \"{name}\" does not exist");
-            if if_exists {
-                skipping(execution, SqlState::SUCCESSFUL_COMPLETION, format!("{message}, skipping"));
-                continue;
-            }
-            return Err(Error::new(SqlState::INVALID_SCHEMA_NAME, message));
-        };
-        let tables = execution.connection.catalog().tables_of(schema);
-        if !tables.is_empty() && !cascade {
-            let message = format!("cannot drop schema {name} because other objects depend on it");
-            let error = Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message);
-            let depend = |table: &String| format!("table {name}.{table} depends on schema {name}");
-            return Err(error
-                .with_detail(listed(execution, &tables, depend))
-                .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
-        }
-        let cascades = |table: &String| format!("drop cascades to table {name}.{table}");
-        match tables.len() {
-            0 => {}
-            1 => skipping(execution, SqlState::SUCCESSFUL_COMPLETION, listed(execution, &tables, cascades)),
-            count => {
-                let notice =
-                    Error::new(SqlState::SUCCESSFUL_COMPLETION, format!("drop cascades to {count} other objects"));
-                execution.connection.notice(notice.with_detail(listed(execution, &tables, cascades)));
-            }
-        }
-        drop_tables(execution, &tables, &[]).await?;
-        execution.connection.catalog_mut()?.remove_schema(schema);
     }
-    Ok(())
-}
-
-/// A line for each table, as far as anybody reads on.
-fn listed(execution: &Execution<'_>, tables: &[TableId], line: impl Fn(&String) -> String) -> String {
-    let catalog = execution.connection.catalog();
-    let names = tables.iter().filter_map(|id| catalog.table(*id)).take(LISTED_MAX);
-    let mut lines: Vec<String> = names.map(|table| line(&table.name)).collect();
-    if tables.len() > LISTED_MAX {
-        lines.push(format!("and {} other objects", tables.len() - LISTED_MAX));
-    }
-    lines.join("\n")
+    execution.connection.set_definer(definer);
+    outcome.and(execution.connection.set("search_path", Some(&path), true, false))
 }

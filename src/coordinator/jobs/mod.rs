@@ -14,6 +14,7 @@ mod multi_migration;
 pub mod placement;
 mod sizes;
 mod tablet;
+mod temporary;
 
 use super::state::shared::Core;
 use crate::{
@@ -52,6 +53,7 @@ pub fn start_partition_jobs(core: &Rc<Core>) {
     env.spawn(TaskClass::Background, move_partitions(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, clean_tablets(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, divergent::run(Rc::downgrade(core))).detach();
+    env.spawn(TaskClass::Background, temporary::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, sizes::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, hot_spots::run(Rc::downgrade(core))).detach();
     env.spawn(TaskClass::Background, placement::run(Rc::downgrade(core))).detach();

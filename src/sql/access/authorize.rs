@@ -131,14 +131,11 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
             }
             scope.require_member(catalog, *owner)
         }
-        Define::DropSchema { names, .. } => names.iter().try_for_each(|name| {
-            require_owner(catalog.resolve_schema(scope.database, name).map(|schema| Object::Schema(schema.id)))
-        }),
         Define::CreateTable(create) => check_create_table(create, catalog, scope),
-        Define::DropTable { tables, .. } => tables.iter().try_for_each(|table| check_drop(catalog, role, *table)),
-        Define::DropIndex { indexes, .. } => {
-            indexes.iter().try_for_each(|(table, _)| check_drop(catalog, role, *table))
+        Define::Reindex(reindex) => {
+            reindex.tables.iter().try_for_each(|table| catalog.require_owner(role, Object::Table(*table)))
         }
+        Define::AlterIndex { table, .. } => require_owner(table.map(Object::Table)),
         Define::CreateIndex(create) => {
             catalog.require_owner(role, Object::Table(create.table))?;
             require_create_beside(catalog, role, create.table)
@@ -147,9 +144,7 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
             catalog.require_owner(role, Object::Table(*table))?;
             actions.iter().try_for_each(|action| match action {
                 AlterTable::SetOwner(owner) => check_transfer(catalog, &scope, Object::Table(*table), *owner),
-                AlterTable::RenameTable { .. } | AlterTable::AddPrimaryKey { .. } | AlterTable::AddUnique { .. } => {
-                    require_create_beside(catalog, role, *table)
-                }
+                action if action.creates_relation() => require_create_beside(catalog, role, *table),
                 _ => Ok(()),
             })
         }
@@ -160,7 +155,7 @@ fn check_define(define: &Define, catalog: &Catalog, scope: Scope<'_>) -> Result<
         },
         // It checks as it runs.
         Define::Edit(_) => Ok(()),
-        Define::Truncate { .. } | Define::DropAbsent { .. } | Define::AlterMissingTable { .. } => Ok(()),
+        Define::Truncate { .. } | Define::AlterMissingTable { .. } => Ok(()),
     }
 }
 
@@ -171,15 +166,6 @@ fn check_create_table(create: &CreateTable, catalog: &Catalog, scope: Scope<'_>)
     match catalog.records_table().filter(|_| catalog.displaces_records(create.schema, &create.name, columns)) {
         Some(renamed) => catalog.require_owner(role, Object::Table(renamed.id)),
         None => Ok(()),
-    }
-}
-
-/// The owner of a schema may drop whatever is in it.
-fn check_drop(catalog: &Catalog, role: RoleId, table: TableId) -> Result<()> {
-    catalog.require_on_table(role, table, Privileges::NONE)?;
-    match catalog.parent_of(Object::Table(table)) {
-        Some(schema) if catalog.is_owned_by(schema, role) => Ok(()),
-        _ => catalog.require_owner(role, Object::Table(table)),
     }
 }
 

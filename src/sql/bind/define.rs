@@ -21,9 +21,6 @@ impl Binder<'_> {
     pub(super) fn define(&mut self, statement: &ast::Statement) -> Result<Define> {
         use ast::Statement as S;
         match statement {
-            S::CreateTable(create) => self.create_table(create),
-            S::CreateIndex(create) => self.create_index(create),
-            S::AlterTable(alter) => self.alter_table(alter),
             S::CreateSchema { schema_name, or_replace, if_not_exists, with, options, default_collate_spec, clone } => {
                 let foreign = [
                     (*or_replace, "OR REPLACE"),
@@ -40,12 +37,12 @@ impl Binder<'_> {
                 let foreign = [
                     (*purge, "PURGE"),
                     (*temporary, "TEMPORARY"),
-                    (table.is_some() && *object_type != ast::ObjectType::Index, "ON"),
+                    (table.is_some(), "ON"),
                     (is_database && *cascade, "CASCADE"),
                     (is_database && *restrict, "RESTRICT"),
                 ];
                 self.reject_clauses(&format!("DROP {object_type}"), &foreign, Span::empty())?;
-                self.drop_objects(*object_type, names, table.as_ref(), *if_exists, *cascade)
+                self.drop_database(*object_type, names, *if_exists)
             }
             other => self
                 .create_database(other, self.context.actor.role)

@@ -2,13 +2,14 @@
 
 use super::Binder;
 use crate::{
-    base::{sqlstate::SqlState, types::TypeKind},
-    catalog::{Privileges, Relation, Table},
-    error::{Error, Result},
-    sql::{
-        names::{self, unquoted},
-        system,
+    base::{
+        ids::SchemaId,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
     },
+    catalog::{Privileges, Relation, Table, temporary_alias},
+    error::{Error, Result},
+    sql::{deparse::Names, names, system},
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -64,6 +65,7 @@ impl Binder<'_> {
             Some(Relation::Table(id)) => match self.context.catalog.table(id) {
                 Some(table) => {
                     let table = table.clone();
+                    self.refuse_foreign_temporary(table.schema)?;
                     self.depend(&table);
                     self.need(&table, privileges);
                     Ok(table)
@@ -92,6 +94,18 @@ impl Binder<'_> {
         }
     }
 
+    /// Fails for the temporary schema of another session.
+    pub(super) fn refuse_foreign_temporary(&self, schema: SchemaId) -> Result<()> {
+        let context = self.context;
+        let is_own = || {
+            context.catalog.schema(schema).is_some_and(|it| it.name == temporary_alias("pg_temp", context.search_path))
+        };
+        if !context.catalog.is_temporary(schema) || self.lookup.only_describes || is_own() {
+            return Ok(());
+        }
+        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot access temporary tables of other sessions"))
+    }
+
     /// 42P01, with the nearest name.
     pub(super) fn no_table(&self, name: &Name) -> Error {
         let error = Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{}\" does not exist", name.shown()));
@@ -111,47 +125,19 @@ impl Binder<'_> {
         self.at(error, name.span)
     }
 
-    /// The object id that a literal of regclass, regtype or regnamespace names.
+    /// The OID that a literal of a type such as regclass names. Stored SQL records it, and depends on the object.
     pub(super) fn object_named(&self, written: &str, kind: TypeKind, span: Span) -> Result<u32> {
-        let written = written.trim();
-        if let Ok(oid) = written.parse::<u32>() {
+        let (context, type_oid) = (self.context, DataType::of(kind).oid());
+        if let Some(oid) = self.replayed_literal(written, type_oid).and_then(|meaning| meaning.parse().ok()) {
             return Ok(oid);
         }
-        if written == "-" {
-            return Ok(0);
+        let names = Names::of(context.catalog, context.scope());
+        let oid = system::resolve::reg_oid(names, context.actor.session_name, kind, written);
+        let oid = oid.map_err(|error| self.at(error, span))?;
+        self.record_literal(written, type_oid, oid.to_string());
+        if context.catalog.schema_and_name(oid).is_some() || context.catalog.holder_of(oid).is_some() {
+            self.uses_object(oid);
         }
-        let found = match kind {
-            TypeKind::Regtype => crate::base::types::DataType::from_name(written).map(|data_type| data_type.oid()),
-            TypeKind::Regnamespace => self.namespace_oid(&unquoted(written)),
-            TypeKind::Regclass => self.class_oid(written, span)?,
-            TypeKind::Regproc => system::functions::oid_of(written),
-            _ => None,
-        };
-        let (what, state) = match kind {
-            TypeKind::Regtype => ("type", SqlState::UNDEFINED_OBJECT),
-            TypeKind::Regnamespace => ("schema", SqlState::INVALID_SCHEMA_NAME),
-            TypeKind::Regclass => ("relation", SqlState::UNDEFINED_TABLE),
-            _ => ("function", SqlState::UNDEFINED_FUNCTION),
-        };
-        found.ok_or_else(|| self.error(state, format!("{what} \"{written}\" does not exist"), span))
-    }
-
-    fn namespace_oid(&self, name: &str) -> Option<u32> {
-        let schema = self.context.catalog.resolve_schema(self.context.database, name);
-        schema.map(|schema| schema.id.0).or_else(|| system::namespace_oid(name))
-    }
-
-    fn class_oid(&self, written: &str, span: Span) -> Result<Option<u32>> {
-        let parts: Vec<String> = written.split('.').map(unquoted).collect();
-        let (schema, name) = match parts.as_slice() {
-            [name] => (None, name.clone()),
-            [schema, name] => (Some(schema.clone()), name.clone()),
-            _ => return Ok(None),
-        };
-        let name = Name { schema, name, span };
-        Ok(match self.relation(&name) {
-            Some(relation) => self.context.catalog.relation_oid(relation),
-            None => system::relation(name.schema.as_deref(), &name.name).map(|relation| relation.oid),
-        })
+        Ok(oid)
     }
 }

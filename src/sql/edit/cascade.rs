@@ -37,7 +37,7 @@ impl Editor<'_> {
 }
 
 /// Does the work of [`Editor::drop_objects`], and gives the notice about what else was dropped.
-pub(in crate::sql) fn drop_nodes(
+pub fn drop_nodes(
     catalog: &mut Catalog,
     scope: crate::sql::access::Scope<'_>,
     targets: &[Node],

@@ -10,10 +10,11 @@ mod describe;
 pub mod drop;
 pub mod extension;
 pub mod from_query;
+pub mod schema;
 pub mod target;
 pub mod view;
 
-pub(super) use cascade::drop_nodes;
+pub use cascade::drop_nodes;
 pub use target::Finder;
 
 use super::{BindContext, deparse::Names, expr::Context, system};
@@ -93,6 +94,8 @@ pub struct Effects {
     pub checks: Vec<(String, Error)>,
     /// A table to create or fill.
     pub fill: Option<from_query::Fill>,
+    /// Statements to run in place of the edit.
+    pub script: Option<schema::SchemaScript>,
     /// The name of a statement that may not run in a transaction block.
     pub outside_block: Option<&'static str>,
     /// See [`MISSING_TEMPORARY_SCHEMA`].

@@ -46,6 +46,7 @@ pub(crate) mod trigger;
 pub(crate) mod types;
 mod unsupported;
 mod utility;
+pub(crate) mod views;
 mod walk;
 mod weight;
 
@@ -61,7 +62,6 @@ use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc};
 use tokens::{OddNames, Tokens};
 
 pub(super) use deferred::{items, rows, with_expression_at};
-pub(super) use rewrite::LIKE_CLAUSE;
 pub use script::Script;
 pub use source::Source as SourceText;
 pub use utility::{AnalyzeTree, CopyOptionValue, CopyTree, ExplainTree, SetScope, SettingValue, UtilityTree};
@@ -94,6 +94,8 @@ pub enum Tree {
     Access(Arc<AccessStatement>),
     /// A statement that only edits the catalog.
     Edit(Arc<dyn CatalogEdit>),
+    /// A statement about tables and indexes.
+    Table(Box<table::TableStatement>),
     /// DO or CALL.
     Routine(Box<routine::RoutineTree>),
     Utility(UtilityTree),

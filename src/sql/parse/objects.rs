@@ -11,6 +11,7 @@ use crate::{
             comment::Comment,
             drop::{DropAbsent, DropObjects},
             extension::CreateExtension,
+            schema::SchemaScript,
             target::{KINDS, Kind, Target},
         },
         names,
@@ -180,6 +181,42 @@ fn alter(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         return Ok(None);
     };
     Ok((reader.peek(0) != ",").then(|| Tree::edit(AlterObject { target, if_exists, action })))
+}
+
+/// The rest of CREATE SCHEMA, which began at the token `start`.
+pub(super) fn schema_elements(reader: &mut Reader<'_, '_>, start: usize) -> Result<Tree> {
+    let begins_element = |reader: &Reader<'_, '_>| {
+        let previous = super::tokens::text(reader.parser.token_at(reader.mark() - 1));
+        matches!(reader.peek(0), "create" | "grant") && !matches!(previous, "grant" | "with" | "," | "." | "as")
+    };
+    reader.rewind(start);
+    if reader.next_are(&["create", "schema", "if", "not", "exists"]) {
+        return Err(Error::new(
+            SqlState::FEATURE_NOT_SUPPORTED,
+            "CREATE SCHEMA IF NOT EXISTS cannot include schema elements",
+        ));
+    }
+    let mut statements = Vec::new();
+    while !reader.is_at_end() {
+        let kinds = ["schema", "sequence", "table", "view", "index", "trigger"];
+        let kind = (1..5).find_map(|ahead| kinds.iter().position(|kind| *kind == reader.peek(ahead)));
+        let rank = match kind.filter(|kind| (*kind == 0) == statements.is_empty()) {
+            _ if reader.next_is("grant") => kinds.len(),
+            Some(kind) => kind,
+            None => return reader.here(),
+        };
+        let ((), text) = reader.text_of(|reader| {
+            reader.parser.advance_token();
+            while !reader.is_at_end() && !begins_element(reader) {
+                reader.parser.advance_token();
+            }
+            Ok(())
+        })?;
+        statements.push((rank, text));
+    }
+    statements.sort_by_key(|(rank, _)| *rank);
+    let mut texts = statements.into_iter().map(|(_, text)| text);
+    Ok(Tree::edit(SchemaScript { head: texts.next().unwrap_or_default(), elements: texts.collect() }))
 }
 
 fn comment(reader: &mut Reader<'_, '_>) -> Result<Tree> {

@@ -10,10 +10,12 @@ type Group = fn(&mut Reader<'_, '_>) -> Result<Option<Tree>>;
 const GROUPS: &[Group] = &[
     super::session_commands::statement,
     super::objects::statement,
+    super::views::statement,
     super::types::statement,
     super::sequence::statement,
     super::routine::statement,
     super::trigger::statement,
+    super::table::statement,
 ];
 
 /// `None` if no group knows the statement.

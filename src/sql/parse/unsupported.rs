@@ -29,7 +29,7 @@ const MODIFIERS: &str = "or|replace|global|local|temp|temporary|unlogged|recursi
 /// How other statements begin.
 const STATEMENTS: &[(&str, &str)] = &[
     ("do|call", IN_THE_CLIENT),
-    ("reindex|cluster|checkpoint|load", NOT_NEEDED),
+    ("cluster|checkpoint|load", NOT_NEEDED),
     ("import foreign schema|security label|create default conversion", NO_OBJECTS),
     ("alter database", "It takes RENAME TO, OWNER TO, SET and RESET."),
     ("prepare transaction|commit prepared|rollback prepared", NO_PREPARED),

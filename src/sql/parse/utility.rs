@@ -218,11 +218,17 @@ impl Reader<'_, '_> {
         let start = self.parser.index();
         let mut statement = Box::new(self.parser.parse_statement().map_err(|error| self.syntax(error))?);
         self.dialect.check_names(self.parser, &mut statement).map_err(|error| self.syntax(error))?;
+        if let ast::Statement::Query(query) = &*statement
+            && start == 0
+            && let Some(tree) = super::views::select_into(self, start, query)?
+        {
+            return Ok(tree);
+        }
         // `sqlparser` reads some words after CREATE and then has no place for them.
         let second = self.parser.token_at(start + 1);
         let expected: &[&str] = match *statement {
-            ast::Statement::CreateTable(_) => &["table", "unlogged", "temp", "temporary", "global", "local"],
-            ast::Statement::CreateIndex(_) => &["index", "unique"],
+            // Those that are well-formed were read by hand.
+            ast::Statement::CreateTable(_) | ast::Statement::CreateIndex(_) | ast::Statement::CreateView(_) => &[],
             ast::Statement::CreateSchema { .. } => &["schema"],
             ast::Statement::CreateDatabase { .. } => &["database"],
             _ => &[tokens::text(second)],
@@ -231,15 +237,8 @@ impl Reader<'_, '_> {
             return Err(errors::at_token(self.source, second));
         }
         match &*statement {
-            ast::Statement::CreateTable(table) if table.query.is_none() && table.partition_of.is_none() => {
-                let mut read = (start..self.parser.index()).map(|index| self.parser.token_at(index));
-                if !read.any(|token| token.token == Token::LParen) {
-                    return if self.next_is("of") { Err(Error::unsupported("CREATE TABLE OF")) } else { self.here() };
-                }
-            }
             ast::Statement::CreateSchema { .. } if self.next_is("create") || self.next_is("grant") => {
-                let error = Error::unsupported("CREATE SCHEMA with elements");
-                return Err(error.with_hint("Create the schema first, then what is in it."));
+                return super::objects::schema_elements(self, start);
             }
             ast::Statement::CreateDatabase { .. } => {
                 if let Some(owner) = self.create_database_options()? {
