@@ -142,7 +142,7 @@ impl Table {
     pub fn needs_application_sql(&self) -> bool {
         self.needs_pipeline()
             || self.kind != TableKind::Ordinary
-            || self.columns.iter().any(|column| column.identity.is_some())
+            || self.columns.iter().any(|column| column.identity.is_some() || !column.data_type.is_released())
             || self.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries())
             || self.indexes.iter().any(|index| index.completed.is_some())
     }

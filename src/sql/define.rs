@@ -5,10 +5,10 @@ use crate::{
         ids::{RoleId, SchemaId, TableId},
         modes::{CrdtKind, Quorum},
         sqlstate::SqlState,
-        types::DataType,
+        types::{DataType, DeclaredType},
     },
-    catalog::{Engine, IndexColumn, IndexExpression, MultiOptions, Placement},
-    sql::access::statement::AccessStatement,
+    catalog::{Deferral, Engine, Index, MultiOptions, Placement, ReferentialAction, TableKind, TriggerFiring},
+    sql::{access::statement::AccessStatement, routines::sequence::SequenceClauses},
 };
 use std::sync::Arc;
 
@@ -28,34 +28,25 @@ pub enum Define {
         if_not_exists: bool,
         owner: RoleId,
     },
-    DropSchema {
-        names: Vec<String>,
-        if_exists: bool,
-        cascade: bool,
-    },
     /// A statement about roles, owners or grants.
     Access(Arc<AccessStatement>),
     /// A statement that only edits the catalog.
     Edit(Arc<dyn crate::sql::edit::CatalogEdit>),
     CreateTable(CreateTable),
-    DropTable {
-        tables: Vec<TableId>,
-        missing: Vec<String>,
-    },
-    /// DROP … IF EXISTS of a kind of relation that cannot exist, such as a view.
-    DropAbsent {
-        tag: &'static str,
-        kind: String,
-        missing: Vec<String>,
-    },
     Truncate {
         tables: Vec<TableId>,
+        /// How many of them, the last ones, CASCADE has added.
+        cascaded: usize,
+        restart_identity: bool,
     },
     CreateIndex(CreateIndex),
-    /// (table, index oid).
-    DropIndex {
-        indexes: Vec<(TableId, u32)>,
-        missing: Vec<String>,
+    Reindex(Reindex),
+    /// ALTER INDEX … SET and RESET. The table is `None` if IF EXISTS has found no index.
+    AlterIndex {
+        table: Option<TableId>,
+        name: String,
+        set: Vec<String>,
+        reset: Vec<String>,
     },
     AlterTable {
         table: TableId,
@@ -72,14 +63,23 @@ pub enum Define {
 pub struct CreateIndex {
     pub table: TableId,
     pub name: Option<String>,
-    pub columns: Vec<IndexColumn>,
-    pub unique: bool,
-    /// USING HASH, which makes the index global.
-    pub hash: bool,
-    pub expression: Option<IndexExpression>,
+    /// What a generated name calls the key and INCLUDE columns.
+    pub column_names: Vec<String>,
+    /// Without its number, oid and name.
+    pub index: Index,
     pub if_not_exists: bool,
-    /// Writers go on meanwhile anyway; only a transaction block does not take it.
     pub concurrently: bool,
+}
+
+/// REINDEX.
+#[derive(Clone, Debug)]
+pub struct Reindex {
+    pub tables: Vec<TableId>,
+    /// The oid of the only index to rebuild.
+    pub only: Option<u32>,
+    pub concurrently: bool,
+    /// Its name, if it cannot run in a transaction block.
+    pub outside_block: Option<&'static str>,
 }
 
 /// CREATE TABLE.
@@ -88,16 +88,54 @@ pub struct CreateTable {
     pub schema: SchemaId,
     pub name: String,
     pub if_not_exists: bool,
+    pub kind: TableKind,
     pub columns: Vec<ColumnDefinition>,
-    /// (constraint name if given, positions in `columns`).
+    /// (constraint name if given, positions in `columns`). A deferrable key is among `steps` instead.
     pub primary_key: Option<(Option<String>, Vec<usize>)>,
-    /// UNIQUE constraints, as the primary key.
-    pub unique: Vec<(Option<String>, Vec<usize>)>,
+    /// The positions of its INCLUDE columns.
+    pub primary_key_include: Vec<usize>,
+    /// The other constraints, and what LIKE copies. They are added once the table exists.
+    pub steps: Vec<AlterTable>,
     pub placement: Placement,
     /// How many leading columns of the primary key PARTITION BY names.
     pub partition_columns: Option<u16>,
     pub engine: Engine,
     pub multi: Option<MultiOptions>,
+    pub unlogged: bool,
+    pub parameters: Vec<String>,
+    pub on_commit: OnCommit,
+}
+
+impl CreateTable {
+    /// An ordinary table without columns.
+    pub fn new(schema: SchemaId, name: impl Into<String>) -> CreateTable {
+        CreateTable {
+            schema,
+            name: name.into(),
+            if_not_exists: false,
+            kind: TableKind::Ordinary,
+            columns: Vec::new(),
+            primary_key: None,
+            primary_key_include: Vec::new(),
+            steps: Vec::new(),
+            placement: Placement::default(),
+            partition_columns: None,
+            engine: Engine::default(),
+            multi: None,
+            unlogged: false,
+            parameters: Vec::new(),
+            on_commit: OnCommit::default(),
+        }
+    }
+}
+
+/// What the end of a transaction does to a temporary table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    #[default]
+    PreserveRows,
+    DeleteRows,
+    Drop,
 }
 
 /// A column in CREATE TABLE and ADD COLUMN.
@@ -105,46 +143,124 @@ pub struct CreateTable {
 pub struct ColumnDefinition {
     pub name: String,
     pub data_type: DataType,
+    pub domain: Option<u32>,
     pub not_null: bool,
     /// SQL text of the default. Its literals are read when the statement runs.
     pub default: Option<String>,
+    pub generation: Option<Generation>,
     pub crdt: Option<CrdtKind>,
 }
 
-/// One action of ALTER TABLE. Positions are those of the table as the actions before it leave it.
+impl ColumnDefinition {
+    /// A nullable column without a default.
+    pub fn new(name: impl Into<String>, data_type: DataType) -> ColumnDefinition {
+        let name = name.into();
+        ColumnDefinition { name, data_type, domain: None, not_null: false, default: None, generation: None, crdt: None }
+    }
+}
+
+/// Where the values of a column come from.
+#[derive(Clone, Debug)]
+pub enum Generation {
+    Serial,
+    Identity {
+        always: bool,
+        options: Box<SequenceClauses>,
+    },
+    /// The text of GENERATED ALWAYS AS (…) STORED.
+    Expression(String),
+}
+
+/// A PRIMARY KEY or UNIQUE constraint.
+#[derive(Clone, Debug)]
+pub struct KeyDefinition {
+    pub name: Option<String>,
+    pub is_primary: bool,
+    pub columns: Vec<String>,
+    pub include: Vec<String>,
+    pub nulls_not_distinct: bool,
+    pub deferral: Deferral,
+    pub parameters: Vec<String>,
+}
+
+/// A FOREIGN KEY or REFERENCES constraint.
+#[derive(Clone, Debug, Default)]
+pub struct ForeignKeyDefinition {
+    pub name: Option<String>,
+    pub columns: Vec<String>,
+    /// `None` is the table itself.
+    pub parent: Option<TableId>,
+    /// Empty for the primary key.
+    pub parent_columns: Vec<String>,
+    pub match_full: bool,
+    pub on_delete: ReferentialAction,
+    pub on_update: ReferentialAction,
+    pub delete_set_columns: Vec<String>,
+    pub deferral: Deferral,
+    /// False with NOT VALID.
+    pub validate: bool,
+}
+
+/// What LIKE copies besides names, types and NOT NULL.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LikeOptions {
+    pub comments: bool,
+    pub constraints: bool,
+    pub defaults: bool,
+    pub generated: bool,
+    pub identity: bool,
+    pub indexes: bool,
+    pub storage: bool,
+}
+
+/// One action of ALTER TABLE. Its names are looked up in the table as the actions before it leave it.
 #[derive(Clone, Debug)]
 pub enum AlterTable {
     AddColumn {
         column: ColumnDefinition,
     },
     DropColumn {
-        position: usize,
+        name: String,
+        if_exists: bool,
+        cascade: bool,
     },
-    AddPrimaryKey {
+    Column {
+        name: String,
+        change: ColumnChange,
+    },
+    /// All changes of types in a statement, which see the same old row and share one rewrite.
+    SetTypes(Vec<TypeChange>),
+    AddKey(KeyDefinition),
+    AddKeyUsingIndex {
         name: Option<String>,
-        columns: Vec<usize>,
+        index: String,
+        is_primary: bool,
+        deferral: Deferral,
     },
-    AddUnique {
+    AddCheck {
         name: Option<String>,
-        columns: Vec<usize>,
+        expression: String,
+        validate: bool,
     },
+    AddForeignKey(ForeignKeyDefinition),
     DropConstraint {
         name: String,
+        if_exists: bool,
+        cascade: bool,
     },
-    RenameTable {
+    RenameConstraint {
         name: String,
+        new_name: String,
     },
-    RenameColumn {
-        position: usize,
+    ValidateConstraint(String),
+    /// ALTER CONSTRAINT.
+    SetDeferral {
         name: String,
+        deferral: Deferral,
     },
-    SetDefault {
-        position: usize,
-        default: Option<String>,
-    },
-    SetNotNull {
-        position: usize,
-        not_null: bool,
+    SetTriggers {
+        triggers: Triggers,
+        firing: TriggerFiring,
     },
     /// SET (…) of a multi-leader table; `None` leaves an option as it is.
     SetQuorums {
@@ -152,10 +268,88 @@ pub enum AlterTable {
         read: Option<Quorum>,
         sloppy: Option<bool>,
     },
+    /// Storage parameters: `name=value` to set, and names to reset.
+    SetParameters {
+        set: Vec<String>,
+        reset: Vec<String>,
+    },
+    SetUnlogged(bool),
     SetOwner(RoleId),
-    /// IF EXISTS or IF NOT EXISTS has found nothing to do.
+    /// CLUSTER ON and REPLICA IDENTITY USING INDEX, which change nothing once the index is found.
+    RequireIndex {
+        name: String,
+        unique: bool,
+    },
+    /// A LIKE clause of CREATE TABLE, whose columns begin at position `first`.
+    Like {
+        source: TableId,
+        first: usize,
+        options: LikeOptions,
+    },
+    /// IF NOT EXISTS has found nothing to do.
     Skip {
         state: SqlState,
         notice: String,
     },
+}
+
+impl AlterTable {
+    /// The other table that it changes.
+    pub fn parent(&self) -> Option<TableId> {
+        if let AlterTable::AddForeignKey(key) = self { key.parent } else { None }
+    }
+
+    /// Whether it creates a relation in the table's schema.
+    pub fn creates_relation(&self) -> bool {
+        match self {
+            AlterTable::AddColumn { column } => {
+                matches!(column.generation, Some(Generation::Serial | Generation::Identity { .. }))
+            }
+            AlterTable::AddKey(_) | AlterTable::Column { name: _, change: ColumnChange::AddIdentity { .. } } => true,
+            _ => false,
+        }
+    }
+}
+
+/// What ALTER COLUMN or RENAME COLUMN does.
+#[derive(Clone, Debug)]
+pub enum ColumnChange {
+    Rename(String),
+    Default(Option<String>),
+    NotNull(bool),
+    AddIdentity {
+        always: bool,
+        options: Box<SequenceClauses>,
+    },
+    SetIdentity {
+        always: Option<bool>,
+        options: Box<SequenceClauses>,
+    },
+    DropIdentity {
+        if_exists: bool,
+    },
+    DropExpression {
+        if_exists: bool,
+    },
+    Statistics(Option<i16>),
+    Storage(char),
+    /// It asks for what holds anyway.
+    Nothing,
+}
+
+/// ALTER COLUMN … TYPE.
+#[derive(Clone, Debug)]
+pub struct TypeChange {
+    pub column: String,
+    pub to: DeclaredType,
+    pub using: Option<String>,
+}
+
+/// The triggers that ENABLE or DISABLE names.
+#[derive(Clone, Debug)]
+pub enum Triggers {
+    /// Also the enforcement of foreign keys.
+    All,
+    User,
+    Named(String),
 }

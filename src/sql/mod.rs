@@ -13,6 +13,7 @@ pub(crate) mod edit;
 pub mod execute;
 pub mod explain;
 pub mod expr;
+pub(crate) mod keys;
 pub mod modify;
 pub mod mutation;
 pub mod names;

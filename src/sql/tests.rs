@@ -5,7 +5,7 @@
 
 use super::{
     BindContext,
-    define::Define,
+    define::{AlterTable, Define},
     explain, parse,
     plan::{Body, ExplainFormat, Statement, statistics::Statistics},
     prepare,
@@ -140,46 +140,35 @@ impl World {
             Define::CreateTable(create) => {
                 let id = TableId(self.catalog.next_oid());
                 let columns = create.columns.iter().enumerate().map(|(position, column)| Column {
-                    id: ColumnId(position as u16),
-                    name: column.name.clone(),
-                    data_type: column.data_type,
                     not_null: column.not_null,
-                    default: column.default.clone(),
-                    missing: None,
-                    dropped: false,
-                    crdt: None,
-                    hidden: None,
+                    default: column.default.as_deref().map(Into::into),
+                    ..Column::new(ColumnId(position as u16), &column.name, column.data_type)
                 });
-                let primary_key = create.primary_key.as_ref().map(|(name, columns)| PrimaryKey {
-                    name: name.clone().unwrap_or_else(|| format!("{}_pkey", create.name)),
-                    oid: self.catalog.next_oid(),
-                    columns: columns.iter().map(|&position| ColumnId(position as u16)).collect(),
+                let primary_key = create.primary_key.as_ref().map(|(name, columns)| {
+                    let name = name.clone().unwrap_or_else(|| format!("{}_pkey", create.name));
+                    let columns = columns.iter().map(|&position| ColumnId(position as u16)).collect();
+                    PrimaryKey::new(name, self.catalog.next_oid(), columns)
                 });
                 let (storage, keyspace) = (self.catalog.next_storage(), self.keyspace(&create.placement));
                 self.catalog.put_table(Table {
-                    id,
-                    schema: create.schema,
-                    name: create.name.clone(),
-                    keyspace,
-                    storage,
-                    version: 1,
                     columns: columns.collect(),
                     primary_key,
-                    indexes: Vec::new(),
-                    next_index: IndexId(1),
                     partition_columns: create.partition_columns,
                     engine: create.engine,
-                    multi: None,
+                    ..Table::new(id, create.schema, &create.name, keyspace, storage)
                 });
-                for (name, columns) in &create.unique {
-                    let columns: Vec<IndexColumn> = columns.iter().map(|&position| key_part(position)).collect();
-                    let name = name.clone().unwrap_or_else(|| format!("{}_{}_key", create.name, columns[0].column));
-                    self.add_index(id, name, columns, true, true, false);
+                for step in &create.steps {
+                    let AlterTable::AddKey(key) = step else { continue };
+                    let position = |name: &String| create.columns.iter().position(|it| it.name == *name).unwrap();
+                    let columns: Vec<IndexColumn> = key.columns.iter().map(position).map(key_part).collect();
+                    let name = key.name.clone().unwrap_or_else(|| format!("{}_{}_key", create.name, columns[0].column));
+                    let index = Index::new(IndexId::PRIMARY, 0, name, columns);
+                    self.add_index(id, Index { unique: true, constraint: true, ..index });
                 }
             }
             Define::CreateIndex(create) => {
                 let name = create.name.clone().unwrap_or_else(|| "unnamed_idx".to_owned());
-                self.add_index(create.table, name, create.columns.clone(), create.unique, false, create.hash);
+                self.add_index(create.table, Index { name, ..create.index.clone() });
             }
             _ => {}
         }
@@ -203,19 +192,13 @@ impl World {
         id
     }
 
-    fn add_index(
-        &mut self,
-        id: TableId,
-        name: String,
-        columns: Vec<IndexColumn>,
-        unique: bool,
-        constraint: bool,
-        hash: bool,
-    ) {
+    fn add_index(&mut self, id: TableId, index: Index) {
         let mut table = (**self.catalog.table(id).unwrap()).clone();
-        let index = IndexId(table.indexes.len() as u16 + 1);
-        let oid = self.catalog.next_oid();
-        table.indexes.push(Index { id: index, oid, name, columns, unique, constraint, hash, expression: None });
+        table.indexes.push(Index {
+            id: IndexId(table.indexes.len() as u16 + 1),
+            oid: self.catalog.next_oid(),
+            ..index
+        });
         self.catalog.put_table(table);
     }
 }

@@ -7,11 +7,12 @@ use crate::{
         sqlstate::SqlState,
         text::cut_to_bytes,
     },
-    catalog::Table,
-    coordinator::execution::Execution,
+    catalog::{Catalog, Table},
+    coordinator::execution::{Execution, plan::with_bind_context},
     error::{Error, Result},
+    sql::BindContext,
 };
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 pub fn current_table(execution: &Execution<'_>, id: TableId) -> Result<Arc<Table>> {
     let catalog = execution.connection.catalog();
@@ -26,10 +27,75 @@ pub fn new_storage(execution: &mut Execution<'_>) -> Result<StorageId> {
 
 /// Puts a changed description in place of the old one.
 pub fn replace_table(execution: &mut Execution<'_>, mut table: Table) -> Result<Arc<Table>> {
+    check_writers_cope(&execution.connection.catalog(), &table)?;
     table.version += 1;
     let id: TableId = table.id;
     execution.connection.catalog_mut()?.put_table(table);
     current_table(execution, id)
+}
+
+/// Changes the description of a table that is locked.
+pub fn change_table(execution: &mut Execution<'_>, id: TableId, change: impl FnOnce(&mut Table)) -> Result<Arc<Table>> {
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    change(&mut table);
+    replace_table(execution, table)
+}
+
+/// Whether rows are also written without SQL statements: by replicas that merge them, or by the key-value calls.
+pub fn has_other_writers(catalog: &Catalog, table: &Table) -> bool {
+    table.is_multi()
+        || catalog.is_built_in(table)
+        || catalog.namespace_schema() == Some(table.schema) && table.namespace_type().is_some()
+}
+
+/// Those writers evaluate no stored SQL, and know only indexes on columns and fields.
+fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
+    if !has_other_writers(catalog, table) {
+        return Ok(());
+    }
+    let feature = if !table.checks.is_empty() {
+        "a CHECK constraint"
+    } else if table.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries()) {
+        "this kind of index"
+    } else if table.needs_pipeline() {
+        "a generated column, domain, foreign key or deferrable constraint"
+    } else {
+        return Ok(());
+    };
+    let (kind, detail) = match table.is_multi() {
+        true => ("multi-leader", "Its replicas merge rows without evaluating SQL."),
+        false => ("key-value", "The key-value calls write its rows without evaluating SQL."),
+    };
+    Err(Error::unsupported(format_args!("{feature} on {kind} table \"{}\"", table.name))
+        .with_detail(detail)
+        .with_hint("Use an ordinary table with replication = 'raft'."))
+}
+
+pub fn next_oid(execution: &mut Execution<'_>) -> Result<u32> {
+    Ok(execution.connection.catalog_mut()?.next_oid())
+}
+
+/// Binds stored SQL, or checks new SQL, against the transaction's catalog. It can be cancelled.
+pub async fn bound<T>(execution: &Execution<'_>, work: impl FnOnce(&BindContext<'_>) -> Result<T>) -> Result<T> {
+    let connection = &*execution.connection;
+    let (catalog, style) = (connection.catalog(), connection.style());
+    connection.preemptible().run(|| with_bind_context(connection, &catalog, &style, work)).await
+}
+
+/// The stored position of a column; 42703 if there is none.
+pub fn position_of(table: &Table, name: &str) -> Result<usize> {
+    table.column_by_name(name).map(|(position, _)| position).ok_or_else(|| {
+        let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
+        Error::new(SqlState::UNDEFINED_COLUMN, message)
+    })
+}
+
+/// The names of a table's constraints, each with the oid by which it is dropped.
+pub fn constraints(table: &Table) -> impl Iterator<Item = (&str, u32)> {
+    let primary = table.primary_key.iter().map(|key| (key.name.as_str(), key.oid));
+    let unique = table.indexes.iter().filter(|index| index.constraint).map(|index| (index.name.as_str(), index.oid));
+    let checks = table.checks.iter().map(|check| (check.name.as_str(), check.oid));
+    primary.chain(unique).chain(checks).chain(table.foreign_keys.iter().map(|key| (key.name.as_str(), key.oid)))
 }
 
 /// Whether a name is used in a table's schema, or by the table itself, which may not be in the catalog yet.
@@ -40,19 +106,47 @@ pub fn is_name_taken(execution: &Execution<'_>, table: &Table, name: &str) -> bo
         || execution.connection.catalog().relation(table.schema, name).is_some()
 }
 
-/// A free name for an index over these columns: `<table>_<columns>_<suffix>`, with a number after it if that is taken. As in
-/// PostgreSQL, the longer of the first two parts is shortened until the name fits.
-pub fn free_name(execution: &Execution<'_>, table: &Table, positions: &[usize], suffix: &str) -> String {
-    let columns: Vec<&str> = positions.iter().map(|&position| table.columns[position].name.as_str()).collect();
-    let columns = columns.join("_");
+/// Fails with 42710 if the table has a constraint of this name.
+pub fn require_free_constraint(table: &Table, name: &str) -> Result<()> {
+    if constraints(table).all(|(other, _)| other != name) {
+        return Ok(());
+    }
+    let message = format!("constraint \"{name}\" for relation \"{}\" already exists", table.name);
+    Err(Error::new(SqlState::DUPLICATE_OBJECT, message))
+}
+
+/// A free name for an index. Columns of the same name are numbered.
+pub fn free_index_name(execution: &Execution<'_>, table: &Table, columns: &[String], suffix: &str) -> String {
+    let mut names: Vec<String> = Vec::new();
+    // Later ones cannot fit into the name.
+    for column in columns.iter().take(IDENTIFIER_BYTES_MAX) {
+        let mut candidates = std::iter::once(column.clone()).chain((1..).map(|number| format!("{column}{number}")));
+        names.extend(candidates.find(|name| !names.contains(name)));
+    }
+    let is_taken = |name: &str| is_name_taken(execution, table, name) || constraints(table).any(|it| it.0 == name);
+    free_name(&table.name, &names.join("_"), suffix, is_taken)
+}
+
+/// A name for a CHECK constraint or foreign key that no table of the schema uses.
+pub fn free_constraint_name(execution: &Execution<'_>, table: &Table, columns: &[String], suffix: &str) -> String {
+    let catalog = execution.connection.catalog();
+    let tables = catalog.tables_of(table.schema);
+    let taken = tables.iter().filter_map(|id| catalog.table(*id)).flat_map(|table| constraints(table));
+    let taken: BTreeSet<&str> = taken.map(|(name, _)| name).filter(|name| name.contains(suffix)).collect();
+    free_name(&table.name, &columns.join("_"), suffix, |name| taken.contains(name))
+}
+
+/// `<first>_<second>_<suffix>`, with a number after it if that is taken. As in PostgreSQL, the longer of the first two parts is
+/// shortened until the name fits.
+pub fn free_name(first: &str, second: &str, suffix: &str, is_taken: impl Fn(&str) -> bool) -> String {
     let mut label = suffix.to_owned();
     let mut number = 0;
     loop {
-        let room = IDENTIFIER_BYTES_MAX - label.len() - 1 - usize::from(!columns.is_empty());
-        let second = columns.len().min((room / 2).max(room.saturating_sub(table.name.len())));
-        let parts = [cut_to_bytes(&table.name, room - second), cut_to_bytes(&columns, second), label.as_str()];
+        let room = IDENTIFIER_BYTES_MAX - label.len() - 1 - usize::from(!second.is_empty());
+        let kept = second.len().min((room / 2).max(room.saturating_sub(first.len())));
+        let parts = [cut_to_bytes(first, room - kept), cut_to_bytes(second, kept), label.as_str()];
         let name = parts.into_iter().filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_");
-        if !is_name_taken(execution, table, &name) {
+        if !is_taken(&name) {
             return name;
         }
         number += 1;
@@ -60,10 +154,20 @@ pub fn free_name(execution: &Execution<'_>, table: &Table, positions: &[usize], 
     }
 }
 
-pub fn skip_missing(execution: &mut Execution<'_>, kind: &str, missing: &[String]) {
-    for name in missing {
-        skipping(execution, SqlState::SUCCESSFUL_COMPLETION, format!("{kind} \"{name}\" does not exist, skipping"));
+/// Applies SET and RESET to a list of `name=value`.
+pub fn change_parameters(parameters: &mut Vec<String>, set: &[String], reset: &[String]) {
+    let name = |parameter: &str| parameter.split('=').next().unwrap_or_default().to_owned();
+    parameters.retain(|old| !set.iter().chain(reset).any(|new| name(new) == name(old)));
+    parameters.extend_from_slice(set);
+}
+
+/// IF EXISTS turns the error about a missing object into a notice.
+pub fn skip_or_fail(execution: &mut Execution<'_>, error: Error, if_exists: bool) -> Result<()> {
+    if !if_exists {
+        return Err(error);
     }
+    skipping(execution, SqlState::SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message()));
+    Ok(())
 }
 
 pub fn skipping(execution: &mut Execution<'_>, state: SqlState, message: String) {

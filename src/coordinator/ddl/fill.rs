@@ -3,69 +3,152 @@
 //! Reads every row that is committed now (writers are fenced) and those of the transaction itself, and writes under the
 //! transaction. It does not stop other readers.
 
+use super::edit::{bound, change_table, current_table, new_storage};
 use crate::{
-    base::{ids::IndexId, sqlstate::SqlState, value::Value, write::Write},
-    catalog::Table,
+    base::{
+        batch::{Batch, Column},
+        ids::IndexId,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+        write::Write,
+    },
+    catalog::{Catalog, Table},
     coordinator::execution::{
         Execution,
         gather::{Place, Query},
-        write::{ROWS_BETWEEN_YIELDS, end_load, fail_load, layout, send_packs},
+        write::{end_load, fail_load, layout, send_packs},
     },
     error::{Error, Result},
     kv::Loader,
     sql::{
-        self,
-        expr::Expr,
+        bind::new_values::index_values,
+        expr::{self, Context, Expr},
         modify::Layout,
         plan::{Gather, Node, Scan, Targets},
     },
-    txn::ReadView,
+    txn::{ReadView, Snapshot},
 };
 use std::{rc::Rc, sync::Arc};
 
-/// Fills the indexes `fresh` of a table (a description that already has them) from its rows.
-pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
-    if table.is_multi() {
-        // Each replica builds the index from its own rows.
-        return Ok(());
-    }
-    let wanted = fresh.to_vec();
-    let result = each_row(execution, table, table, |layout, key, values, _| {
-        let indexes = table.indexes.iter().filter(|index| wanted.contains(&index.id));
-        let entries = indexes.map(|index| {
-            let (key, kind) = layout.index_entry(index, key, values)?;
-            Ok(Write { key, kind })
-        });
-        entries.collect()
-    })
-    .await;
-    let name = |id: &IndexId| table.index(*id).map_or(String::new(), |index| index.name.clone());
-    result.map_err(|error| could_not_create(error, &fresh.first().map(name).unwrap_or_default()))
+/// Rows whose expressions are evaluated together. Few, because each value may be long.
+pub const ROWS_AT_ONCE: usize = 64;
+
+/// Turns the rows that a scan gives into the rows that a [`Layout`] takes.
+pub struct RowMaker {
+    /// For each stored position, the place in the scan's output, or else the type of its NULLs.
+    sources: Vec<std::result::Result<usize, DataType>>,
+    /// New values by stored position, over the old row.
+    assignments: Vec<(usize, Expr)>,
+    index_values: Vec<Expr>,
+    context: Arc<Context>,
 }
 
-/// Writes every row of `old` into the storage and indexes of `new`, which has the same columns, and behind them the one
-/// that is `added`, with a value computed for each row.
-pub async fn rewrite(
-    execution: &mut Execution<'_>,
-    old: &Arc<Table>,
-    new: &Arc<Table>,
-    added: Option<&Expr>,
-) -> Result<()> {
+impl RowMaker {
+    /// For a scan of the live columns of `from`. `into` has the same columns, and perhaps more.
+    pub async fn new(
+        execution: &mut Execution<'_>,
+        from: &Table,
+        into: &Table,
+        assignments: Vec<(usize, Expr)>,
+    ) -> Result<RowMaker> {
+        let mut sources: Vec<_> = into.columns.iter().map(|column| Err(column.data_type)).collect();
+        for (place, (position, _)) in from.live_columns().enumerate().filter(|(_, it)| !into.columns[it.0].dropped) {
+            sources[position] = Ok(place);
+        }
+        let index_values = bound(execution, |bind| index_values(into, bind)).await?;
+        Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()) })
+    }
+
+    /// The values by stored position, and behind them those that the indexes need.
+    pub async fn rows(&self, execution: &mut Execution<'_>, scanned: &Batch) -> Result<Batch> {
+        let column = |source: &std::result::Result<usize, DataType>| match *source {
+            Ok(place) => scanned.columns[place].clone(),
+            Err(data_type) => Column::constant(data_type, &Value::Null, scanned.rows),
+        };
+        let mut batch = Batch { rows: scanned.rows, columns: self.sources.iter().map(column).collect() };
+        if self.assignments.is_empty() && self.index_values.is_empty() {
+            return Ok(batch);
+        }
+        let compute = move || {
+            let assigned = self.assignments.iter().map(|(_, value)| expr::evaluate(value, &batch, &self.context));
+            for ((position, _), column) in self.assignments.iter().zip(assigned.collect::<Result<Vec<_>>>()?) {
+                batch.columns[*position] = column;
+            }
+            let computed = self.index_values.iter().map(|value| expr::evaluate(value, &batch, &self.context));
+            let computed = computed.collect::<Result<Vec<_>>>()?;
+            batch.columns.extend(computed);
+            Ok(batch)
+        };
+        execution.evaluate(compute).await
+    }
+}
+
+/// A description with only one of its indexes, for making that one's entries.
+pub fn with_only_index(table: &Table, id: IndexId) -> Table {
+    Table { indexes: table.index(id).into_iter().cloned().collect(), ..table.clone() }
+}
+
+/// Fills indexes of a table (a description that already has them) from its rows.
+pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fresh: &[IndexId]) -> Result<()> {
+    // Each replica of a multi-leader table builds the index from its own rows.
+    let fresh =
+        fresh.iter().filter_map(|id| table.index(*id)).filter(|index| index.is_maintained() && !table.is_multi());
+    for index in fresh {
+        let entries = |layout: &Layout<'_>, key: &[u8], values: &[Value], _| {
+            Ok(layout.entry(index, key, values)?.map(|(key, kind)| Write { key, kind }).into_iter().collect())
+        };
+        let filled = each_row(execution, (table, &with_only_index(table, index.id)), Vec::new(), entries).await;
+        filled.map_err(could_not_create)?;
+    }
+    Ok(())
+}
+
+/// Gives a table a new storage, and writes every row of `old`, its former description, into that and its indexes. The
+/// assignments are by stored position, over the old row.
+pub async fn rewrite(execution: &mut Execution<'_>, old: &Arc<Table>, assignments: Vec<(usize, Expr)>) -> Result<()> {
     if old.is_multi() {
         return Err(Error::unsupported("ALTER TABLE that rewrites the rows of a multi-leader table")
-            .with_detail("The default is long, or differs from row to row.")
-            .with_hint("Add the column without a default, then set the default and fill the column with UPDATE."));
+            .with_detail("It changes a key or a type, or adds a default that is long or differs from row to row.")
+            .with_hint("Add a column without a default, then set the default and fill the column with UPDATE."));
     }
-    let context = execution.context(Vec::new());
-    let result = each_row(execution, old, new, |layout, _, values, row_id| {
-        let Some(added) = added else { return layout.insert(values, row_id) };
-        let mut values = values.to_vec();
-        values.push(sql::expr::constant(added, &context)?);
-        layout.insert(&values, row_id)
+    let storage = new_storage(execution)?;
+    let new = change_table(execution, old.id, |table| table.storage = storage)?;
+    let insert = |layout: &Layout<'_>, _: &[u8], values: &[Value], row_id| layout.insert(values, row_id);
+    each_row(execution, (old, &new), assignments, insert).await.map_err(|error| match error.column() {
+        Some(column) if error.state() == SqlState::NOT_NULL_VIOLATION => contains_nulls(&new, column),
+        _ => could_not_create(error),
     })
-    .await;
-    let name = new.primary_key.as_ref().map_or("", |key| key.name.as_str());
-    result.map_err(|error| could_not_create(error, name))
+}
+
+/// Stores the rows by a hidden row id if the table has lost its primary key since `old`, and that was not done yet.
+pub async fn follow_lost_key(execution: &mut Execution<'_>, old: &Arc<Table>) -> Result<()> {
+    let Ok(new) = current_table(execution, old.id) else { return Ok(()) };
+    if old.primary_key.is_none() || new.primary_key.is_some() || new.storage != old.storage {
+        return Ok(());
+    }
+    if has_declared_partition_key(&execution.connection.catalog(), old) {
+        return Err(partitioned_by(old, "drop the primary key"));
+    }
+    rewrite(execution, old, Vec::new()).await
+}
+
+/// Whether PARTITION BY or range partitioning names columns of the primary key.
+pub fn has_declared_partition_key(catalog: &Catalog, table: &Table) -> bool {
+    table.partition_columns.is_some()
+        || catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
+}
+
+/// 42P16 for a change of what the rows are placed by.
+pub fn partitioned_by(table: &Table, change: &str) -> Error {
+    let message = format!("cannot {change} of table \"{}\" because the table is partitioned by it", table.name);
+    Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
+        .with_hint("Create a table with another key, and fill it with INSERT … SELECT.")
+}
+
+pub fn contains_nulls(table: &Table, column: &str) -> Error {
+    let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
+    Error::new(SqlState::NOT_NULL_VIOLATION, message).with_table("public", &table.name).with_column(column)
 }
 
 /// Whether a table has no rows.
@@ -75,16 +158,17 @@ pub async fn is_empty(execution: &mut Execution<'_>, table: &Arc<Table>) -> Resu
     Ok(cancel.race(query.next(&execution.connection.core)).await?.is_none())
 }
 
-/// Calls `make` for every row of `from`, with its key and values by stored position, and loads what it makes.
+/// Calls `make` for every row of the first table, with its key and its values for the second, and loads what it makes.
 async fn each_row(
     execution: &mut Execution<'_>,
-    from: &Arc<Table>,
-    into: &Arc<Table>,
+    (from, into): (&Arc<Table>, &Table),
+    assignments: Vec<(usize, Expr)>,
     make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
 ) -> Result<()> {
+    let maker = RowMaker::new(execution, from, into, assignments).await?;
     // The table is fenced: its version needs no check.
     let mut loader = Loader::new(execution.connection.catalog(), Vec::new());
-    match load_each(execution, from, into, make, &mut loader).await {
+    match load_each(execution, (from, into), &maker, make, &mut loader).await {
         Ok(()) => Ok(()),
         Err(error) => Err(fail_load(execution, &loader.flight(), error).await),
     }
@@ -92,8 +176,8 @@ async fn each_row(
 
 async fn load_each(
     execution: &mut Execution<'_>,
-    from: &Arc<Table>,
-    into: &Arc<Table>,
+    (from, into): (&Arc<Table>, &Table),
+    maker: &RowMaker,
     make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
     loader: &mut Loader,
 ) -> Result<()> {
@@ -102,49 +186,50 @@ async fn load_each(
     let mut query = scan_table(execution, from)?;
     let cancel = execution.connection.cancel.clone();
     while let Some(batch) = cancel.race(query.next(&execution.connection.core)).await? {
-        let Some((keys, columns)) = batch.columns.split_last() else { continue };
-        for row in 0..batch.rows {
-            let Value::Bytea(key) = keys.value(row) else { return Err(Error::internal("a row without a key")) };
-            let mut live = columns.iter();
-            let value = |column: &crate::catalog::Column| match column.dropped {
-                true => Value::Null,
-                false => live.next().map_or(Value::Null, |column| column.value(row)),
-            };
-            let values: Vec<Value> = from.columns.iter().map(value).collect();
-            let row_id = execution.connection.core.row_id(into);
-            // Only the default of an added column is an expression.
-            let writes = match into.columns.len() > from.columns.len() {
-                true => execution.connection.preemptible().run(|| make(&layout, &key, &values, row_id)).await?,
-                false => make(&layout, &key, &values, row_id)?,
-            };
-            for write in writes {
-                loader.push_write(&write, 0)?;
+        for start in (0..batch.rows).step_by(ROWS_AT_ONCE) {
+            let scanned = batch.slice(start, ROWS_AT_ONCE.min(batch.rows - start));
+            let rows = maker.rows(execution, &scanned).await?;
+            for (row, key) in keys_of(&scanned)?.iter().enumerate() {
+                let row_id = execution.connection.core.row_id(into);
+                make(&layout, key, &rows.row(row), row_id)?.iter().try_for_each(|write| loader.push_write(write, 0))?;
+                if loader.is_full() {
+                    send_packs(execution, loader).await?;
+                }
             }
-            if loader.is_full() {
-                send_packs(execution, loader).await?;
-            }
-            if row % ROWS_BETWEEN_YIELDS == ROWS_BETWEEN_YIELDS - 1 {
-                execution.connection.core.shard.env().yield_if_needed().await;
-            }
+            execution.connection.core.shard.env().yield_if_needed().await;
         }
     }
     end_load(execution, loader).await
 }
 
+/// The user keys in the last column of a scan's output.
+pub fn keys_of(scanned: &Batch) -> Result<Vec<Vec<u8>>> {
+    let key = |key| match key {
+        Value::Bytea(key) => Ok(key.to_vec()),
+        _ => Err(Error::internal("a row without a key")),
+    };
+    scanned.columns.last().into_iter().flat_map(Column::values).map(key).collect()
+}
+
 /// All rows of a table with their keys, as of now.
 pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Query> {
-    let columns: Vec<usize> = table.live_columns().map(|(position, _)| position).collect();
-    let mut types: Vec<_> = table.live_columns().map(|(_, column)| column.data_type).collect();
-    types.push(crate::base::types::DataType::of(crate::base::types::TypeKind::Bytea));
+    let scan = Scan::whole(table.clone(), table.live_columns().map(|(position, _)| position).collect(), true);
+    let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
+    scan_at(execution, scan, snapshot)
+}
+
+/// Runs a scan on all tablets of its table. It sees the snapshot and the transaction's own writes.
+pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>) -> Result<Query> {
+    let table = scan.table.clone();
+    let mut types: Vec<DataType> = scan.columns.iter().map(|&position| table.columns[position].data_type).collect();
+    types.extend(scan.with_key.then_some(DataType::of(TypeKind::Bytea)));
     let committed = execution.connection.core.shard.catalog();
     let gather = if table.is_multi() && committed.table_of_storage(table.storage).is_none() {
         // Replicas do not know the storage yet, and no transaction can write to it before they do.
         Node::Values { rows: Vec::new(), types }
     } else {
-        let input = Arc::new(Node::Scan(Scan::whole(table.clone(), columns, true)));
-        Node::Gather(Gather { input, targets: Targets::All, merge: None, types })
+        Node::Gather(Gather { input: Arc::new(Node::Scan(scan)), targets: Targets::All, merge: None, types })
     };
-    let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());
     let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
@@ -162,9 +247,10 @@ pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Q
 }
 
 /// A duplicate found while filling is told as PostgreSQL tells it.
-fn could_not_create(error: Error, name: &str) -> Error {
+pub fn could_not_create(error: Error) -> Error {
     match error.state() {
         SqlState::UNIQUE_VIOLATION => {
+            let name = error.constraint().unwrap_or_default();
             let told = Error::new(SqlState::UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
             let told = told.with_constraint(name);
             let told = match (error.schema(), error.table()) {

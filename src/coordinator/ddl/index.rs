@@ -1,16 +1,23 @@
-//! CREATE INDEX and DROP INDEX.
+//! CREATE INDEX, ALTER INDEX and REINDEX.
 
 use super::{
-    edit::{current_table, free_name, relation_exists, replace_table, skip_missing, skipping},
+    alter::Rows,
+    concurrent,
+    edit::{
+        change_parameters, change_table, current_table, free_index_name, is_name_taken, next_oid, relation_exists,
+        replace_table, skipping,
+    },
     fill::fill_indexes,
-    table::new_index,
 };
 use crate::{
-    base::{ids::TableId, sqlstate::SqlState},
-    catalog::{Index, Table},
-    coordinator::execution::Execution,
+    base::{
+        ids::{ColumnId, IndexId, TableId},
+        sqlstate::SqlState,
+    },
+    catalog::{Deferral, Index, IndexState, Table},
+    coordinator::{dml, execution::Execution},
     error::{Error, Result},
-    sql::define::CreateIndex,
+    sql::define::{CreateIndex, Reindex},
 };
 
 /// Indexes that one table may have.
@@ -18,63 +25,176 @@ const TABLE_INDEXES_MAX: usize = 64;
 
 pub async fn create_index(execution: &mut Execution<'_>, create: &CreateIndex) -> Result<()> {
     if create.concurrently {
-        execution.connection.not_in_a_block("CREATE INDEX CONCURRENTLY")?;
+        concurrent::check_alone(execution, "CREATE INDEX CONCURRENTLY")?;
     }
     let table = current_table(execution, create.table)?;
+    dml::check_no_pending_events(execution, &table, "CREATE INDEX")?;
+    let name = match &create.name {
+        Some(name) if create.if_not_exists && is_name_taken(execution, &table, name) => {
+            skipping(execution, SqlState::DUPLICATE_TABLE, format!("relation \"{name}\" already exists, skipping"));
+            return Ok(());
+        }
+        Some(name) => name.clone(),
+        None => free_index_name(execution, &table, &create.column_names, "idx"),
+    };
     if table.indexes.len() >= TABLE_INDEXES_MAX {
         let message = format!("table \"{}\" has {TABLE_INDEXES_MAX} indexes already", table.name);
         return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, message));
     }
-    let name = match &create.name {
-        Some(name) if execution.connection.catalog().relation(table.schema, name).is_some() => {
-            if create.if_not_exists {
-                let message = format!("relation \"{name}\" already exists, skipping");
-                skipping(execution, SqlState::DUPLICATE_TABLE, message);
-                return Ok(());
-            }
-            return Err(relation_exists(name));
-        }
-        Some(name) => name.clone(),
-        None => {
-            let positions: Vec<usize> = create.columns.iter().map(|part| usize::from(part.column.0)).collect();
-            free_name(execution, &table, &positions, "idx")
-        }
-    };
-    let mut changed = Table::clone(&table);
-    let index = new_index(execution, &mut changed, name, create.columns.clone(), create.unique)?;
-    let fresh = index.id;
-    changed.indexes.push(Index { hash: create.hash, expression: create.expression.clone(), ..index });
-    let changed = replace_table(execution, changed)?;
-    fill_indexes(execution, &changed, &[fresh]).await
-}
-
-pub async fn drop_indexes(execution: &mut Execution<'_>, indexes: &[(TableId, u32)], missing: &[String]) -> Result<()> {
-    skip_missing(execution, "index", missing);
-    for &(id, oid) in indexes {
-        let table = current_table(execution, id)?;
-        let Some(index) = table.indexes.iter().find(|index| index.oid == oid) else {
-            let name = table.primary_key.as_ref().map_or("", |key| key.name.as_str());
-            let message =
-                format!("cannot drop index {name} because constraint {name} on table {} requires it", table.name);
-            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message));
-        };
-        if index.constraint {
-            let message = format!(
-                "cannot drop index {0} because constraint {0} on table {1} requires it",
-                index.name, table.name
-            );
-            return Err(Error::new(SqlState::DEPENDENT_OBJECTS_STILL_EXIST, message)
-                .with_hint(format!("You can drop constraint {} on table {} instead.", index.name, table.name)));
-        }
-        remove_index(execution, &table, oid).await?;
+    let index = Index { name: name.clone(), ..create.index.clone() };
+    if create.concurrently && concurrent::is_possible(execution, &table, &index) {
+        return Box::pin(concurrent::create(execution, table.id, index)).await;
+    }
+    add_index(execution, table.id, index, Rows::Some).await?;
+    if !create.index.method.has_entries() {
+        let message = format!("{} index \"{name}\" is recorded, but has no entries", create.index.method.name());
+        let notice = Error::new(SqlState::SUCCESSFUL_COMPLETION, message)
+            .with_detail("Queries give the same results and read the table without it.")
+            .with_hint("A btree index on an expression serves conditions on that expression.");
+        execution.connection.notice(notice);
     }
     Ok(())
 }
 
-/// Takes an index out of a table's description. Each tree lets its entries go by itself (`tablet/gc.rs`).
-pub async fn remove_index(execution: &mut Execution<'_>, table: &Table, oid: u32) -> Result<()> {
-    let mut changed = table.clone();
-    changed.indexes.retain(|index| index.oid != oid);
-    replace_table(execution, changed)?;
+/// Adds an index that has its name, and fills it. Gives its oid.
+pub async fn add_index(execution: &mut Execution<'_>, id: TableId, index: Index, rows: Rows) -> Result<u32> {
+    let oid = declare_index(execution, id, index)?;
+    if rows == Rows::Some {
+        fill_index(execution, id, oid).await?;
+    }
+    Ok(oid)
+}
+
+/// Adds an index to the description of its table. Gives its oid.
+pub fn declare_index(execution: &mut Execution<'_>, id: TableId, index: Index) -> Result<u32> {
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    if is_name_taken(execution, &table, &index.name) {
+        return Err(relation_exists(&index.name));
+    }
+    if index.method.has_entries() {
+        index.columns.iter().for_each(|part| prepare_key_column(&mut table, part.column));
+    }
+    let (number, oid) = (next_number(&mut table)?, next_oid(execution)?);
+    table.indexes.push(Index { id: number, oid, ..index });
+    replace_table(execution, table).map(|_| oid)
+}
+
+/// Whether a key or an index has the column in its keys.
+pub fn is_key_column(table: &Table, column: ColumnId) -> bool {
+    let indexes = table.indexes.iter().filter(|index| index.method.has_entries());
+    table.primary_key.as_ref().is_some_and(|key| key.columns.contains(&column))
+        || indexes.flat_map(|index| &index.columns).any(|part| part.column == column)
+}
+
+/// A column that comes into a key for the first time is encoded by value. Older `jsonb` keys hold text, and must stay readable.
+pub fn prepare_key_column(table: &mut Table, id: ColumnId) {
+    if !is_key_column(table, id)
+        && let Some(column) = table.columns.get_mut(usize::from(id.0))
+    {
+        column.data_type = column.data_type.with_value_keys();
+    }
+}
+
+fn next_number(table: &mut Table) -> Result<IndexId> {
+    let next = table.next_index.0.checked_add(1).ok_or_else(|| {
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the table has had too many indexes")
+            .with_hint("Recreate the table.")
+    })?;
+    Ok(std::mem::replace(&mut table.next_index, IndexId(next)))
+}
+
+/// The place of an index in `Table::indexes`.
+pub fn place_of(table: &Table, oid: u32) -> Result<usize> {
+    let place = table.indexes.iter().position(|index| index.oid == oid);
+    place.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, "the index does not exist any more"))
+}
+
+/// Fills an index that has no entries yet.
+async fn fill_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    let mut table = current_table(execution, id)?;
+    let place = place_of(&table, oid)?;
+    let deferral = table.indexes[place].deferral;
+    if deferral.is_deferrable() {
+        // Its own entries do not collide, so those of an immediate index find the duplicates first.
+        let strict = change_table(execution, id, |table| table.indexes[place].deferral = Deferral::NotDeferrable)?;
+        fill_indexes(execution, &strict, &[strict.indexes[place].id]).await?;
+        let mut changed = Table::clone(&strict);
+        changed.indexes[place].id = next_number(&mut changed)?;
+        changed.indexes[place].deferral = deferral;
+        table = replace_table(execution, changed)?;
+    }
+    fill_indexes(execution, &table, &[table.indexes[place].id]).await
+}
+
+/// Makes the entries of an index anew, under another number. Each tree lets the old ones go by itself (`tablet/gc.rs`).
+pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    let (place, number) = (place_of(&table, oid)?, next_number(&mut table)?);
+    let index = &mut table.indexes[place];
+    let old = std::mem::replace(&mut index.id, number);
+    (index.state, index.completed) = (IndexState::Valid, Some(next_oid(execution)?));
+    replace_table(execution, table)?;
+    repoint_foreign_keys(execution, id, old, number).await?;
+    fill_index(execution, id, oid).await
+}
+
+/// Makes the foreign keys that use one index of a table use another.
+pub async fn repoint_foreign_keys(
+    execution: &mut Execution<'_>,
+    id: TableId,
+    from: IndexId,
+    to: IndexId,
+) -> Result<()> {
+    for &child in &current_table(execution, id)?.referenced_by {
+        if current_table(execution, child)?.foreign_keys.iter().any(|key| (key.parent, key.parent_index) == (id, from))
+        {
+            execution.connection.lock_table(child).await?;
+            change_table(execution, child, |child| {
+                let keys = child.foreign_keys.iter_mut().filter(|key| (key.parent, key.parent_index) == (id, from));
+                keys.for_each(|key| key.parent_index = to);
+            })?;
+        }
+    }
     Ok(())
+}
+
+pub async fn reindex(execution: &mut Execution<'_>, reindex: &Reindex) -> Result<()> {
+    if let Some(name) = reindex.outside_block {
+        concurrent::check_alone(execution, name)?;
+    }
+    for &id in &reindex.tables {
+        // A concurrent build commits, and so ends the locks that the statement began with.
+        let Ok(table) = current_table(execution, id) else { continue };
+        dml::check_no_pending_events(execution, &table, "REINDEX")?;
+        for index in table.indexes.iter().filter(|index| reindex.only.is_none_or(|oid| oid == index.oid)) {
+            if reindex.concurrently && reindex.only.is_none() && index.state != IndexState::Valid {
+                let message = format!("cannot reindex invalid index \"{}\" concurrently, skipping", index.name);
+                execution.connection.warning(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            } else if reindex.concurrently && concurrent::is_possible(execution, &table, index) {
+                Box::pin(concurrent::rebuild(execution, id, index.oid)).await?;
+            } else {
+                concurrent::lock(execution, id).await?;
+                rebuild_index(execution, id, index.oid).await?;
+            }
+        }
+    }
+    Ok(())
+}
+
+/// ALTER INDEX … SET and RESET. A primary key is the table itself, and keeps no parameters.
+pub fn alter_index(
+    execution: &mut Execution<'_>,
+    table: Option<TableId>,
+    name: &str,
+    (set, reset): (&[String], &[String]),
+) -> Result<()> {
+    let Some(id) = table else {
+        skipping(execution, SqlState::SUCCESSFUL_COMPLETION, format!("relation \"{name}\" does not exist, skipping"));
+        return Ok(());
+    };
+    let change = |table: &mut Table| {
+        let named = table.indexes.iter_mut().filter(|index| index.name == name);
+        named.for_each(|index| change_parameters(&mut index.parameters, set, reset));
+    };
+    change_table(execution, id, change).map(drop)
 }

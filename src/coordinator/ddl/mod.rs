@@ -7,14 +7,20 @@
 
 mod access;
 mod alter;
+pub(crate) mod backfill;
 pub(crate) mod catalog_edit;
+pub(crate) mod column;
+pub(crate) mod concurrent;
+pub(crate) mod constraint;
 mod edit;
 mod fill;
 pub(crate) mod from_query;
 mod index;
 mod keyspace;
+pub(crate) mod like;
 mod lock;
 mod quorums;
+pub(crate) mod retype;
 mod schema;
 pub(crate) mod sequence;
 mod table;

@@ -1,85 +1,80 @@
 //! Column definitions and constraints, for CREATE TABLE and ALTER TABLE.
 
-use super::Binder;
+use super::{Binder, modes, relation::Name};
 use crate::{
     base::{
-        fiber,
+        ids::SchemaId,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::{DataType, DeclaredType, TypeKind},
     },
+    catalog::{IndexMethod, Privileges},
     error::{Error, Result},
-    sql::{define::ColumnDefinition, names},
+    sql::{
+        define::{AlterTable, ColumnDefinition, ForeignKeyDefinition, Generation, KeyDefinition},
+        names,
+        parse::table::{ColumnTree, Constraint},
+    },
 };
-use sqlparser::{
-    ast::{self, ColumnOption, Spanned, TableConstraint},
-    tokenizer::Span,
-};
-
-const CHECK_IN_APPLICATION: &str = "Leave the constraint out and check the values in the application.";
-
-/// A PRIMARY KEY or UNIQUE constraint whose columns are not looked up yet.
-pub(super) struct Key {
-    pub name: Option<String>,
-    pub is_primary: bool,
-    columns: Vec<(String, Span)>,
-    /// INCLUDE does not change what the constraint allows. Its columns must exist, and are not stored in the index.
-    included: Vec<(String, Span)>,
-}
+use sqlparser::{ast, tokenizer::Span};
 
 impl Binder<'_> {
-    /// A column and the position of its name. Its key constraints are added to `keys`.
-    pub(super) fn column_definition(
-        &mut self,
-        tree: &ast::ColumnDef,
-        keys: &mut Vec<Key>,
-    ) -> Result<(ColumnDefinition, Span)> {
-        let ast::ColumnDef { name, data_type, options } = tree;
-        let (name, span) = located(name);
-        let crdt = super::modes::crdt_type(data_type);
-        let data_type = match crdt {
-            Some(kind) => kind.data_type(),
-            None => super::types::data_type(data_type).map_err(|error| self.at(error, self.behind(span)))?,
+    /// A column without its constraints, and the position of its name.
+    pub(super) fn column_definition(&mut self, tree: &ColumnTree) -> Result<(ColumnDefinition, Span)> {
+        let (name, span) = located(&tree.name);
+        let (crdt, serial) = (modes::crdt_type(&tree.data_type), self.serial_type(&tree.data_type, span)?);
+        let declared = match crdt.map(|kind| kind.data_type()).or(serial) {
+            Some(data_type) => self.collated(data_type.into(), tree.collation.as_ref())?,
+            None => self.column_type(&tree.data_type, tree.collation.as_ref(), span)?,
         };
-        if matches!(data_type.kind, TypeKind::Unknown | TypeKind::Void | TypeKind::Record) {
-            let message = format!("column \"{name}\" has pseudo-type {}", data_type.name());
-            return Err(self.error(SqlState::INVALID_TABLE_DEFINITION, message, span));
-        }
+        check_storable(&name, declared.data_type).map_err(|error| self.at(error, span))?;
         self.check_column_name(&name, span)?;
-        self.check_column_options(options, &name, span)?;
-        let default = crdt.map(|kind| super::modes::empty_default(kind).to_owned());
-        let mut column = ColumnDefinition { name, data_type, not_null: crdt.is_some(), default, crdt };
-        for ast::ColumnOptionDef { name, option } in options {
-            fiber::charge(100);
-            let own = |key: Key| Key {
-                name: name.as_ref().map(names::fold),
-                columns: vec![(column.name.clone(), span)],
-                ..key
-            };
-            match option {
-                ColumnOption::NotNull => column.not_null = true,
-                ColumnOption::Null => {}
-                ColumnOption::PrimaryKey(key) => keys.push(own(self.primary_key(key, span)?)),
-                ColumnOption::Unique(key) => keys.push(own(self.unique_key(key, span)?)),
-                ColumnOption::Default(tree) => {
-                    column.default = Some(self.default_text(tree, &column.name, data_type)?)
-                }
-                ColumnOption::Collation(collation) => self.check_collation(collation, data_type)?,
-                ColumnOption::Check(_) => self.reject_feature(true, "CHECK", CHECK_IN_APPLICATION, span)?,
-                ColumnOption::ForeignKey(_) => self.reject_feature(true, "REFERENCES", CHECK_IN_APPLICATION, span)?,
-                ColumnOption::Generated {
-                    generated_as: _,
-                    sequence_options: _,
-                    generation_expr: _,
-                    generation_expr_mode: _,
-                    generated_keyword: _,
-                } => {
-                    let hint = "Supply the value in INSERT, or use a DEFAULT such as gen_random_uuid().";
-                    self.reject_feature(true, "a generated column", hint, span)?;
-                }
-                other => return Err(self.no_such_clause("a column", &other.to_string(), span)),
-            }
+        let conflict = match (&tree.default, &tree.generation, tree.not_null) {
+            (Some(_), _, _) => Some("multiple default values specified"),
+            (_, Some(Generation::Identity { .. }), _) => Some("both default and identity specified"),
+            (_, Some(_), _) => Some("both default and generation expression specified"),
+            (_, _, Some(false)) => Some("conflicting NULL/NOT NULL declarations"),
+            _ => None,
+        };
+        if let Some(conflict) = conflict.filter(|_| serial.is_some()) {
+            return Err(self.error(SqlState::SYNTAX_ERROR, format!("{conflict} for column \"{name}\""), span));
         }
+        let hint = "A CRDT column gets its values from INSERT and UPDATE.";
+        self.reject_feature(crdt.is_some() && tree.generation.is_some(), "a generated CRDT column", hint, span)?;
+        let column = ColumnDefinition {
+            domain: declared.domain,
+            not_null: tree.not_null == Some(true) || crdt.is_some() || serial.is_some(),
+            default: tree.default.clone().or(crdt.map(|kind| modes::empty_default(kind).to_owned())),
+            generation: serial.map(|_| Generation::Serial).or(tree.generation.clone()),
+            crdt,
+            ..ColumnDefinition::new(name, declared.data_type)
+        };
         Ok((column, span))
+    }
+
+    /// The type that follows the name of a column at `span`.
+    pub(super) fn column_type(
+        &self,
+        tree: &ast::DataType,
+        collation: Option<&ast::ObjectName>,
+        span: Span,
+    ) -> Result<DeclaredType> {
+        let behind = if span.start.line == 0 { span } else { self.behind(span) };
+        self.collated(self.declared_type(tree).map_err(|error| self.at(error, behind))?, collation)
+    }
+
+    fn collated(&self, declared: DeclaredType, collation: Option<&ast::ObjectName>) -> Result<DeclaredType> {
+        let Some(collation) = collation else { return Ok(declared) };
+        Ok(DeclaredType { data_type: self.with_collation(declared.data_type, collation)?, ..declared })
+    }
+
+    /// The integer type that `serial` or one of its relatives stands for.
+    fn serial_type(&self, tree: &ast::DataType, span: Span) -> Result<Option<DataType>> {
+        if let ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) = tree
+            && serial_kind(element).is_some()
+        {
+            return Err(self.unsupported("an array of serial", span).with_hint("Use an array of integers."));
+        }
+        Ok(serial_kind(tree).map(DataType::of))
     }
 
     pub(super) fn check_column_name(&self, name: &str, span: Span) -> Result<()> {
@@ -90,156 +85,60 @@ impl Binder<'_> {
         Err(self.error(SqlState::DUPLICATE_COLUMN, message, span))
     }
 
-    /// No option twice, and none against another.
-    fn check_column_options(&self, options: &[ast::ColumnOptionDef], name: &str, span: Span) -> Result<()> {
-        let count = |test: fn(&ColumnOption) -> bool| {
-            options.iter().filter(|ast::ColumnOptionDef { name: _, option }| test(option)).count()
-        };
-        let message = if count(|option| matches!(option, ColumnOption::Default(_))) > 1 {
-            format!("multiple default values specified for column \"{name}\"")
-        } else if count(|option| matches!(option, ColumnOption::Collation(_))) > 1 {
-            "multiple COLLATE clauses not allowed".to_owned()
-        } else if count(|option| matches!(option, ColumnOption::NotNull)) > 0
-            && count(|option| matches!(option, ColumnOption::Null)) > 0
-        {
-            format!("conflicting NULL/NOT NULL declarations for column \"{name}\"")
-        } else {
-            return Ok(());
-        };
-        Err(self.error(SqlState::SYNTAX_ERROR, message, span))
-    }
-
-    pub(super) fn table_constraint(&self, constraint: &TableConstraint) -> Result<Key> {
-        let span = constraint.span();
-        let (feature, hint) = match constraint {
-            TableConstraint::PrimaryKey(key) => return self.primary_key(key, span),
-            TableConstraint::Unique(key) => return self.unique_key(key, span),
-            TableConstraint::ForeignKey(_) => ("FOREIGN KEY", CHECK_IN_APPLICATION),
-            TableConstraint::Check(_) => ("CHECK", CHECK_IN_APPLICATION),
-            TableConstraint::Exclude(_) => ("EXCLUDE", CHECK_IN_APPLICATION),
-            TableConstraint::PrimaryKeyUsingIndex(_) | TableConstraint::UniqueUsingIndex(_) => {
-                ("a constraint USING INDEX", "List the columns in the constraint, and drop the index.")
+    /// The action that adds a constraint. `new` is the schema and name of a table that is being created.
+    pub(super) fn constraint(&mut self, tree: &Constraint, new: Option<(SchemaId, &str)>) -> Result<AlterTable> {
+        Ok(match tree {
+            Constraint::Plain(action) => action.clone(),
+            Constraint::Key(key, options) => {
+                let parameters = self.index_parameters(options, IndexMethod::Btree, Span::empty())?;
+                AlterTable::AddKey(KeyDefinition { parameters, ..key.clone() })
             }
-            TableConstraint::Index(_) | TableConstraint::FulltextOrSpatial(_) => {
-                return Err(self.no_such_clause("a table", "an index among its constraints", span));
+            Constraint::ForeignKey(key, parent) => {
+                let name = self.name(parent)?;
+                let parent = match new.is_some_and(|new| self.names_new_table(&name, new)) {
+                    true => None,
+                    false => Some(self.plain_table(parent, Privileges::REFERENCES)?.id),
+                };
+                AlterTable::AddForeignKey(ForeignKeyDefinition { parent, ..key.clone() })
             }
-        };
-        Err(self.unsupported(feature, span).with_hint(hint))
+        })
     }
 
-    fn primary_key(&self, tree: &ast::PrimaryKeyConstraint, span: Span) -> Result<Key> {
-        let ast::PrimaryKeyConstraint {
-            name,
-            index_name,
-            index_type,
-            columns,
-            include,
-            index_options,
-            characteristics,
-        } = tree;
-        let foreign = [
-            (index_name.is_some(), "an index name"),
-            (index_type.is_some() || !index_options.is_empty(), "USING or COMMENT"),
-        ];
-        self.reject_clauses("PRIMARY KEY", &foreign, span)?;
-        self.check_characteristics(characteristics.as_ref(), span)?;
-        self.key(name.as_ref(), true, columns, include)
-    }
-
-    fn unique_key(&self, tree: &ast::UniqueConstraint, span: Span) -> Result<Key> {
-        #[rustfmt::skip]
-        let ast::UniqueConstraint {
-            name, index_name, index_type_display, index_type, columns, include, index_options, characteristics,
-            nulls_distinct,
-        } = tree;
-        let foreign = [
-            (index_name.is_some(), "an index name"),
-            (*index_type_display != ast::KeyOrIndexDisplay::None, "KEY or INDEX"),
-            (index_type.is_some() || !index_options.is_empty(), "USING or COMMENT"),
-        ];
-        self.reject_clauses("UNIQUE", &foreign, span)?;
-        self.reject_nulls_not_distinct(*nulls_distinct == ast::NullsDistinctOption::NotDistinct, span)?;
-        self.check_characteristics(characteristics.as_ref(), span)?;
-        self.key(name.as_ref(), false, columns, include)
-    }
-
-    pub(super) fn reject_nulls_not_distinct(&self, used: bool, span: Span) -> Result<()> {
-        let hint = "NULLs never conflict. Make the columns NOT NULL and store another value in place of NULL.";
-        self.reject_feature(used, "NULLS NOT DISTINCT", hint, span)
-    }
-
-    fn check_characteristics(&self, tree: Option<&ast::ConstraintCharacteristics>, span: Span) -> Result<()> {
-        let Some(ast::ConstraintCharacteristics { deferrable, initially, enforced }) = tree else { return Ok(()) };
-        self.reject_clauses("a constraint", &[(enforced.is_some(), "ENFORCED")], span)?;
-        let is_deferred = *initially == Some(ast::DeferrableInitial::Deferred);
-        if is_deferred && *deferrable == Some(false) {
-            let message = "constraint declared INITIALLY DEFERRED must be DEFERRABLE";
-            return Err(self.error(SqlState::SYNTAX_ERROR, message, span));
-        }
-        let hint = "Constraints are checked as each row is written. Leave out DEFERRABLE and INITIALLY DEFERRED.";
-        self.reject_feature(is_deferred || *deferrable == Some(true), "a DEFERRABLE constraint", hint, span)
-    }
-
-    fn key(
-        &self,
-        name: Option<&ast::Ident>,
-        is_primary: bool,
-        trees: &[ast::IndexColumn],
-        include: &[ast::Ident],
-    ) -> Result<Key> {
-        let mut columns = Vec::with_capacity(trees.len());
-        for ast::IndexColumn { column, operator_class } in trees {
-            let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = column;
-            let ast::Expr::Identifier(name) = expr else {
-                let message = format!("a {} takes column names", kind(is_primary));
-                return Err(self.error(SqlState::SYNTAX_ERROR, message, expr.span()));
-            };
-            let foreign = [
-                (sort.is_some() || nulls_first.is_some() || with_fill.is_some(), "a sort order"),
-                (operator_class.is_some(), "an operator class"),
-            ];
-            self.reject_clauses(&format!("a {}", kind(is_primary)), &foreign, expr.span())?;
-            columns.push(located(name));
-        }
-        Ok(Key { name: name.map(names::fold), is_primary, columns, included: include.iter().map(located).collect() })
-    }
-
-    /// Positions of the columns of a key. `find` gives the position and type of a column.
-    pub(super) fn key_positions(
-        &self,
-        key: &Key,
-        find: impl Fn(&str) -> Option<(usize, DataType)>,
-    ) -> Result<Vec<usize>> {
-        let resolve = |(name, span): &(String, Span)| {
-            fiber::charge(1_000);
-            find(name).ok_or_else(|| {
-                self.error(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"), *span)
-            })
-        };
-        let mut positions = Vec::with_capacity(key.columns.len());
-        for column @ (name, span) in &key.columns {
-            let (position, data_type) = resolve(column)?;
-            if positions.contains(&position) {
-                let what = if key.is_primary { "primary key" } else { "unique" };
-                let message = format!("column \"{name}\" appears twice in {what} constraint");
-                return Err(self.error(SqlState::DUPLICATE_COLUMN, message, *span));
+    /// Whether a name will mean the table that is being created, once that exists.
+    fn names_new_table(&self, name: &Name, (schema, table): (SchemaId, &str)) -> bool {
+        let (catalog, database) = (self.context.catalog, self.context.database);
+        let find = |schema: &String| catalog.resolve_schema(database, schema).map(|schema| schema.id);
+        let is_temporary = catalog.is_temporary(schema) || catalog.schema(schema).is_none();
+        name.name == table
+            && match &name.schema {
+                Some(written) => find(written) == Some(schema) || is_temporary && written == "pg_temp",
+                None => {
+                    let mut path = self.context.search_path.iter().filter_map(find);
+                    is_temporary
+                        || path.find(|it| *it == schema || catalog.relation(*it, table).is_some()) == Some(schema)
+                }
             }
-            self.check_indexable(data_type, *span)?;
-            positions.push(position);
-        }
-        key.included.iter().try_for_each(|column| resolve(column).map(drop))?;
-        Ok(positions)
-    }
-
-    pub(super) fn second_primary_key(&self, table: &str, key: &Key) -> Error {
-        let message = format!("multiple primary keys for table \"{table}\" are not allowed");
-        let span = key.columns.first().map_or(Span::empty(), |(_, span)| *span);
-        self.error(SqlState::INVALID_TABLE_DEFINITION, message, span)
     }
 }
 
-fn kind(is_primary: bool) -> &'static str {
-    if is_primary { "primary key" } else { "unique constraint" }
+fn serial_kind(tree: &ast::DataType) -> Option<TypeKind> {
+    let ast::DataType::Custom(name, modifiers) = tree else { return None };
+    let ([ast::ObjectNamePart::Identifier(name)], []) = (&name.0[..], &modifiers[..]) else { return None };
+    match names::fold(name).as_str() {
+        "smallserial" | "serial2" => Some(TypeKind::Int2),
+        "serial" | "serial4" => Some(TypeKind::Int4),
+        "bigserial" | "serial8" => Some(TypeKind::Int8),
+        _ => None,
+    }
+}
+
+/// Fails with 42P16 for a type that no column can have.
+pub(super) fn check_storable(name: &str, data_type: DataType) -> Result<()> {
+    if !data_type.kind.is_pseudo() {
+        return Ok(());
+    }
+    let message = format!("column \"{name}\" has pseudo-type {}", data_type.name());
+    Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message))
 }
 
 /// The name that an identifier means, and its position.

@@ -1,88 +1,143 @@
-//! CREATE INDEX.
+//! CREATE INDEX, ALTER INDEX and REINDEX.
 
-use super::{Binder, constraint::located};
+use super::{
+    Binder,
+    compare::unnested,
+    constraint::located,
+    new_values::key_name,
+    relation::Name,
+    stored::{Purpose, Row, store_expression},
+};
 use crate::{
     base::{
         fiber,
+        ids::{IndexId, TableId},
+        limits::TABLE_COLUMNS_MAX,
         sqlstate::SqlState,
-        types::{DataType, TypeKind},
+        types::TypeKind,
     },
-    catalog::{IndexColumn, IndexExpression, Privileges, Table},
+    catalog::{
+        Index, IndexColumn, IndexExpression, IndexMethod, KeyExpression, KeyOptions, Privileges, Relation, Table,
+    },
     error::{Error, Result},
-    sql::define::{CreateIndex, Define},
+    sql::{
+        define::{CreateIndex, Define, Reindex},
+        parse::{
+            self,
+            table::{CreateIndexTree, IndexKey, KeyValue, ReindexTarget},
+        },
+    },
 };
-use sqlparser::{
-    ast::{self, IndexType, Spanned},
-    tokenizer::Span,
-};
+use sqlparser::{ast, tokenizer::Span};
 
 const FIELD_NAME_BYTES_MAX: usize = 255;
 
+/// What a key column turns out to hold.
+enum Key {
+    Column(ast::Ident),
+    /// `distdb_field(column, 'name')`
+    Field(ast::Ident, String),
+    Expression(String),
+}
+
 impl Binder<'_> {
-    pub(super) fn create_index(&mut self, create: &ast::CreateIndex) -> Result<Define> {
-        #[rustfmt::skip]
-        let ast::CreateIndex {
-            name, table_name, using, columns, unique, concurrently, r#async, if_not_exists, include, nulls_distinct,
-            with, predicate, index_options, alter_options,
-        } = create;
-        let table_name = self.name(table_name)?;
-        let span = table_name.span;
-        // The first release also takes the method after the columns.
-        let (method, has_other_options) = match (using, &index_options[..]) {
-            (None, [ast::IndexOption::Using(method)]) => (Some(method), false),
-            (method, options) => (method.as_ref(), !options.is_empty()),
-        };
-        let foreign = [
-            (*r#async, "ASYNC"),
-            (has_other_options, "COMMENT or a second USING"),
-            (!alter_options.is_empty(), "ALGORITHM or LOCK"),
-        ];
-        self.reject_clauses("CREATE INDEX", &foreign, span)?;
-        let name = name.as_ref().map(|name| self.plain_name(name)).transpose()?;
-        let table = self.table(&table_name, Privileges::NONE)?;
-        self.reject_feature(predicate.is_some(), "a partial index", "Index all rows: leave out WHERE.", span)?;
-        self.reject_feature(!include.is_empty(), "INCLUDE", "Add the columns to the key, or leave them out.", span)?;
-        self.reject_nulls_not_distinct(*nulls_distinct == Some(false), span)?;
-        if *unique && table.is_multi() {
+    pub(super) fn create_index(&mut self, tree: &CreateIndexTree) -> Result<Define> {
+        let table_name = self.name(&tree.table)?;
+        let (table, span) = (self.table(&table_name, Privileges::NONE)?, table_name.span);
+        if tree.unique && table.is_multi() {
             return Err(self.at(super::modes::no_unique(), span));
         }
-        // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
-        let hash = self.is_hash_method(method, span)? && !table.is_multi();
-        self.index_parameters(with, span)?;
-        let field = match &columns[..] {
-            [only] if !*unique => field_call(&only.column.expr),
-            _ => None,
+        if tree.keys.len() + tree.include.len() > TABLE_COLUMNS_MAX {
+            let message = format!("cannot use more than {TABLE_COLUMNS_MAX} columns in an index");
+            return Err(self.error(SqlState::TOO_MANY_COLUMNS, message, span));
+        }
+        let (method, is_hash) = self.index_method(tree, span)?;
+        let mut index = Index {
+            unique: tree.unique,
+            // Each replica of a multi-leader table derives its indexes from its own rows, so they are all local.
+            hash: is_hash && !table.is_multi(),
+            method,
+            nulls_not_distinct: tree.nulls_not_distinct && tree.unique,
+            parameters: self.index_parameters(&tree.parameters, method, span)?,
+            ..Index::new(IndexId::PRIMARY, 0, String::new(), Vec::new())
         };
-        let expression = field.map(|(column, name)| self.index_field(&table, column, name)).transpose()?;
-        let source = field.map(|(column, _)| column);
-        let columns = columns.iter().map(|tree| self.index_column(tree, source, &table)).collect::<Result<_>>()?;
-        let (unique, if_not_exists, concurrently) = (*unique, *if_not_exists, *concurrently);
-        Ok(Define::CreateIndex(CreateIndex {
-            table: table.id,
-            name,
-            columns,
-            unique,
-            hash,
-            expression,
-            if_not_exists,
-            concurrently,
-        }))
+        if let Some(text) = &tree.predicate {
+            let row = Row::Table(&table);
+            index.predicate = Some(store_expression(text, Purpose::IndexPredicate, row, None, self.context)?.0);
+        }
+        let takes_field = tree.keys.len() == 1 && !tree.unique && tree.predicate.is_none() && tree.include.is_empty();
+        let mut column_names = Vec::new();
+        for key in &tree.keys {
+            fiber::charge(10 * table.columns.len());
+            column_names.push(self.add_index_key(&table, &mut index, key, classify(&key.value, takes_field)?)?);
+        }
+        if index.key_options.iter().all(|options| *options == KeyOptions::default()) {
+            index.key_options.clear();
+        }
+        for (name, span) in tree.include.iter().map(located) {
+            index.include.push(table.columns[self.column_of_index(&table, &name, span)?].id);
+            column_names.push(name);
+        }
+        let (name, if_not_exists, concurrently) = (tree.name.clone(), tree.if_not_exists, tree.concurrently);
+        Ok(Define::CreateIndex(CreateIndex { table: table.id, name, column_names, index, if_not_exists, concurrently }))
     }
 
-    /// Both methods keep their entries in order, and differ in where the entries are placed.
-    fn is_hash_method(&self, method: Option<&IndexType>, span: Span) -> Result<bool> {
-        let (name, exists) = match method {
-            None | Some(IndexType::BTree) => return Ok(false),
-            Some(IndexType::Hash) => return Ok(true),
-            Some(IndexType::Custom(name)) => (located(name).0, false),
-            Some(other) => (other.to_string().to_lowercase(), true),
+    /// The method, and whether it is hash. That keeps its entries in order too, and differs in where they are placed.
+    fn index_method(&self, tree: &CreateIndexTree, span: Span) -> Result<(IndexMethod, bool)> {
+        let method = match tree.method.as_deref() {
+            None | Some("btree") => return Ok((IndexMethod::Btree, false)),
+            Some("hash") => return Ok((IndexMethod::Btree, true)),
+            Some("brin") => IndexMethod::Brin,
+            Some("gin") => IndexMethod::Gin,
+            Some("gist") => IndexMethod::Gist,
+            Some("spgist") => IndexMethod::Spgist,
+            Some(name) => {
+                let message = format!("access method \"{name}\" does not exist");
+                let error = self.error(SqlState::UNDEFINED_OBJECT, message, span);
+                return Err(error.with_hint("The index methods are btree, hash, brin, gin, gist and spgist."));
+            }
         };
-        let error = match exists {
-            _ if name == "btree" || name == "hash" => return Ok(name == "hash"),
-            true => self.unsupported(&format!("the index method {name}"), span),
-            false => self.error(SqlState::UNDEFINED_OBJECT, format!("access method \"{name}\" does not exist"), span),
+        let lacking = if tree.unique {
+            "unique indexes"
+        } else if !tree.include.is_empty() && matches!(method, IndexMethod::Brin | IndexMethod::Gin) {
+            "included columns"
+        } else if tree.keys.iter().any(|key| key.descending || key.nulls_first.is_some()) {
+            "ASC/DESC options"
+        } else {
+            return Ok((method, false));
         };
-        Err(error.with_hint("The index methods are btree and hash."))
+        let message = format!("access method \"{}\" does not support {lacking}", method.name());
+        Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, span).with_hint("Use a btree index."))
+    }
+
+    /// Gives the name that stands for the key in a generated index name.
+    fn add_index_key(&self, table: &Table, index: &mut Index, tree: &IndexKey, key: Key) -> Result<String> {
+        let (column, data_type, name, span) = match key {
+            Key::Column(ref name) | Key::Field(ref name, _) => {
+                if let Key::Field(_, field) = &key {
+                    index.expression = Some(self.index_field(table, name, field)?);
+                }
+                let (name, span) = located(name);
+                let column = &table.columns[self.column_of_index(table, &name, span)?];
+                (column.id, column.data_type, name, span)
+            }
+            Key::Expression(text) => {
+                let name = key_name(&text);
+                let (sql, bound) = store_expression(&text, Purpose::IndexKey, Row::Table(table), None, self.context)?;
+                let (data_type, column) = (bound.data_type(), IndexColumn::expression_id(index.expressions.len()));
+                super::constraint::check_storable(&name, data_type)?;
+                index.expressions.push(KeyExpression { sql, data_type: data_type.with_value_keys() });
+                (column, data_type, name, Span::empty())
+            }
+        };
+        let collation = tree.collation.as_ref().map(|name| self.collation_named(name, data_type)).transpose()?;
+        let collation = collation.map(|it| it.oid()).filter(|oid| *oid != data_type.collation_oid());
+        let class =
+            self.operator_class(tree.class.as_ref(), index.method, data_type).map_err(|it| self.at(it, span))?;
+        index.key_options.push(KeyOptions { class, collation });
+        let descending = tree.descending;
+        index.columns.push(IndexColumn { column, descending, nulls_first: tree.nulls_first.unwrap_or(descending) });
+        Ok(name)
     }
 
     fn index_field(&self, table: &Table, column: &ast::Ident, field: &str) -> Result<IndexExpression> {
@@ -99,35 +154,6 @@ impl Binder<'_> {
         Ok(IndexExpression::Field(field.into()))
     }
 
-    /// `source` is the column that the tree's expression reads, if that is a field.
-    fn index_column(&self, tree: &ast::IndexColumn, source: Option<&ast::Ident>, table: &Table) -> Result<IndexColumn> {
-        fiber::charge(10 * table.columns.len());
-        let ast::IndexColumn { column, operator_class } = tree;
-        let ast::OrderByExpr { expr, options: ast::OrderByOptions { sort, nulls_first }, with_fill } = column;
-        let (operand, collation) = match expr {
-            ast::Expr::Collate { expr, collation } => (&**expr, Some(collation)),
-            other => (other, None),
-        };
-        let ((ast::Expr::Identifier(name), _) | (_, Some(name))) = (operand, source) else {
-            let hint = "Store the value in a column and index that. An index that is not unique may instead have \
-                distdb_field(column, 'name') as its only column.";
-            return Err(self.unsupported("an index on an expression", expr.span()).with_hint(hint));
-        };
-        let (name, span) = located(name);
-        let foreign = [(with_fill.is_some(), "WITH FILL"), (matches!(sort, Some(ast::OrderBySort::Using(_))), "USING")];
-        self.reject_clauses("an index column", &foreign, span)?;
-        let stored = &table.columns[self.column_of_index(table, &name, span)?];
-        if let Some(collation) = collation {
-            self.check_collation(collation, stored.data_type)?;
-        }
-        match operator_class {
-            Some(class) => self.check_operator_class(class, stored.data_type)?,
-            None => self.check_indexable(stored.data_type, span)?,
-        }
-        let descending = matches!(sort, Some(ast::OrderBySort::Desc));
-        Ok(IndexColumn { column: stored.id, descending, nulls_first: nulls_first.unwrap_or(descending) })
-    }
-
     fn column_of_index(&self, table: &Table, name: &str, span: Span) -> Result<usize> {
         self.column_of_table(table, name, span).map_err(|error| {
             let plain = Error::new(SqlState::UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
@@ -139,41 +165,94 @@ impl Binder<'_> {
         })
     }
 
-    /// json has neither equality nor an order.
-    pub(super) fn check_indexable(&self, data_type: DataType, span: Span) -> Result<()> {
-        if data_type != DataType::of(TypeKind::Json) {
-            return Ok(());
+    pub(super) fn alter_index(
+        &mut self,
+        name: &ast::ObjectName,
+        if_exists: bool,
+        (set, reset): (&[ast::SqlOption], &[String]),
+    ) -> Result<Define> {
+        let name = self.name(name)?;
+        if if_exists && self.relation(&name).is_none() {
+            return Ok(Define::AlterIndex { table: None, name: name.shown(), set: Vec::new(), reset: Vec::new() });
         }
-        let message = "data type json has no default operator class for access method \"btree\"";
-        Err(self.error(SqlState::UNDEFINED_OBJECT, message, span).with_hint("Use jsonb or text for the column."))
+        let (table, index) = self.index_named(&name)?;
+        let set = self.index_parameters(set, index.map(|index| index.method).unwrap_or_default(), name.span)?;
+        Ok(Define::AlterIndex { table: Some(table), name: name.name, set, reset: reset.to_vec() })
     }
 
-    /// The classes that exist are those of each type's own order. Text is ordered by bytes, as its pattern classes ask.
-    fn check_operator_class(&self, tree: &ast::ObjectName, data_type: DataType) -> Result<()> {
-        let class = self.name(tree)?;
-        let stem =
-            class.name.strip_suffix("_ops").filter(|_| class.schema.as_ref().is_none_or(|it| it == "pg_catalog"));
-        let family = |kind: TypeKind| match kind {
-            TypeKind::Varchar => TypeKind::Text,
-            kind if kind.is_oid() => TypeKind::Oid,
-            kind => kind,
+    /// The index is `None` for a primary key.
+    fn index_named(&mut self, name: &Name) -> Result<(TableId, Option<Index>)> {
+        let found = match self.relation(name) {
+            Some(Relation::Index(table, index)) => self.context.catalog.table(table).map(|table| (table, index)),
+            Some(_) => None,
+            None => return Err(self.no_table(name)),
         };
-        let accepts = |kind: TypeKind| !data_type.array && family(kind) == family(data_type.kind);
-        let fits = match stem {
-            Some("array") => Some(data_type.array),
-            Some("text_pattern" | "varchar_pattern") => Some(accepts(TypeKind::Text)),
-            Some("bpchar_pattern") => Some(accepts(TypeKind::Bpchar)),
-            Some("json") | None => None,
-            Some(stem) => DataType::from_name(stem).filter(|it| it.kind.name() == stem).map(|it| accepts(it.kind)),
+        let Some((table, index)) = found else {
+            return Err(self.error(
+                SqlState::WRONG_OBJECT_TYPE,
+                format!("\"{}\" is not an index", name.name),
+                name.span,
+            ));
         };
-        let (state, problem) = match fits {
-            Some(true) => return Ok(()),
-            Some(false) => (SqlState::DATATYPE_MISMATCH, format!("does not accept data type {}", data_type.name())),
-            None => (SqlState::UNDEFINED_OBJECT, "does not exist for access method \"btree\"".to_owned()),
-        };
-        let error = self.error(state, format!("operator class \"{}\" {problem}", class.shown()), class.span);
-        Err(error.with_hint("Leave out the operator class."))
+        self.depend(table);
+        self.need(table, Privileges::NONE);
+        Ok((table.id, index.and_then(|index| table.index(index).cloned())))
     }
+
+    pub(super) fn reindex(
+        &mut self,
+        target: ReindexTarget,
+        name: &ast::ObjectName,
+        concurrently: bool,
+    ) -> Result<Define> {
+        let (catalog, database, name) = (self.context.catalog, self.context.database, self.name(name)?);
+        let (tables, only, outside_block) = match target {
+            ReindexTarget::Index => {
+                let (table, index) = self.index_named(&name)?;
+                // No index has the oid 0: a primary key is the table itself, and has nothing to rebuild.
+                (vec![table], Some(index.map_or(0, |index| index.oid)), None)
+            }
+            ReindexTarget::Table => (vec![self.table(&name, Privileges::NONE)?.id], None, None),
+            ReindexTarget::Schema => {
+                let schema = catalog.resolve_schema(database, &name.name).ok_or_else(|| {
+                    Error::new(SqlState::INVALID_SCHEMA_NAME, format!("schema \"{}\" does not exist", name.name))
+                })?;
+                (catalog.tables_of(schema.id), None, Some("REINDEX SCHEMA"))
+            }
+            _ if catalog.database(&name.name).is_none_or(|named| named.id != database) => {
+                let message = "can only reindex the currently open database";
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message));
+            }
+            ReindexTarget::Database => {
+                let schemas = catalog.schemas(database).filter(|schema| !catalog.is_temporary(schema.id));
+                (schemas.flat_map(|schema| catalog.tables_of(schema.id)).collect(), None, Some("REINDEX DATABASE"))
+            }
+            ReindexTarget::System if concurrently => {
+                return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot reindex system catalogs concurrently"));
+            }
+            ReindexTarget::System => (Vec::new(), None, Some("REINDEX SYSTEM")),
+        };
+        let outside_block = if concurrently { Some("REINDEX CONCURRENTLY") } else { outside_block };
+        Ok(Define::Reindex(Reindex { tables, only, concurrently, outside_block }))
+    }
+}
+
+/// A column in parentheses is still a column.
+fn classify(value: &KeyValue, takes_field: bool) -> Result<Key> {
+    let text = match value {
+        KeyValue::Column(name) => return Ok(Key::Column(name.clone())),
+        KeyValue::Expression(text) => text,
+    };
+    // Spans of this tree are not those of the statement.
+    let moved = |name: &ast::Ident| ast::Ident { span: Span::empty(), ..name.clone() };
+    let key = parse::with_expression(text, |tree, _| {
+        Ok(match (unnested(tree), field_call(tree)) {
+            (ast::Expr::Identifier(name), _) => Key::Column(moved(name)),
+            (_, Some((column, field))) if takes_field => Key::Field(moved(column), field.to_owned()),
+            _ => Key::Expression(text.clone()),
+        })
+    });
+    key.map_err(Error::without_position)
 }
 
 /// The column and the name in `distdb_field(column, 'name')`.

@@ -1,77 +1,72 @@
 //! The LIKE clause of CREATE TABLE.
 
-use super::{Binder, constraint::located};
+use super::Binder;
 use crate::{
-    base::{fiber, ids::ColumnId, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
-    catalog::{Privileges, Table},
+    base::{ids::ColumnId, sqlstate::SqlState},
+    catalog::{Deferral, Object, Privileges, Relation, Table, TypeDefinition},
     error::Result,
-    sql::{
-        define::{ColumnDefinition, CreateTable},
-        parse::LIKE_CLAUSE,
-    },
+    sql::define::{AlterTable, ColumnDefinition, CreateTable, KeyDefinition, LikeOptions},
 };
-use sqlparser::{ast, tokenizer::Span};
+use sqlparser::ast;
 
 impl Binder<'_> {
-    /// If the column stands for a LIKE clause, adds the other table's columns with their types and NOT NULL, and what is included.
-    pub(super) fn like_clause(&mut self, tree: &ast::ColumnDef, table: &mut CreateTable) -> Result<bool> {
-        let ast::ColumnDef { name, data_type: ast::DataType::Custom(source, included), options } = tree else {
-            return Ok(false);
+    /// Adds the columns of another relation with their types and NOT NULL. Gives the steps that copy the rest.
+    pub(super) fn like_clause(
+        &mut self,
+        source: &ast::ObjectName,
+        options: LikeOptions,
+        table: &mut CreateTable,
+    ) -> Result<Vec<AlterTable>> {
+        let (name, catalog, role) = (self.name(source)?, self.context.catalog, self.context.actor.role);
+        let (columns, steps): (Vec<ColumnDefinition>, _) = match self.relation(&name) {
+            Some(Relation::View(oid)) => {
+                catalog.require(role, Object::View(oid), Privileges::SELECT)?;
+                let columns = catalog.view(oid).into_iter().flat_map(|view| &view.columns);
+                (columns.map(|it| ColumnDefinition::new(it.name.as_str(), it.data_type)).collect(), Vec::new())
+            }
+            Some(Relation::Composite(oid)) => {
+                let Some(TypeDefinition::Composite(fields)) = catalog.user_type(oid).map(|it| &it.definition) else {
+                    return Err(self.error(SqlState::WRONG_OBJECT_TYPE, "LIKE needs a composite type", name.span));
+                };
+                let columns = fields.iter().filter(|field| !field.dropped).map(|field| ColumnDefinition {
+                    domain: field.domain,
+                    ..ColumnDefinition::new(field.name.as_str(), field.data_type)
+                });
+                (columns.collect(), Vec::new())
+            }
+            _ => {
+                let source = self.table(&name, Privileges::SELECT)?;
+                let like = AlterTable::Like { source: source.id, first: table.columns.len(), options };
+                let key = primary_key(&source).filter(|_| options.indexes);
+                (columns_of(&source), key.map(AlterTable::AddKey).into_iter().chain([like]).collect())
+            }
         };
-        let (name, span) = located(name);
-        if name != LIKE_CLAUSE || !options.is_empty() {
-            return Ok(false);
-        }
-        let includes = |option: &str| included.iter().any(|included| included == option);
-        let source = self.name(source)?;
-        let source = self.table(&source, Privileges::SELECT)?;
-        let first = table.columns.len();
-        for (_, column) in source.live_columns() {
-            fiber::charge(10 * table.columns.len());
-            if table.columns.iter().any(|other| other.name == column.name) {
-                let message = format!("column \"{}\" specified more than once", column.name);
-                return Err(self.error(SqlState::DUPLICATE_COLUMN, message, span));
-            }
-            table.columns.push(ColumnDefinition {
-                name: column.name.clone(),
-                data_type: column.data_type,
-                not_null: column.not_null,
-                default: column
-                    .default
-                    .as_ref()
-                    .map(|it| it.text().to_owned())
-                    .filter(|_| includes("defaults") || column.crdt.is_some()),
-                crdt: column.crdt,
-            });
-        }
-        if table.columns.len() > TABLE_COLUMNS_MAX {
-            let message = format!("tables can have at most {TABLE_COLUMNS_MAX} columns");
-            return Err(self.error(SqlState::TOO_MANY_COLUMNS, message, span));
-        }
-        if includes("indexes") {
-            self.copy_keys(&source, first, table, span)?;
-        }
-        Ok(true)
+        columns.into_iter().try_for_each(|column| self.add_column_to(table, column, name.span))?;
+        Ok(steps)
     }
+}
 
-    /// The primary key and the UNIQUE constraints of a table whose columns were added from position `first` on.
-    fn copy_keys(&self, source: &Table, first: usize, table: &mut CreateTable, span: Span) -> Result<()> {
-        let position =
-            |id: ColumnId| source.live_columns().position(|(_, column)| column.id == id).map(|at| first + at);
-        if let Some(key) = &source.primary_key {
-            if table.primary_key.is_some() {
-                let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-                return Err(self.error(SqlState::INVALID_TABLE_DEFINITION, message, span));
-            }
-            table.primary_key = Some((None, key.columns.iter().filter_map(|&id| position(id)).collect()));
-        }
-        for index in &source.indexes {
-            if !index.constraint {
-                let error = self.unsupported("LIKE INCLUDING INDEXES of a table with CREATE INDEX", span);
-                return Err(error.with_hint("Add EXCLUDING INDEXES, and create the keys and indexes afterwards."));
-            }
-            table.unique.push((None, index.columns.iter().filter_map(|part| position(part.column)).collect()));
-        }
-        Ok(())
-    }
+fn columns_of(source: &Table) -> Vec<ColumnDefinition> {
+    let columns = source.live_columns().map(|(_, column)| ColumnDefinition {
+        domain: column.domain,
+        not_null: column.not_null,
+        default: column.crdt.map(|kind| super::modes::empty_default(kind).to_owned()),
+        crdt: column.crdt,
+        ..ColumnDefinition::new(column.name.as_str(), column.data_type)
+    });
+    columns.collect()
+}
+
+/// It decides how rows are stored, so it is needed before the table exists.
+fn primary_key(source: &Table) -> Option<KeyDefinition> {
+    let names = |ids: &[ColumnId]| ids.iter().map(|id| source.columns[usize::from(id.0)].name.clone()).collect();
+    source.primary_key.as_ref().map(|key| KeyDefinition {
+        name: None,
+        is_primary: true,
+        columns: names(&key.columns),
+        include: names(&key.include),
+        nulls_not_distinct: false,
+        deferral: Deferral::NotDeferrable,
+        parameters: Vec::new(),
+    })
 }

@@ -12,7 +12,7 @@ use crate::{
     catalog::{HiddenColumn, MultiOptions, Replication, ReplicationMode, Table},
     error::{Error, Result},
     sql::{
-        define::{AlterTable, ColumnDefinition, CreateTable},
+        define::{AlterTable, ColumnChange, ColumnDefinition, CreateTable},
         names,
     },
 };
@@ -122,7 +122,7 @@ fn topology(options: &PlacementOptions<'_>) -> Result<(Links, Option<Graph>)> {
 fn check_declarations(table: &CreateTable) -> Result<()> {
     let conflict = table.multi.as_ref().map(|options| options.conflict);
     table.columns.iter().try_for_each(|column| check_column(column, conflict))?;
-    let keys = table.primary_key.iter().chain(&table.unique).flat_map(|(_, positions)| positions);
+    let keys = table.primary_key.iter().flat_map(|(_, positions)| positions);
     if let Some(column) = keys.map(|&position| &table.columns[position]).find(|column| column.crdt.is_some()) {
         let message = format!("CRDT column \"{}\" cannot be part of a key", column.name);
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message).with_hint("Use an ordinary column."));
@@ -132,7 +132,8 @@ fn check_declarations(table: &CreateTable) -> Result<()> {
         return Err(Error::new(SqlState::INVALID_TABLE_DEFINITION, message)
             .with_hint("Add a PRIMARY KEY: replicas merge the rows that have the same key."));
     }
-    if conflict.is_some() && !table.unique.is_empty() { Err(no_unique()) } else { Ok(()) }
+    let has_unique = table.steps.iter().any(|step| matches!(step, AlterTable::AddKey(_)));
+    if conflict.is_some() && has_unique { Err(no_unique()) } else { Ok(()) }
 }
 
 /// Checks a new column of a table with this way of merging.
@@ -153,9 +154,10 @@ pub(super) fn check_name(name: &str, conflict: Option<Conflict>) -> Result<()> {
     Err(Error::new(SqlState::DUPLICATE_COLUMN, message).with_hint("Choose another name."))
 }
 
-/// Refuses the actions of ALTER TABLE that a multi-leader table or a CRDT column does not take. `table` has the action applied.
+/// Refuses the actions of ALTER TABLE that a multi-leader table or a CRDT column does not take.
 pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
-    let is_crdt = |position: &usize| table.columns[*position].crdt.is_some();
+    let is_crdt = |name: &str| table.column_by_name(name).is_some_and(|(_, column)| column.crdt.is_some());
+    let is_key = |name: &str| table.primary_key.as_ref().is_some_and(|key| key.name == name);
     let refused = |feature: &str, hint: &'static str| Err(Error::unsupported(feature).with_hint(hint));
     match action {
         AlterTable::AddColumn { column } => {
@@ -167,14 +169,17 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
                 _ => Ok(()),
             }
         }
-        AlterTable::RenameColumn { name, .. } => check_name(name, table.conflict()),
-        AlterTable::AddUnique { .. } if table.is_multi() => Err(no_unique()),
-        AlterTable::DropConstraint { .. } if table.is_multi() => refused(
+        AlterTable::Column { name: _, change: ColumnChange::Rename(name) } => check_name(name, table.conflict()),
+        AlterTable::AddKey(key) if table.is_multi() && !key.is_primary => Err(no_unique()),
+        AlterTable::SetTypes(changes) if changes.iter().any(|change| is_crdt(&change.column)) => {
+            refused("changing the type of a CRDT column", "Add a column of the new type, and fill it with UPDATE.")
+        }
+        AlterTable::DropConstraint { name, .. } if table.is_multi() && is_key(name) => refused(
             "dropping the primary key of a multi-leader table",
             "Create a table with another key, and fill it with INSERT … SELECT.",
         ),
-        AlterTable::SetNotNull { position, not_null: false } | AlterTable::SetDefault { position, default: None }
-            if is_crdt(position) =>
+        AlterTable::Column { name, change: ColumnChange::NotNull(false) | ColumnChange::Default(None) }
+            if is_crdt(name) =>
         {
             refused("a CRDT column that can be NULL", "A CRDT column keeps NOT NULL and a DEFAULT.")
         }
@@ -183,7 +188,7 @@ pub(super) fn check_action(table: &Table, action: &AlterTable) -> Result<()> {
 }
 
 /// The error for a unique constraint or index on a multi-leader table.
-pub(super) fn no_unique() -> Error {
+pub(crate) fn no_unique() -> Error {
     Error::new(SqlState::FEATURE_NOT_SUPPORTED, "a multi-leader table cannot have a UNIQUE constraint or index")
         .with_detail("Replicas accept writes without asking each other, so two of them could accept the same value.")
         .with_hint("Make the columns the primary key, or use replication = 'raft'.")

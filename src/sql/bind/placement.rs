@@ -9,11 +9,11 @@ use super::{
 };
 use crate::{
     base::{fiber, limits::PARTITIONS_MAX, sqlstate::SqlState, text, types::DataType, value::Value},
-    catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode, Table},
+    catalog::{Engine, Partitioning, RECORDS_COLUMNS, ReplicationMode},
     error::{Error, Result},
     sql::{bounds::BoundColumn, define::CreateTable, names, parse},
 };
-use sqlparser::{ast, tokenizer::Span};
+use sqlparser::ast;
 
 const OPTIONS: &[&str] =
     &["replication", "replication_factor", "partitioning", "partitions", "partitions_per_node", "bounds", "engine"];
@@ -214,24 +214,6 @@ impl Binder<'_> {
         };
         let written = written.ok_or_else(|| column.invalid("it is no constant of the column's type"))?;
         column.parse(&written, self.context.style)
-    }
-
-    /// Fails with 42P16 if a table's rows are placed by the key or column that is to be dropped. `None` is the primary key.
-    pub(super) fn check_partition_key_stays(&self, table: &Table, dropped: Option<usize>, span: Span) -> Result<()> {
-        let keyspace = self.context.catalog.keyspace(table.keyspace);
-        let is_declared =
-            table.partition_columns.is_some() || keyspace.is_some_and(|keyspace| keyspace.partitioner().is_ordered());
-        let what = match dropped {
-            _ if !is_declared => return Ok(()),
-            None => "the primary key".to_owned(),
-            Some(column) if table.partition_positions().any(|position| position == column) => {
-                format!("column \"{}\"", table.columns[column].name)
-            }
-            Some(_) => return Ok(()),
-        };
-        let message = format!("cannot drop {what} of table \"{}\" because the table is partitioned by it", table.name);
-        let error = self.error(SqlState::INVALID_TABLE_DEFINITION, message, span);
-        Err(error.with_hint("Create a table with another key, and fill it with INSERT … SELECT."))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Storage parameters and tablespaces of tables and indexes.
+//! Storage parameters of tables and indexes.
 //!
 //! PostgreSQL's parameters tune its heap pages, vacuum and parallel workers, and change no result. Dumps and pgbench send them,
 //! so they are checked as PostgreSQL checks them and have no effect.
@@ -15,6 +15,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
+    catalog::IndexMethod,
     error::Result,
     sql::names,
 };
@@ -62,91 +63,63 @@ const INDEX_PARAMETERS: &[(&str, Domain)] = &[
     ("vacuum_cleanup_index_scale_factor", Domain::Number(0.0, 1e10)),
 ];
 
-/// A parameter as written; without a value it is true.
-type Parameter<'a> = (&'a ast::Ident, Option<&'a ast::Expr>);
+/// The parameters of the methods other than btree and hash.
+const OTHER_INDEX_PARAMETERS: &[(&str, Domain)] = &[
+    ("fillfactor", Domain::Number(10.0, 100.0)),
+    ("fastupdate", Domain::Boolean),
+    ("gin_pending_list_limit", Domain::Number(64.0, INT_MAX)),
+    ("buffering", Domain::BooleanOrAuto),
+    ("pages_per_range", Domain::Number(1.0, 131_072.0)),
+    ("autosummarize", Domain::Boolean),
+];
 
 impl Binder<'_> {
-    /// What follows the column list of CREATE TABLE.
-    pub(super) fn table_options<'t>(
-        &self,
-        options: &'t ast::CreateTableOptions,
-        span: Span,
-    ) -> Result<PlacementOptions<'t>> {
-        use ast::CreateTableOptions as O;
-        let checked = match options {
-            O::None => Ok(()),
-            O::With(options) => return self.table_parameters(options, span),
-            O::Plain(options) => options.iter().try_for_each(|option| match option {
-                ast::SqlOption::TableSpace(ast::TablespaceOption { name, storage: None }) => {
-                    self.tablespace(name, span)
-                }
-                other => Err(self.no_such_clause("CREATE TABLE", &other.to_string(), span)),
-            }),
-            O::Options(_) | O::TableProperties(_) => Err(self.no_such_clause("CREATE TABLE", "table properties", span)),
-        };
-        checked.map(|()| PlacementOptions::default())
-    }
-
-    fn tablespace(&self, name: &str, span: Span) -> Result<()> {
-        if name.eq_ignore_ascii_case("pg_default") {
-            return Ok(());
-        }
-        let error = self.error(SqlState::UNDEFINED_OBJECT, format!("tablespace \"{name}\" does not exist"), span);
-        Err(error.with_hint("The only tablespace is pg_default."))
-    }
-
-    /// Checks the storage parameters in a list, and gives the placement options.
+    /// Splits a list into the placement options and the storage parameters, which are checked and given as `name=value`.
     pub(super) fn table_parameters<'t>(
         &self,
         options: &'t [ast::SqlOption],
         span: Span,
-    ) -> Result<PlacementOptions<'t>> {
-        let is_placement = |option: &ast::SqlOption| matches!(option, ast::SqlOption::KeyValue { key, value: _ } if placement::option_name(key).is_some());
-        let parameters = options.iter().filter(|option| !is_placement(option)).map(|option| match option {
-            ast::SqlOption::KeyValue { key, value } => Some((key, Some(value))),
-            ast::SqlOption::Ident(key) => Some((key, None)),
-            _ => None,
-        });
-        self.check_parameters(parameters, TABLE_PARAMETERS, &placement::known_options(), span)?;
-        PlacementOptions::new(options).map_err(|error| self.at(error, span))
+    ) -> Result<(PlacementOptions<'t>, Vec<String>)> {
+        let is_placement = |option: &ast::SqlOption| match option {
+            ast::SqlOption::KeyValue { key, value: _ } => placement::option_name(key).is_some(),
+            _ => false,
+        };
+        let parameters = options.iter().filter(|option| !is_placement(option));
+        let parameters = self.check_parameters(parameters, TABLE_PARAMETERS, &placement::known_options(), span)?;
+        Ok((PlacementOptions::new(options).map_err(|error| self.at(error, span))?, parameters))
     }
 
-    pub(super) fn index_parameters(&self, options: &[ast::Expr], span: Span) -> Result<()> {
-        let parameters = options.iter().map(|option| match option {
-            ast::Expr::Identifier(key) => Some((key, None)),
-            ast::Expr::BinaryOp { left, op: ast::BinaryOperator::Eq, right } => match &**left {
-                ast::Expr::Identifier(key) => Some((key, Some(&**right))),
-                _ => None,
-            },
-            _ => None,
-        });
-        self.check_parameters(
-            parameters,
-            INDEX_PARAMETERS,
-            "Leave it out: the parameters of an index have no effect.",
-            span,
-        )
+    pub(super) fn index_parameters(
+        &self,
+        options: &[ast::SqlOption],
+        method: IndexMethod,
+        span: Span,
+    ) -> Result<Vec<String>> {
+        let known = if method == IndexMethod::Btree { INDEX_PARAMETERS } else { OTHER_INDEX_PARAMETERS };
+        self.check_parameters(options.iter(), known, "Leave it out: the parameters of an index have no effect.", span)
     }
 
-    /// `None` among the parameters is one of another form than `name [= value]`.
     fn check_parameters<'t>(
         &self,
-        parameters: impl Iterator<Item = Option<Parameter<'t>>>,
+        parameters: impl Iterator<Item = &'t ast::SqlOption>,
         known: &[(&str, Domain)],
         unknown_hint: &str,
         span: Span,
-    ) -> Result<()> {
+    ) -> Result<Vec<String>> {
         let invalid = |message: String| self.error(SqlState::INVALID_PARAMETER_VALUE, message, span);
-        let mut seen = Vec::new();
+        let (mut seen, mut stored) = (Vec::new(), Vec::new());
         for parameter in parameters {
             fiber::charge(500);
             let malformed = || self.no_such_clause("WITH", "anything but parameters with constant values", span);
-            let (key, value) = parameter.ok_or_else(malformed)?;
-            let name = names::fold(key);
-            let Some((_, domain)) = known.iter().find(|(known, _)| *known == name) else {
+            let (name, value) = match parameter {
+                ast::SqlOption::KeyValue { key, value } => (names::fold(key), constant(value).ok_or_else(malformed)?),
+                ast::SqlOption::Ident(key) => (names::fold(key), "true".to_owned()),
+                _ => return Err(malformed()),
+            };
+            let own_name = name.strip_prefix("toast.").filter(|name| name.contains("vacuum")).unwrap_or(&name);
+            let Some((_, domain)) = known.iter().find(|(known, _)| *known == own_name) else {
                 return Err(invalid(format!("unrecognized parameter \"{name}\"")).with_hint(unknown_hint));
             };
-            let value = value.map_or(Some("true".into()), constant).ok_or_else(malformed)?;
             if seen.contains(&name) {
                 return Err(invalid(format!("parameter \"{name}\" specified more than once")));
             }
@@ -166,9 +139,12 @@ impl Binder<'_> {
             }
             let has_oids = name == "oids" && matches!(truth, Some(Value::Bool(true)));
             self.reject_feature(has_oids, "a table WITH OIDS", "Use a column of its own as the key.", span)?;
+            if name != "oids" && own_name == name {
+                stored.push(format!("{name}={value}"));
+            }
             seen.push(name);
         }
-        Ok(())
+        Ok(stored)
     }
 }
 

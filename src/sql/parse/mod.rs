@@ -41,6 +41,7 @@ mod source;
 pub(super) mod special;
 pub(crate) mod statements;
 mod strings;
+pub(crate) mod table;
 mod tokens;
 pub(crate) mod trigger;
 pub(crate) mod types;

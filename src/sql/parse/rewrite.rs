@@ -6,20 +6,13 @@
 use super::{depth, errors, keywords, source::Source, tokens};
 use crate::{
     base::{fiber, limits::STATEMENT_DEPTH_MAX},
-    error::{Error, Result},
+    error::Result,
 };
 use sqlparser::{
     keywords::Keyword,
     tokenizer::{Location, Span, Token, TokenWithSpan},
 };
 use std::collections::{BTreeSet, VecDeque};
-
-/// The quoted name of a last column of ON CONFLICT that stands for the index predicate, and spans it.
-pub const CONFLICT_PREDICATE: &str = "\0where";
-
-/// The quoted name of a column of CREATE TABLE that stands for a LIKE clause. Its type is the name of the other table, with the
-/// modifiers `defaults` and `indexes` if those are included. There is nothing that the other options could copy.
-pub const LIKE_CLAUSE: &str = "\0like";
 
 /// The work of passing a token on, in the units of [`fiber::charge`].
 const TOKEN_UNITS: usize = 30;
@@ -39,7 +32,6 @@ struct Rewriter<'s> {
     labels: BTreeSet<Location>,
     joins: Joins,
     joins_around: Vec<Joins>,
-    has_moved_options: bool,
 }
 
 /// Gives the new tokens, and the places where a reserved word may stand for a name.
@@ -54,7 +46,6 @@ pub fn tokens(source: &Source, tokens: Vec<TokenWithSpan>) -> Result<(Vec<TokenW
         labels: BTreeSet::new(),
         joins: Joins::default(),
         joins_around: Vec::new(),
-        has_moved_options: false,
     };
     while let Some(token) = rewriter.input.front() {
         fiber::charge(TOKEN_UNITS);
@@ -143,11 +134,6 @@ impl Rewriter<'_> {
             (_, "table", _) if next_is_name && self.begins_query() => self.table(),
             (_, "table", "only") if self.begins_query() => self.table(),
             ("as", _, _) => self.pass(),
-            (")", "as", _) if self.joins_around.is_empty() && self.is_create_table() => {
-                return Err(
-                    Error::unsupported("CREATE TABLE AS").with_hint("Create the table, then use INSERT … SELECT.")
-                );
-            }
             ("select", "distinct", "from") => return self.refuse(1),
             ("limit", "all", "limit" | "fetch") => return self.refuse(1),
             // There is no inheritance.
@@ -163,9 +149,6 @@ impl Rewriter<'_> {
             (_, "national", "character" | "char") => self.skip(1),
             (_, "insert", next) if self.output.is_empty() && next != "into" => return self.refuse(1),
             (_, "fetch", _) if !self.output.is_empty() => return self.fetch(),
-            ("on", "conflict", "(") => return self.conflict(),
-            ("(" | ",", "like", _) if self.first() == "create" && self.joins_around.len() == 1 => return self.like(),
-            (")", "partition", "by") if self.joins_around.is_empty() && self.is_create_table() => self.partition_by(),
             (_, "join", _) => return self.join(),
             (_, "on" | "using", _) => self.join_condition(),
             _ => self.pass(),
@@ -200,10 +183,6 @@ impl Rewriter<'_> {
         self.pass();
     }
 
-    fn is_create_table(&self) -> bool {
-        self.first() == "create" && self.output.iter().take(4).any(|token| tokens::text(token) == "table")
-    }
-
     fn begins_query(&self) -> bool {
         match self.behind(1) {
             "(" | ")" | "union" | "intersect" | "except" | "all" | "distinct" | "as" | "for" => true,
@@ -218,54 +197,6 @@ impl Rewriter<'_> {
         self.skip(1);
         let select = [tokens::unquoted("select".to_owned()), Token::Mul, tokens::unquoted("from".to_owned())];
         self.output.extend(select.map(|token| tokens::at(token, span)));
-    }
-
-    /// `LIKE table {INCLUDING | EXCLUDING} option …` among the columns of CREATE TABLE.
-    fn like(&mut self) -> Result<()> {
-        let span = self.span(0);
-        self.skip(1);
-        self.output.push(tokens::at(tokens::quoted(LIKE_CLAUSE.to_owned()), span));
-        if !self.input.front().is_some_and(tokens::is_name) {
-            return self.refuse(0);
-        }
-        self.pass_name();
-        while self.ahead(0) == "." {
-            self.pass();
-            self.pass_name();
-        }
-        let (mut defaults, mut indexes) = (false, false);
-        while matches!(self.ahead(0), "including" | "excluding") {
-            let included = self.ahead(0) == "including";
-            match self.ahead(1) {
-                "all" => (defaults, indexes) = (included, included),
-                "defaults" => defaults = included,
-                "indexes" => indexes = included,
-                "comments" | "compression" | "constraints" | "generated" | "identity" | "statistics" | "storage" => {}
-                _ => return self.refuse(1),
-            }
-            self.skip(2);
-        }
-        if !matches!(self.ahead(0), "," | ")") {
-            return self.refuse(0);
-        }
-        let options = [("defaults", defaults), ("indexes", indexes)].into_iter().filter(|&(_, included)| included);
-        let modifiers = options.flat_map(|(option, _)| [tokens::unquoted(option.to_owned()), Token::Comma]);
-        let modifiers = [Token::LParen].into_iter().chain(modifiers).chain([Token::RParen]);
-        self.output.extend(modifiers.map(|token| tokens::at(token, span)));
-        Ok(())
-    }
-
-    /// `sqlparser` takes the WITH of CREATE TABLE only before `PARTITION BY strategy (columns)`, so the two change places.
-    fn partition_by(&mut self) {
-        let with = self.closing(3) + 1;
-        if !self.has_moved_options && (self.ahead(3), self.ahead(with), self.ahead(with + 1)) == ("(", "with", "(") {
-            let end = self.closing(with + 1);
-            if let Some(clauses) = self.input.make_contiguous().get_mut(..=end) {
-                clauses.rotate_left(with);
-            }
-            self.has_moved_options = true;
-        }
-        self.pass();
     }
 
     /// `ONLY (t)` is `t`.
@@ -316,27 +247,6 @@ impl Rewriter<'_> {
             ("row" | "rows", _, _) => return self.refuse(rows + 1),
             _ => return self.refuse(rows),
         }
-        Ok(())
-    }
-
-    /// `ON CONFLICT (columns) WHERE predicate DO`
-    fn conflict(&mut self) -> Result<()> {
-        let close = self.closing(1);
-        if (2..close).any(|ahead| matches!(self.ahead(ahead), "(" | "collate")) {
-            let error = Error::unsupported("an expression or a collation in ON CONFLICT");
-            return Err(error.with_hint("Name the columns of a unique index."));
-        }
-        if self.ahead(close + 1) == "where" {
-            let ends = |&ahead: &usize| self.ahead(ahead) == "do" && self.ahead(ahead - 1) != ".";
-            let action = (close + 2..self.input.len()).inspect(|_| fiber::charge(TOKEN_UNITS)).find(ends);
-            if let Some(action) = action.filter(|&action| action > close + 2) {
-                let span = self.span(close + 2).union(&self.span(action - 1));
-                self.input.drain(close + 1..action);
-                self.input.insert(close, tokens::at(tokens::quoted(CONFLICT_PREDICATE.to_owned()), span));
-                self.input.insert(close, tokens::at(Token::Comma, span));
-            }
-        }
-        self.pass();
         Ok(())
     }
 

@@ -1,0 +1,153 @@
+//! CREATE INDEX CONCURRENTLY and REINDEX CONCURRENTLY.
+//!
+//! The statement runs as several transactions, and locks the table only in the first and the last:
+//!
+//! 1. The index is added as [`IndexState::Building`]. The table's fence waits for the writers that do not know it, so every later
+//!    write maintains it. No query reads it.
+//! 2. The entries of the older rows are added in short transactions (`backfill.rs`).
+//! 3. The index becomes valid. It gets a new `completed` oid, so transactions with an older snapshot do not read it.
+//!
+//! After a failure the index stays in the catalog as invalid, as in PostgreSQL.
+
+use super::{
+    backfill::{backfill, is_transient},
+    edit::{change_table, current_table, free_name, has_other_writers, is_name_taken, next_oid},
+    index::{declare_index, place_of, repoint_foreign_keys},
+    require_application_sql,
+};
+use crate::{
+    base::{features::Feature, ids::TableId, sqlstate::SqlState},
+    catalog::{Index, IndexState, Table, TableKind},
+    coordinator::execution::Execution,
+    error::{Error, Result},
+};
+use std::time::Duration;
+
+/// How often the last transaction is tried if it loses a leader or a deadlock, and the pause between two tries.
+const COMMIT_TRIES_MAX: usize = 20;
+const COMMIT_PAUSE: Duration = Duration::from_millis(200);
+
+/// Fails with 25001 for a statement that cannot be a part of a larger transaction.
+pub fn check_alone(execution: &Execution<'_>, statement: &str) -> Result<()> {
+    if execution.state.depth > 0 {
+        let message = format!("{statement} cannot be executed from a function");
+        return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
+    }
+    execution.connection.not_in_a_block(statement)
+}
+
+/// If not, the index is built under the table's lock. Committing early must not commit earlier statements of the same batch.
+pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> bool {
+    let connection = &*execution.connection;
+    let has_changes = connection.kv().is_some_and(|open| !open.participants().is_empty())
+        || connection.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty())
+        || connection.catalog_change().is_some_and(|change| change.base != change.current);
+    !has_changes
+        && index.method.has_entries()
+        && !index.deferral.is_deferrable()
+        && table.kind != TableKind::Temporary
+        && !has_other_writers(&connection.catalog(), table)
+        && connection.core.shard.router().require_feature(Feature::ApplicationSql).is_ok()
+}
+
+/// Locks a table and the catalog, unless the transaction has done so.
+pub async fn lock(execution: &mut Execution<'_>, id: TableId) -> Result<()> {
+    loop {
+        let tablets = execution.connection.catalog().tablets();
+        execution.connection.begin_statement();
+        execution.connection.lock_table(id).await?;
+        execution.connection.begin_definition().await?;
+        if execution.connection.catalog().tablets() == tablets {
+            return Ok(());
+        }
+        // Those that have come since have no fence yet.
+        execution.connection.open_transaction().kv.invalidate_table_locks(&[id]);
+    }
+}
+
+/// The statement holds the locks.
+pub async fn create(execution: &mut Execution<'_>, id: TableId, index: Index) -> Result<()> {
+    build(execution, id, index, None).await
+}
+
+/// Builds a copy of an index, which then takes the place of the original.
+pub async fn rebuild(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
+    lock(execution, id).await?;
+    let table = current_table(execution, id)?;
+    let old = &table.indexes[place_of(&table, oid)?];
+    let name = free_name(&old.name, "", "ccnew", |name| is_name_taken(execution, &table, name));
+    build(execution, id, Index { name, constraint: false, ..old.clone() }, Some(oid)).await
+}
+
+async fn build(execution: &mut Execution<'_>, id: TableId, index: Index, replaces: Option<u32>) -> Result<()> {
+    let (before, name) = (execution.connection.catalog(), index.name.clone());
+    let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
+    require_application_sql(execution, &before)?;
+    execution.connection.commit().await?;
+    let error = match backfill(execution, id, oid).await {
+        Ok(()) => match conclude(execution, id, oid, Outcome::Valid { replaces }).await {
+            Ok(()) => return Ok(()),
+            Err(error) => error,
+        },
+        Err(error) => error,
+    };
+    // If this fails too, as after a cancel request, writes go on maintaining an index that no query reads.
+    if execution.connection.cancel.check().is_ok() && conclude(execution, id, oid, Outcome::Invalid).await.is_err() {
+        execution.connection.roll_back().await;
+    }
+    // The session must not run the statement again: its index exists now.
+    Err(match is_transient(&error) {
+        true => {
+            let message = format!("could not build index \"{name}\": {}", error.message());
+            Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, message).with_hint("Use REINDEX, or drop the index.")
+        }
+        false => error,
+    })
+}
+
+#[derive(Clone, Copy)]
+enum Outcome {
+    /// With the oid of the index whose entries it has rebuilt.
+    Valid {
+        replaces: Option<u32>,
+    },
+    Invalid,
+}
+
+/// The last transaction.
+async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
+    let mut tries = 1;
+    loop {
+        // It has only read.
+        execution.connection.roll_back().await;
+        match try_to_conclude(execution, id, oid, outcome).await {
+            Err(error) if is_transient(&error) && tries < COMMIT_TRIES_MAX => tries += 1,
+            concluded => return concluded,
+        }
+        execution.connection.roll_back().await;
+        execution.connection.core.shard.env().sleep(COMMIT_PAUSE).await;
+    }
+}
+
+async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
+    lock(execution, id).await?;
+    let table = current_table(execution, id)?;
+    let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution)?));
+    match outcome {
+        // REINDEX has completed it meanwhile.
+        Outcome::Invalid if table.indexes[place].state == IndexState::Valid => {}
+        Outcome::Invalid => {
+            drop(change_table(execution, id, |table| table.indexes[place].state = IndexState::Invalid)?)
+        }
+        Outcome::Valid { replaces } => {
+            let (kept, number) = (place_of(&table, replaces.unwrap_or(oid))?, table.indexes[place].id);
+            change_table(execution, id, |table| {
+                let index = &mut table.indexes[kept];
+                (index.id, index.state, index.completed) = (number, IndexState::Valid, completed);
+                table.indexes.retain(|index| replaces.is_none() || index.oid != oid);
+            })?;
+            repoint_foreign_keys(execution, id, table.indexes[kept].id, number).await?;
+        }
+    }
+    execution.connection.commit().await
+}

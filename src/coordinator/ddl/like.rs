@@ -1,0 +1,135 @@
+//! What the INCLUDING options of LIKE copy into a new table.
+
+use super::{
+    alter::Rows,
+    column::attach_generation,
+    constraint::push_check,
+    edit::{current_table, free_index_name, next_oid, replace_table, require_free_constraint},
+    index::add_index,
+};
+use crate::{
+    base::ids::{ColumnId, TableId},
+    catalog::{Address, CheckConstraint, Index, IndexColumn, IndexState, KeyExpression, Table},
+    coordinator::execution::Execution,
+    error::Result,
+    sql::{
+        define::{Generation, LikeOptions},
+        keys,
+        routines::sequence::SequenceClauses,
+    },
+};
+use std::collections::BTreeMap;
+
+/// The column of the new table for each live column of the source.
+struct Columns(BTreeMap<ColumnId, ColumnId>);
+
+impl Columns {
+    /// The numbers of key expressions stay as they are.
+    fn moved(&self, column: ColumnId) -> ColumnId {
+        self.0.get(&column).copied().unwrap_or(column)
+    }
+}
+
+/// The columns of `source` are those of table `id` from position `first` on.
+pub async fn copy(
+    execution: &mut Execution<'_>,
+    id: TableId,
+    (source, first): (TableId, usize),
+    options: LikeOptions,
+) -> Result<()> {
+    let (source, mut table) = (current_table(execution, source)?, Table::clone(&*current_table(execution, id)?));
+    let columns =
+        Columns(source.live_columns().zip(first..).map(|((_, it), at)| (it.id, ColumnId(at as u16))).collect());
+    let mut comments = Vec::new();
+    for ((_, from), to) in source.live_columns().zip(&mut table.columns[first..]) {
+        if options.defaults && from.identity.is_none() {
+            to.default.clone_from(&from.default);
+        }
+        if options.generated {
+            to.generated = from.generated.as_ref().map(|sql| sql.with_row_columns(|column| columns.moved(column)));
+        }
+        to.storage = from.storage.filter(|_| options.storage);
+        comments.push((Address::column(source.id.0, from.id), Address::column(id.0, to.id)));
+    }
+    for check in source.checks.iter().filter(|_| options.constraints) {
+        require_free_constraint(&table, &check.name)?;
+        let copy = CheckConstraint {
+            oid: next_oid(execution)?,
+            name: check.name.clone(),
+            expression: check.expression.with_row_columns(|column| columns.moved(column)),
+            columns: check.columns.iter().map(|column| columns.moved(*column)).collect(),
+            validated: true,
+        };
+        comments.push((Address::of(check.oid), Address::of(copy.oid)));
+        push_check(&mut table, copy);
+    }
+    replace_table(execution, table)?;
+    if options.identity {
+        copy_identities(execution, id, &source, first).await?;
+    }
+    for index in source.indexes.iter().filter(|_| options.indexes) {
+        let oid = copy_index(execution, id, index, &columns).await?;
+        comments.push((Address::of(index.oid), Address::of(oid)));
+    }
+    let catalog = execution.connection.catalog_mut()?;
+    for (from, to) in comments.into_iter().filter(|_| options.comments) {
+        let comment = catalog.comment(from).map(str::to_owned);
+        catalog.set_comment(to, comment);
+    }
+    Ok(())
+}
+
+/// Each copy gets a sequence of its own, with the same options.
+async fn copy_identities(execution: &mut Execution<'_>, id: TableId, source: &Table, first: usize) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    for ((_, column), position) in source.live_columns().zip(first..) {
+        let Some((identity, sequence)) = column.identity.and_then(|it| Some((it, catalog.sequence(it.sequence)?)))
+        else {
+            continue;
+        };
+        let old = sequence.options;
+        let options = Box::new(SequenceClauses {
+            increment: Some(old.increment),
+            min: Some(Some(old.min)),
+            max: Some(Some(old.max)),
+            start: Some(old.start),
+            cache: Some(old.cache),
+            cycle: Some(old.cycle),
+            ..SequenceClauses::default()
+        });
+        let generation = Generation::Identity { always: identity.always, options };
+        attach_generation(execution, id, position, &generation, |_| false).await?;
+    }
+    Ok(())
+}
+
+async fn copy_index(execution: &mut Execution<'_>, id: TableId, index: &Index, columns: &Columns) -> Result<u32> {
+    let (table, moved) = (current_table(execution, id)?, |column| columns.moved(column));
+    if index.primary && (table.primary_key.is_some() || table.indexes.iter().any(|other| other.primary)) {
+        return Err(keys::second_primary_key(&table.name));
+    }
+    let expression = |key: &KeyExpression| KeyExpression { sql: key.sql.with_row_columns(moved), ..key.clone() };
+    let mut copy = Index {
+        columns: index.columns.iter().map(|part| IndexColumn { column: moved(part.column), ..*part }).collect(),
+        expressions: index.expressions.iter().map(expression).collect(),
+        predicate: index.predicate.as_ref().map(|sql| sql.with_row_columns(moved)),
+        include: index.include.iter().copied().map(moved).collect(),
+        hash: index.hash && !table.is_multi(),
+        state: IndexState::Valid,
+        completed: None,
+        ..index.clone()
+    };
+    let name_of = |column: ColumnId| match IndexColumn::ascending(column).expression() {
+        None => table.columns[usize::from(column.0)].name.clone(),
+        Some(place) => crate::sql::bind::new_values::key_name(index.expressions[place].sql.text()),
+    };
+    let names: Vec<String> = copy.columns.iter().map(|it| it.column).chain(copy.include.clone()).map(name_of).collect();
+    copy.name = match (index.primary, index.constraint) {
+        (true, _) => free_index_name(execution, &table, &[], "pkey"),
+        (_, is_key) => free_index_name(execution, &table, &names, if is_key { "key" } else { "idx" }),
+    };
+    if copy.unique && table.is_multi() {
+        return Err(crate::sql::bind::new_values::no_unique());
+    }
+    add_index(execution, id, copy, Rows::None).await
+}

@@ -1,0 +1,248 @@
+//! ALTER TABLE.
+
+use super::{
+    Action, TableStatement, access_method, collation, column, constraint, located_name, parameter_name, parameters,
+    partitions_are_no_tables, relation, tablespace,
+};
+use crate::{
+    base::sqlstate::SqlState,
+    catalog::TriggerFiring,
+    error::{Error, Result},
+    sql::{
+        define::{AlterTable, ColumnChange, Generation, Triggers},
+        parse::{
+            sequence::{self, SequenceClauses},
+            utility::Reader,
+        },
+    },
+};
+use sqlparser::ast;
+
+/// The greatest statistics target, as in PostgreSQL.
+const STATISTICS_MAX: i64 = 10_000;
+
+/// What follows ALTER TABLE.
+pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<TableStatement> {
+    if reader.next_are(&["all", "in"]) {
+        return Err(Error::unsupported("ALTER TABLE ALL IN TABLESPACE").with_hint("The only tablespace is pg_default."));
+    }
+    let if_exists = reader.accept_all(&["if", "exists"]);
+    let name = relation(reader)?;
+    let actions = if reader.accept("rename") { vec![rename(reader)?] } else { reader.list(action)? };
+    Ok(TableStatement::Alter { name, if_exists, actions })
+}
+
+fn rename(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    let is_constraint = reader.accept("constraint");
+    if !is_constraint {
+        reader.accept("column");
+    }
+    let name = reader.identifier()?;
+    reader.expect_word("to")?;
+    let new_name = reader.identifier()?;
+    Ok(Action::Plain(match is_constraint {
+        true => AlterTable::RenameConstraint { name, new_name },
+        false => AlterTable::Column { name, change: ColumnChange::Rename(new_name) },
+    }))
+}
+
+fn action(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    if reader.accept("add") {
+        if let Some(constraint) = constraint::of_table(reader)? {
+            return Ok(Action::AddConstraint(constraint));
+        }
+        reader.accept("column");
+        let if_not_exists = reader.accept_all(&["if", "not", "exists"]);
+        return Ok(Action::AddColumn { column: column::definition(reader)?, if_not_exists });
+    }
+    let plain = if reader.accept("drop") {
+        let is_constraint = reader.accept("constraint");
+        if !is_constraint {
+            reader.accept("column");
+        }
+        let (if_exists, name, cascade) = (reader.accept_all(&["if", "exists"]), reader.identifier()?, reader.cascade());
+        match is_constraint {
+            true => AlterTable::DropConstraint { name, if_exists, cascade },
+            false => AlterTable::DropColumn { name, if_exists, cascade },
+        }
+    } else if reader.accept_all(&["alter", "constraint"]) {
+        let name = reader.identifier()?;
+        AlterTable::SetDeferral { name, deferral: constraint::attributes(reader, false)?.deferral }
+    } else if reader.accept("alter") {
+        reader.accept("column");
+        return alter_column(reader);
+    } else if reader.accept_all(&["validate", "constraint"]) {
+        AlterTable::ValidateConstraint(reader.identifier()?)
+    } else if reader.accept("reset") {
+        AlterTable::SetParameters { set: Vec::new(), reset: parameter_names(reader)? }
+    } else if reader.accept_all(&["cluster", "on"]) {
+        AlterTable::RequireIndex { name: reader.identifier()?, unique: false }
+    } else if reader.accept_all(&["replica", "identity", "using", "index"]) {
+        AlterTable::RequireIndex { name: reader.identifier()?, unique: true }
+    } else {
+        return other_action(reader);
+    };
+    Ok(Action::Plain(plain))
+}
+
+/// `(name, …)` of RESET.
+pub(super) fn parameter_names(reader: &mut Reader<'_, '_>) -> Result<Vec<String>> {
+    reader.parenthesized(|reader| reader.list(parameter_name))
+}
+
+fn other_action(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    const WITHOUT_EFFECT: &[&[&str]] = &[
+        &["set", "without", "cluster"],
+        &["set", "without", "oids"],
+        &["disable", "row", "level", "security"],
+        &["no", "force", "row", "level", "security"],
+        &["replica", "identity", "default"],
+        &["replica", "identity", "full"],
+        &["replica", "identity", "nothing"],
+    ];
+    if WITHOUT_EFFECT.iter().any(|words| reader.accept_all(words)) {
+        return Ok(Action::Nothing);
+    }
+    let (feature, hint) = match (reader.peek(0), reader.peek(1), reader.peek(2)) {
+        ("set", _, _) => return set(reader),
+        ("owner", "to", _) => return owner(reader),
+        ("attach" | "detach", "partition", _) => return Err(partitions_are_no_tables("ATTACH or DETACH PARTITION")),
+        ("enable" | "force", "row", _) => ("ROW LEVEL SECURITY", "Grant access to a view that filters the rows."),
+        ("enable" | "disable", "rule", _) | ("enable", _, "rule") => ("RULE", "Use a trigger."),
+        ("enable" | "disable", _, _) => return triggers(reader),
+        ("inherit", _, _) | ("no", "inherit", _) => ("INHERIT", "Tables do not inherit from each other."),
+        ("of", _, _) | ("not", "of", _) => ("OF", "There are no typed tables."),
+        _ => return reader.here(),
+    };
+    Err(Error::unsupported(format_args!("ALTER TABLE … {feature}")).with_hint(hint))
+}
+
+fn set(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    reader.expect_word("set")?;
+    if reader.next_is("logged") || reader.next_is("unlogged") {
+        return Ok(Action::Plain(AlterTable::SetUnlogged(reader.word()? == "unlogged")));
+    }
+    if reader.accept("tablespace") {
+        return tablespace(reader).map(|()| Action::Nothing);
+    }
+    if reader.accept_all(&["access", "method"]) {
+        return access_method(reader).map(|()| Action::Nothing);
+    }
+    parameters(reader).map(Action::SetOptions)
+}
+
+fn owner(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    reader.expect_all(&["owner", "to"])?;
+    Ok(Action::SetOwner(match reader.peek(0) {
+        "current_user" | "current_role" | "session_user" => ast::Ident::new(reader.word()?),
+        _ => located_name(reader)?,
+    }))
+}
+
+fn triggers(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    let firing = match reader.word()?.as_str() {
+        "disable" => TriggerFiring::Disabled,
+        _ if reader.accept("always") => TriggerFiring::Always,
+        _ if reader.accept("replica") => TriggerFiring::Replica,
+        _ => TriggerFiring::Origin,
+    };
+    reader.expect_word("trigger")?;
+    let takes_groups = matches!(firing, TriggerFiring::Disabled | TriggerFiring::Origin);
+    let triggers = if takes_groups && reader.accept("all") {
+        Triggers::All
+    } else if takes_groups && reader.accept("user") {
+        Triggers::User
+    } else {
+        Triggers::Named(reader.identifier()?)
+    };
+    Ok(Action::Plain(AlterTable::SetTriggers { triggers, firing }))
+}
+
+/// What follows `ALTER [COLUMN]`.
+fn alter_column(reader: &mut Reader<'_, '_>) -> Result<Action> {
+    let name = reader.identifier()?;
+    if reader.accept("type") || reader.accept_all(&["set", "data", "type"]) {
+        let (data_type, collation) = (reader.data_type()?, collation(reader)?);
+        let using = reader.accept("using").then(|| reader.expression_text()).transpose()?;
+        return Ok(Action::SetType { column: name, data_type, collation, using });
+    }
+    let change = if reader.accept_all(&["set", "default"]) {
+        ColumnChange::Default(Some(reader.expression_text()?))
+    } else if reader.accept_all(&["set", "not", "null"]) {
+        ColumnChange::NotNull(true)
+    } else if reader.accept("drop") {
+        drop_property(reader)?
+    } else if reader.accept_all(&["add", "generated"]) {
+        let start = reader.mark();
+        let Generation::Identity { always, options } = column::generation(reader)? else {
+            return Err(reader.error_at(start + 2));
+        };
+        ColumnChange::AddIdentity { always, options }
+    } else if reader.accept_all(&["set", "statistics"]) {
+        ColumnChange::Statistics(statistics_target(reader)?)
+    } else if reader.accept_all(&["set", "storage"]) {
+        ColumnChange::Storage(storage(reader)?)
+    } else if reader.accept_all(&["set", "compression"]) {
+        column::compression(reader).map(|()| ColumnChange::Nothing)?
+    } else if reader.next_are(&["set", "("]) {
+        let error = Error::unsupported("ALTER COLUMN … SET (…)");
+        return Err(error.with_hint("ANALYZE estimates the number of distinct values."));
+    } else if reader.accept("reset") {
+        parameter_names(reader).map(|_| ColumnChange::Nothing)?
+    } else {
+        set_identity(reader)?
+    };
+    Ok(Action::Plain(AlterTable::Column { name, change }))
+}
+
+fn drop_property(reader: &mut Reader<'_, '_>) -> Result<ColumnChange> {
+    if reader.accept("default") {
+        Ok(ColumnChange::Default(None))
+    } else if reader.accept("identity") {
+        Ok(ColumnChange::DropIdentity { if_exists: reader.accept_all(&["if", "exists"]) })
+    } else if reader.accept("expression") {
+        Ok(ColumnChange::DropExpression { if_exists: reader.accept_all(&["if", "exists"]) })
+    } else {
+        reader.expect_all(&["not", "null"]).map(|()| ColumnChange::NotNull(false))
+    }
+}
+
+/// `{SET GENERATED … | SET option | RESTART …} …`
+fn set_identity(reader: &mut Reader<'_, '_>) -> Result<ColumnChange> {
+    let (start, mut always, mut options) = (reader.mark(), None, SequenceClauses::default());
+    loop {
+        if reader.accept_all(&["set", "generated"]) {
+            always = Some(column::is_always(reader)?);
+        } else if reader.next_is("restart") || reader.accept("set") {
+            if matches!(reader.peek(0), "as" | "owned" | "sequence") || !sequence::clause(reader, &mut options)? {
+                return reader.here();
+            }
+        } else if reader.mark() == start {
+            return reader.here();
+        } else {
+            return Ok(ColumnChange::SetIdentity { always, options: Box::new(options) });
+        }
+    }
+}
+
+/// `None` is the default, -1.
+fn statistics_target(reader: &mut Reader<'_, '_>) -> Result<Option<i16>> {
+    match reader.integer()? {
+        -1 => Ok(None),
+        target @ 0.. => Ok(Some(target.min(STATISTICS_MAX) as i16)),
+        target => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("statistics target {target} is too low"))
+            .with_hint("Use -1 for the default.")),
+    }
+}
+
+/// The code of a storage type in `pg_attribute`.
+fn storage(reader: &mut Reader<'_, '_>) -> Result<char> {
+    match reader.identifier()?.to_ascii_lowercase().as_str() {
+        "plain" => Ok('p'),
+        "external" => Ok('e'),
+        "extended" => Ok('x'),
+        "main" => Ok('m'),
+        other => Err(Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid storage type \"{other}\""))
+            .with_hint("Use PLAIN, EXTERNAL, EXTENDED or MAIN.")),
+    }
+}
