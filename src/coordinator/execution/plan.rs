@@ -16,7 +16,6 @@ use crate::{
     error::{Error, Result},
     sql::{
         self,
-        expr::Expr,
         parse::Parsed,
         plan::{Field, Statement, statistics::Statistics},
     },
@@ -235,13 +234,6 @@ impl Statistics for Known<'_> {
     fn is_filled(&self, index: &Index) -> bool {
         !self.newer.has_index(index)
     }
-}
-
-/// The DEFAULT of a column as an expression of its type.
-pub fn bind_default(connection: &Connection, text: &str, data_type: DataType) -> Result<Expr> {
-    with_bind_context(connection, &connection.catalog(), connection.settings.style(), |bind| {
-        sql::bind::default_value(text, data_type, bind)
-    })
 }
 
 pub fn with_bind_context<T>(

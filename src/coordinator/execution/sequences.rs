@@ -19,6 +19,7 @@ use crate::{
     error::{Effect, Error, Result},
     kv::{Transaction, WriteBatch},
     rpc::calls,
+    shard::Shard,
 };
 use futures_lite::future;
 use std::time::Duration;
@@ -33,13 +34,13 @@ const LEASE_MARGIN: Duration = Duration::from_millis(200);
 const SWEEP_INTERVAL: u64 = 64;
 const SWEEP_ROWS_MAX: u32 = 100_000;
 
-fn blocks(core: &Core) -> &SequenceBlocks {
-    core.shard.sequencer().shared().sequence_blocks()
+fn blocks(shard: &Shard) -> &SequenceBlocks {
+    shard.sequencer().shared().sequence_blocks()
 }
 
 /// The next value, if the node's block has one.
 pub fn take_value(core: &Core, sequence: &Sequence) -> Option<i64> {
-    blocks(core).take(sequence, core.shard.router().has_other_nodes().then(|| core.shard.env().now()))
+    blocks(&core.shard).take(sequence, core.shard.router().has_other_nodes().then(|| core.shard.env().now()))
 }
 
 /// The next value. It reserves a block if necessary.
@@ -49,7 +50,7 @@ pub async fn next_value(core: &Core, cancel: &Cancel, sequence: &Sequence) -> Re
         if let Some(value) = take_value(core, sequence) {
             return Ok(value);
         }
-        let outcome = match blocks(core).claim(sequence.counter()) {
+        let outcome = match blocks(&core.shard).claim(sequence.counter()) {
             Some(claim) => reserve(core, cancel, sequence, &claim).await,
             None => pause(core, cancel).await.map(|()| None),
         };
@@ -63,8 +64,8 @@ pub async fn next_value(core: &Core, cancel: &Cancel, sequence: &Sequence) -> Re
 
 /// Gives the first value of a new block, or `None` after renewing the lease of a block that has values left.
 async fn reserve(core: &Core, cancel: &Cancel, sequence: &Sequence, claim: &Claim<'_>) -> Result<Option<i64>> {
-    let (now, previous) = (core.shard.env().now(), blocks(core).get(sequence.counter()));
-    let (transaction, mut counter) = cancel.race(read(core, sequence)).await?;
+    let (now, previous) = (core.shard.env().now(), blocks(&core.shard).get(sequence.counter()));
+    let (transaction, mut counter) = cancel.race(read(&core.shard, sequence)).await?;
     let is_usable = |block: &Block| block.left > 0 && block.options == sequence.options && block.epoch == counter.epoch;
     if let Some(block) = previous.filter(is_usable) {
         claim.install(Block { checked_at: now, ..block });
@@ -84,19 +85,19 @@ pub async fn set_value(core: &Core, cancel: &Cancel, sequence: &Sequence, value:
     // Also those of a try whose outcome is unknown.
     let mut holders = Vec::new();
     let epoch = loop {
-        let Some(_claim) = blocks(core).claim(id) else {
+        let Some(_claim) = blocks(&core.shard).claim(id) else {
             pause(core, cancel).await?;
             continue;
         };
         let attempt = async {
-            let (transaction, old) = cancel.race(read(core, sequence)).await?;
+            let (transaction, old) = cancel.race(read(&core.shard, sequence)).await?;
             holders.extend(old.holders);
             let counter = Counter { value, version: old.version + 1, epoch: old.epoch + 1, holders: Vec::new() };
             write(core, transaction, sequence, &counter).await.map(|()| counter.epoch)
         };
         match attempt.await {
             Ok(epoch) => {
-                blocks(core).void(id, epoch);
+                blocks(&core.shard).void(id, epoch);
                 break epoch;
             }
             Err(error) => before_retry(core, cancel, began, error).await?,
@@ -119,20 +120,20 @@ async fn void_block(core: &Core, node: NodeId, (oid, generation): CounterId, epo
 }
 
 /// Where a sequence stands. No value beyond it was given out. It is exact on the node that has reserved the newest block.
-pub async fn current_value(core: &Core, _oid: u32, sequence: &Sequence) -> Result<SequenceValue> {
-    Ok(current_state(core, sequence).await?.0)
+pub async fn value_for_backup(shard: &Shard, sequence: &Sequence) -> Result<SequenceValue> {
+    Ok(current_state(shard, sequence).await?.0)
 }
 
 /// The same, with the number of values that this node can give out before it writes again.
-pub async fn current_state(core: &Core, sequence: &Sequence) -> Result<(SequenceValue, i64)> {
-    let (_, counter) = read(core, sequence).await?;
-    let own = blocks(core).get(sequence.counter()).filter(|block| block.version == counter.version);
+pub async fn current_state(shard: &Shard, sequence: &Sequence) -> Result<(SequenceValue, i64)> {
+    let (_, counter) = read(shard, sequence).await?;
+    let own = blocks(shard).get(sequence.counter()).filter(|block| block.version == counter.version);
     Ok(own.map_or((counter.value, 0), |block| (block.value, block.left)))
 }
 
 /// The counter, and a transaction that fails if another has changed it since.
-async fn read(core: &Core, sequence: &Sequence) -> Result<(Transaction, Counter)> {
-    let mut transaction = Transaction::begin_current(core.shard.kv()).await?;
+async fn read(shard: &Shard, sequence: &Sequence) -> Result<(Transaction, Counter)> {
+    let mut transaction = Transaction::begin_current(shard.kv()).await?;
     let counter = match transaction.get(Counter::key(sequence.counter())).await? {
         Some(bytes) => rmp_serde::from_slice(&bytes)
             .map_err(|cause| Error::corrupt(format!("sequence \"{}\" cannot be decoded: {cause}", sequence.name)))?,
@@ -160,7 +161,7 @@ async fn sweep(core: &Core, transaction: &mut Transaction, batch: &mut WriteBatc
         Some(sequence) => generation >= sequence.generation,
         None => oid >= catalog.oids_end(),
     };
-    blocks(core).retain(exists);
+    blocks(&core.shard).retain(exists);
     let (view, start, end) = (transaction.view(), prefix.to_vec(), key::prefix_end(&prefix));
     let scan = calls::ScanRange { view, start, end, limit: SWEEP_ROWS_MAX, owned: None };
     for (key, _) in core.shard.router().call(system_tablet(&catalog), scan).await? {

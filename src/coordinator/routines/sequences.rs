@@ -72,7 +72,7 @@ impl SessionSequences {
             }
             SequenceCall::Read { oid, as_relation } => {
                 let sequence = find(connection, oid, &to_read[usize::from(as_relation)..])?;
-                let (value, left) = cancel.race(Box::pin(current_state(core, &sequence))).await?;
+                let (value, left) = cancel.race(Box::pin(current_state(&core.shard, &sequence))).await?;
                 Value::Record([Value::Int8(value.last_value), Value::Int8(left), Value::Bool(value.is_called)].into())
             }
         })
