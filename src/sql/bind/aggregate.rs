@@ -4,24 +4,36 @@ use super::{
     Binder,
     call::AGGREGATE_BASE,
     compare::unnested,
+    grouping_sets::{self, SET_NUMBER, Set, SetBinding},
     position::Start,
     scope::{Clause, Namespace, Scope},
+    select_state::{GROUPING_BASE, WINDOW_BASE, has_call_of},
+    set_calls::{has_set_call, misplaced_set_call},
 };
 use crate::{
     base::{fiber, ids::TableId, sqlstate::SqlState, value::Value},
     error::{Error, Result},
     sql::{
-        expr::Expr,
+        expr::{Aggregate, Expr},
         names,
-        plan::expressions::{self, column, data_type},
+        parse::query_syntax::DISTINCT_SETS,
+        plan::{
+            expressions::{column, data_type, of_aggregate},
+            logical::Logical,
+        },
     },
 };
 use sqlparser::{ast, tokenizer::Span};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Where group expressions and aggregates stand in an aggregate node's output.
+#[derive(Default)]
 pub(super) struct Grouping {
     pub groups: Vec<Expr>,
+    /// The grouping sets, if there are several. The number of a row's set then follows the groups.
+    sets: Option<Vec<Set>>,
+    /// What stands for each call of GROUPING.
+    groupings: Vec<Expr>,
     /// The group that each column is.
     of_column: BTreeMap<usize, usize>,
     /// The groups that are more than a column.
@@ -29,15 +41,10 @@ pub(super) struct Grouping {
 }
 
 impl Grouping {
-    pub fn new(groups: Vec<Expr>) -> Grouping {
-        let mut grouping = Grouping { groups: Vec::new(), of_column: BTreeMap::new(), computed: Vec::new() };
-        groups.into_iter().for_each(|group| grouping.add(group));
-        grouping
-    }
-
-    fn add(&mut self, group: Expr) {
-        if self.find(&group).is_some() {
-            return;
+    /// The number of a group, which is added unless it is there.
+    pub fn add(&mut self, group: Expr) -> usize {
+        if let Some(known) = self.find(&group) {
+            return known;
         }
         if let Expr::Column { position, .. } = group {
             self.of_column.insert(position, self.groups.len());
@@ -45,6 +52,12 @@ impl Grouping {
             self.computed.push(self.groups.len());
         }
         self.groups.push(group);
+        self.groups.len() - 1
+    }
+
+    /// Whether every grouping set has an expression.
+    fn always_has(&self, expr: &Expr) -> bool {
+        self.find(expr).is_some_and(|group| self.sets.iter().flatten().all(|set| set.contains(&group)))
     }
 
     /// The group that an expression is.
@@ -75,7 +88,11 @@ impl Grouping {
         if let Expr::Column { position, .. } = expr
             && *position >= AGGREGATE_BASE
         {
-            *position = *position - AGGREGATE_BASE + self.groups.len();
+            if let Some(call) = position.checked_sub(GROUPING_BASE) {
+                *expr = self.groupings[call].clone();
+            } else if *position < WINDOW_BASE {
+                *position = *position - AGGREGATE_BASE + self.groups.len() + usize::from(self.sets.is_some());
+            }
             return;
         }
         if let Some(group) = self.find(expr) {
@@ -97,35 +114,30 @@ pub(super) struct Output {
 }
 
 impl Binder<'_> {
-    /// The expressions of GROUP BY: numbers and names of output columns, or expressions over FROM.
+    /// The expressions of GROUP BY, and their sets.
     pub(super) fn group_by(
         &mut self,
         tree: &ast::GroupByExpr,
         outputs: &[Output],
         namespace: &Namespace,
-    ) -> Result<Vec<Expr>> {
+    ) -> Result<Grouping> {
         let ast::GroupByExpr::Expressions(trees, modifiers) = tree else {
             return Err(self.other_dialect("GROUP BY ALL", Span::empty()));
         };
-        match modifiers.first() {
-            None => {}
-            Some(ast::GroupByWithModifier::GroupingSets(_)) => return Err(Error::unsupported("GROUPING SETS")),
-            Some(_) => return Err(self.other_dialect("GROUP BY … WITH", Span::empty())),
+        if !modifiers.is_empty() {
+            return Err(self.other_dialect("this modifier of GROUP BY", Span::empty()));
         }
-        let mut groups = Vec::with_capacity(trees.len());
-        for tree in trees {
-            // In brackets there may be several, or none.
-            let parts = if let ast::Expr::Tuple(parts) = tree { parts } else { std::slice::from_ref(tree) };
-            for part in parts {
-                let group = self.group(part, outputs, namespace)?;
-                self.require_equality(data_type(&group), part.start())?;
-                groups.push(group);
-            }
-        }
-        Ok(groups)
+        let is_distinct = matches!(trees.first(), Some(ast::Expr::Identifier(first)) if first.value == DISTINCT_SETS);
+        let mut grouping = Grouping::default();
+        let mut sets = SetBinding { binder: self, grouping: &mut grouping, outputs, namespace }
+            .product(&trees[usize::from(is_distinct)..])?;
+        let mut seen = BTreeSet::new();
+        sets.retain(|set| !is_distinct || seen.insert(set.clone()));
+        Ok(Grouping { sets: Some(sets).filter(|sets| sets.len() > 1), ..grouping })
     }
 
-    fn group(&mut self, tree: &ast::Expr, outputs: &[Output], namespace: &Namespace) -> Result<Expr> {
+    /// One of them: the number or name of an output column, or an expression over FROM.
+    pub(super) fn group(&mut self, tree: &ast::Expr, outputs: &[Output], namespace: &Namespace) -> Result<Expr> {
         let span = tree.start();
         let scope = Scope { namespace, clause: Clause::GroupBy };
         let chosen = match unnested(tree) {
@@ -143,11 +155,11 @@ impl Binder<'_> {
             return bound;
         };
         let expression = outputs[output].expression.clone();
-        if expressions::any(
-            &expression,
-            &|part| matches!(part, Expr::Column { position, .. } if *position >= AGGREGATE_BASE),
-        ) {
+        if has_call_of(&expression, AGGREGATE_BASE) || has_call_of(&expression, GROUPING_BASE) {
             return Err(self.error(SqlState::GROUPING_ERROR, "aggregate functions are not allowed in GROUP BY", span));
+        }
+        if has_call_of(&expression, WINDOW_BASE) {
+            return Err(self.error(SqlState::WINDOWING_ERROR, "window functions are not allowed in GROUP BY", span));
         }
         Ok(expression)
     }
@@ -177,15 +189,47 @@ impl Binder<'_> {
         Ok(found)
     }
 
-    /// Lays out the groups for some expressions. A column outside groups and aggregates is an error, unless the
-    /// primary key of its table is grouped by: then it has one value for each group, and is added.
-    pub(super) fn grouping(&self, groups: Vec<Expr>, namespace: &Namespace, exprs: &[&Expr]) -> Result<Grouping> {
-        let mut grouping = Grouping::new(groups);
+    /// The groups of a plan with their aggregates, which `expressions` read from then on.
+    pub(super) fn grouped(
+        &self,
+        input: Logical,
+        (mut grouping, aggregates): (Grouping, Vec<Aggregate>),
+        namespace: &Namespace,
+        expressions: Vec<&mut Expr>,
+    ) -> Result<Logical> {
+        aggregates.iter().flat_map(of_aggregate).try_for_each(check_aggregated)?;
+        let called = |arguments: &Vec<Expr>| {
+            arguments.iter().map(|argument| grouping.find(argument)).collect::<Option<Vec<usize>>>()
+        };
+        let calls: Option<Vec<Vec<usize>>> = self.select.groupings.iter().map(called).collect();
+        let message = "arguments to GROUPING must be grouping expressions of the associated query level";
+        let calls = calls.ok_or_else(|| Error::new(SqlState::GROUPING_ERROR, message))?;
+        self.add_dependents(&mut grouping, namespace, &expressions)?;
+        let (sets, set_number) =
+            (grouping.sets.as_deref().unwrap_or_default(), column(grouping.groups.len(), SET_NUMBER));
+        grouping.groupings =
+            calls.iter().map(|groups| grouping_sets::grouping_value(groups, sets, &set_number)).collect();
+        expressions.into_iter().for_each(|expr| grouping.place(expr));
+
+        let Grouping { mut groups, sets, .. } = grouping;
+        let input = self.unfolded(input, groups.iter_mut().collect())?;
+        Ok(match sets {
+            Some(sets) => grouping_sets::aggregated(input, groups, &sets, aggregates),
+            None => Logical::Aggregate { input: Box::new(input), groups, aggregates },
+        })
+    }
+
+    /// A column outside groups and aggregates is an error, unless the primary key of its table is grouped by: then it has one value
+    /// for each group, and is added.
+    fn add_dependents(&self, grouping: &mut Grouping, namespace: &Namespace, exprs: &[&mut Expr]) -> Result<()> {
         let mut loose = Vec::new();
         exprs.iter().for_each(|expr| grouping.loose_columns(expr, &mut loose));
         for position in loose {
-            match self.determined(position, namespace, &grouping) {
-                Some(dependent) => grouping.add(dependent),
+            match self.determined(position, namespace, grouping) {
+                Some(dependent) => {
+                    let group = grouping.add(dependent);
+                    grouping.sets.iter_mut().flatten().for_each(|set| _ = set.insert(group));
+                }
                 None => {
                     let (span, name) = self.read.get(&position).cloned().unwrap_or((Span::empty(), String::new()));
                     let shown = qualified(position, namespace).unwrap_or(name);
@@ -196,7 +240,7 @@ impl Binder<'_> {
                 }
             }
         }
-        Ok(grouping)
+        Ok(())
     }
 
     /// The column at a position, if grouping by its table's primary key determines it.
@@ -212,10 +256,21 @@ impl Binder<'_> {
         let grouped = keys.all(|key| {
             let number = u16::try_from(key + 1).ok();
             let of_key = table.columns.iter().find(|column| column.origin.map(|origin| origin.1) == number);
-            of_key.is_some_and(|column| grouping.find(&column.expression).is_some())
+            of_key.is_some_and(|column| grouping.always_has(&column.expression))
         });
         grouped.then(|| here.expression.clone())
     }
+}
+
+/// Refuses what an aggregate cannot take in, because it is computed after the grouping.
+fn check_aggregated(argument: &Expr) -> Result<()> {
+    if has_call_of(argument, WINDOW_BASE) {
+        return Err(Error::new(
+            SqlState::GROUPING_ERROR,
+            "aggregate function calls cannot contain window function calls",
+        ));
+    }
+    if has_set_call(argument) { Err(misplaced_set_call("the arguments of an aggregate")) } else { Ok(()) }
 }
 
 fn qualified(position: usize, namespace: &Namespace) -> Option<String> {

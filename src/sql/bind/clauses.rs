@@ -4,6 +4,10 @@
 //! distdb lacks is refused by name.
 
 use super::Binder;
+use super::{
+    function_source::{Functions, calls, each_array},
+    position::Start,
+};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -15,17 +19,26 @@ use sqlparser::{
 
 /// The clauses of a query.
 pub(super) struct QueryClauses<'t> {
-    pub with: &'t [ast::Cte],
+    pub with: Option<&'t ast::With>,
     pub body: &'t ast::SetExpr,
     pub tail: Tail<'t>,
 }
 
-/// ORDER BY, LIMIT and OFFSET. They belong to the query, but may name what its SELECT reads.
+/// ORDER BY, LIMIT, OFFSET and FOR UPDATE. They belong to the query, but may name what its SELECT reads.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Tail<'t> {
     pub order_by: &'t [ast::OrderByExpr],
     pub limit: Option<RowLimit<'t>>,
     pub offset: Option<&'t ast::Expr>,
+    /// FETCH … WITH TIES.
+    pub with_ties: bool,
+    pub locks: &'t [ast::LockClause],
+}
+
+impl Tail<'_> {
+    pub fn is_empty(&self) -> bool {
+        self.order_by.is_empty() && self.limit.is_none() && self.offset.is_none() && self.locks.is_empty()
+    }
 }
 
 /// LIMIT or FETCH FIRST.
@@ -39,6 +52,7 @@ pub(super) enum RowLimit<'t> {
 /// The clauses of a SELECT.
 pub(super) struct SelectClauses<'t> {
     pub is_distinct: bool,
+    pub distinct_on: &'t [ast::Expr],
     pub items: &'t [ast::SelectItem],
     pub from: &'t [ast::TableWithJoins],
     pub selection: Option<&'t ast::Expr>,
@@ -46,13 +60,13 @@ pub(super) struct SelectClauses<'t> {
     /// There is a GROUP BY, even if it is `GROUP BY ()`.
     pub is_grouped: bool,
     pub having: Option<&'t ast::Expr>,
+    pub windows: &'t [ast::NamedWindowDefinition],
 }
 
 /// An item of FROM.
 pub(super) enum Factor<'t> {
-    Table(&'t ast::ObjectName),
-    Function(&'t ast::ObjectName, &'t [ast::FunctionArg]),
-    Unnest(&'t ast::Expr),
+    Table(&'t ast::ObjectName, Option<&'t ast::TableSampleKind>),
+    Functions(Functions<'t>),
     Subquery { query: &'t ast::Query, is_lateral: bool },
     Join(&'t ast::TableWithJoins),
 }
@@ -83,26 +97,24 @@ impl Binder<'_> {
             format_clause,
             pipe_operators,
         } = query;
-        if !locks.is_empty() {
-            return Err(self.unsupported("SELECT FOR UPDATE and FOR SHARE", query.span()).with_hint(
-                "Transactions are snapshot isolated: write the row, and retry when a commit fails with 40001.",
-            ));
-        }
         if settings.is_some() || format_clause.is_some() || for_clause.is_some() || !pipe_operators.is_empty() {
             return Err(self.other_dialect("this query", query.span()));
         }
-        let with = match with {
-            None => &[][..],
-            Some(ast::With { with_token: _, recursive: false, cte_tables }) => &cte_tables[..],
-            Some(recursive) => return Err(self.unsupported("WITH RECURSIVE", recursive.span())),
-        };
         let order_by = match order_by {
             None => &[][..],
             Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), interpolate: None }) => &keys[..],
             Some(other) => return Err(self.other_dialect("this ORDER BY", other.span())),
         };
         let (limit, offset) = self.row_limits(limit_clause.as_ref(), fetch.as_ref(), query)?;
-        Ok(QueryClauses { with, body, tail: Tail { order_by, limit, offset } })
+        let with_ties = fetch.as_ref().is_some_and(|fetch| fetch.with_ties);
+        if with_ties && order_by.is_empty() {
+            return Err(self.error(
+                SqlState::SYNTAX_ERROR,
+                "WITH TIES cannot be specified without ORDER BY clause",
+                Span::empty(),
+            ));
+        }
+        Ok(QueryClauses { with: with.as_ref(), body, tail: Tail { order_by, limit, offset, with_ties, locks } })
     }
 
     fn row_limits<'t>(
@@ -125,7 +137,7 @@ impl Binder<'_> {
                     .with_hint("Use separate LIMIT and OFFSET clauses."));
             }
         };
-        let Some(ast::Fetch { with_ties, percent, quantity }) = fetch else {
+        let Some(ast::Fetch { with_ties: _, percent, quantity }) = fetch else {
             return Ok((limit.map(RowLimit::Count), offset));
         };
         if let Some(limit) = limit {
@@ -135,11 +147,6 @@ impl Binder<'_> {
         }
         if *percent {
             return Err(self.other_dialect("FETCH … PERCENT", query.span()));
-        }
-        if *with_ties {
-            return Err(self
-                .unsupported("FETCH … WITH TIES", query.span())
-                .with_hint("Compare the sort key with a subquery that gives the key of the last row wanted."));
         }
         Ok((Some(quantity.as_ref().map_or(RowLimit::One, RowLimit::Count)), offset))
     }
@@ -190,16 +197,18 @@ impl Binder<'_> {
         if let Some((_, what)) = foreign.into_iter().find(|(is_present, _)| *is_present) {
             return Err(self.other_dialect(what, span));
         }
-        let missing = [
-            (into.is_some(), "SELECT INTO", "Create the table, and fill it with INSERT … SELECT."),
-            (!named_window.is_empty(), "WINDOW", "Use GROUP BY or a correlated subquery."),
-            (matches!(distinct, Some(ast::Distinct::On(_))), "DISTINCT ON", "Use GROUP BY or a correlated subquery."),
-        ];
-        if let Some((_, what, hint)) = missing.into_iter().find(|(is_present, _, _)| *is_present) {
-            return Err(self.unsupported(what, span).with_hint(hint));
+        if into.is_some() {
+            return Err(self.error(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here", span));
         }
+        let distinct_on = match distinct {
+            Some(ast::Distinct::On(keys)) if keys.is_empty() => return Err(self.other_dialect("DISTINCT ON ()", span)),
+            Some(ast::Distinct::On(keys)) => &keys[..],
+            _ => &[],
+        };
         Ok(SelectClauses {
             is_distinct: matches!(distinct, Some(ast::Distinct::Distinct)),
+            distinct_on,
+            windows: named_window,
             items: projection,
             from,
             selection: selection.as_ref(),
@@ -225,8 +234,20 @@ impl Binder<'_> {
         }
     }
 
+    /// An item of FROM and its alias. That of functions is among their clauses, since it may define columns.
     pub(super) fn factor_clauses<'t>(&self, tree: &'t ast::TableFactor) -> Result<(Factor<'t>, Option<Alias<'t>>)> {
-        let (factor, alias, has_ordinality, sample) = match tree {
+        let foreign = || self.other_dialect("this item of FROM", tree.span());
+        let functions = |calls: Option<_>, has_ordinality: bool, alias: &'t Option<ast::TableAlias>| {
+            Ok((
+                Factor::Functions(Functions {
+                    calls: calls.ok_or_else(foreign)?,
+                    has_ordinality,
+                    alias: alias.as_ref(),
+                }),
+                None,
+            ))
+        };
+        let (factor, alias) = match tree {
             ast::TableFactor::Table {
                 name,
                 alias,
@@ -238,20 +259,19 @@ impl Binder<'_> {
                 json_path: None,
                 sample,
                 index_hints,
-            } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => {
-                let factor = match args {
-                    None => Factor::Table(name),
-                    Some(ast::TableFunctionArgs { args, settings: None }) => Factor::Function(name, args),
-                    Some(_) => return Err(self.other_dialect("SETTINGS", tree.span())),
-                };
-                (factor, alias, *with_ordinality, sample)
-            }
-            ast::TableFactor::Derived { lateral, subquery, alias, sample } => {
-                (Factor::Subquery { query: subquery, is_lateral: *lateral }, alias, false, sample)
+            } if with_hints.is_empty() && partitions.is_empty() && index_hints.is_empty() => match args {
+                None if !with_ordinality => (Factor::Table(name, sample.as_ref()), alias),
+                Some(ast::TableFunctionArgs { args, settings: None }) if sample.is_none() => {
+                    return functions(calls(name, args), *with_ordinality, alias);
+                }
+                _ => return Err(foreign()),
+            },
+            ast::TableFactor::Derived { lateral, subquery, alias, sample: None } => {
+                (Factor::Subquery { query: subquery, is_lateral: *lateral }, alias)
             }
             // LATERAL is a noise word before a function.
             ast::TableFactor::Function { lateral: _, name, args, with_ordinality, alias } => {
-                (Factor::Function(name, args), alias, *with_ordinality, &None)
+                return functions(calls(name, args), *with_ordinality, alias);
             }
             ast::TableFactor::UNNEST {
                 alias,
@@ -259,28 +279,27 @@ impl Binder<'_> {
                 with_offset: false,
                 with_offset_alias: None,
                 with_ordinality,
-            } => match array_exprs.as_slice() {
-                [array] => (Factor::Unnest(array), alias, *with_ordinality, &None),
-                _ => return Err(self.unsupported("unnest of several arrays", tree.span())),
-            },
-            ast::TableFactor::NestedJoin { table_with_joins, alias } => {
-                (Factor::Join(table_with_joins), alias, false, &None)
+            } => {
+                let span = array_exprs.first().map_or(Span::empty(), Start::start);
+                let arrays: Vec<_> = array_exprs
+                    .iter()
+                    .cloned()
+                    .map(ast::FunctionArgExpr::Expr)
+                    .map(ast::FunctionArg::Unnamed)
+                    .collect();
+                return functions(
+                    Some(each_array(&vec![ast::Ident::with_span(span, "unnest")].into(), &arrays)),
+                    *with_ordinality,
+                    alias,
+                );
             }
+            ast::TableFactor::NestedJoin { table_with_joins, alias } => (Factor::Join(table_with_joins), alias),
             ast::TableFactor::XmlTable { namespaces: _, row_expression: _, passing: _, columns: _, alias: _ } => {
                 return Err(self.unsupported("XMLTABLE", tree.span()));
             }
-            _ => return Err(self.other_dialect("this item of FROM", tree.span())),
+            _ => return Err(foreign()),
         };
-        match (&factor, has_ordinality, sample.is_some()) {
-            (_, false, false) => Ok((factor, alias.as_ref().map(|alias| self.alias_clauses(alias)).transpose()?)),
-            (Factor::Function(_, _) | Factor::Unnest(_), true, false) => Err(self
-                .unsupported("WITH ORDINALITY", tree.span())
-                .with_hint("Subscript the array with the numbers of generate_series.")),
-            (Factor::Table(_), false, true) => Err(self
-                .unsupported("TABLESAMPLE", tree.span())
-                .with_hint("Filter the rows with a condition such as random() < 0.01.")),
-            _ => Err(self.other_dialect("this item of FROM", tree.span())),
-        }
+        Ok((factor, alias.as_ref().map(|alias| self.alias_clauses(alias)).transpose()?))
     }
 
     pub(super) fn alias_clauses<'t>(&self, alias: &'t ast::TableAlias) -> Result<Alias<'t>> {

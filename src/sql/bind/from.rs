@@ -2,27 +2,28 @@
 
 use super::{
     Binder, Query,
-    clauses::{Alias, Factor, QueryClauses, SelectClauses, Tail},
+    clauses::{Alias, Factor},
     relation::Name,
-    scope::{Clause, Namespace, Scope, ScopeColumn, plain},
+    scope::{Namespace, ScopeColumn, plain},
     size::too_complex,
+    view::Stored,
 };
 use crate::{
-    base::{fiber, limits, sqlstate::SqlState},
-    catalog::{Privileges, Table},
+    base::{
+        fiber, limits,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
+    catalog::Table,
     error::Result,
     sql::{
         names,
-        plan::{
-            JoinKind,
-            expressions::{self, data_type, is_free_of_columns},
-            logical::Logical,
-        },
+        plan::{JoinKind, logical::Logical},
         system,
     },
 };
 use sqlparser::{
-    ast::{self, JoinConstraint, JoinOperator, Spanned, TableFactor},
+    ast::{self, Spanned, TableFactor},
     tokenizer::Span,
 };
 use std::sync::Arc;
@@ -33,79 +34,31 @@ pub(super) type Source = (Logical, Namespace);
 impl Binder<'_> {
     /// All of FROM; one row without columns if there is none.
     pub(super) fn from(&mut self, items: &[ast::TableWithJoins]) -> Result<Source> {
-        let mut joined: Option<Source> = None;
-        for item in items {
-            let preceding: Vec<&Namespace> = joined.iter().map(|(_, namespace)| namespace).collect();
-            let (next, span) = self.table_with_joins(item, &preceding)?;
-            joined = Some(match joined {
-                None => next,
-                Some(before) => self.cross(before, next, JoinKind::Inner, span)?,
-            });
+        let Some((first, rest)) = items.split_first() else { return Ok((Logical::one_row(), Namespace::default())) };
+        let base = self.around.len();
+        let (mut left, _) = self.table_with_joins(first, base)?;
+        for item in rest {
+            let ((right, span), lateral) =
+                self.beside_left(&mut left.1, |binder| binder.table_with_joins(item, base))?;
+            let (plan, namespace) = self.cross(left, right, JoinKind::Inner, span)?;
+            left = (self.dependent(plan, lateral, span)?, namespace);
         }
-        Ok(joined.unwrap_or_else(|| (Logical::one_row(), Namespace::default())))
+        Ok(left)
     }
 
-    /// An item of FROM with its joins, and where it is named. `preceding` is what stands to its left.
-    fn table_with_joins(&mut self, item: &ast::TableWithJoins, preceding: &[&Namespace]) -> Result<(Source, Span)> {
+    /// An item of FROM with its joins, and where it is named. What stands to its left is around it from level `base` on.
+    fn table_with_joins(&mut self, item: &ast::TableWithJoins, base: usize) -> Result<(Source, Span)> {
         let ast::TableWithJoins { relation, joins } = item;
-        let (mut left, first) = self.factor(relation, preceding)?;
+        let (mut left, first) = self.factor(relation, base)?;
         for ast::Join { relation, global, join_operator } in joins {
             if *global {
                 return Err(self.other_dialect("GLOBAL JOIN", relation.span()));
             }
-            if let (Factor::Subquery { query, is_lateral: true }, Some(alias)) = self.factor_clauses(relation)?
-                && matches!(join_operator, JoinOperator::CrossJoin(JoinConstraint::None))
-                && let Some(items) = self.values_only(query)?
-            {
-                left = self.lateral_values(left, items, &alias)?;
-                continue;
-            }
-            let (right, span) = self.factor(relation, &[preceding, &[&left.1]].concat())?;
-            left = self.join(left, right, join_operator, span)?;
+            let ((right, span), lateral) = self.beside_left(&mut left.1, |binder| binder.factor(relation, base))?;
+            let (plan, namespace) = self.join(left, right, join_operator, span)?;
+            left = (self.dependent(plan, lateral, span)?, namespace);
         }
         Ok((left, first))
-    }
-
-    /// The select list of a query that is nothing else.
-    fn values_only<'t>(&self, query: &'t ast::Query) -> Result<Option<&'t [ast::SelectItem]>> {
-        let QueryClauses {
-            with: [],
-            body: ast::SetExpr::Select(select),
-            tail: Tail { order_by: [], limit: None, offset: None },
-        } = self.query_clauses(query)?
-        else {
-            return Ok(None);
-        };
-        Ok(match self.select_clauses(select)? {
-            SelectClauses {
-                is_distinct: false,
-                items,
-                from: [],
-                selection: None,
-                group_by: _,
-                is_grouped: false,
-                having: None,
-            } => Some(items),
-            _ => None,
-        })
-    }
-
-    /// `CROSS JOIN LATERAL (SELECT …)` without FROM: more columns for each row.
-    fn lateral_values(&mut self, left: Source, items: &[ast::SelectItem], alias: &Alias<'_>) -> Result<Source> {
-        let (plan, mut namespace) = left;
-        self.count_relation()?;
-        let outputs = self.outputs(items, &namespace, Clause::FromFunction)?;
-        let mut expressions = expressions::columns(plan.types());
-        self.count_implied(expressions.len())?;
-        let mut columns = Vec::with_capacity(outputs.len());
-        for output in outputs {
-            let expression = self.settle(output.expression, output.span)?;
-            columns.push(plain(&output.name, expressions.len(), data_type(&expression), None));
-            expressions.push(expression);
-        }
-        let added = Namespace::of_table(&names::fold(alias.name), None, self.aliased_columns(columns, alias)?);
-        self.add_tables(&mut namespace, added, alias.name.span)?;
-        Ok((plan.projected(expressions), namespace))
     }
 
     /// Counts an item of this FROM clause: each nests the plan once more.
@@ -118,39 +71,35 @@ impl Binder<'_> {
     }
 
     /// An operand of a join, and where it is named.
-    fn factor(&mut self, tree: &TableFactor, preceding: &[&Namespace]) -> Result<(Source, Span)> {
+    fn factor(&mut self, tree: &TableFactor, base: usize) -> Result<(Source, Span)> {
         let (factor, alias) = self.factor_clauses(tree)?;
         let alias = alias.as_ref();
         if !matches!(factor, Factor::Join(_)) {
             self.count_relation()?;
         }
         let (source, span) = match factor {
-            Factor::Table(name) => (self.named(name, alias)?, name.span()),
-            Factor::Function(name, arguments) => {
-                let name = self.name(name)?;
-                let trees: Option<Vec<&ast::Expr>> = arguments.iter().map(super::generate::plain_argument).collect();
-                let trees = trees.ok_or_else(|| self.unsupported("this argument of a function in FROM", name.span))?;
-                (self.function_in_from(&name, &trees, alias, preceding)?, name.span)
+            Factor::Table(name, None) => (self.named(name, alias)?, name.span()),
+            Factor::Table(name, Some(sample)) => {
+                let (plan, namespace) = self.named(name, alias)?;
+                ((self.sampled(plan, sample, name.span())?, namespace), name.span())
             }
-            Factor::Unnest(array) => {
-                let name = Name { schema: None, name: "unnest".to_owned(), span: array.span() };
-                (self.function_in_from(&name, &[array], alias, preceding)?, name.span)
-            }
-            Factor::Subquery { query: _, is_lateral: true } => {
-                return Err(self.unsupported("LATERAL", tree.span()).with_hint("Use a correlated subquery or a join."));
-            }
-            Factor::Subquery { query, is_lateral: false } => {
+            Factor::Functions(functions) => match self.settings_function(tree)? {
+                Some(source) => (source, Span::empty()),
+                None => self.function_source(functions, base)?,
+            },
+            Factor::Subquery { query, is_lateral } => {
                 let Some(alias) = alias else {
                     return Err(self
                         .error(SqlState::SYNTAX_ERROR, "subquery in FROM must have an alias", tree.span())
                         .with_hint("For example, FROM (SELECT ...) [AS] foo."));
                 };
-                let bound = self.query(query)?;
+                let bound =
+                    if is_lateral { self.laterally(base, |binder| binder.query(query)) } else { self.query(query) }?;
                 let (plan, columns) = self.derived(bound, alias)?;
                 ((plan, Namespace::of_table(&names::fold(alias.name), None, columns)), alias.name.span)
             }
             Factor::Join(joins) => {
-                let ((plan, namespace), span) = fiber::recurse(|| self.table_with_joins(joins, preceding))?;
+                let ((plan, namespace), span) = fiber::recurse(|| self.table_with_joins(joins, base))?;
                 let Some(alias) = alias else { return Ok(((plan, namespace), span)) };
                 let columns = self.aliased_columns(namespace.columns, alias)?;
                 ((plan, Namespace::of_table(&names::fold(alias.name), None, columns)), span)
@@ -165,8 +114,8 @@ impl Binder<'_> {
         if name.schema.is_none()
             && let Some(place) = self.with.find(&name.name)
         {
-            let (plan, columns) = self.cte_rows(&name, place)?;
-            return self.aliased(plan, columns, &name, alias);
+            let (plan, columns, hidden) = self.cte_rows(&name, place)?;
+            return self.aliased(plan, columns, &name, alias).map(|source| with_hidden(source, hidden));
         }
         if self.relation(&name).is_none()
             && let Some(relation) = system::relation(name.schema.as_deref(), &name.name)
@@ -175,10 +124,16 @@ impl Binder<'_> {
                 .extend(relation.is_for_superusers().then_some(crate::sql::access::Need::Superuser(relation.name)));
             return self.system_relation(relation, &name, alias);
         }
-        let table = self.table(&name, Privileges::SELECT)?;
-        let (plan, columns) = scan(&table, false);
+        let Stored { plan, columns, oid, table } = self.stored_source(&name)?;
         let (plan, namespace) = self.aliased(plan, columns, &name, alias)?;
-        Ok((plan, namespace.with_oid(table.id.0).with_hidden(&table)))
+        let namespace = namespace.with_oid(oid);
+        Ok((
+            plan,
+            match table {
+                Some(table) => namespace.with_hidden(&table),
+                None => namespace,
+            },
+        ))
     }
 
     /// The plan of a subquery or WITH query, and its columns by the names that the alias gives them.
@@ -194,7 +149,10 @@ impl Binder<'_> {
         name: &Name,
         alias: Option<&Alias<'_>>,
     ) -> Result<Source> {
-        let types: Vec<_> = relation.columns.iter().map(|column| column.1).collect();
+        let mut types: Vec<_> = relation.columns.iter().map(|column| column.1).collect();
+        let oid = DataType::of(TypeKind::Oid);
+        let hidden = vec![plain("tableoid", types.len(), oid, None), plain("xmin", types.len() + 1, oid, None)];
+        types.extend([oid, oid]);
         let columns = relation.columns.iter().enumerate().map(|(position, &(name, data_type))| {
             plain(name, position, data_type, Some((relation.oid, position as u16 + 1)))
         });
@@ -205,48 +163,25 @@ impl Binder<'_> {
             types,
         };
         let (plan, namespace) = self.aliased(plan, columns, name, alias)?;
-        Ok((plan, namespace.with_oid(relation.oid)))
+        Ok(with_hidden((plan, namespace.with_oid(relation.oid)), hidden))
     }
 
-    /// The rows of a set-returning function, or the value of another function as a table of one row.
-    fn function_in_from(
-        &mut self,
-        name: &Name,
-        trees: &[&ast::Expr],
-        alias: Option<&Alias<'_>>,
-        preceding: &[&Namespace],
-    ) -> Result<Source> {
-        let span = name.span;
-        if name.schema.as_deref().is_some_and(|schema| schema != "pg_catalog") {
-            let message = format!("function {}() does not exist", name.shown());
-            return Err(self.error(SqlState::UNDEFINED_FUNCTION, message, span));
-        }
-        if name.name == "pg_show_all_settings"
-            && trees.is_empty()
-            && let Some(relation) = system::relation(None, "pg_settings")
-        {
-            return self.system_relation(relation, name, alias);
-        }
-        // The items to the left are in scope, and hide columns of enclosing queries.
-        let mut namespace = Namespace::default();
-        for before in preceding {
-            fiber::charge(200 * before.columns.len());
-            namespace.tables.extend_from_slice(&before.tables);
-            namespace.columns.extend_from_slice(&before.columns);
-        }
-        let scope = Scope { namespace: &namespace, clause: Clause::FromFunction };
-        let plan = match self.generator(&name.name, trees, scope, span)? {
-            Some(plan) => plan,
-            None => Logical::one_row().projected(vec![self.call(&name.name, trees, scope, span)?]),
+    /// `pg_show_all_settings()`, which has the rows of `pg_settings`.
+    fn settings_function(&mut self, tree: &TableFactor) -> Result<Option<Source>> {
+        #[rustfmt::skip]
+    let TableFactor::Table {
+        name, alias, args: Some(arguments), with_hints: _, version: _, with_ordinality: false, partitions: _, json_path: _,
+        sample: _, index_hints: _,
+    } = tree else { return Ok(None) };
+        let name = self.name(name)?;
+        let is_it =
+            name.name == "pg_show_all_settings" && name.schema.as_deref().is_none_or(|schema| schema == "pg_catalog");
+        let Some(relation) = system::relation(None, "pg_settings").filter(|_| is_it && arguments.args.is_empty())
+        else {
+            return Ok(None);
         };
-        if !plan.expressions().into_iter().all(is_free_of_columns) {
-            return Err(self
-                .unsupported("a LATERAL reference in the arguments of a function in FROM", span)
-                .with_hint("Call the function in a correlated subquery, or test an array with = ANY."));
-        }
-        let column = alias.map_or_else(|| name.name.clone(), |alias| names::fold(alias.name));
-        let columns = plan.types().into_iter().map(|data_type| plain(&column, 0, data_type, None)).collect();
-        self.aliased(plan, columns, name, alias)
+        let alias = alias.as_ref().map(|alias| self.alias_clauses(alias)).transpose()?;
+        self.system_relation(relation, &name, alias.as_ref()).map(Some)
     }
 
     fn aliased(
@@ -271,25 +206,44 @@ impl Binder<'_> {
     /// The schema in which a bare name was found.
     fn schema_of(&self, name: &Name) -> Option<String> {
         let context = self.context;
-        let table = context.catalog.resolve_table(context.database, context.search_path, None, &name.name)?;
-        context.catalog.schema(table.schema).map(|schema| schema.name.clone())
+        let Some(relation) = context.catalog.resolve_relation(context.database, context.search_path, None, &name.name)
+        else {
+            return system::relation(None, &name.name).map(|relation| relation.schema.to_owned());
+        };
+        context.catalog.schema(context.catalog.relation_name(relation)?.0).map(|schema| schema.name.clone())
     }
 
-    fn aliased_columns(&self, mut columns: Vec<ScopeColumn>, alias: &Alias<'_>) -> Result<Vec<ScopeColumn>> {
-        if alias.columns.len() > columns.len() {
-            let message = format!(
-                "table \"{}\" has {} columns available but {} columns specified",
-                names::fold(alias.name),
-                columns.len(),
-                alias.columns.len()
-            );
-            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, alias.name.span));
+    pub(super) fn aliased_columns(&self, columns: Vec<ScopeColumn>, alias: &Alias<'_>) -> Result<Vec<ScopeColumn>> {
+        self.renamed_columns(columns, &names::fold(alias.name), &alias.columns, alias.name.span)
+    }
+
+    /// The columns of a table, the first of them with other names.
+    pub(super) fn renamed_columns(
+        &self,
+        mut columns: Vec<ScopeColumn>,
+        table: &str,
+        names: &[&ast::Ident],
+        span: Span,
+    ) -> Result<Vec<ScopeColumn>> {
+        if names.len() > columns.len() {
+            let (available, specified) = (columns.len(), names.len());
+            let message =
+                format!("table \"{table}\" has {available} columns available but {specified} columns specified");
+            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, span));
         }
-        for (column, name) in columns.iter_mut().zip(&alias.columns) {
+        for (column, name) in columns.iter_mut().zip(names) {
             column.name = names::fold(name);
         }
         Ok(columns)
     }
+}
+
+/// Gives the only table of a source columns that `*` does not show.
+fn with_hidden((plan, mut namespace): Source, hidden: Vec<ScopeColumn>) -> Source {
+    if let Some(table) = namespace.tables.first_mut() {
+        table.hidden = hidden;
+    }
+    (plan, namespace)
 }
 
 /// All columns of a table that are not dropped, as a scan and as names. The scan also has the hidden columns.

@@ -11,6 +11,7 @@ use crate::{
     sql::{
         expr::{Comparison, Expr},
         names,
+        parse::query_syntax::USING_ALIAS,
         plan::{
             JoinKind,
             expressions::{self, conjuncts},
@@ -74,12 +75,20 @@ impl Binder<'_> {
             JoinOperator::CrossJoin(JoinConstraint::None) => return self.cross(left, right, JoinKind::Inner, span),
             _ => return Err(self.other_dialect("this kind of join", span)),
         };
+        let mut alias = None;
         let shared = match constraint {
             JoinConstraint::On(condition) => return self.join_on(left, right, kind, condition, span),
             JoinConstraint::None => {
                 return Err(self.error(SqlState::SYNTAX_ERROR, "a JOIN needs ON or USING", span));
             }
             JoinConstraint::Using(columns) => {
+                let mut columns = &columns[..];
+                if let [listed @ .., last] = columns
+                    && let [ast::ObjectNamePart::Identifier(first), name] = last.0.as_slice()
+                    && first.value == USING_ALIAS
+                {
+                    (columns, alias) = (listed, name.as_ident());
+                }
                 let name = |column: &ast::ObjectName| match column.0.as_slice() {
                     [ast::ObjectNamePart::Identifier(name)] => Ok(names::fold(name)),
                     _ => Err(self.other_dialect("a qualified name in USING", column.span())),
@@ -92,7 +101,12 @@ impl Binder<'_> {
                 common.map(|column| column.name.clone()).collect()
             }
         };
-        self.join_using(left, right, kind, &shared, span)
+        let (plan, mut namespace) = self.join_using(left, right, kind, &shared, span)?;
+        if let Some(alias) = alias {
+            let merged = Namespace::of_table(&names::fold(alias), None, namespace.columns[..shared.len()].to_vec());
+            self.add_tables(&mut namespace, Namespace { columns: Vec::new(), ..merged }, alias.span)?;
+        }
+        Ok((plan, namespace))
     }
 
     fn join_on(
@@ -151,7 +165,10 @@ impl Binder<'_> {
     fn using_column(&self, name: &str, columns: &[ScopeColumn], side: &str, span: Span) -> Result<ScopeColumn> {
         let mut found = columns.iter().filter(|column| column.name == name);
         match (found.next(), found.next()) {
-            (Some(column), None) => Ok(column.clone()),
+            (Some(column), None) => {
+                self.uses_column(column, None, Span::empty());
+                Ok(column.clone())
+            }
             (Some(_), Some(_)) => {
                 let message = format!("common column name \"{name}\" appears more than once in {side} table");
                 Err(self.error(SqlState::AMBIGUOUS_COLUMN, message, span))

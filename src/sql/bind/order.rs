@@ -1,4 +1,4 @@
-//! ORDER BY, LIMIT and OFFSET.
+//! DISTINCT, ORDER BY, LIMIT and OFFSET.
 
 use super::{
     Binder, Query,
@@ -6,6 +6,7 @@ use super::{
     clauses::{RowLimit, Tail},
     compare::unnested,
     scope::{Clause, Namespace, Scope, plain},
+    window::numbered,
 };
 use crate::{
     base::{
@@ -16,12 +17,13 @@ use crate::{
     },
     error::Result,
     sql::{
-        expr::Expr,
+        expr::{Comparison, Expr, function::Function},
         names,
         plan::{
             Field, SortKey,
-            expressions::{self, column, columns, is_free_of_columns},
+            expressions::{change, column, is_free_of_columns, is_volatile, needs_coordinator},
             logical::Logical,
+            window::WindowFunction,
         },
     },
 };
@@ -30,49 +32,101 @@ use sqlparser::{
     tokenizer::Span,
 };
 
-/// What one ORDER BY key sorts by.
-pub(super) enum SortBy {
+const INT8: DataType = DataType::of(TypeKind::Int8);
+
+/// What one key of ORDER BY or DISTINCT ON is.
+enum SortBy {
     Output(usize),
     Expression(Expr),
 }
 
 pub(super) struct SortItem {
-    pub by: SortBy,
+    by: SortBy,
     descending: bool,
     nulls_first: bool,
     span: Span,
 }
 
+/// The clauses that apply to the rows of a select list.
+pub(super) struct Arrangement {
+    pub is_distinct: bool,
+    pub distinct_on: Vec<SortItem>,
+    pub order: Vec<SortItem>,
+    pub limit: Option<Expr>,
+    pub offset: Option<Expr>,
+    pub with_ties: bool,
+}
+
+impl Arrangement {
+    /// The expressions of a select list, and the keys that are not in it.
+    pub fn expressions_with<'e>(&'e mut self, outputs: &'e mut [Output]) -> Vec<&'e mut Expr> {
+        let keys = self.order.iter_mut().chain(&mut self.distinct_on).filter_map(|item| match &mut item.by {
+            SortBy::Expression(expression) => Some(expression),
+            SortBy::Output(_) => None,
+        });
+        outputs.iter_mut().map(|output| &mut output.expression).chain(keys).collect()
+    }
+}
+
+/// Sort keys, each with the place of its value in the projection.
+type Keys = Vec<(usize, SortKey)>;
+
 impl Binder<'_> {
-    /// ORDER BY: names and numbers of output columns, or expressions over FROM.
-    pub(super) fn order_items(
+    /// Binds the clauses, with keys that are names and numbers of output columns, or expressions over FROM.
+    pub(super) fn arrangement(
         &mut self,
-        keys: &[ast::OrderByExpr],
+        tail: Tail<'_>,
+        distinct_on: &[ast::Expr],
         outputs: &[Output],
         namespace: &Namespace,
-    ) -> Result<Vec<SortItem>> {
-        let mut items = Vec::with_capacity(keys.len());
-        for key in keys {
-            fiber::charge(100 + 10 * outputs.len());
-            let ast::OrderByExpr { expr, options: _, with_fill: None } = key else {
-                return Err(self.other_dialect("WITH FILL", key.span()));
-            };
+    ) -> Result<Arrangement> {
+        let mut order = Vec::with_capacity(tail.order_by.len());
+        for key in tail.order_by {
             let (descending, nulls_first) = self.sort_options(key)?;
-            let span = expr.span();
-            let output = match unnested(expr) {
-                ast::Expr::Identifier(name) => self.output_named(&names::fold(name), outputs, "ORDER BY", span)?,
-                tree => self.output_numbered(tree, outputs, "ORDER BY")?,
-            };
-            let by = match output {
-                Some(output) => SortBy::Output(output),
-                None => {
-                    let bound = self.expression(expr, Scope { namespace, clause: Clause::OrderBy })?;
-                    SortBy::Expression(self.settle(bound, span)?)
-                }
-            };
-            items.push(SortItem { by, descending, nulls_first, span });
+            order.push(SortItem {
+                descending,
+                nulls_first,
+                ..self.sort_item(&key.expr, "ORDER BY", outputs, namespace)?
+            });
         }
-        Ok(items)
+        let distinct_on = distinct_on
+            .iter()
+            .map(|key| self.sort_item(key, "DISTINCT ON", outputs, namespace))
+            .collect::<Result<_>>()?;
+        let limit = match tail.limit {
+            None => None,
+            Some(RowLimit::One) => Some(count(1)),
+            Some(RowLimit::Count(tree)) => self.row_count(tree, "LIMIT", namespace)?,
+        };
+        let offset = match tail.offset {
+            None => None,
+            Some(tree) => self.row_count(tree, "OFFSET", namespace)?,
+        };
+        Ok(Arrangement { is_distinct: false, distinct_on, order, limit, offset, with_ties: tail.with_ties })
+    }
+
+    fn sort_item(
+        &mut self,
+        tree: &ast::Expr,
+        clause: &str,
+        outputs: &[Output],
+        namespace: &Namespace,
+    ) -> Result<SortItem> {
+        fiber::charge(100 + 10 * outputs.len());
+        let span = tree.span();
+        let output = match unnested(tree) {
+            ast::Expr::Identifier(name) => self.output_named(&names::fold(name), outputs, clause, span)?,
+            tree => self.output_numbered(tree, outputs, clause)?,
+        };
+        let by = match output {
+            Some(output) => SortBy::Output(output),
+            None => {
+                let bound = self.expression(tree, Scope { namespace, clause: Clause::OrderBy })?;
+                let settled = self.settle(bound, span)?;
+                SortBy::Expression(self.with_derived_collation(settled)?)
+            }
+        };
+        Ok(SortItem { by, descending: false, nulls_first: false, span })
     }
 
     /// The output column that an integer constant numbers; any other constant is an error. As in PostgreSQL, parentheses and
@@ -101,33 +155,65 @@ impl Binder<'_> {
         }
     }
 
-    /// Projection, DISTINCT and ORDER BY. Sort keys are columns of the projection, so each is computed once for a row.
-    pub(super) fn sorted(
-        &mut self,
-        plan: Logical,
-        outputs: Vec<Output>,
-        order: Vec<SortItem>,
-        distinct: bool,
-    ) -> Result<Query> {
+    /// Projection and all clauses. Sort keys are columns of the projection, so each is computed once for a row.
+    pub(super) fn arranged(&mut self, plan: Logical, outputs: Vec<Output>, arrangement: Arrangement) -> Result<Query> {
+        let Arrangement { is_distinct, distinct_on, order, mut limit, offset, with_ties } = arrangement;
         let (mut projected, mut fields) = (Vec::with_capacity(outputs.len()), Vec::with_capacity(outputs.len()));
         for Output { mut expression, name, origin, span } in outputs {
-            if distinct || !order.is_empty() {
+            if is_distinct || !order.is_empty() || !distinct_on.is_empty() {
                 expression = self.settle(expression, span)?;
             }
-            if distinct {
+            if is_distinct {
                 self.require_equality(expression.data_type(), span)?;
             }
+            let expression = self.with_derived_collation(expression)?;
             fields.push(Field { name, data_type: expression.data_type(), origin });
             projected.push(expression);
         }
-        let mut keys: Vec<SortKey> = Vec::new();
-        for SortItem { by, descending, nulls_first, span } in order {
+        let order = self.sort_keys(order, &mut projected, is_distinct)?;
+        let distinct_on = self.sort_keys(distinct_on, &mut projected, false)?;
+        let keys = self.with_distinct_keys(&order, &distinct_on)?;
+        let is_early = |place: usize| is_distinct || keys.is_empty() || keys.iter().any(|(key, _)| *key == place);
+        let shown = postponed(&mut projected, fields.len(), is_early);
+
+        let mut plan = plan.projected(projected);
+        if is_distinct {
+            plan = Logical::Distinct { input: Box::new(plan) };
+        }
+        let only_keys = |keys: Keys| keys.into_iter().map(|(_, key)| key).collect::<Vec<SortKey>>();
+        if !keys.is_empty() {
+            plan = Logical::Sort { input: Box::new(plan), keys: only_keys(keys) };
+        }
+        if !distinct_on.is_empty() {
+            let (all, number) = numbered(plan, WindowFunction::RowNumber, only_keys(distinct_on), Vec::new());
+            plan = all.filtered(vec![compared(number, Comparison::Equal, count(1))]);
+        }
+        if let Some(most) = limit.take_if(|_| with_ties) {
+            let (tied, left) = with_ties_of(plan, only_keys(order), most, offset.clone());
+            (plan, limit) = (tied, Some(left));
+        }
+        if plan.width() > fields.len() || shown.iter().any(needs_coordinator) {
+            plan = plan.projected(shown);
+        }
+        if limit.is_some() || offset.is_some() {
+            plan = Logical::Limit { input: Box::new(plan), limit, offset };
+        }
+        Ok(Query { plan, fields })
+    }
+
+    /// The keys of some items over a projection, to which those are added that it lacks.
+    fn sort_keys(&mut self, items: Vec<SortItem>, projected: &mut Vec<Expr>, is_distinct: bool) -> Result<Keys> {
+        let mut keys = Keys::new();
+        for SortItem { by, descending, nulls_first, span } in items {
             fiber::charge(100 + 10 * keys.len());
             let position = match by {
-                SortBy::Output(position) => position,
-                SortBy::Expression(key) => match projected.iter().position(|other| expressions::same(other, &key)) {
+                SortBy::Output(position) => projected[..position]
+                    .iter()
+                    .position(|other| other.is_same(&projected[position]) && !is_volatile(other))
+                    .unwrap_or(position),
+                SortBy::Expression(key) => match projected.iter().position(|other| other.is_same(&key)) {
                     Some(position) => position,
-                    None if distinct => {
+                    None if is_distinct => {
                         let message = "for SELECT DISTINCT, ORDER BY expressions must appear in select list";
                         return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, span));
                     }
@@ -138,32 +224,32 @@ impl Binder<'_> {
                     }
                 },
             };
-            self.require_ordering(projected[position].data_type(), span)?;
+            let data_type = projected[position].data_type();
+            self.require_ordering(data_type, span)?;
             // A column that is sorted by already decides nothing a second time.
-            let is_repeated =
-                |key: &SortKey| matches!(key.expression, Expr::Column { position: other, .. } if other == position);
-            if !keys.iter().any(is_repeated) {
-                let expression = column(position, projected[position].data_type());
-                keys.push(SortKey { expression, descending, nulls_first });
+            if keys.iter().all(|(other, _)| *other != position) {
+                let expression = self.sort_key(column(position, data_type), &projected[position])?;
+                keys.push((position, SortKey { expression, descending, nulls_first }));
             }
         }
-        let has_more = projected.len() > fields.len();
-        let mut plan = plan.projected(projected);
-        if distinct {
-            plan = Logical::Distinct { input: Box::new(plan) };
-        }
-        if !keys.is_empty() {
-            plan = Logical::Sort { input: Box::new(plan), keys };
-        }
-        if has_more {
-            plan = plan.projected(columns(fields.iter().map(|field| field.data_type)));
-        }
-        Ok(Query { plan, fields })
+        Ok(keys)
     }
 
-    /// ORDER BY, LIMIT and OFFSET over a query that is not a plain SELECT: they can name only its output.
+    /// What to sort by so that the rows with equal keys of DISTINCT ON follow each other.
+    fn with_distinct_keys(&self, order: &Keys, distinct_on: &Keys) -> Result<Keys> {
+        let has = |keys: &Keys, place: usize| keys.iter().any(|(other, _)| *other == place);
+        let missing = distinct_on.iter().filter(|(place, _)| !has(order, *place));
+        let keys: Keys = order.iter().chain(missing).cloned().collect();
+        if !keys.iter().take(distinct_on.len()).all(|(place, _)| has(distinct_on, *place)) {
+            let message = "SELECT DISTINCT ON expressions must match initial ORDER BY expressions";
+            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, Span::empty()));
+        }
+        Ok(keys)
+    }
+
+    /// The last clauses of a query that is not a plain SELECT: they can name only its output.
     pub(super) fn with_tail(&mut self, mut query: Query, tail: Tail<'_>) -> Result<Query> {
-        if tail.order_by.is_empty() && tail.limit.is_none() && tail.offset.is_none() {
+        if tail.is_empty() {
             return Ok(query);
         }
         if !tail.order_by.is_empty() {
@@ -172,37 +258,21 @@ impl Binder<'_> {
         let fields = query.fields.iter().enumerate();
         let named = fields.map(|(position, field)| plain(&field.name, position, field.data_type, field.origin));
         let namespace = Namespace { tables: Vec::new(), columns: named.collect() };
+        let outputs = namespace.columns.iter().map(|column| Output {
+            expression: column.expression.clone(),
+            name: column.name.clone(),
+            origin: column.origin,
+            span: Span::empty(),
+        });
+        let outputs: Vec<Output> = outputs.collect();
+        let arrangement = self.arrangement(tail, &[], &outputs, &namespace)?;
         if !tail.order_by.is_empty() {
-            let outputs = namespace.columns.iter().map(|column| Output {
-                expression: column.expression.clone(),
-                name: column.name.clone(),
-                origin: column.origin,
-                span: Span::empty(),
-            });
-            let outputs: Vec<Output> = outputs.collect();
-            let order = self.order_items(tail.order_by, &outputs, &namespace)?;
-            query = self.sorted(query.plan, outputs, order, false)?;
+            query = self.arranged(query.plan, outputs, arrangement)?;
+        } else if arrangement.limit.is_some() || arrangement.offset.is_some() {
+            query.plan =
+                Logical::Limit { input: Box::new(query.plan), limit: arrangement.limit, offset: arrangement.offset };
         }
-        self.limited(query, tail, &namespace)
-    }
-
-    /// LIMIT, OFFSET and FETCH FIRST. `namespace` has the columns that they must not read.
-    pub(super) fn limited(&mut self, query: Query, tail: Tail<'_>, namespace: &Namespace) -> Result<Query> {
-        let limit = match tail.limit {
-            None => None,
-            Some(RowLimit::One) => {
-                Some(Expr::Literal { value: Value::Int8(1), data_type: DataType::of(TypeKind::Int8) })
-            }
-            Some(RowLimit::Count(tree)) => self.row_count(tree, "LIMIT", namespace)?,
-        };
-        let offset = match tail.offset {
-            None => None,
-            Some(tree) => self.row_count(tree, "OFFSET", namespace)?,
-        };
-        if limit.is_none() && offset.is_none() {
-            return Ok(query);
-        }
-        Ok(Query { plan: Logical::Limit { input: Box::new(query.plan), limit, offset }, fields: query.fields })
+        self.with_row_locks(query, tail.locks, &[], &Namespace::default())
     }
 
     /// A count that reads no column; NULL is no limit.
@@ -215,4 +285,50 @@ impl Binder<'_> {
         }
         Ok(if is_literal_null(&counted) { None } else { Some(counted) })
     }
+}
+
+fn count(value: i64) -> Expr {
+    Expr::Literal { value: Value::Int8(value), data_type: INT8 }
+}
+
+fn compared(left: Expr, operator: Comparison, right: Expr) -> Expr {
+    Expr::Compare { operator, left: Box::new(left), right: Box::new(right) }
+}
+
+/// The first `width` values of a projection, over its output. Subqueries and functions of the coordinator move there unless they
+/// are needed early, so that they run in the order of the sort, and only for the rows that a LIMIT leaves.
+fn postponed(projected: &mut Vec<Expr>, width: usize, is_early: impl Fn(usize) -> bool) -> Vec<Expr> {
+    let mut shown = Vec::with_capacity(width);
+    for place in 0..width {
+        let data_type = projected[place].data_type();
+        if is_early(place) || !needs_coordinator(&projected[place]) {
+            shown.push(column(place, data_type));
+            continue;
+        }
+        let mut late = std::mem::replace(&mut projected[place], Expr::Literal { value: Value::Null, data_type });
+        change(&mut late, &mut |part| {
+            if let Expr::Column { .. } = part {
+                let carried = projected.iter().position(|other| other.is_same(part)).unwrap_or_else(|| {
+                    projected.push(part.clone());
+                    projected.len() - 1
+                });
+                *part = column(carried, part.data_type());
+            }
+        });
+        shown.push(late);
+    }
+    shown
+}
+
+/// The sorted rows that rank no lower than the last one of a limit, and the limit that remains: none, unless it is not positive.
+fn with_ties_of(sorted: Logical, order: Vec<SortKey>, limit: Expr, offset: Option<Expr>) -> (Logical, Expr) {
+    let (ranked, rank) = numbered(sorted, WindowFunction::Rank, Vec::new(), order);
+    let skipped = Expr::Coalesce { operands: offset.into_iter().chain([count(0)]).collect(), data_type: INT8 };
+    let place = Expr::Call { function: Function::Subtract, arguments: vec![rank, skipped], data_type: INT8 };
+    let operand = Box::new(compared(place, Comparison::Greater, limit.clone()));
+    let branches = vec![(compared(limit.clone(), Comparison::LessOrEqual, count(0)), limit)];
+    (
+        ranked.filtered(vec![Expr::IsBool { operand, is: true, negated: true }]),
+        Expr::Case { branches, otherwise: None, data_type: INT8 },
+    )
 }

@@ -1,7 +1,7 @@
 //! Queries: WITH around a SELECT, VALUES or set operation, and the types of their output.
 
 use super::{
-    Binder, Bound, Query,
+    Binder, Query,
     clauses::{QueryClauses, Tail},
     scope::{Clause, Namespace, Scope},
 };
@@ -32,18 +32,6 @@ pub(super) fn subquery_columns(query: &Query) -> &[Field] {
 }
 
 impl Binder<'_> {
-    pub(super) fn top_query(&mut self, query: &ast::Query) -> Result<Bound> {
-        // INSERT and the like in parentheses or after WITH come as the body of a query.
-        match self.query_clauses(query)? {
-            QueryClauses {
-                with: [],
-                body: SetExpr::Insert(statement) | SetExpr::Update(statement) | SetExpr::Delete(statement),
-                tail: Tail { order_by: [], limit: None, offset: None },
-            } => self.sql(statement),
-            _ => self.query(query).map(Bound::Query),
-        }
-    }
-
     /// Binds a query; literals without a type become text.
     pub(super) fn query(&mut self, query: &ast::Query) -> Result<Query> {
         let bound = self.open_query(query)?;
@@ -54,7 +42,7 @@ impl Binder<'_> {
     pub(super) fn open_query(&mut self, query: &ast::Query) -> Result<Query> {
         let QueryClauses { with, body, tail } = self.query_clauses(query)?;
         let bound = self.apart(|binder| {
-            binder.with_ctes(with, |binder| match body {
+            binder.with_clause(with, |binder| match body {
                 SetExpr::Select(select) => binder.select(select, tail),
                 body => binder.set_expression(body).and_then(|bound| binder.with_tail(bound, tail)),
             })
@@ -67,7 +55,9 @@ impl Binder<'_> {
     fn apart(&mut self, bind: impl FnOnce(&mut Self) -> Result<Query>) -> Result<Query> {
         fiber::charge(1000);
         let outer = (self.aggregates.take(), std::mem::take(&mut self.read), std::mem::take(&mut self.relations));
+        let select = std::mem::take(&mut self.select);
         let bound = fiber::recurse(|| bind(self));
+        self.select = select;
         (self.aggregates, self.read, self.relations) = outer;
         bound
     }

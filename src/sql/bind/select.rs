@@ -2,11 +2,13 @@
 
 use super::{
     Binder, Query,
-    aggregate::{Grouping, Output},
+    aggregate::Output,
     clauses::Tail,
-    order::{SortBy, SortItem},
+    order::Arrangement,
     output_name,
     scope::{Clause, Namespace, Scope, ScopeColumn},
+    window::Windows,
+    with::carried,
 };
 use crate::{
     base::{fiber, sqlstate::SqlState},
@@ -14,10 +16,7 @@ use crate::{
     sql::{
         expr::Expr,
         names,
-        plan::{
-            expressions::{self, conjuncts},
-            logical::Logical,
-        },
+        plan::expressions::{self, conjuncts},
     },
 };
 use sqlparser::{
@@ -30,13 +29,6 @@ impl Binder<'_> {
     pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>) -> Result<Query> {
         let select = self.select_clauses(select)?;
         let (mut plan, namespace) = self.from(select.from)?;
-        let generated = match select.from.is_empty() && select.selection.is_none() {
-            true => {
-                let scope = Scope { namespace: &namespace, clause: Clause::Select };
-                self.generator_item(select.items, scope)?
-            }
-            false => None,
-        };
         if let Some(tree) = select.selection {
             let scope = Scope { namespace: &namespace, clause: Clause::Where };
             let condition = self.condition(tree, "WHERE", scope)?;
@@ -44,81 +36,34 @@ impl Binder<'_> {
         }
         self.read.clear();
         self.aggregates = Some(Vec::new());
-        let mut outputs = match generated {
-            None => self.outputs(select.items, &namespace, Clause::Select)?,
-            Some((rows, item)) => {
-                plan = rows;
-                self.outputs_around(select.items, item, &plan, &namespace)?
-            }
-        };
-        let groups = self.group_by(select.group_by, &outputs, &namespace)?;
+        self.open_windows(select.windows, &namespace)?;
+        let mut outputs = self.outputs(select.items, &namespace, Clause::Select)?;
+        outputs.extend(carried(&namespace));
+        let grouping = self.group_by(select.group_by, &outputs, &namespace)?;
         let mut having = match select.having {
             Some(tree) => {
                 Some(self.condition(tree, "HAVING", Scope { namespace: &namespace, clause: Clause::Having })?)
             }
             None => None,
         };
-        let mut order = self.order_items(tail.order_by, &outputs, &namespace)?;
+        let mut arrangement = Arrangement {
+            is_distinct: select.is_distinct,
+            ..self.arrangement(tail, select.distinct_on, &outputs, &namespace)?
+        };
         let aggregates = self.aggregates.take().unwrap_or_default();
+        let mut windows: Windows = self.select.windows.take().unwrap_or_default();
+
         // Also by nothing: that is one group, of no rows too.
-        if select.is_grouped || !aggregates.is_empty() || having.is_some() {
-            let grouping = self.layout(groups, &namespace, &outputs, having.as_ref(), &order)?;
-            outputs.iter_mut().for_each(|output| grouping.place(&mut output.expression));
-            having.iter_mut().for_each(|having| grouping.place(having));
-            for item in &mut order {
-                if let SortBy::Expression(expression) = &mut item.by {
-                    grouping.place(expression);
-                }
-            }
-            plan = Logical::Aggregate { input: Box::new(plan), groups: grouping.groups, aggregates };
+        if select.is_grouped || !aggregates.is_empty() || having.is_some() || !self.select.groupings.is_empty() {
+            let mut expressions = arrangement.expressions_with(&mut outputs);
+            expressions.extend(having.iter_mut().chain(windows.inputs_mut()));
+            plan = self.grouped(plan, (grouping, aggregates), &namespace, expressions)?;
             plan = plan.filtered(having.map(conjuncts).unwrap_or_default());
         }
-        let sorted = self.sorted(plan, outputs, order, select.is_distinct)?;
-        self.limited(sorted, tail, &namespace)
-    }
-
-    /// A select list of which one item is the only column of `rows`.
-    fn outputs_around(
-        &mut self,
-        items: &[SelectItem],
-        generated: usize,
-        rows: &Logical,
-        namespace: &Namespace,
-    ) -> Result<Vec<Output>> {
-        let mut outputs = Vec::with_capacity(items.len());
-        for (place, item) in items.iter().enumerate() {
-            if place != generated {
-                outputs.extend(self.outputs(std::slice::from_ref(item), namespace, Clause::Select)?);
-                continue;
-            }
-            let name = match item {
-                SelectItem::ExprWithAlias { expr: _, alias } => names::fold(alias),
-                SelectItem::UnnamedExpr(tree) => output_name::of(tree),
-                _ => String::new(),
-            };
-            for data_type in rows.types() {
-                let expression = expressions::column(0, data_type);
-                outputs.push(Output { expression, name: name.clone(), origin: None, span: item.span() });
-            }
-        }
-        self.check_output_width(outputs.len(), Span::empty())?;
-        Ok(outputs)
-    }
-
-    fn layout(
-        &self,
-        groups: Vec<Expr>,
-        namespace: &Namespace,
-        outputs: &[Output],
-        having: Option<&Expr>,
-        order: &[SortItem],
-    ) -> Result<Grouping> {
-        let sorted = order.iter().filter_map(|item| match &item.by {
-            SortBy::Expression(expression) => Some(expression),
-            SortBy::Output(_) => None,
-        });
-        let exprs: Vec<&Expr> = outputs.iter().map(|output| &output.expression).chain(having).chain(sorted).collect();
-        self.grouping(groups, namespace, &exprs)
+        plan = self.windowed(plan, windows, arrangement.expressions_with(&mut outputs))?;
+        plan = self.unfolded(plan, arrangement.expressions_with(&mut outputs))?;
+        let arranged = self.arranged(plan, outputs, arrangement)?;
+        self.with_row_locks(arranged, tail.locks, select.from, &namespace)
     }
 
     /// The select list, with `*` spelled out. Also RETURNING.
@@ -138,6 +83,13 @@ impl Binder<'_> {
                 {
                     self.table_star(table, namespace, &mut outputs)?;
                 }
+                SelectItem::UnnamedExpr(tree) | SelectItem::ExprWithAlias { expr: tree, alias: _ }
+                    if ends_in_star(tree) =>
+                {
+                    let (row, span) = (self.expression(tree, scope)?, tree.span());
+                    let fields = self.expand_row(row, span)?.into_iter();
+                    outputs.extend(fields.map(|(name, expression)| Output { expression, name, origin: None, span }));
+                }
                 SelectItem::UnnamedExpr(tree) => outputs.push(self.output(tree, output_name::of(tree), scope)?),
                 SelectItem::ExprWithAlias { expr, alias } => {
                     outputs.push(self.output(expr, names::fold(alias), scope)?)
@@ -148,7 +100,7 @@ impl Binder<'_> {
                         let message = "SELECT * with no tables specified is not valid";
                         return Err(self.error(SqlState::SYNTAX_ERROR, message, span));
                     }
-                    self.star(&namespace.columns, span, &mut outputs)?;
+                    self.star(&namespace.columns, namespace, span, &mut outputs)?;
                 }
                 SelectItem::QualifiedWildcard(SelectItemQualifiedWildcardKind::ObjectName(tree), options) => {
                     self.plain_wildcard(options)?;
@@ -169,11 +121,18 @@ impl Binder<'_> {
     fn table_star(&mut self, table: &ast::ObjectName, namespace: &Namespace, outputs: &mut Vec<Output>) -> Result<()> {
         let name = self.name(table)?;
         let table = self.find_table(name.schema.as_deref(), &name.name, namespace, name.span)?;
-        self.star(&table.columns, name.span, outputs)
+        self.star(&table.columns, namespace, name.span, outputs)
     }
 
-    fn star(&mut self, columns: &[ScopeColumn], span: Span, outputs: &mut Vec<Output>) -> Result<()> {
+    fn star(
+        &mut self,
+        columns: &[ScopeColumn],
+        namespace: &Namespace,
+        span: Span,
+        outputs: &mut Vec<Output>,
+    ) -> Result<()> {
         for column in columns {
+            self.uses_column(column, Some(namespace), span);
             self.count_implied(expressions::size(&column.expression))?;
             self.note_read(&column.expression, &column.name, span);
             outputs.push(Output {
@@ -205,4 +164,10 @@ impl Binder<'_> {
             .filter(|column| matches!(column.expression, Expr::Column { position: other, .. } if other == *position));
         here.next().and_then(|column| column.origin)
     }
+}
+
+/// Whether it is `(row).*`.
+fn ends_in_star(tree: &ast::Expr) -> bool {
+    let ast::Expr::CompoundFieldAccess { root: _, access_chain } = super::compare::unnested(tree) else { return false };
+    matches!(access_chain.last(), Some(ast::AccessExpr::Dot(ast::Expr::Wildcard(_))))
 }

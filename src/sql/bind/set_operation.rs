@@ -15,10 +15,12 @@ use crate::{
     sql::{
         expr::{
             Aggregate, Comparison, Expr,
-            function::{AggregateFunction, Function},
+            function::{self, AggregateFunction, Function},
+            functions::series::SERIES,
             resolve::{common_type, is_unknown},
         },
         plan::{
+            coordinated::{Operation, SetCall, SetFunction, SetFunctions},
             expressions::{column, columns},
             logical::Logical,
         },
@@ -37,15 +39,22 @@ enum Operator {
     Union,
     Except,
     Intersect,
+    ExceptAll,
+    IntersectAll,
 }
 
 impl Operator {
     fn name(self) -> &'static str {
         match self {
             Operator::UnionAll | Operator::Union => "UNION",
-            Operator::Except => "EXCEPT",
-            Operator::Intersect => "INTERSECT",
+            Operator::Except | Operator::ExceptAll => "EXCEPT",
+            Operator::Intersect | Operator::IntersectAll => "INTERSECT",
         }
+    }
+
+    /// Whether it depends on how often its operands have a row. Such an operator is a chain of its own.
+    fn counts(self) -> bool {
+        matches!(self, Operator::ExceptAll | Operator::IntersectAll)
     }
 }
 
@@ -78,6 +87,9 @@ impl Binder<'_> {
             types = common;
             removes_rows |= matches!(operator, Operator::Except | Operator::Intersect);
             arms.push(arm);
+            if operator.counts() {
+                return self.counted(arms, &types, operator);
+            }
             if Some(place) == last_distinct {
                 (arms, removes_rows) = (vec![first(self.without_duplicates(arms, &types)?)], false);
             }
@@ -88,6 +100,57 @@ impl Binder<'_> {
         self.appended(arms, &types, |_, _, plan| plan)
     }
 
+    /// The UNION of two queries that are bound already.
+    pub(super) fn union_of(
+        &mut self,
+        left: (Query, &SetExpr),
+        right: (Query, &SetExpr),
+        is_distinct: bool,
+    ) -> Result<Query> {
+        let [left, right] = [left, right].map(|(query, tree)| Arm { operator: Operator::Union, query, tree });
+        let types: Vec<DataType> = left.query.fields.iter().map(|field| field.data_type).collect();
+        let types = self.common_types(&types, &right)?;
+        match is_distinct {
+            true => self.without_duplicates(vec![left, right], &types),
+            false => self.appended(vec![left, right], &types, |_, _, plan| plan),
+        }
+    }
+
+    /// EXCEPT ALL or INTERSECT ALL of two arms: each distinct row, repeated as often as its counts in the two say.
+    fn counted(&mut self, arms: Vec<Arm<'_>>, types: &[DataType], operator: Operator) -> Result<Query> {
+        types.iter().try_for_each(|&data_type| self.require_equality(data_type, Span::empty()))?;
+        let marked = |number: usize, _, plan: Logical| {
+            let expressions = columns(plan.types()).into_iter().chain([integer(number)]).collect();
+            plan.projected(expressions)
+        };
+        let Query { plan, fields } = self.appended(arms, types, marked)?;
+        let (width, groups) = (fields.len(), columns(fields.iter().map(|field| field.data_type)));
+        let count_of = |arm: usize| Aggregate {
+            filter: Some(compared(column(width, INT8), Comparison::Equal, integer(arm))),
+            ..aggregate(AggregateFunction::CountRows, Vec::new())
+        };
+        let grouped = Logical::Aggregate {
+            input: Box::new(plan),
+            groups: groups.clone(),
+            aggregates: vec![count_of(0), count_of(1)],
+        };
+        let (left, right) = (column(width, INT8), column(width + 1, INT8));
+        let copies = match operator {
+            Operator::ExceptAll => {
+                Expr::Call { function: Function::Subtract, arguments: vec![left, right], data_type: INT8 }
+            }
+            _ => {
+                let branches = vec![(compared(left.clone(), Comparison::Less, right.clone()), left)];
+                Expr::Case { branches, otherwise: Some(Box::new(right)), data_type: INT8 }
+            }
+        };
+        let function = SetFunction::Registered(function::resolve(SERIES, &[INT8, INT8])?.function);
+        let series = SetFunctions::of(vec![SetCall { function, arguments: vec![integer(1), copies], data_type: INT8 }]);
+        let plan = grouped.sequential(Operation::SetFunctions(series)).projected(groups);
+        self.check_depth(&plan)?;
+        Ok(Query { plan, fields })
+    }
+
     /// The leftmost operand of a chain, and the others from left to right with their operators.
     fn links<'t>(&self, chain: &'t SetExpr) -> Result<(&'t SetExpr, Vec<(Operator, &'t SetExpr)>)> {
         let mut links: Vec<(Operator, &SetExpr)> = Vec::new();
@@ -95,7 +158,9 @@ impl Binder<'_> {
         while let SetExpr::SetOperation { left, op, set_quantifier, right } = rest {
             let operator = self.set_operator(op, set_quantifier, right)?;
             let is_tighter = |operator| operator == Operator::Intersect;
-            if links.last().is_some_and(|(outer, _)| is_tighter(*outer) != is_tighter(operator)) {
+            if links.last().is_some_and(|(outer, _)| {
+                is_tighter(*outer) != is_tighter(operator) || outer.counts() || operator.counts()
+            }) {
                 break;
             }
             links.push((operator, right));
@@ -116,9 +181,8 @@ impl Binder<'_> {
         match quantifier {
             SetQuantifier::None | SetQuantifier::Distinct => Ok(operator),
             SetQuantifier::All if operator == Operator::Union => Ok(Operator::UnionAll),
-            SetQuantifier::All => Err(self
-                .unsupported(&format!("{name} ALL"), right.span())
-                .with_hint("Count the rows of each side with GROUP BY, and join the counts.")),
+            SetQuantifier::All if operator == Operator::Except => Ok(Operator::ExceptAll),
+            SetQuantifier::All => Ok(Operator::IntersectAll),
             SetQuantifier::ByName | SetQuantifier::AllByName | SetQuantifier::DistinctByName => {
                 Err(self.other_dialect(&format!("{name} BY NAME"), right.span()))
             }

@@ -22,7 +22,9 @@ use crate::{
     sql::{
         expr::{Aggregate, Comparison, Expr, function::Function, operator},
         plan::{
-            SubplanKind, SubplanRuns, expressions,
+            SubplanKind, SubplanRuns,
+            coordinated::Lateral,
+            expressions,
             expressions::BOOL,
             logical::{BoundSubplan, Logical},
         },
@@ -36,6 +38,8 @@ const COLUMN_UNITS: usize = 200;
 /// A query around the subquery that is being bound.
 pub(super) struct Around {
     namespace: Namespace,
+    /// Of a level that is the left side of a join: its names, except while a LATERAL item is bound.
+    lateral: Option<Namespace>,
     /// Where in it the subquery stands.
     clause: Clause,
     /// Its aggregate calls, as `Binder::aggregates`.
@@ -191,6 +195,7 @@ impl Binder<'_> {
         let calls = self.volatile_calls;
         self.around.push(Around {
             namespace: scope.namespace.clone(),
+            lateral: None,
             clause: scope.clause,
             aggregates: self.aggregates.take(),
             captured: Vec::new(),
@@ -242,14 +247,57 @@ impl Binder<'_> {
         let captured = &self.around[depth].captured;
         let known = captured.iter().find(|(other, ..)| other.is_same(&expression)).map(|(.., slot)| *slot);
         let number = known.unwrap_or_else(|| {
-            let plan = Logical::one_row();
-            let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Slot);
-            self.subplans.push(BoundSubplan { plan, kind, runs, is_volatile: false });
-            let slot = self.subplans.len() - 1;
+            let slot = self.new_slot();
             self.around[depth].captured.push((expression, name, slot));
             slot
         });
         Expr::Subplan { number, data_type }
+    }
+
+    /// A subplan that gets its value from whatever runs the plans that read it.
+    pub(super) fn new_slot(&mut self) -> usize {
+        let (kind, runs) = (SubplanKind::Scalar, SubplanRuns::Slot);
+        self.subplans.push(BoundSubplan { plan: Logical::one_row(), kind, runs, is_volatile: false });
+        self.subplans.len() - 1
+    }
+
+    /// Binds the right side of a join, and tells what its LATERAL items read of the left side.
+    pub(super) fn beside_left<T>(
+        &mut self,
+        left: &mut Namespace,
+        bind: impl FnOnce(&mut Self) -> Result<T>,
+    ) -> Result<(T, Lateral)> {
+        self.around.push(Around {
+            namespace: Namespace::default(),
+            lateral: Some(std::mem::take(left)),
+            clause: Clause::JoinCondition,
+            aggregates: None,
+            captured: Vec::new(),
+            is_named: false,
+        });
+        let bound = bind(self);
+        let around = self.around.pop().ok_or_else(|| Error::internal("a join without its left side"))?;
+        *left = around.lateral.unwrap_or_default();
+        let (keys, slots) = around.captured.into_iter().map(|(expression, _, slot)| (expression, slot)).unzip();
+        Ok((bound?, Lateral { slots, keys, is_left: false }))
+    }
+
+    /// Runs `bind` with the left sides from level `base` on in scope.
+    pub(super) fn laterally<T>(&mut self, base: usize, bind: impl FnOnce(&mut Self) -> T) -> T {
+        let swap = |binder: &mut Self| {
+            for Around { namespace, lateral, .. } in binder.around.iter_mut().skip(base) {
+                lateral.iter_mut().for_each(|hidden| std::mem::swap(namespace, hidden));
+            }
+        };
+        swap(self);
+        let bound = bind(self);
+        swap(self);
+        bound
+    }
+
+    /// Whether binding has entered a subquery in an expression since there were so many levels around.
+    pub(super) fn is_in_subquery_since(&self, depth: usize) -> bool {
+        self.around.iter().skip(depth).any(|around| around.lateral.is_none())
     }
 
     /// What each query around offers, the innermost last.

@@ -2,7 +2,6 @@
 
 use super::{
     Step,
-    generate::{elements, series},
     operator::{Environment, Operator},
 };
 use crate::{
@@ -24,7 +23,6 @@ use crate::{
         plan::coordinated::{SetCall, SetFunction, SetFunctions},
     },
 };
-use std::sync::Arc;
 
 /// Work of one result, in the units of [`fiber::charge`].
 const RESULT_UNITS: usize = 50;
@@ -75,7 +73,7 @@ impl Unfold {
     }
 
     /// The added values of the next output row. Moves to the next input row after the last ones.
-    fn next_result(&mut self, context: &Arc<Context>) -> Result<Option<Vec<Value>>> {
+    fn next_result(&mut self, context: &Context) -> Result<Option<Vec<Value>>> {
         fiber::charge(RESULT_UNITS * self.functions.calls.len());
         if self.running.is_none() {
             self.start_calls(context)?;
@@ -97,7 +95,7 @@ impl Unfold {
     }
 
     /// Arguments are evaluated row by row: each may be a long array or document.
-    fn start_calls(&mut self, context: &Arc<Context>) -> Result<()> {
+    fn start_calls(&mut self, context: &Context) -> Result<()> {
         let (row, mut running) = (self.batch.slice(self.row, 1), Vec::new());
         (self.count, self.argument_bytes) = (0, 0);
         for call in &self.functions.calls {
@@ -110,11 +108,9 @@ impl Unfold {
     }
 }
 
-fn start(call: &SetCall, arguments: Vec<Value>, context: &Arc<Context>) -> Result<Rows> {
+fn start(call: &SetCall, arguments: Vec<Value>, context: &Context) -> Result<Rows> {
     let types: Vec<DataType> = call.arguments.iter().map(Expr::data_type).collect();
     match call.function {
-        SetFunction::Series => series(arguments, &types, context),
-        SetFunction::Unnest => Ok(elements(arguments.into_iter().next().unwrap_or(Value::Null))),
         SetFunction::Single => Ok(functions::rows_of(arguments)),
         SetFunction::Registered(function) => {
             let scratch = &Scratch::default();

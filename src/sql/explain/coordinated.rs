@@ -68,8 +68,6 @@ pub(super) fn nesting(nesting: &Nesting, names: &[String], outer_width: usize) -
 
 fn set_call(call: &SetCall, names: &[String]) -> String {
     let name = match call.function {
-        SetFunction::Series => "generate_series",
-        SetFunction::Unnest => "unnest",
         SetFunction::Single => "",
         SetFunction::Registered(function) => function.entry().map_or("", |entry| entry.signature.name),
     };

@@ -137,6 +137,13 @@ pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
             let kind = if change.updated.is_some() { "Update" } else { "Delete" };
             over(format!("{kind} on {}", change.table.name), Vec::new(), input)
         }
+        Body::Write(write) => {
+            let input = self::node(&write.input, estimate, &mut cursor);
+            let Some(change) = &write.change else { return input };
+            let table = &change.rules.table;
+            let details = change.conflict.iter().flat_map(|it| conflict(table, &it.clause));
+            over(format!("{} on {}", change.source.title(), table.name), details.collect(), input)
+        }
         Body::Explain(explain) => self::statement(&explain.statement, options),
         Body::Define(_) | Body::Utility(_) => Shown { title: "Utility Statement".to_owned(), ..Shown::default() },
     }

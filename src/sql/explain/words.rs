@@ -41,7 +41,12 @@ pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Op
         None => table.key_positions().collect(),
     };
     let field = table.index(index).and_then(|index| crate::sql::names::index_expression(table, index));
-    let name = |position| field.clone().unwrap_or_else(|| column_name(table, position));
+    let computed = |position: usize| {
+        let index = table.index(index)?;
+        let part = index.columns.iter().find(|part| usize::from(part.column.0) == position)?;
+        Some(format!("({})", index.expressions.get(part.expression()?)?.sql.text()))
+    };
+    let name = |position| field.clone().or_else(|| computed(position)).unwrap_or_else(|| column_name(table, position));
     let each = bounds.iter().zip(positions).map(|(bound, position)| bound_text(bound, &name(position)));
     (!bounds.is_empty()).then(|| each.collect::<Vec<_>>().join(" AND "))
 }

@@ -8,7 +8,7 @@ use crate::{
         plan::{
             JoinKind,
             coordinated::{Nesting, Operation},
-            expressions::{columns_of, is_volatile, move_columns, size, substitute},
+            expressions::{columns_of, effects, is_volatile, move_columns, size, substitute},
             logical::Logical,
         },
     },
@@ -32,7 +32,12 @@ impl Budget {
 /// The plan with predicates over its output on it, as far down as they go.
 fn push(plan: Logical, predicates: Vec<Expr>, budget: &mut Budget) -> Logical {
     descend(|| match plan {
-        Logical::Filter { input, predicate } => push(*input, predicate.into_iter().chain(predicates).collect(), budget),
+        Logical::Filter { input, predicate } => {
+            // A lock is taken for the rows that reach the filter, and in their order.
+            let (staying, moving): (Vec<Expr>, Vec<Expr>) =
+                predicate.into_iter().chain(predicates).partition(|part| effects(part) > 0);
+            push(*input, moving, budget).filtered(staying)
+        }
         Logical::Scan { table, columns, mut filter, with_key } => {
             filter.extend(predicates);
             Logical::Scan { table, columns, filter, with_key }

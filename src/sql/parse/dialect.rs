@@ -64,7 +64,8 @@ pub fn parse<T>(
     tokens: Tokens,
     read: impl FnOnce(&Postgres, &mut Parser<'_>) -> Result<T>,
 ) -> Result<(T, Height)> {
-    let (list, labels) = rewrite::tokens(source, tokens.list)?;
+    let adapted = super::locking::adapt(super::query_syntax::adapt(super::dml::adapt(tokens.list)));
+    let (list, labels) = rewrite::tokens(source, adapted)?;
     let shape = Shape::of(source, &list)?;
     let dialect = Postgres {
         tallest: Cell::default(),
@@ -152,54 +153,11 @@ impl Postgres {
         // `sqlparser` would go on with these.
         if matches!(peek(parser, 0), "." | "[") { self.syntax_error(parser) } else { Ok(tree) }
     }
-
-    /// The options that `sqlparser` lacks or reads too generously; `None` leaves the next one to it.
-    fn column_option(&self, parser: &mut Parser<'_>) -> Option<Step<Option<ast::ColumnOption>>> {
-        Some(match (peek(parser, 0), peek(parser, 1)) {
-            ("default", _) => {
-                parser.advance_token();
-                self.restricted_expression(parser).map(|tree| Some(ast::ColumnOption::Default(tree)))
-            }
-            ("unique", "nulls") => self.unique_with_nulls(parser).map(Some),
-            ("generated", "always" | "by") => {
-                let error = Error::unsupported("an identity or generated column")
-                    .with_hint("Give the column its values, or use uuid DEFAULT gen_random_uuid().");
-                self.refuse(parser, error)
-            }
-            ("compression", _) => {
-                let error = Error::unsupported("COMPRESSION").with_hint("Leave it out: table files are compressed.");
-                self.refuse(parser, error)
-            }
-            ("not" | "null" | "primary" | "unique" | "check" | "references" | "collate", _) => return None,
-            _ => Ok(None),
-        })
-    }
-
-    fn unique_with_nulls(&self, parser: &mut Parser<'_>) -> Step<ast::ColumnOption> {
-        self.expect(parser, "unique")?;
-        self.expect(parser, "nulls")?;
-        let nulls_distinct = match accept(parser, "not") {
-            true => ast::NullsDistinctOption::NotDistinct,
-            false => ast::NullsDistinctOption::Distinct,
-        };
-        self.expect(parser, "distinct")?;
-        Ok(ast::ColumnOption::Unique(ast::UniqueConstraint {
-            name: None,
-            index_name: None,
-            index_type_display: ast::KeyOrIndexDisplay::None,
-            index_type: None,
-            columns: Vec::new(),
-            include: Vec::new(),
-            index_options: Vec::new(),
-            characteristics: parser.parse_constraint_characteristics()?,
-            nulls_distinct,
-        }))
-    }
 }
 
 /// Whether the list of a SELECT is empty although no FROM follows. An empty row stands in for it until names are checked.
 fn ends_select_list(parser: &Parser<'_>) -> bool {
-    let clauses = ["where", "group", "having", "order", "limit", "offset", "fetch", "for", "into"];
+    let clauses = ["where", "group", "having", "window", "order", "limit", "offset", "fetch", "for", "into"];
     let next = peek(parser, 0);
     parser.peek_token_ref().token == Token::EOF
         || matches!(next, ")" | "union" | "intersect" | "except")
@@ -234,10 +192,6 @@ impl Dialect for Postgres {
 
     fn get_next_precedence(&self, _: &Parser<'_>) -> Option<Step<u8>> {
         Some(Ok(self.prec_unknown()))
-    }
-
-    fn parse_column_option(&self, parser: &mut Parser<'_>) -> Step<Option<Step<Option<ast::ColumnOption>>>> {
-        Ok(self.column_option(parser))
     }
 
     fn is_select_item_alias(&self, explicit: bool, _: &Keyword, parser: &mut Parser<'_>) -> bool {

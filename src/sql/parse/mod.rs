@@ -28,6 +28,7 @@ pub(crate) mod normalize;
 pub(crate) mod objects;
 mod operand;
 pub(crate) mod plpgsql;
+pub(crate) mod query_syntax;
 pub(crate) mod reader;
 mod rewrite;
 mod roles;

@@ -37,9 +37,6 @@ pub struct SetCall {
 /// What makes the results of a [`SetCall`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SetFunction {
-    /// generate_series of start, stop and step.
-    Series,
-    Unnest,
     /// The only argument, once: an ordinary function in FROM.
     Single,
     /// A table function of the registry.

@@ -1,7 +1,8 @@
 //! Decides for each WITH query whether it is inlined or materialized.
 //!
 //! Inlining is the rule: rows stream, and conditions reach indexes. A query is materialized, that is run once with its rows kept
-//! in memory, when computing it for each use could be observed (it is volatile), or when inlining would make the plan too large
+//! in memory, when computing it for each use could be observed (it is volatile) or MATERIALIZED forbids that,
+//! or when inlining would make the plan too large
 //! or too deep. So queries that each read the previous one twice cost time and memory linear in their number.
 
 use super::{Cte, With};
@@ -128,7 +129,7 @@ impl Expansion<'_> {
         }
         let is_materialized = cte.correlated_with.is_none()
             && (copies_too_much
-                || (cte.is_volatile && (uses > 1 || is_used_per_row))
+                || ((cte.is_volatile || cte.is_materialized) && (uses > 1 || is_used_per_row))
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);
         if !is_materialized {
@@ -175,10 +176,13 @@ impl Expansion<'_> {
 }
 
 fn count_uses(plan: &Logical, is_per_row: bool, facts: &mut [Facts]) {
-    plan.each_operator(&mut |operator| {
-        if let Some(number) = used_by(operator) {
-            facts[number].uses += 1;
-            facts[number].is_used_per_row |= is_per_row;
-        }
-    });
+    if let Some(number) = used_by(plan) {
+        facts[number].uses += 1;
+        facts[number].is_used_per_row |= is_per_row;
+    }
+    fiber::charge(50);
+    for (side, input) in plan.inputs().into_iter().enumerate() {
+        let is_repeated = is_per_row || side == 1 && matches!(plan, Logical::Nested { .. });
+        fiber::recurse(|| count_uses(input, is_repeated, facts));
+    }
 }

@@ -29,6 +29,7 @@ pub(crate) mod reflection;
 pub mod regexp;
 pub(crate) mod routines;
 pub(crate) mod sequences;
+pub(crate) mod series;
 pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
