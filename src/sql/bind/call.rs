@@ -66,7 +66,7 @@ impl<'t> CallParts<'t> {
 
 impl Binder<'_> {
     pub(super) fn function(&mut self, call: &ast::Function, scope: Scope<'_>) -> Result<Expr> {
-        let ast::Function { name, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over } =
+        let ast::Function { name, uses_odbc_syntax, parameters, args, within_group, filter, null_treatment, over: _ } =
             call;
         let span = name.span();
         let (schema, name) = self.qualified_function(name, span)?;
@@ -76,13 +76,8 @@ impl Binder<'_> {
         if null_treatment.is_some() {
             return Err(self.other_dialect("IGNORE NULLS or RESPECT NULLS", span));
         }
-        if over.is_some() {
-            return Err(self.unsupported("a window function", span));
-        }
-        if name == "grouping" {
-            return Err(self
-                .unsupported("GROUPING", span)
-                .with_hint("There are no grouping sets: without them every column of GROUP BY is grouped by."));
+        if let Some(bound) = self.query_call(call, scope)? {
+            return Ok(bound);
         }
         if let (FunctionArguments::Subquery(query), "array", None) = (args, name.as_str(), filter) {
             return self.array_subplan(query, scope);
@@ -94,7 +89,8 @@ impl Binder<'_> {
         if aggregate::exists(&name) && is_built_in(schema.as_deref(), &name) {
             return self.within_aggregate(&name, scope, span, |binder| binder.aggregate_of(&name, &parts, scope, span));
         }
-        self.scalar_call((schema.as_deref(), &name), parts, scope, span)
+        let bound = self.scalar_call((schema.as_deref(), &name), parts, scope, span)?;
+        self.take_set_call(bound, scope, span)
     }
 
     pub(super) fn call_parts<'t>(&self, call: &'t ast::Function) -> Result<CallParts<'t>> {
@@ -270,9 +266,6 @@ impl Binder<'_> {
         }
         if matches!(name, "all" | "any" | "some") {
             return Err(self.unsupported("ANY or ALL with this operator", span));
-        }
-        if super::generate::is_generator(name) {
-            return Err(self.unsupported(&format!("{name} here"), span).with_hint("Call it in FROM."));
         }
         if registry::candidates(name, Kind::OrderedSet).next().is_some() {
             let message = format!("function {name} requires WITHIN GROUP or OVER");
@@ -527,7 +520,10 @@ fn is_built_in(schema: Option<&str>, name: &str) -> bool {
     match schema {
         None | Some("pg_catalog") => true,
         Some("information_schema") => name.starts_with("_pg_"),
-        Some(_) => name == "gen_random_uuid" || registry::named(name).any(|found| found.0.extension.is_some()),
+        Some(_) => {
+            matches!(name, "gen_random_uuid" | "pg_stat_statements_reset")
+                || registry::named(name).any(|found| found.0.extension.is_some())
+        }
     }
 }
 

@@ -111,7 +111,6 @@ use std::{collections::BTreeMap, sync::Arc};
 use subquery::Around;
 use with::With;
 
-pub(crate) use default::stored_default;
 pub use placement::is_placement_option;
 pub use types::data_type as ast_type;
 

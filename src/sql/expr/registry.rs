@@ -47,6 +47,7 @@ const MODULES: &[&[Entry]] = &[
     functions::regexp::entries::ENTRIES,
     functions::routines::ENTRIES,
     functions::sequences::ENTRIES,
+    functions::series::ENTRIES,
     functions::statistics::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,
@@ -346,7 +347,8 @@ pub(crate) fn definitions() -> impl Iterator<Item = Definition> {
         function::all().filter(|older| !function::is_replaced(older)).map(|signature| plain(signature, Kind::Scalar));
     let aggregates = aggregate::SIGNATURES.iter().map(|signature| plain(signature, Kind::Aggregate));
     let operators = operator::SIGNATURES.iter().map(|signature| plain(signature, Kind::Operator));
-    scalars.chain(aggregates).chain(operators).chain(registered)
+    let windows = crate::sql::plan::window::SIGNATURES.iter().map(|signature| plain(signature, Kind::Window));
+    scalars.chain(aggregates).chain(windows).chain(operators).chain(registered)
 }
 
 fn with_function<F, G>(signature: &Signature<F>, function: G) -> Signature<G> {
