@@ -4,7 +4,7 @@ use super::{
     Binder,
     compare::unnested,
     position::Start,
-    rows::typed_row,
+    rows::{internal_call, typed_row},
     scope::{Scope, ScopeColumn, ScopeTable},
 };
 use crate::{
@@ -279,6 +279,13 @@ impl Binder<'_> {
         let array_type = array.data_type();
         if array_type.kind == TypeKind::Jsonb && !array_type.array {
             return self.jsonb_subscripted(array, chain, span, scope);
+        }
+        if let (TypeKind::Name, false, [ast::AccessExpr::Subscript(ast::Subscript::Index { index })]) =
+            (array_type.kind, array_type.array, chain)
+        {
+            let bound = self.expression(index, scope)?;
+            let arguments = vec![array, self.implicit(bound, INTEGER, index.start())?];
+            return internal_call("name_byte", arguments, DataType::of(TypeKind::Char));
         }
         if !array_type.array {
             let message =

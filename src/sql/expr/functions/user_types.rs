@@ -3,7 +3,9 @@
 use super::{Call, integer, members, text};
 use crate::{
     base::{
+        limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
+        text::char_text,
         types::{Collation, Order, TypeKind},
         value::{Array, Value},
     },
@@ -34,6 +36,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     // The evaluator computes these two. Being volatile keeps the element from being folded into a constant.
     internal(CHECK_ELEMENTS, outside_evaluator).nullable(),
     internal("current_element", outside_evaluator).volatile(),
+    internal("name_byte", name_byte),
     internal("collation_key", collation_key),
 ];
 
@@ -95,6 +98,13 @@ fn domain_violation(domain: &str, constraint: Option<&str>) -> Error {
         }
     };
     error.with_data_type(domain)
+}
+
+/// `name[index]`, which counts from 0 in the 64 bytes of a name.
+fn name_byte(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let name = text(arguments, 0)?.as_bytes();
+    let index = usize::try_from(integer(arguments, 1)?).ok().filter(|index| *index <= IDENTIFIER_BYTES_MAX);
+    Ok(index.map_or(Value::Null, |index| Value::text(char_text(name.get(index).copied().unwrap_or(0)))))
 }
 
 /// Arguments: a string or an array of strings, and the number of a collation. The result is `bytea`, or an array of it.
