@@ -1,12 +1,18 @@
 //! What a session does between the last statement of a transaction and its commit.
 
 use super::{Session, cursor::read_ahead};
-use crate::{coordinator::dml::run_deferred, error::Result};
+use crate::{
+    coordinator::{ddl::temporary, dml::run_deferred},
+    error::Result,
+};
 
 /// Commits the open transaction, which closes its portals. Cursors WITH HOLD stay.
 pub(super) async fn commit(session: &mut Session) -> Result<()> {
     let Some(open) = &session.connection.transaction else { return Ok(()) };
-    if !open.constraints.is_empty() || session.portals.newly_held().next().is_some() {
+    if !open.constraints.is_empty()
+        || session.connection.temporary.acts_on_commit()
+        || session.portals.newly_held().next().is_some()
+    {
         // Boxed: every commit would have to have room for it.
         return Box::pin(finish_and_commit(session)).await;
     }
@@ -36,6 +42,9 @@ async fn finish(session: &mut Session, held: &[String]) -> Result<()> {
     }
     if session.connection.transaction.as_ref().is_some_and(|open| !open.constraints.is_empty()) {
         run_deferred(&mut session.execution()).await?;
+    }
+    if session.connection.temporary.acts_on_commit() {
+        temporary::before_commit(&mut session.execution()).await?;
     }
     Ok(())
 }

@@ -16,6 +16,7 @@ use crate::{
         value::Value,
     },
     coordinator::{
+        ddl::temporary,
         execution::{kept::Kept, utility as nestable},
         state::settings::Modes,
     },
@@ -92,6 +93,7 @@ pub(super) async fn run_utility(
             return Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, message));
         }
         Utility::Accepted(tag) if tag.starts_with("DROP") => session.connection.check_writable(tag)?,
+        Utility::Accepted("DISCARD TEMP") => Box::pin(temporary::discard(&mut session.execution())).await?,
         Utility::Accepted(_) => {}
         // Boxed: every utility statement would have to have room for it.
         Utility::Vacuum { tables, analyze, verbose } => {
@@ -235,6 +237,7 @@ async fn discard(session: &mut Session) -> Result<()> {
     }
     session.forget_statements();
     session.portals.close_all();
+    temporary::discard(&mut session.execution()).await?;
     session.connection.advisory.unlock_all().await;
     for utility in [Utility::Unlisten(None), Utility::DiscardSequences] {
         nestable::run(&mut session.execution(), &utility).await?;
