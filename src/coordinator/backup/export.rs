@@ -19,7 +19,8 @@ use crate::{
         sqlstate::SqlState,
         time::Timestamp,
     },
-    catalog::{self, Catalog, Keyspace, SYSTEM_PREFIX, Table},
+    catalog::{self, Catalog, Keyspace, SYSTEM_PREFIX, Sequence, Table},
+    coordinator::{execution::sequences::value_for_backup, state::temporary::drop_schema},
     error::{Error, Result},
     kv::{
         Kv,
@@ -89,7 +90,10 @@ impl Export {
         let snapshot = shard.begin_snapshot();
         let timestamp = snapshot.timestamp();
         kv.control().seal_snapshots().await;
-        let (catalog, catalog_rows) = read_catalog(kv, timestamp).await?;
+        let (mut catalog, mut catalog_rows) = read_catalog(kv, timestamp).await?;
+        if catalog.has_application_sql() {
+            catalog_rows = prepare_for_restore(shard, &mut catalog).await?;
+        }
         // From here on this core's catalog is not older than the snapshot's.
         kv.control().refresh_catalog().await?;
         let topology = router.topology();
@@ -226,6 +230,25 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
         return Err(Error::new(SqlState::CANNOT_CONNECT_NOW, "the cluster has not stored its catalog yet"));
     }
     Ok((catalog::from_rows(rows)?, encoded))
+}
+
+/// Leaves out temporary objects, and lets each sequence begin where it stands now, which is past all of its values in the
+/// snapshot. Gives the rows of that catalog.
+async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog) -> Result<Vec<u8>> {
+    for schema in Vec::from_iter(catalog.temporary_schemas().cloned()) {
+        drop_schema(catalog, &schema)?;
+    }
+    for sequence in Vec::from_iter(catalog.sequences().cloned()) {
+        let initial = value_for_backup(shard, &sequence).await?;
+        // No counter has the new generation, wherever the backup is restored.
+        let generation = sequence.generation.wrapping_add(1);
+        catalog.put_sequence(Sequence { initial, generation, ..Sequence::clone(&sequence) });
+    }
+    let mut rows = catalog::differences(None, catalog)?;
+    rows.sort_unstable();
+    let mut encoded = Vec::new();
+    rows.iter().for_each(|(key, value)| put_row(key, value.as_deref().unwrap_or_default(), &mut encoded));
+    Ok(encoded)
 }
 
 /// Multi-leader tables come first, which keeps them close to the snapshot. Their replicas build indexes from the rows.

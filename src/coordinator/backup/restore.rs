@@ -115,6 +115,9 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     let (kv, clock) = (core.shard.kv(), core.shard.sequencer());
     // An older node would ignore the clock floor.
     kv.router().require_feature(Feature::ClusterBackup)?;
+    if backup.has_application_sql() {
+        kv.router().require_feature(Feature::ApplicationSql)?;
+    }
     let mut transaction = lock(kv).await?;
     check_empty(&mut transaction).await?;
     let has_row_ids = backup.tables_to_back_up().any(|table| table.primary_key.is_none());
@@ -128,6 +131,9 @@ async fn begin(core: &Rc<Core>, backup: &Catalog, timestamp: Timestamp) -> Resul
     }
     let catalog = transaction.catalog_mut()?;
     let restore = catalog.stage_restore(backup, placed)?;
+    if backup.has_application_sql() {
+        catalog.mark_application_sql();
+    }
     if kv.control().clock_may_lag() {
         catalog.raise_clock_floor(floor_millis);
     } else {

@@ -2,14 +2,13 @@
 
 use super::{change_catalog, led_here, running};
 use crate::{
-    base::{ids::Seat, text::Style},
-    catalog::{Catalog, Node, Schema, Table, system_tablet},
-    coordinator::state::{shared::Core, temporary::session_of},
-    error::Result,
-    sql::{
-        access::{Actor, Scope},
-        edit::drop_nodes,
+    base::ids::Seat,
+    catalog::{Catalog, Schema, Table, system_tablet},
+    coordinator::state::{
+        shared::Core,
+        temporary::{drop_schema, session_of},
     },
+    error::Result,
 };
 use std::{
     rc::{Rc, Weak},
@@ -49,9 +48,7 @@ async fn drop_abandoned(core: &Rc<Core>) -> Result<()> {
     change_catalog(core, |catalog| {
         let before = catalog.clone();
         for schema in before.temporary_schemas().filter(|schema| is_abandoned(core, &before, schema)) {
-            let style = &Style::default();
-            let scope = Scope { actor: Actor::administrator(""), database: schema.database, search_path: &[], style };
-            drop_nodes(catalog, scope, &[Node::Object(schema.id.0)], true)?;
+            drop_schema(catalog, schema)?;
         }
         // A permanent table may have lost a default or a trigger.
         for id in catalog.tables_changed_since(&before) {

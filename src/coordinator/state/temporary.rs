@@ -5,8 +5,16 @@
 //! dropped when that has ended, however it ended (`jobs/temporary.rs`).
 
 use crate::{
-    base::ids::{DatabaseId, TableId},
-    catalog::{Catalog, Schema, TEMPORARY_PREFIX},
+    base::{
+        ids::{DatabaseId, TableId},
+        text::Style,
+    },
+    catalog::{Catalog, Node, Schema, TEMPORARY_PREFIX},
+    error::Result,
+    sql::{
+        access::{Actor, Scope},
+        edit::drop_nodes,
+    },
 };
 
 /// The number in a name is the process id times this, plus a random part: process ids are used again after a restart.
@@ -62,4 +70,11 @@ impl Temporary {
 /// The process id of the session that a schema was created for; `None` if it is not temporary.
 pub fn session_of(schema: &Schema) -> Option<i32> {
     i32::try_from(schema.name.strip_prefix(TEMPORARY_PREFIX)?.parse::<u64>().ok()? / VARIANTS).ok()
+}
+
+/// Removes a temporary schema, and all that depends on its objects.
+pub fn drop_schema(catalog: &mut Catalog, schema: &Schema) -> Result<()> {
+    let style = &Style::default();
+    let scope = Scope { actor: Actor::administrator(""), database: schema.database, search_path: &[], style };
+    drop_nodes(catalog, scope, &[Node::Object(schema.id.0)], true).map(drop)
 }

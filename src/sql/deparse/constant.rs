@@ -144,9 +144,7 @@ impl Printer<'_> {
             (Value::Oid(oid), TypeKind::Regtype) => {
                 self.names.catalog.type_of_oid(*oid).map(|it| self.names.declared_type(it))
             }
-            (Value::Oid(oid), TypeKind::Regproc) => {
-                self.names.routine(*oid).or_else(|| system::functions::name_of(*oid))
-            }
+            (Value::Oid(oid), TypeKind::Regproc) => self.names.routine(*oid),
             _ => None,
         };
         let text = name.unwrap_or_else(|| {
