@@ -1,6 +1,7 @@
 //! What operators see of the nodes: their state and metrics here, their logs and trees in `storage.rs`. `statistics.rs` has what
 //! ANALYZE finds out about tables. The values are those of the HTTP API.
 
+mod activity;
 mod statistics;
 mod stop;
 mod storage;

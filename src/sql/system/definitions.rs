@@ -20,6 +20,7 @@ use crate::{
         BindContext,
         access::Actor,
         bind::{stored::Row, view_target},
+        deparse,
         expr::{Context, SessionFacts},
         names::{index_expression, quote},
         plan::statistics::Unknown,
@@ -127,14 +128,12 @@ pub(super) fn expression(
     to: Option<DataType>,
     pretty: bool,
 ) -> Result<String> {
-    let _ = (viewer, row, to, pretty);
-    Ok(stored.text().to_owned())
+    deparse::expression(stored, row, to, viewer.names(), pretty)
 }
 
 /// The query of a view.
 pub fn view(viewer: &Viewer<'_>, view: &View, pretty: bool) -> Result<String> {
-    let _ = (viewer, pretty);
-    Ok(view.query.text().to_owned())
+    deparse::view(view, viewer.names(), pretty)
 }
 
 /// For each column of a view, whether it can be written; none if the view cannot.

@@ -1,5 +1,6 @@
 //! The handlers. Each file is a group of routes, with its part of the OpenAPI document in a JSON file of the same name.
 
+mod activity;
 mod commands;
 mod console;
 mod hot_spots;
@@ -38,6 +39,7 @@ pub(super) fn groups() -> Vec<Group> {
         hot_spots::group(),
         nodes::group(),
         statistics::group(),
+        activity::group(),
         // The API's own description.
         openapi::group(),
     ]
