@@ -9,6 +9,7 @@ mod bad_input;
 mod certificates;
 mod cluster;
 mod cluster_backup;
+mod constraints;
 mod copy_input;
 mod deadlocks;
 mod demo;

@@ -170,6 +170,24 @@ impl Binder<'_> {
     ) -> Result<Logical> {
         let rows = match (query, query.and_then(plain_values)) {
             (None, _) => vec![self.take_row(target, &mut Cells::new(target))?],
+            (_, Some(values)) if values.rows.len() == 1 => {
+                // One row of the tree may stand for many that are parsed later.
+                let mut rows = Vec::new();
+                let (last, input) = self.with_set_calls(|binder| {
+                    rows = binder.insert_rows(target, targets, values, &Namespace::default())?;
+                    Ok(rows.pop().unwrap_or_default())
+                })?;
+                match input {
+                    Some(input) if rows.is_empty() => return Ok(input.projected(last)),
+                    Some(_) => {
+                        return Err(
+                            self.unsupported("a set-returning function in VALUES of several rows", Span::empty())
+                        );
+                    }
+                    None => rows.push(last),
+                }
+                rows
+            }
             (_, Some(values)) => self.insert_rows(target, targets, values, &Namespace::default())?,
             (Some(query), None) => return self.insert_query(target, targets, query),
         };

@@ -1,4 +1,4 @@
-//! UPDATE, DELETE and TRUNCATE.
+//! UPDATE and DELETE.
 
 use super::{
     Binder, Bound, Returning,
@@ -12,7 +12,6 @@ use crate::{
     catalog::{HiddenColumn, Privileges, Table, trigger::TriggerEvent},
     error::Result,
     sql::{
-        define::Define,
         expr::Expr,
         parse::dml::CURRENT_OF,
         plan::{
@@ -219,23 +218,5 @@ impl Binder<'_> {
             return Err(self.unsupported("WHERE CURRENT OF", span).with_hint("Name the row by its primary key."));
         }
         self.condition(tree, "WHERE", scope).map(conjuncts)
-    }
-
-    pub(super) fn truncate(&mut self, truncate: &ast::Truncate) -> Result<Define> {
-        // There are no sequences for RESTART IDENTITY, no foreign keys for CASCADE and no child tables for ONLY.
-        let ast::Truncate { table_names, partitions, table: _, if_exists, identity: _, cascade: _, on_cluster } =
-            truncate;
-        let foreign =
-            [(partitions.is_some(), "PARTITION"), (*if_exists, "IF EXISTS"), (on_cluster.is_some(), "ON CLUSTER")];
-        self.reject_clauses("TRUNCATE", &foreign, Span::empty())?;
-        let mut tables = Vec::with_capacity(table_names.len());
-        for ast::TruncateTableTarget { name, only, has_asterisk } in table_names {
-            let name = self.name(name)?;
-            self.reject_clauses("TRUNCATE", &[(*only && *has_asterisk, "both ONLY and *")], name.span)?;
-            tables.push(self.table(&name, Privileges::TRUNCATE)?.id);
-        }
-        tables.sort_unstable();
-        tables.dedup();
-        Ok(Define::Truncate { tables })
     }
 }

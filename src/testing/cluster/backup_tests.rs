@@ -89,7 +89,7 @@ fn backups_under_faults(seed: u64, faults: u64) -> Vec<Backup> {
         ];
         assert!(scenario.within(START_MAX, &ledger, "the ledger").await, "{:#?}", trace.take());
         let _clients = scenario.start_clients(&Rc::new(Workload::new(env, trace))).await.expect("the tables");
-        let repartitioning = repartition::run(env.clone(), machines.clone(), Random::new(seed, 15), false, true);
+        let repartitioning = repartition::run(env.clone(), machines.clone(), scenario.plan.clone());
         let _tasks = [
             env.spawn(TaskClass::Query, use_ledger(scenario.client(180))),
             env.spawn(TaskClass::Query, faults::reshape(env.clone(), machines.clone(), Random::new(seed, 3))),

@@ -7,7 +7,7 @@
 use super::{
     Pipeline,
     lookup::{Lookup, exactly_as, identity, keys_at_once},
-    rows::{Row, Stage, at_positions, by_position},
+    rows::{Row, Stage, at_positions, by_position, may_show_values},
     triggers::begin_change,
 };
 use crate::{
@@ -18,7 +18,7 @@ use crate::{
         value::Value,
     },
     catalog::{
-        Catalog, Object, Privileges, Table,
+        Catalog, Table,
         constraint::{Deferral, ForeignKey, ReferentialAction},
         show_value,
         trigger::TriggerEvent,
@@ -158,8 +158,7 @@ impl Reference {
 
     /// `Key (a, b)=(1, 2)`, or only `Key` for a role that may not read the table.
     fn shown(execution: &Execution<'_>, table: &Table, positions: &[usize], values: &[Value]) -> String {
-        let catalog = execution.connection.catalog();
-        if !catalog.allows(execution.connection.actor(&catalog).role, Object::Table(table.id), Privileges::SELECT) {
+        if !may_show_values(execution, table) {
             return "Key".to_owned();
         }
         let columns = positions.iter().map(|position| &table.columns[*position]);

@@ -15,7 +15,7 @@ use crate::{
         sqlstate::SqlState,
         value::Value,
     },
-    catalog::{Table, show_value, trigger::TriggerEvent},
+    catalog::{Object, Privileges, Table, show_value, trigger::TriggerEvent},
     coordinator::{
         dml::insert::{count_row, row_id_nearby},
         execution::{
@@ -24,7 +24,13 @@ use crate::{
         },
     },
     error::{Error, Result},
-    sql::plan::write::{RowProgram, TableRules},
+    sql::{
+        bind::write_rules::may_run_statements,
+        plan::{
+            expressions::needs_coordinator,
+            write::{RowProgram, TableRules},
+        },
+    },
     txn::ReadView,
 };
 use std::{collections::BTreeMap, sync::Arc};
@@ -92,10 +98,8 @@ impl Stage {
 
     /// Lets inserts become a bulk load, unless the table's rules may run other statements meanwhile.
     pub fn loading(self, is_allowed: bool) -> Stage {
-        let mut expressions = self.rules.programs().flat_map(|program| &program.expressions);
-        let runs_statements = expressions.any(crate::sql::bind::write_rules::may_run_statements);
+        let runs_statements = self.rules.programs().flat_map(|program| &program.expressions).any(may_run_statements);
         let may_load = is_allowed && !self.triggers.has_before() && !runs_statements;
-        drop(expressions);
         Stage { may_load, ..self }
     }
 
@@ -204,7 +208,7 @@ async fn of_new_rows(
         Err(error) if rows.first().is_some_and(|row| row.line > 0) => error,
         evaluated => return evaluated,
     };
-    if !program.expressions.iter().any(crate::sql::plan::expressions::needs_coordinator) {
+    if !program.expressions.iter().any(needs_coordinator) {
         for row in rows {
             let values = Box::pin(evaluate(execution, program, input(std::slice::from_ref(row)), &pipeline.context));
             values.await.map_err(|error| row.located(error))?;
@@ -236,7 +240,8 @@ async fn complete_new_rows(
             let failed = results.columns.iter().position(|result| matches!(result.value(number), Value::Bool(false)));
             if let Some(name) = failed.map(|place| &names[place]) {
                 let message = format!("new row for relation \"{}\" violates check constraint \"{name}\"", table.name);
-                return Err(violation(SqlState::CHECK_VIOLATION, message, rules, row).with_constraint(name));
+                return Err(violation(execution, Error::new(SqlState::CHECK_VIOLATION, message), rules, row)
+                    .with_constraint(name));
             }
         }
     }
@@ -245,18 +250,26 @@ async fn complete_new_rows(
     };
     let message =
         format!("null value in column \"{}\" of relation \"{}\" violates not-null constraint", column.name, table.name);
-    Err(violation(SqlState::NOT_NULL_VIOLATION, message, rules, row).with_column(&column.name))
+    Err(violation(execution, Error::new(SqlState::NOT_NULL_VIOLATION, message), rules, row).with_column(&column.name))
 }
 
-fn violation(state: SqlState, message: String, rules: &TableRules, row: &Row) -> Error {
-    let error = Error::new(state, message).with_detail(failing_row(&rules.table, &row.new));
-    row.located(error.with_table(&rules.schema, &rules.table.name))
+fn violation(execution: &Execution<'_>, error: Error, rules: &TableRules, row: &Row) -> Error {
+    row.located(with_failing_row(execution, error, &rules.table, row).with_table(&rules.schema, &rules.table.name))
 }
 
-/// The detail of an error about a new row.
-pub fn failing_row(table: &Table, values: &[Value]) -> String {
-    let shown = table.live_columns().map(|(position, column)| show_value(&values[position], column.data_type));
-    format!("Failing row contains ({}).", shown.collect::<Vec<_>>().join(", "))
+/// Whether errors may show the session values of a table. A cascade, a view or a default can reach values that it may not read.
+pub fn may_show_values(execution: &Execution<'_>, table: &Table) -> bool {
+    let catalog = execution.connection.catalog();
+    catalog.allows(execution.connection.actor(&catalog).role, Object::Table(table.id), Privileges::SELECT)
+}
+
+/// Adds a new row to an error as its detail.
+pub fn with_failing_row(execution: &Execution<'_>, error: Error, table: &Table, row: &Row) -> Error {
+    if !may_show_values(execution, table) {
+        return error;
+    }
+    let shown = table.live_columns().map(|(position, column)| show_value(&row.new[position], column.data_type));
+    error.with_detail(format!("Failing row contains ({}).", shown.collect::<Vec<_>>().join(", ")))
 }
 
 async fn add_index_values(

@@ -7,7 +7,7 @@ use super::{
     lookup::row_key,
     output::Origin,
     program::{StatementScope, evaluate_in, input_of, is_true, push_returned, record},
-    rows::{Row, Stage, by_position, failing_row},
+    rows::{Row, Stage, at_positions, by_position, with_failing_row},
     triggers::begin_change,
 };
 use crate::{
@@ -162,7 +162,7 @@ async fn run_change(
             if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete)
             {
                 let results = Box::pin(evaluate_in(execution, program, input_of(program, &rows, shown), scope)).await?;
-                check_views(change, views, &results, &rows)?;
+                check_views(execution, change, views, &results, &rows)?;
             }
             if let Some(program) = &change.returning {
                 push_returned(execution, program, input_of(program, &rows, shown), scope, &mut returned).await?;
@@ -190,12 +190,18 @@ fn stages(execution: &Execution<'_>, pipeline: &Pipeline, change: &Change) -> Ve
     }
 }
 
-fn check_views(change: &Change, views: &[String], results: &Batch, rows: &[Row]) -> Result<()> {
+fn check_views(
+    execution: &Execution<'_>,
+    change: &Change,
+    views: &[String],
+    results: &Batch,
+    rows: &[Row],
+) -> Result<()> {
     for (number, row) in rows.iter().enumerate() {
         if let Some(place) = (0..views.len()).find(|place| !is_true(results, *place, number)) {
             let message = format!("new row violates check option for view \"{}\"", views[place]);
             let error = Error::new(SqlState::WITH_CHECK_OPTION_VIOLATION, message);
-            return Err(error.with_detail(failing_row(&change.rules.table, &row.new)));
+            return Err(with_failing_row(execution, error, &change.rules.table, row));
         }
     }
     Ok(())
@@ -253,7 +259,7 @@ impl RowReader<'_> {
                     }
                     (number, MergeAction::Delete) => (number, None, Vec::new()),
                     (number, MergeAction::Update(assigned)) => {
-                        (number, Some(assigned), super::rows::at_positions(&whole(width + 2), assigned))
+                        (number, Some(assigned), at_positions(&whole(width + 2), assigned))
                     }
                 }
             }
