@@ -114,7 +114,7 @@ impl Form for DataType {
     fn write(&self, to: &mut Writer<'_>) {
         self.kind.write(to);
         self.array.write(to);
-        to.needs().catalog |= self.kind.user_oid().is_some();
+        to.needs().catalog |= self.kind.user_oid().is_some() || self.kind.is_object_name();
         if self.kind != TypeKind::Record {
             return self.modifier.write(to);
         }

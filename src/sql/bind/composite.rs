@@ -192,6 +192,33 @@ impl Binder<'_> {
         Ok(Expr::Array { elements, data_type: DataType { array: true, ..element } })
     }
 
+    /// The operand of a cast. The elements of an array constructor are cast one by one, so they need no common type.
+    pub(super) fn cast_operand(&mut self, tree: &ast::Expr, to: DataType, scope: Scope<'_>) -> Result<Expr> {
+        match tree {
+            ast::Expr::Array(array) if array.named && to.array && !to.is_vector() && to.kind != TypeKind::Record => {
+                let bound = self.descend(|binder| binder.array_as(array, to, scope))?;
+                self.trace_expression(tree, &bound);
+                Ok(bound)
+            }
+            _ => self.expression(tree, scope),
+        }
+    }
+
+    fn array_as(&mut self, array: &ast::Array, to: DataType, scope: Scope<'_>) -> Result<Expr> {
+        let mut bound = Vec::with_capacity(array.elem.len());
+        for element in crate::sql::parse::items(self.source, &array.elem) {
+            let element = element?;
+            let expr = match &*element {
+                ast::Expr::Array(inner) => self.descend(|binder| binder.array_as(inner, to, scope))?,
+                other => self.expression(other, scope)?,
+            };
+            bound.push((expr, element.start()));
+        }
+        let wanted = if bound.iter().any(|(expr, _)| expr.data_type().array) { to } else { to.element() };
+        let elements = bound.into_iter().map(|(expr, span)| self.explicit(expr, wanted, span));
+        Ok(Expr::Array { elements: elements.collect::<Result<_>>()?, data_type: to })
+    }
+
     /// `table.column[i]`, `(row).field` and the like.
     pub(super) fn access(&mut self, root: &ast::Expr, chain: &[ast::AccessExpr], scope: Scope<'_>) -> Result<Expr> {
         let span = root.start();

@@ -22,7 +22,11 @@ use crate::{
         value::{Array, ArrayBuilder, Interval, Value},
     },
     error::{Error, Result},
-    sql::{expr::function::type_name, system::describe},
+    sql::{
+        deparse::Names,
+        expr::function::type_name,
+        system::{describe, resolve::reg_oid},
+    },
 };
 use std::sync::Arc;
 
@@ -148,6 +152,10 @@ fn from_jsonb(text: &str, to: DataType) -> Result<Value> {
 /// From a string: relabelled among strings, else read by the type's input syntax.
 fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Result<Value> {
     let bare = to.with_modifier(-1);
+    if to.array && to.kind.is_object_name() {
+        let texts = DataType::array_of(TypeKind::Text);
+        return convert(&text::parse_with(text, texts, &context.style())?, texts, bare, true, context);
+    }
     if to.array {
         return text::parse_with(text, bare, &context.style());
     }
@@ -160,6 +168,16 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
             text::parse_with(text.trim_end_matches(' '), bare, &context.style())
         }
         TypeKind::Bpchar => Ok(Value::text(text)),
+        kind if kind.is_object_name() => {
+            let session = &context.session;
+            let names = Names {
+                catalog: &session.catalog,
+                database: session.database_id,
+                search_path: &session.search_path,
+                style: &session.style,
+            };
+            reg_oid(names, session.login_name(), kind, text).map(Value::Oid)
+        }
         TypeKind::Int4 if from.kind == TypeKind::Char => Ok(Value::Int4(i32::from(text::char_byte(text) as i8))),
         _ => text::parse_with(text, bare, &context.style()),
     }
@@ -168,7 +186,9 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
 /// The text that a cast to a string type gives: that of clients, except that bool is spelled out and inet always has its mask.
 fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> String {
     match value {
-        Value::Bool(truth) if to.kind != TypeKind::Unknown => truth.to_string(),
+        Value::Bool(truth) if !matches!(to.kind, TypeKind::Unknown | TypeKind::Name | TypeKind::Char) => {
+            truth.to_string()
+        }
         Value::Bytea(_) if from.kind == TypeKind::Inet => to_text(value, DataType::of(TypeKind::Cidr), context),
         _ => to_text(value, from, context),
     }

@@ -224,11 +224,9 @@ fn polymorphic<F: Copy>(candidate: &Signature<F>, inputs: &[DataType]) -> Option
         match element {
             None => element = Some(seen),
             Some(known) if known == seen => {}
-            // An element of a narrower type widens to the array's.
+            // Arrays and elements widen to each other, as for `anycompatible`.
             Some(known) if cast::is_implicit(seen, known) => {}
-            Some(known) if cast::is_implicit(known, seen) && candidate.slot(i) == Slot::AnyArray => {
-                element = Some(seen)
-            }
+            Some(known) if cast::is_implicit(known, seen) => element = Some(seen),
             Some(_) => return None,
         }
     }
@@ -377,8 +375,7 @@ fn wider(current: DataType, next: DataType) -> Option<DataType> {
         return None;
     }
     let to_next = cast::is_implicit(current, next) && !cast::is_implicit(next, current);
-    let better =
-        !cast::is_preferred(current) && (to_next || (cast::is_preferred(next) && cast::is_implicit(current, next)));
+    let better = !cast::is_preferred(current) && to_next;
     Some(bare(if better { next } else { current }))
 }
 
@@ -539,7 +536,7 @@ mod tests {
             ("unknown unknown", Some("text")),
             ("int4 text", None),
             ("int4 numeric float8", Some("float8")),
-            ("varchar text", Some("text")),
+            ("varchar text", Some("varchar")),
             ("date timestamp", Some("timestamp")),
         ] {
             assert_eq!(common_type(&types(list)), expected.map(parse), "{list}");

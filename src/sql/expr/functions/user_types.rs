@@ -12,7 +12,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         evaluate::elements::CHECK_ELEMENTS,
-        kinds::ARRAY,
+        kinds::{ANY, ARRAY, TEXT},
         registry::{Entry, internal, scalar},
         resolve::Slot,
     },
@@ -26,6 +26,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     scalar("enum_last", &[ENUM], ENUM, |call, _| end_label(call, false)).nullable().stable().reads_catalog(),
     scalar("enum_range", &[ENUM], ARRAY, |call, _| range(call, &[])).nullable().stable().reads_catalog(),
     scalar("enum_range", &[ENUM, ENUM], ARRAY, range).nullable().stable().reads_catalog(),
+    scalar("pg_collation_for", &[ANY], TEXT, collation_for).nullable().stable(),
     internal("row_field", row_field),
     internal("with_row_field", with_row_field).nullable(),
     // Unlike IS NULL, it is false for a row of NULLs.
@@ -98,6 +99,16 @@ fn domain_violation(domain: &str, constraint: Option<&str>) -> Error {
         }
     };
     error.with_data_type(domain)
+}
+
+fn collation_for(call: &Call<'_>, _: &[Value]) -> Result<Value> {
+    let data_type = call.types.first().copied().unwrap_or(call.result);
+    if !data_type.kind.is_collatable() {
+        let message = format!("collations are not supported by type {}", data_type.bare());
+        return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+    }
+    let implied = if data_type.kind == TypeKind::Name { Collation::C } else { Collation::DEFAULT };
+    Ok(Value::text(crate::sql::names::quote(data_type.collation().unwrap_or(implied).name())))
 }
 
 /// `name[index]`, which counts from 0 in the 64 bytes of a name.
