@@ -1,22 +1,38 @@
-//! Rows from the entries of an index alone: the columns are in its keys.
+//! Rows from the entries of an index alone: the columns are in its keys, or in its values if it has INCLUDE columns.
 
 use crate::{
-    base::{batch::Batch, ids::IndexId, key},
+    base::{batch::Batch, ids::IndexId, key, row::RowReader, value::Value},
+    catalog::Table,
     error::{Error, Result},
     sql::{
         plan::Scan,
         spans::{KeyColumn, key_columns},
     },
 };
+use std::sync::Arc;
+
+/// Encoded key columns, and where in the output each one goes.
+type Parts = Vec<(KeyColumn, Vec<usize>)>;
 
 /// See the module.
 pub struct Covered {
-    /// The columns of a key, and where in the output each one goes.
-    parts: Vec<(KeyColumn, Vec<usize>)>,
+    key: Parts,
+    /// `None` if no value is read.
+    value: Option<EntryValue>,
+}
+
+/// What is read of the value of an entry.
+struct EntryValue {
+    table: Arc<Table>,
+    index: IndexId,
+    /// The primary key, which only a unique index has there.
+    primary: Parts,
+    /// The place among the INCLUDE columns, and that in the output.
+    included: Vec<(usize, usize)>,
 }
 
 impl Covered {
-    /// For a scan whose columns are all in the keys of its index.
+    /// For a scan whose columns are all in the entries of its index.
     pub fn new(scan: &Scan) -> Result<Covered> {
         let lacking = || Error::internal("an index lacks a column that is read from it");
         let index = scan.table.index(scan.index).ok_or_else(lacking)?;
@@ -25,36 +41,74 @@ impl Covered {
             // Its keys do not hold the value of that column.
             stored.fill(usize::MAX);
         }
-        let mut columns = key_columns(&scan.table, scan.index)?;
-        if !index.unique {
-            stored.extend(scan.table.key_positions());
-            columns.extend(key_columns(&scan.table, IndexId::PRIMARY)?);
-        }
-        let mut parts: Vec<(KeyColumn, Vec<usize>)> = columns.into_iter().map(|column| (column, Vec::new())).collect();
+        let own = stored.len();
+        stored.extend(scan.table.key_positions());
+        let columns =
+            key_columns(&scan.table, scan.index)?.into_iter().chain(key_columns(&scan.table, IndexId::PRIMARY)?);
+        let (mut key, mut included): (Parts, _) = (columns.map(|column| (column, Vec::new())).collect(), Vec::new());
         for (place, column) in scan.columns.iter().enumerate() {
+            // First, because a key may not give its value back exactly.
+            if let Some(of_value) = index.include.iter().position(|id| usize::from(id.0) == *column) {
+                included.push((of_value, place));
+                continue;
+            }
             let of_key = stored.iter().position(|stored| stored == column).ok_or_else(lacking)?;
-            parts.get_mut(of_key).ok_or_else(lacking)?.1.push(place);
+            key.get_mut(of_key).ok_or_else(lacking)?.1.push(place);
         }
-        // What comes behind the last column that is read need not be decoded.
-        let read = parts.iter().rposition(|(_, places)| !places.is_empty()).map_or(0, |last| last + 1);
-        parts.truncate(read);
-        Ok(Covered { parts })
+        let primary = if index.unique { trimmed(key.split_off(own)) } else { Vec::new() };
+        let is_read = !primary.is_empty() || !included.is_empty();
+        let value = is_read.then(|| EntryValue { table: scan.table.clone(), index: scan.index, primary, included });
+        Ok(Covered { key: trimmed(key), value })
     }
 
     /// Adds the row of an entry.
-    pub fn push(&self, entry: &[u8], batch: &mut Batch) -> Result<()> {
-        let Some((_, _, _, mut rest)) = key::split(entry) else {
+    pub fn push(&self, entry: &[u8], value: &[u8], batch: &mut Batch) -> Result<()> {
+        let Some((_, _, _, columns)) = key::split(entry) else {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
-        for (column, places) in &self.parts {
-            let value = key::decode_value(&mut rest, column.data_type, column.descending)?;
-            for &place in places {
-                if let Some(column) = batch.columns.get_mut(place) {
-                    column.push(value.clone());
-                }
-            }
+        decode(&self.key, columns, batch)?;
+        if let Some(wanted) = &self.value {
+            wanted.decode(value, batch)?;
         }
         batch.rows += 1;
         Ok(())
     }
+}
+
+impl EntryValue {
+    fn decode(&self, value: &[u8], batch: &mut Batch) -> Result<()> {
+        decode(&self.primary, value, batch)?;
+        let Some(index) = self.table.index(self.index).filter(|_| !self.included.is_empty()) else { return Ok(()) };
+        let start = if index.unique { self.table.entry_row_key(index, value).len() } else { 0 };
+        let row = RowReader::new(&value[start..])?;
+        for &(of_value, place) in &self.included {
+            let data_type = self.table.columns[usize::from(index.include[of_value].0)].data_type;
+            batch.columns[place].push(row.get(of_value, data_type)?.unwrap_or(Value::Null));
+        }
+        Ok(())
+    }
+}
+
+/// What comes behind the last column that is read need not be decoded.
+fn trimmed(mut parts: Parts) -> Parts {
+    parts.truncate(parts.iter().rposition(|(_, places)| !places.is_empty()).map_or(0, |last| last + 1));
+    parts
+}
+
+#[inline]
+fn decode(parts: &Parts, mut bytes: &[u8], batch: &mut Batch) -> Result<()> {
+    for (column, places) in parts {
+        if places.is_empty() {
+            let rest = key::skip_value(bytes, column.data_type, column.descending);
+            bytes = rest.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
+            continue;
+        }
+        let value = key::decode_value(&mut bytes, column.data_type, column.descending)?;
+        for &place in places {
+            if let Some(column) = batch.columns.get_mut(place) {
+                column.push(value.clone());
+            }
+        }
+    }
+    Ok(())
 }

@@ -9,7 +9,7 @@ use crate::{
         position::Intervals,
     },
     catalog::{Partitioner, Table},
-    error::Result,
+    error::{Error, Result},
     sql::{
         expr::Context,
         plan::{Bound as PlanBound, Scan},
@@ -93,7 +93,8 @@ fn placing_columns(table: &Table, index: IndexId, columns: &[KeyColumn]) -> Opti
 /// The primary key's bytes behind the columns of a non-unique index entry (or of a unique one with a NULL).
 pub fn primary_key_of_entry<'k>(table: &Table, index: IndexId, mut columns: &'k [u8]) -> Result<&'k [u8]> {
     for column in key_columns(table, index)? {
-        key::decode_value(&mut columns, column.data_type, column.descending)?;
+        let rest = key::skip_value(columns, column.data_type, column.descending);
+        columns = rest.ok_or_else(|| Error::corrupt("an index entry cannot be decoded"))?;
     }
     Ok(columns)
 }

@@ -78,7 +78,7 @@ pub fn check_room(times: usize, count: usize, context: &Context) -> Result<()> {
 /// All combinations of values that the bounds allow, in key order; `None` if there is none.
 pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<Option<Vec<Span>>> {
     let mut spans = vec![Span { equal: Vec::new(), next: None }];
-    for (bound, column) in bounds.iter().zip(columns) {
+    for (place, (bound, column)) in bounds.iter().zip(columns).enumerate() {
         match bound {
             PlanBound::Equal(expression) => {
                 let Some(bytes) = encode(expression, column, context)?.value() else { return Ok(None) };
@@ -103,13 +103,29 @@ pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> 
                 spans = spans.iter().flat_map(|span| values.iter().map(move |bytes| with(span, bytes))).collect();
             }
             PlanBound::Range { low, high } => {
-                let Some(next) = range_of(low, high, column, context)? else { return Ok(None) };
+                let Some(mut next) = range_of(low, high, column, context)? else { return Ok(None) };
+                refine(&mut next, &bounds[place + 1..], &columns[place + 1..], context)?;
                 spans.iter_mut().for_each(|span| span.next = Some(next.clone()));
                 break;
             }
         }
     }
     Ok((!spans.is_empty()).then_some(spans))
+}
+
+/// Ranges behind a range come from a comparison of rows. Each continues an inclusive limit of the one before with a value of the
+/// next column, which has the same direction.
+fn refine((start, end): &mut Range, further: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<()> {
+    for (limit, is_start) in [(start, true), (end, false)] {
+        let Bound::Included(bytes) = limit else { continue };
+        for (bound, column) in further.iter().zip(columns) {
+            let PlanBound::Range { low, high } = bound else { break };
+            let Some((value, _)) = (if is_start != column.descending { low } else { high }) else { break };
+            let Some(more) = encode(value, column, context)?.value() else { break };
+            bytes.extend(more);
+        }
+    }
+    Ok(())
 }
 
 /// One end of a range in the plan.

@@ -23,7 +23,7 @@ impl Binder<'_> {
         let (name, span) = located(&tree.name);
         let (crdt, serial) = (modes::crdt_type(&tree.data_type), self.serial_type(&tree.data_type, span)?);
         let declared = match crdt.map(|kind| kind.data_type()).or(serial) {
-            Some(data_type) => self.collated(data_type.into(), tree.collation.as_ref())?,
+            Some(data_type) => self.with_column_collation(data_type.into(), tree.collation.as_ref())?,
             None => self.column_type(&tree.data_type, tree.collation.as_ref(), span)?,
         };
         check_storable(&name, declared.data_type).map_err(|error| self.at(error, span))?;
@@ -59,10 +59,16 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<DeclaredType> {
         let behind = if span.start.line == 0 { span } else { self.behind(span) };
-        self.collated(self.declared_type(tree).map_err(|error| self.at(error, behind))?, collation)
+        let declared = self.declared_type(tree).map_err(|error| self.at(error, behind))?;
+        crate::sql::types::require_usage(self.context.catalog, self.context.actor.role, declared)?;
+        self.with_column_collation(declared, collation)
     }
 
-    fn collated(&self, declared: DeclaredType, collation: Option<&ast::ObjectName>) -> Result<DeclaredType> {
+    fn with_column_collation(
+        &self,
+        declared: DeclaredType,
+        collation: Option<&ast::ObjectName>,
+    ) -> Result<DeclaredType> {
         let Some(collation) = collation else { return Ok(declared) };
         Ok(DeclaredType { data_type: self.with_collation(declared.data_type, collation)?, ..declared })
     }

@@ -4,15 +4,14 @@
 use super::{
     candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, range},
     cost, estimate,
+    expression_index::{self, IndexView, Predicate},
     field_index::field_candidates,
     order::{KeyPart, Order, key_parts},
+    row_bounds::row_limits,
 };
 use crate::{
-    base::{
-        ids::IndexId,
-        types::{DataType, TypeKind},
-    },
-    catalog::Table,
+    base::ids::IndexId,
+    catalog::{Index, Table},
     sql::{
         expr::Expr,
         plan::{
@@ -107,7 +106,9 @@ impl Question<'_> {
     /// The cheapest way. Nothing beats the whole primary key, so what else there is need not be looked at then.
     fn best(&mut self, candidates: &[Candidate<'_>]) -> Way {
         let primary = self.table.primary_key.as_ref().map(|_| key_parts(self.table, IndexId::PRIMARY));
-        let by_key = |question: &Self, parts: &[KeyPart]| question.way(IndexId::PRIMARY, parts, true, candidates);
+        let by_key = |question: &Self, parts: &[KeyPart]| {
+            question.way(IndexId::PRIMARY, parts, true, candidates, &Predicate::default())
+        };
         if let Some(parts) = &primary {
             let way = by_key(self, parts);
             if way.access.point {
@@ -115,17 +116,28 @@ impl Question<'_> {
             }
         }
         self.kept = (self.all * estimate::selectivity(self.filter, self.table, self.columns, self.known)).max(1.0);
-        let mut best = self.way(IndexId::PRIMARY, &[], false, candidates);
+        let mut best = self.way(IndexId::PRIMARY, &[], false, candidates, &Predicate::default());
         let mut consider = |way: Way| {
             if way.total < best.total {
                 best = way;
             }
         };
         primary.iter().for_each(|parts| consider(by_key(self, parts)));
-        for index in self.table.indexes.iter().filter(|index| self.known.is_filled(index)) {
-            consider(self.way(index.id, &key_parts(self.table, index.id), index.unique, candidates));
+        for index in self.table.indexes.iter().filter(|index| index.is_readable() && self.known.is_filled(index)) {
+            self.way_through(index, candidates).into_iter().for_each(&mut consider);
         }
         best
+    }
+
+    /// `None` for a partial index that may lack wanted rows.
+    fn way_through(&self, index: &Index, plain: &[Candidate<'_>]) -> Option<Way> {
+        let parts = key_parts(self.table, index.id);
+        if index.is_plain() {
+            return Some(self.way(index.id, &parts, index.unique, plain, &Predicate::default()));
+        }
+        let IndexView { filter, columns, predicate } =
+            expression_index::view(self.table, index, self.filter, self.columns, self.known)?;
+        Some(self.way(index.id, &parts, index.unique, &candidates(&filter, &columns), &predicate))
     }
 
     /// The tablets that a way has to visit, unless it reads one row by its primary key.
@@ -161,16 +173,27 @@ impl Question<'_> {
     }
 
     /// The way through an index, with the bounds that the candidates make on a prefix of its columns.
-    fn way(&self, index: IndexId, parts: &[KeyPart], unique: bool, candidates: &[Candidate<'_>]) -> Way {
+    fn way(
+        &self,
+        index: IndexId,
+        parts: &[KeyPart],
+        unique: bool,
+        candidates: &[Candidate<'_>],
+        predicate: &Predicate,
+    ) -> Way {
         let own = parts.iter().filter(|part| part.own).count();
-        let Prefix { bounds, from, whole, seeks } = self.prefix(&parts[..own], candidates);
+        let mut prefix = self.prefix(&parts[..own], candidates);
+        let further = self.add_row_limits(&mut prefix, &parts[..own]);
+        let Prefix { mut bounds, mut from, mut whole, seeks } = prefix;
+        add_new(&mut from, &predicate.implying);
+        add_new(&mut whole, &predicate.redundant);
         let equals = bounds.iter().filter(|bound| matches!(bound, Bound::Equal(_))).count();
         let is_whole = own > 0 && equals == own;
         let bounded: Vec<Expr> = from.iter().filter_map(|&conjunct| self.filter.get(conjunct).cloned()).collect();
         let selectivity = estimate::selectivity(&bounded, self.table, self.columns, self.known);
         let found = if is_whole && unique { 1.0 } else { (self.all * selectivity).max(1.0) };
         let is_primary = index == IndexId::PRIMARY;
-        let covered = !is_primary && self.is_covered(parts, &whole);
+        let covered = !is_primary && self.is_covered(index, parts, &whole);
         let checks = (self.filter.len() - whole.len()) as f64 * cost::CHECK;
         let is_global = self.table.is_placed_by_own_columns(index);
         let per_row = match (is_primary, covered) {
@@ -193,8 +216,23 @@ impl Question<'_> {
         };
         let point = is_whole && is_primary;
         let targets = if point { Targets::PartitionOf(equal_values(&bounds)) } else { Targets::All };
+        bounds.extend(further);
         let access = Access { index, bounds, filter: Vec::new(), targets, point, in_order, covered, rows, cost };
         Way { access, whole, total }
+    }
+
+    /// Limits the first column without an equality by comparisons of rows. Gives the ranges that refine those limits.
+    fn add_row_limits(&self, prefix: &mut Prefix, parts: &[KeyPart]) -> Vec<Bound> {
+        let fixed = prefix.bounds.iter().take_while(|bound| !matches!(bound, Bound::Range { .. })).count();
+        let limits = row_limits(self.filter, self.columns, &parts[fixed..]);
+        if limits.is_empty() {
+            return Vec::new();
+        }
+        let mut ranges = prefix.bounds.split_off(fixed);
+        prefix.from.extend(limits.iter().filter(|limit| limit.apply(&mut ranges)).map(|limit| limit.conjunct));
+        let further = ranges.split_off(1);
+        prefix.bounds.extend(ranges);
+        further
     }
 
     fn prefix(&self, parts: &[KeyPart], candidates: &[Candidate<'_>]) -> Prefix {
@@ -204,8 +242,10 @@ impl Question<'_> {
             if parts[..place].iter().any(|before| before.column == part.column) {
                 break;
             }
-            // Behind the table's columns are its indexed fields.
-            let data_type = self.table.columns.get(part.column).map_or(DataType::of(TypeKind::Text), |it| it.data_type);
+            let data_type = part.data_type;
+            if !data_type.has_ordered_keys() {
+                break;
+            }
             if let Some(Served { bound, from, whole, seeks }) = equality(part.column, data_type, candidates) {
                 // Lists multiply: what would become too many seeks stays in the filter.
                 let lists = !matches!(bound, Bound::Equal(_)) && prefix.seeks > 1.0;
@@ -219,7 +259,9 @@ impl Question<'_> {
                 prefix.whole.extend(whole);
                 continue;
             }
-            if let Some(Served { bound, from, whole, .. }) = range(part.column, data_type, candidates) {
+            if let Some(Served { bound, from, whole, .. }) =
+                range(part.column, data_type, candidates).filter(|_| part.is_ordered())
+            {
                 prefix.bounds.push(bound);
                 prefix.from.extend(from);
                 prefix.whole.extend(whole);
@@ -229,15 +271,21 @@ impl Question<'_> {
         prefix
     }
 
-    /// Whether all that is read is in the keys of the index, in a form that gives the value back as it was.
-    fn is_covered(&self, parts: &[KeyPart], whole: &[usize]) -> bool {
+    /// Whether all that is read is in the entries of the index, in a form that gives the value back as it was.
+    fn is_covered(&self, index: IndexId, parts: &[KeyPart], whole: &[usize]) -> bool {
         let Some(read) = self.wanted.read else { return false };
         let left = self.filter.iter().enumerate().filter(|(conjunct, _)| !whole.contains(conjunct));
         let mut needed = read.clone();
         left.for_each(|(_, part)| needed.extend(columns_of(part)));
+        let included = self.table.index(index).map_or(&[][..], |index| &index.include);
+        let is_included = |stored: usize| included.iter().any(|column| usize::from(column.0) == stored);
+        // The value of a unique entry has the primary key too. Nodes that know no INCLUDE do not read it there.
+        let primary = if included.is_empty() { Vec::new() } else { key_parts(self.table, IndexId::PRIMARY) };
         needed.iter().all(|&position| {
             let stored = self.columns.get(position);
-            stored.is_some_and(|stored| parts.iter().any(|part| part.column == *stored && part.readable))
+            stored.is_some_and(|&stored| {
+                is_included(stored) || parts.iter().chain(&primary).any(|part| part.column == stored && part.readable)
+            })
         })
     }
 }
@@ -248,4 +296,12 @@ fn equal_values(bounds: &[Bound]) -> Vec<Expr> {
         _ => None,
     });
     values.collect()
+}
+
+fn add_new(conjuncts: &mut Vec<usize>, more: &[usize]) {
+    for conjunct in more {
+        if !conjuncts.contains(conjunct) {
+            conjuncts.push(*conjunct);
+        }
+    }
 }

@@ -5,8 +5,11 @@
 
 use super::field_index::virtual_column;
 use crate::{
-    base::{ids::IndexId, types::TypeKind},
-    catalog::Table,
+    base::{
+        ids::IndexId,
+        types::{DataType, TypeKind},
+    },
+    catalog::{IndexColumn, Table},
     sql::{
         expr::Expr,
         plan::{Bound, SortKey},
@@ -43,6 +46,14 @@ pub struct KeyPart {
     pub own: bool,
     /// The key gives the value back exactly as it was.
     pub readable: bool,
+    pub data_type: DataType,
+}
+
+impl KeyPart {
+    /// Whether its keys are in the order of its comparisons. They are in byte order whatever the collation.
+    pub fn is_ordered(&self) -> bool {
+        self.data_type.has_ordered_keys() && self.data_type.collation().is_none_or(|it| it.locale().is_none())
+    }
 }
 
 /// The columns of the keys of an index, in order: its own, and behind those of an index that is not unique the primary key.
@@ -51,17 +62,28 @@ pub fn key_parts(table: &Table, index: IndexId) -> Vec<KeyPart> {
         let described = table.columns.get(column)?;
         let not_null = described.not_null || table.key_positions().any(|key| key == column);
         let readable = is_readable(described.data_type.kind) && !described.data_type.array;
-        Some(KeyPart { column, descending, nulls_first, not_null, own, readable })
+        Some(KeyPart { column, descending, nulls_first, not_null, own, readable, data_type: described.data_type })
     };
     let primary = |own: bool| table.key_positions().filter_map(move |column| part(column, false, false, own));
     match table.index(index) {
         None => primary(true).collect(),
         Some(index) => {
-            let own = index.columns.iter();
-            let own = own.filter_map(|of| part(usize::from(of.column.0), of.descending, of.nulls_first, true));
-            let own = own.map(|part| match virtual_column(table, index) {
-                Some(column) => KeyPart { column, not_null: false, readable: false, ..part },
-                None => part,
+            let own = index.columns.iter().filter_map(|of| {
+                let IndexColumn { column, descending, nulls_first } = *of;
+                let (column, data_type) = match virtual_column(table, index) {
+                    Some(column) => (column, DataType::of(TypeKind::Text)),
+                    None if of.expression().is_some() => (usize::from(column.0), table.key_type(index, of)),
+                    None => return part(usize::from(column.0), descending, nulls_first, true),
+                };
+                Some(KeyPart {
+                    column,
+                    descending,
+                    nulls_first,
+                    not_null: false,
+                    own: true,
+                    readable: false,
+                    data_type,
+                })
             });
             if index.unique { own.collect() } else { own.chain(primary(false)).collect() }
         }
@@ -90,7 +112,7 @@ impl Order<'_> {
             if single(part.column) {
                 continue;
             }
-            if part.column != key.column {
+            if part.column != key.column || !part.is_ordered() {
                 return None;
             }
             let turned = part.descending != key.descending;

@@ -1,6 +1,6 @@
 //! The rows of SHOW DATABASES, SHOW TABLES and SHOW CREATE TABLE.
 
-use super::{constraints, relations};
+use super::definitions::{self, TableDefinition};
 use crate::{
     base::{
         ids::DatabaseId,
@@ -9,7 +9,9 @@ use crate::{
         sqlstate::SqlState,
         text,
     },
-    catalog::{Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table},
+    catalog::{
+        Catalog, Engine, Keyspace, Partitioner, Replication, ReplicationMode, SQL_KEYSPACE, Schema, Table, TableKind,
+    },
     error::{Error, Result},
     sql::{names::quote, utility::Listing},
 };
@@ -40,9 +42,9 @@ pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Resul
         Listing::CreateTable(id) => {
             let row = catalog.table(*id).and_then(|table| {
                 let (schema, keyspace) = (catalog.schema(table.schema)?, catalog.keyspace(table.keyspace)?);
-                Some(vec![table.name.clone(), definition(schema, table, keyspace)])
+                Some(definition(catalog, schema, table, keyspace).map(|text| vec![table.name.clone(), text]))
             });
-            vec![row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, "the table has been dropped"))?]
+            vec![row.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, "the table has been dropped"))??]
         }
     };
     rows.sort();
@@ -50,23 +52,16 @@ pub fn rows(listing: &Listing, catalog: &Catalog, database: DatabaseId) -> Resul
 }
 
 /// The statements that create the table and its indexes.
-fn definition(schema: &Schema, table: &Table, keyspace: &Keyspace) -> String {
-    let columns = table.live_columns().map(|(_, column)| {
-        let not_null = if column.not_null { " NOT NULL" } else { "" };
-        // Operators such as AND and IS need the parentheses here, and the stored text may lack them.
-        let default = column.default.as_ref().map(|it| it.text()).map(|default| match default.contains(' ') {
-            true => format!(" DEFAULT ({default})"),
-            false => format!(" DEFAULT {default}"),
-        });
-        let data_type = column.crdt.map_or_else(|| column.data_type.name().to_string(), |kind| kind.name().into());
-        format!("\n    {} {data_type}{not_null}{}", quote(&column.name), default.unwrap_or_default())
-    });
-    let keys = constraints::keys(table).into_iter().map(|key| {
-        let kind = if key.primary { "PRIMARY KEY" } else { "UNIQUE" };
-        format!("\n    CONSTRAINT {} {kind} ({})", quote(&key.name), column_list(table, key.columns.into_iter()))
-    });
-    let items: Vec<String> = columns.chain(keys).collect();
-    let mut text = format!("CREATE TABLE {}.{} ({}\n)", quote(&schema.name), quote(&table.name), items.join(","));
+fn definition(catalog: &Catalog, schema: &Schema, table: &Table, keyspace: &Keyspace) -> Result<String> {
+    let TableDefinition { items, indexes } = definitions::table(catalog, schema.database, table)?;
+    let items: Vec<String> = items.iter().map(|item| format!("\n    {item}")).collect();
+    let kind = match table.kind {
+        TableKind::Temporary => "TEMPORARY TABLE",
+        _ if table.unlogged => "UNLOGGED TABLE",
+        _ => "TABLE",
+    };
+    let schema = if table.kind == TableKind::Temporary { "pg_temp".to_owned() } else { quote(&schema.name) };
+    let mut text = format!("CREATE {kind} {schema}.{} ({}\n)", quote(&table.name), items.join(","));
     let is_range = keyspace.partitioner().is_ordered();
     if is_range || table.partition_columns.is_some() {
         let strategy = if is_range { "RANGE" } else { "HASH" };
@@ -76,15 +71,12 @@ fn definition(schema: &Schema, table: &Table, keyspace: &Keyspace) -> String {
     if !options.is_empty() {
         text.push_str(&format!(" WITH ({})", options.join(", ")));
     }
-    let indexes = table.indexes.iter().filter(|index| !index.constraint);
-    for index in indexes.filter_map(|index| relations::definition_of(schema, table, index.oid)) {
-        text.push_str(&format!(";\n{index}"));
-    }
-    text + ";"
+    indexes.iter().for_each(|index| text.push_str(&format!(";\n{index}")));
+    Ok(text + ";")
 }
 
 fn column_list(table: &Table, positions: impl Iterator<Item = usize>) -> String {
-    positions.map(|position| relations::column_name(table, position)).collect::<Vec<_>>().join(", ")
+    positions.map(|position| quote(&table.columns[position].name)).collect::<Vec<_>>().join(", ")
 }
 
 /// The options that are not implied. The number of partitions and the bounds are the current ones.
@@ -107,6 +99,7 @@ fn options(table: &Table, keyspace: &Keyspace) -> Vec<String> {
         Engine::Lsm => {}
         Engine::Memory => options.push("engine = 'memory'".into()),
     }
+    options.extend(table.parameters.iter().map(|parameter| parameter.replacen('=', " = ", 1)));
     options
 }
 

@@ -1,0 +1,72 @@
+//! Partial indexes and indexes on expressions.
+//!
+//! For choosing bounds, each key expression counts as one more column of the scan, which takes the expression's place in the
+//! filter. No row has that column, so it never serves an order or a covered scan.
+
+use super::{
+    folded,
+    implication::{implies, is_equivalent},
+};
+use crate::{
+    base::fiber,
+    catalog::{Index, IndexColumn, Table},
+    sql::{
+        expr::Expr,
+        plan::{
+            expressions::{column, conjuncts, is_free_of_columns, move_columns},
+            statistics::Statistics,
+        },
+    },
+};
+
+/// The filter of a scan as one index sees it.
+pub struct IndexView {
+    /// The same conjuncts, over `columns`.
+    pub filter: Vec<Expr>,
+    /// The scan's columns, then the numbers of the key expressions.
+    pub columns: Vec<usize>,
+    pub predicate: Predicate,
+}
+
+/// How a filter relates to the predicate of an index, by the numbers of its conjuncts.
+#[derive(Default)]
+pub struct Predicate {
+    /// Those that imply the predicate.
+    pub implying: Vec<usize>,
+    /// Those that hold for every entry.
+    pub redundant: Vec<usize>,
+}
+
+/// `None` if the index may lack rows for which `filter` (over `columns`) holds.
+pub fn view(
+    table: &Table,
+    index: &Index,
+    filter: &[Expr],
+    columns: &[usize],
+    known: &dyn Statistics,
+) -> Option<IndexView> {
+    if filter.is_empty() && index.predicate.is_some() {
+        return None;
+    }
+    // A column that the scan does not read gets a position that nothing in the filter has.
+    let place = |stored: usize| columns.iter().position(|&it| it == stored).unwrap_or(usize::MAX - stored);
+    let mut keys: Vec<Expr> = known.index_sql(table, index)?.into_iter().map(folded).collect();
+    keys.iter_mut().for_each(|key| move_columns(key, &place));
+    let mut predicate = Predicate::default();
+    for wanted in keys.split_off(index.expressions.len()).into_iter().flat_map(conjuncts) {
+        predicate.implying.push(filter.iter().position(|given| implies(given, &wanted))?);
+        predicate.redundant.extend((0..filter.len()).filter(|&conjunct| is_equivalent(&filter[conjunct], &wanted)));
+    }
+    let mut filter = filter.to_vec();
+    filter.iter_mut().for_each(|part| replace_keys(part, &keys, columns.len()));
+    let computed = (0..keys.len()).map(|place| usize::from(IndexColumn::expression_id(place).0));
+    Some(IndexView { filter, columns: columns.iter().copied().chain(computed).collect(), predicate })
+}
+
+/// Puts column `first + n` in the place of key `n`.
+fn replace_keys(expr: &mut Expr, keys: &[Expr], first: usize) {
+    match keys.iter().position(|key| key.is_same(expr) && !is_free_of_columns(key)) {
+        Some(place) => *expr = column(first + place, expr.data_type()),
+        None => expr.children_mut().into_iter().for_each(|child| fiber::recurse(|| replace_keys(child, keys, first))),
+    }
+}
