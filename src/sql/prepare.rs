@@ -18,7 +18,7 @@ use super::{
 };
 use crate::{
     base::types::{DataType, TypeKind},
-    catalog::{Catalog, Index, Table, TableStatistics},
+    catalog::{Index, Table, TableStatistics},
     error::{Error, Result},
 };
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
     let BoundStatement { mut bound, parameters, mut subplans, dependencies, reads_sizes, needs } =
         bind::statement(parsed, bind, parameter_types)?;
     parsed.with_stack(|| {
-        let known = &WithCatalog { statistics: bind.statistics, catalog: bind.catalog };
+        let known = &WithCatalog(bind);
         optimize::join_existence(bound.plan_mut(), &mut subplans, known);
         let plan = |bound: BoundSubplan| {
             let (plan, estimate) = optimize::query(bound.plan, known);
@@ -49,7 +49,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
 
 /// The physical plan of a query that is no statement of its own.
 pub(super) fn plan_query(plan: Logical, bind: &BindContext<'_>) -> Node {
-    optimize::query(plan, &WithCatalog { statistics: bind.statistics, catalog: bind.catalog }).0
+    optimize::query(plan, &WithCatalog(bind)).0
 }
 
 /// Whether it is a query, a change of rows or a COPY.
@@ -61,31 +61,32 @@ fn touches_rows(bound: &Bound) -> bool {
     }
 }
 
-/// Adds to statistics what the catalog says about partitioning.
-struct WithCatalog<'a> {
-    statistics: &'a dyn Statistics,
-    catalog: &'a Catalog,
-}
+/// Adds to statistics what the catalog says about partitioning and indexes.
+struct WithCatalog<'a>(&'a BindContext<'a>);
 
 impl Statistics for WithCatalog<'_> {
     fn rows(&self, table: &Table) -> Option<f64> {
-        self.statistics.rows(table)
+        self.0.statistics.rows(table)
     }
 
     fn analyzed(&self, table: &Table) -> Option<&TableStatistics> {
-        self.statistics.analyzed(table)
+        self.0.statistics.analyzed(table)
     }
 
     fn cores(&self) -> usize {
-        self.statistics.cores()
+        self.0.statistics.cores()
     }
 
     fn is_filled(&self, index: &Index) -> bool {
-        self.statistics.is_filled(index)
+        self.0.statistics.is_filled(index)
+    }
+
+    fn index_sql(&self, table: &Table, index: &Index) -> Option<Vec<Expr>> {
+        bind::new_values::index_sql(table, index, self.0).ok()
     }
 
     fn is_range_partitioned(&self, table: &Table) -> bool {
-        self.catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
+        self.0.catalog.keyspace(table.keyspace).is_some_and(|keyspace| keyspace.partitioner().is_ordered())
     }
 }
 

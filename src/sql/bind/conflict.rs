@@ -13,14 +13,14 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::Expr,
-        optimize::folded,
+        optimize::{folded, implication::implies},
         parse::{
             self,
             dml::{EXPRESSION, PREDICATE},
         },
         plan::{
             ConflictUpdate, OnConflict,
-            expressions::{BOOL, column, conjuncts, move_columns},
+            expressions::{BOOL, column, move_columns},
         },
     },
 };
@@ -76,7 +76,7 @@ impl Binder<'_> {
 
     /// The unique indexes over exactly these keys, in any order, whose predicates follow from the one that is given.
     fn infer_arbiters(&mut self, table: &Table, written: &[ast::Ident], own: &Namespace) -> Result<Vec<IndexId>> {
-        let (mut wanted, mut known) = (Vec::with_capacity(written.len()), Vec::new());
+        let (mut wanted, mut known) = (Vec::with_capacity(written.len()), None);
         let scope = Scope { namespace: own, clause: Clause::Where };
         for ident in written {
             let ((name, span), subplans) = (located(ident), self.subplans.len());
@@ -84,7 +84,7 @@ impl Binder<'_> {
                 PREDICATE => {
                     let bound =
                         parse::with_expression_at(self.source, span, |tree| self.condition(tree, "WHERE", scope));
-                    known = conjuncts(folded(bound?));
+                    known = Some(folded(bound?));
                 }
                 EXPRESSION => {
                     let key = parse::with_expression_at(self.source, span, |tree| self.expression(tree, scope))?;
@@ -111,7 +111,7 @@ impl Binder<'_> {
                 continue;
             }
             let predicate = index.predicate.as_ref().map(|sql| self.over_live_columns(table, sql, true)).transpose()?;
-            if predicate.into_iter().flat_map(conjuncts).all(|part| known.iter().any(|other| other.is_same(&part))) {
+            if predicate.is_none_or(|predicate| known.as_ref().is_some_and(|known| implies(known, &predicate))) {
                 found.push(index.id);
             }
         }

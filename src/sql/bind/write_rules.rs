@@ -3,7 +3,7 @@
 use super::{BindContext, Binder, stored::Row};
 use crate::{
     base::{types::DeclaredType, value::Value},
-    catalog::{Column, Index, Table},
+    catalog::{Column, Table},
     error::{Error, Result},
     sql::{
         expr::{Expr, functions::sequences::identity_value},
@@ -162,10 +162,7 @@ impl Binder<'_> {
                 .push((check.name.clone(), self.stored_expression(&check.expression, Row::Table(table), Some(BOOL))?));
         }
         checks.sort_by(|left, right| left.0.cmp(&right.0));
-        let mut index_values = Vec::new();
-        for index in table.indexes.iter().filter(|index| index.is_maintained()) {
-            self.add_index_values(table, index, &mut index_values)?;
-        }
+        let index_values = super::new_values::index_values(table, self.context)?;
         let mut triggers = Vec::with_capacity(table.triggers.len());
         for trigger in &table.triggers {
             let condition = trigger.condition.as_ref();
@@ -184,23 +181,5 @@ impl Binder<'_> {
             index_values: (!index_values.is_empty()).then(|| program(index_values)),
             triggers,
         })
-    }
-
-    /// The keys of a partial index are computed only for its rows, since they may fail for others.
-    fn add_index_values(&mut self, table: &Table, index: &Index, values: &mut Vec<Expr>) -> Result<()> {
-        let predicate = index.predicate.as_ref().map(|sql| self.stored_expression(sql, Row::Table(table), Some(BOOL)));
-        let predicate = predicate.transpose()?;
-        for key in &index.expressions {
-            let value = self.stored_expression(&key.sql, Row::Table(table), None)?;
-            values.push(match &predicate {
-                None => value,
-                Some(predicate) => {
-                    let data_type = value.data_type();
-                    Expr::Case { branches: vec![(predicate.clone(), value)], otherwise: None, data_type }
-                }
-            });
-        }
-        values.extend(predicate);
-        Ok(())
     }
 }
