@@ -296,7 +296,7 @@ impl Source {
     async fn read_entries(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         while !gauge.is_full(batch) && self.advance().await? {
             let (Some(scan), Some(covered)) = (self.position.current(), &self.covered) else { break };
-            covered.push(scan.key(), batch)?;
+            covered.push(scan.key(), scan.value(), batch)?;
             gauge.estimate += scan.key().len();
             if batch.rows % ROWS_BETWEEN_YIELDS == 1 {
                 self.tablet.fragments.env().yield_if_needed().await;

@@ -8,6 +8,7 @@
 //! for each row of the place where it was written. What a rule copies is bounded, so plans grow no faster than statements.
 
 mod access;
+mod aggregate_subquery;
 mod candidates;
 mod coordinator_calls;
 mod correlated;
@@ -18,6 +19,7 @@ pub(crate) mod expression_index;
 mod field_index;
 mod fold;
 pub(crate) mod implication;
+mod in_subquery;
 mod join_order;
 mod key_value;
 mod limit_through_join;
@@ -32,6 +34,7 @@ mod push_down;
 pub(crate) mod row_bounds;
 mod selectivity;
 mod substitution;
+mod unnest;
 mod unnest_lateral;
 
 use super::{
@@ -43,8 +46,9 @@ use crate::base::fiber;
 pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
 pub use cost::POINT as POINT_COST;
-pub use exists::rule as join_existence;
+
 pub use physical::{fragment_of_rows, here, narrowed};
+pub use unnest::rule as join_existence;
 
 /// The physical plan of a query, to be run by a coordinator.
 pub fn query(plan: Logical, statistics: &dyn Statistics) -> (Node, Estimate) {
