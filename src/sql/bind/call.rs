@@ -17,7 +17,7 @@ use crate::{
     sql::{
         expr::{
             Aggregate, Comparison, Expr, aggregate,
-            function::{self, AggregateFunction, Function, Volatility},
+            function::{self, Function, Volatility},
             operator,
             registry::{self, Kind},
             resolve::{Failure, Slot, is_unknown},
@@ -191,7 +191,7 @@ impl Binder<'_> {
                 let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
                 let bound = bound.collect::<Result<Vec<_>>>()?;
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
-                    Some(call) => Ok(call),
+                    Some(call) => Ok(self.computed_once(call, scope)),
                     None if is_built_in(schema, name) => self.built_in_call(name, bound, (&names, variadic), span),
                     None => {
                         let types: Vec<DataType> = bound.iter().map(|(argument, _)| data_type(argument)).collect();
@@ -286,6 +286,9 @@ impl Binder<'_> {
                 return Err(self.at(error, span));
             }
         };
+        if matches!(resolved.function, Function::Greatest | Function::Least) {
+            self.require_ordering(resolved.result, span)?;
+        }
         self.require_extension(resolved.function, span)?;
         self.reads_sizes |= resolved.function.reads_sizes();
         match (resolved.function, arguments.as_slice()) {
@@ -472,7 +475,7 @@ impl Binder<'_> {
             Some(filter) => Some(self.condition(filter, "FILTER", Scope { clause: Clause::Filter, ..scope })?),
             None => None,
         };
-        let data_type = aggregate_type(resolved.result, &arguments, resolved.function);
+        let data_type = self.derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
         }
@@ -587,12 +590,8 @@ pub(super) fn placed(calls: &mut Option<Vec<Aggregate>>, clause: Clause, aggrega
 }
 
 /// Aggregates without a type of their own (min of an array) keep their argument's.
-fn aggregate_type(result: DataType, arguments: &[Expr], function: AggregateFunction) -> DataType {
-    let compares = matches!(function, AggregateFunction::Minimum | AggregateFunction::Maximum);
+fn aggregate_type(result: DataType, arguments: &[Expr]) -> DataType {
     match arguments.first() {
-        Some(argument) if compares && result.kind == TypeKind::Text && data_type(argument).collation().is_some() => {
-            data_type(argument)
-        }
         Some(argument) if result.kind == TypeKind::Unknown => DataType { modifier: -1, ..data_type(argument) },
         _ => result,
     }

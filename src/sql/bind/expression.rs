@@ -135,7 +135,7 @@ impl Binder<'_> {
             let behind = sqlparser::tokenizer::Location::new(operator.start.line, operator.start.column + 2);
             self.at(error, if colons { Span::new(behind, behind) } else { operand.start() })
         })?;
-        let bound = self.expression(operand, scope)?;
+        let bound = self.cast_operand(operand, data_type.data_type, scope)?;
         self.cast_to(bound, data_type, operand.start()).map_err(|error| {
             // A missing cast is shown at the `::`, a bad value where it stands.
             if colons && error.state() == SqlState::CANNOT_COERCE {

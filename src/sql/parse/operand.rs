@@ -6,7 +6,7 @@ use super::{
     keywords::{self, Category},
     tokens,
 };
-use crate::{base::fiber, error::Error};
+use crate::base::fiber;
 use sqlparser::{
     ast::{self, AccessExpr, Expr, Ident, helpers::attached_token::AttachedToken},
     parser::Parser,

@@ -32,7 +32,11 @@ impl Postgres {
             ("current_schema", "(") => return Ok(None),
             ("current_schema" | "current_role", _) => operand::call(upper_case(self.label(parser)?), None),
             ("default" | "on", _) if stands_alone(parser) => Expr::Identifier(self.label(parser)?),
-            ("collation", "for") => return self.refuse(parser, Error::unsupported("COLLATION FOR")),
+            ("collation", "for") => {
+                let span = self.label(parser)?.span;
+                parser.advance_token();
+                self.plain_call(parser, ast::Ident::with_span(span, "pg_collation_for"))?
+            }
             // It becomes a call of that name, which no function has, since the word is reserved.
             ("variadic", _) if matches!(tokens::text(parser.get_current_token()), "(" | ",") => {
                 let marker = upper_case(self.label(parser)?);

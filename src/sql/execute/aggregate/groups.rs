@@ -11,7 +11,6 @@ use crate::base::{
     hash,
     key::encode_value,
     types::{DataType, Order, TypeKind},
-    value::trim_blanks,
 };
 use hashbrown::HashTable;
 use std::borrow::{Borrow, Cow};
