@@ -1,6 +1,7 @@
 //! The real binary in its own process: starting and refusing to start, statements through a PostgreSQL driver, bad bytes
 //! on the wire, and `kill -9` under load.
 
+mod activity;
 mod alerts;
 mod api;
 mod authorization;

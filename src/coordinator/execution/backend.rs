@@ -2,12 +2,11 @@
 
 use super::{
     Execution,
-    sequences::current_value,
     statistics_views::{Counters, timestamp},
 };
 use crate::{
     base::{ids::IndexId, sqlstate::SqlState, value::Value},
-    catalog::{Object, Privileges, Relation},
+    catalog::Relation,
     coordinator::state::{cluster_activity::ClusterActivity, shared::Core},
     error::{Error, Result},
     rpc::activity::ActivityRequest,
@@ -34,16 +33,6 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
             };
             Ok(super::views::int8(scans))
         }
-        BackendCall::SequenceValue(oid) => {
-            let Some(sequence) = session.catalog.sequence(oid) else {
-                return Err(Error::new(SqlState::WRONG_OBJECT_TYPE, format!("relation {oid} is not a sequence")));
-            };
-            if !may_read_sequence(session, oid) {
-                session.catalog.require(session.current_role(), Object::Sequence(oid), Privileges::SELECT)?;
-            }
-            let value = current_value(core, oid, sequence).await?;
-            Ok(if value.is_called { Value::Int8(value.last_value) } else { Value::Null })
-        }
         BackendCall::ResetStatements => {
             reset(core, session, ActivityRequest { reset_statements: true, ..ActivityRequest::default() }).await
         }
@@ -57,11 +46,6 @@ async fn answer(core: &Core, session: &SessionFacts, call: BackendCall) -> Resul
         }
         BackendCall::StartTime => Ok(timestamp(core.started_micros)),
     }
-}
-
-pub(super) fn may_read_sequence(session: &SessionFacts, oid: u32) -> bool {
-    let held = session.catalog.held(session.current_role(), Object::Sequence(oid)).privileges;
-    !(held & (Privileges::SELECT | Privileges::USAGE)).is_empty()
 }
 
 async fn reset(core: &Core, session: &SessionFacts, request: ActivityRequest) -> Result<Value> {

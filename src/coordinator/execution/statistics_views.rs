@@ -1,6 +1,6 @@
 //! The rows of the system views that show the running cluster: sessions, locks, statements and counters.
 
-use super::{backend::may_read_sequence, sequences::current_value};
+use super::sequences::current_state;
 use crate::{
     base::{
         ids::{DatabaseId, IndexId, RoleId, StorageId, TableId},
@@ -8,7 +8,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Object, Table},
+    catalog::{Object, Privileges, Table},
     coordinator::state::{cluster_activity::ClusterActivity, connection::UNIX_TO_2000_MICROS, shared::Core},
     error::Result,
     kv::{LockInfo, LockTarget},
@@ -181,9 +181,10 @@ fn statement_row(viewer: &Viewer<'_>, statement: &StatementReport) -> Row {
 async fn sequences(core: &Core, viewer: &Viewer<'_>) -> Result<Vec<Row>> {
     let mut rows = Vec::new();
     for sequence in viewer.sequences() {
-        let value = match may_read_sequence(&viewer.context.session, sequence.oid) {
-            true => Some(current_value(core, sequence.oid, sequence).await?).filter(|value| value.is_called),
-            false => None,
+        let held = viewer.catalog.held(viewer.role(), Object::Sequence(sequence.oid)).privileges;
+        let value = match (held & (Privileges::SELECT | Privileges::USAGE)).is_empty() {
+            true => None,
+            false => Some(current_state(&core.shard, sequence).await?.0).filter(|value| value.is_called),
         };
         rows.push(
             relations::sequence_listing(viewer, sequence).and(row! { last_value: value.map(|it| it.last_value) }),

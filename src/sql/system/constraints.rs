@@ -214,14 +214,3 @@ fn trigger_row(relation: u32, trigger: &Trigger) -> Row {
         tgqual: trigger.condition.as_ref().map(|_| StoredAt::Condition(trigger.oid).to_string()),
     }
 }
-
-// For show.rs, until it uses `definitions::table`.
-pub(super) struct Key {
-    pub name: String,
-    pub primary: bool,
-    pub columns: Vec<usize>,
-}
-
-pub(super) fn keys(_: &Table) -> Vec<Key> {
-    Vec::new()
-}

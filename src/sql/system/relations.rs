@@ -250,12 +250,3 @@ pub fn sequence_listing(viewer: &Viewer<'_>, sequence: &Sequence) -> Row {
         cache_size: options.cache,
     }
 }
-
-// For show.rs, until it uses `definitions::table`.
-pub(super) fn column_name(table: &Table, position: usize) -> String {
-    definitions::column_name(table, crate::base::ids::ColumnId(position as u16))
-}
-
-pub(super) fn definition_of(_: &Schema, _: &Table, _: u32) -> Option<String> {
-    None
-}

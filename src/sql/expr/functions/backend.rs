@@ -5,7 +5,7 @@ use crate::{
     base::types::{DataType, TypeKind},
     sql::expr::{
         host,
-        kinds::{INT4, INT4_ARRAY, INT8, OID, REGCLASS, TIMESTAMPTZ},
+        kinds::{INT4, INT4_ARRAY, INT8, OID, TIMESTAMPTZ},
         registry::{Entry, ScalarKernel, scalar},
         resolve::Slot,
     },
@@ -20,8 +20,6 @@ pub enum BackendCall {
     BlockingSessions(i32),
     /// How often the table or index with this oid was scanned.
     Scans(u32),
-    /// The last value of the sequence with this oid, or NULL if it has given none.
-    SequenceValue(u32),
     ResetStatements,
     /// Zeroes the counters of the session's database and its tables.
     ResetCounters,
@@ -33,8 +31,7 @@ const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, ru
 }
 
 fn ask(call: BackendCall) -> crate::error::Result<crate::base::value::Value> {
-    let _ = call;
-    Err(host::unavailable())
+    host::call(host::HostCall::Backend(call))
 }
 
 pub(crate) const ENTRIES: &[Entry] = &[
@@ -42,9 +39,6 @@ pub(crate) const ENTRIES: &[Entry] = &[
         ask(BackendCall::BlockingSessions(integer(all, 0)? as i32))
     }),
     hosted("pg_stat_get_numscans", &[OID], INT8, |_, all| ask(BackendCall::Scans(integer(all, 0)? as u32))),
-    hosted("pg_sequence_last_value", &[REGCLASS], INT8, |_, all| {
-        ask(BackendCall::SequenceValue(integer(all, 0)? as u32))
-    }),
     hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
     hosted("pg_postmaster_start_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),

@@ -1,5 +1,6 @@
 import type { FunctionComponent } from "preact";
 import type { IconName } from "../ui/Icon";
+import { ActivityView } from "../views/activity/ActivityView";
 import { ClusterView } from "../views/cluster/ClusterView";
 import { MetricsView } from "../views/cluster/MetricsView";
 import { DataView } from "../views/data/DataView";
@@ -26,6 +27,7 @@ export const VIEWS: View[] = [
   { id: "replication", title: "Replication", group: "Cluster", key: "r", Component: ReplicationView },
   { id: "storage", title: "Storage", group: "Cluster", key: "t", Component: StorageView },
   { id: "sql", title: "SQL", group: "Database", key: "q", Component: SqlView },
+  { id: "activity", title: "Activity", group: "Database", key: "a", Component: ActivityView },
   { id: "schema", title: "Schema", group: "Database", key: "s", Component: SchemaView },
   { id: "data", title: "Data", group: "Database", key: "d", Component: DataView },
 ];

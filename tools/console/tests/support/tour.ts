@@ -40,6 +40,10 @@ export async function tour(page: Page, url: string, nodes: number): Promise<void
   await button(page, "Explain analyze").click();
   await expect(rowsOf(page, "By node").first()).toContainText("node");
 
+  await visit("activity", "Activity");
+  await expect(rowsOf(page, "Slowest statements").first()).toBeVisible();
+  await finish();
+
   await visit("schema?table=places", "public.places");
   await expect(rowsOf(page, "Indexes")).toContainText(["places_pkey"]);
   await finish();

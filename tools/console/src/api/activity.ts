@@ -1,0 +1,40 @@
+import { request } from "./http";
+
+export interface SqlSession {
+  pid: number;
+  node: string;
+  user: string;
+  database: string | null;
+  application: string;
+  state: string;
+  /** How long it has been in its state. */
+  state_ms: number | null;
+  query: string;
+  blocked_by: number[];
+}
+
+export interface StatementTimes {
+  query: string;
+  user: string | null;
+  database: string | null;
+  calls: number;
+  rows: number;
+  total_ms: number;
+  mean_ms: number;
+  max_ms: number;
+}
+
+export interface Activity {
+  sessions: SqlSession[];
+  session_count: number;
+  statements: StatementTimes[];
+  missing_nodes: string[];
+}
+
+export function loadActivity(signal: AbortSignal): Promise<Activity> {
+  return request("GET", "/activity", { signal });
+}
+
+export async function stopSession(action: "cancel_statement" | "terminate_session", pid: number): Promise<void> {
+  await request("POST", `/actions/${action}`, { query: { pid } });
+}
