@@ -51,6 +51,7 @@ mod modes;
 mod monitoring;
 mod multi_leader;
 mod multi_sql;
+mod objects;
 mod operation;
 mod partitions;
 mod plans;

@@ -28,10 +28,13 @@ use std::{collections::BTreeSet, path::Path};
 
 /// Routes that only the administrator may call. They get a parameter that makes most of them do nothing.
 const FOR_ADMINISTRATORS: &[&str] = &[
+    "GET /activity",
     "GET /nodes/{id}/memtable",
     "GET /nodes/{id}/replication",
     "GET /nodes/{id}/sstables",
     "GET /nodes/{id}/wal",
+    "POST /actions/cancel_statement",
+    "POST /actions/terminate_session",
     "POST /backup/begin",
     "POST /backup/end",
     "POST /backup/read",

@@ -34,11 +34,11 @@ macro_rules! kinds {
 }
 
 kinds!(BODIES, body_kind, B:
-    B::Query(_), B::PointRead(_), B::Insert(_), B::Update(_), B::Delete(_), B::ChangeFound(_), B::Explain(_),
+    B::Query(_), B::PointRead(_), B::Insert(_), B::Update(_), B::Delete(_), B::ChangeFound(_), B::Write(_), B::Explain(_),
     B::Define(D::Access(_)), B::Define(D::CreateDatabase { .. }), B::Define(D::DropDatabase { .. }),
-    B::Define(D::CreateSchema { .. }), B::Define(D::DropSchema { .. }), B::Define(D::CreateTable(_)),
-    B::Define(D::DropTable { .. }), B::Define(D::DropAbsent { .. }), B::Define(D::Truncate { .. }),
-    B::Define(D::CreateIndex(_)), B::Define(D::DropIndex { .. }), B::Define(D::AlterTable { .. }),
+    B::Define(D::CreateSchema { .. }), B::Define(D::Edit(_)), B::Define(D::CreateTable(_)),
+    B::Define(D::Reindex(_)), B::Define(D::AlterIndex { .. }), B::Define(D::Truncate { .. }),
+    B::Define(D::CreateIndex(_)), B::Define(D::AlterTable { .. }),
     B::Define(D::AlterMissingTable { .. }),
     B::Utility(U::Begin { .. }), B::Utility(U::Commit { .. }), B::Utility(U::Rollback { .. }), B::Utility(U::Savepoint(_)),
     B::Utility(U::ReleaseSavepoint(_)), B::Utility(U::RollbackTo(_)), B::Utility(U::SetTransaction(_)),
@@ -46,7 +46,8 @@ kinds!(BODIES, body_kind, B:
     B::Utility(U::ShowListing(_)), B::Utility(U::Copy(_)), B::Utility(U::Prepare { .. }), B::Utility(U::Execute { .. }),
     B::Utility(U::Declare { .. }), B::Utility(U::Fetch { .. }), B::Utility(U::Close(_)), B::Utility(U::Deallocate(_)),
     B::Utility(U::Discard), B::Utility(U::Vacuum { .. }), B::Utility(U::Analyze { .. }), B::Utility(U::Accepted(_)),
-    B::Utility(U::Empty),
+    B::Utility(U::Empty), B::Utility(U::DiscardSequences), B::Utility(U::Listen(_)), B::Utility(U::Unlisten(_)),
+    B::Utility(U::Notify { .. }), B::Utility(U::Lock { .. }), B::Utility(U::SetConstraints { .. }),
 );
 
 kinds!(ACCESS_STATEMENTS, access_kind, A:
@@ -116,6 +117,16 @@ nrwd SHOW TABLES
 -r-d SHOW CREATE TABLE {t}
 nrwd DISCARD ALL //
 nrwd UNLISTEN *
+nrwd LISTEN news
+nrwd NOTIFY news
+nrwd DISCARD SEQUENCES
+nrwd DISCARD TEMP
+nrwd SET CONSTRAINTS ALL DEFERRED
+-r-d LOCK {t} IN ACCESS SHARE MODE
+--wd LOCK {t}
+---d SELECT * FROM {t} FOR UPDATE
+---d MERGE INTO {t} t USING (SELECT 1) s ON t.value = 'c' WHEN MATCHED THEN DELETE
+--wd WITH d AS (DELETE FROM {t}) SELECT 1
 nrwd /* nothing */
 nrwd VACUUM {t} //
 nrwd ANALYZE {t}
@@ -135,6 +146,26 @@ nrwd ALTER TABLE IF EXISTS missing ADD COLUMN a int
 nrwd DROP VIEW IF EXISTS missing
 ---d CREATE INDEX ON {t} (value)
 ---d DROP INDEX IF EXISTS by_value
+---d ALTER INDEX IF EXISTS by_value SET (fillfactor = 50)
+---d REINDEX TABLE {t}
+---d ALTER TABLE {t} RENAME TO made
+---d ALTER TABLE {t} SET SCHEMA spare
+---d ALTER SCHEMA spare RENAME TO made
+---d ALTER DATABASE spare RENAME TO made
+---d ALTER DATABASE spare SET work_mem = '1MB'
+---d COMMENT ON TABLE {t} IS 'x'
+---d COMMENT ON ROLE spare IS 'x'
+---d CREATE VIEW made AS SELECT 1
+---d CREATE MATERIALIZED VIEW made AS SELECT 1
+---d CREATE TABLE made AS SELECT 1
+---d CREATE SEQUENCE made
+---d CREATE TYPE made AS ENUM ()
+---d CREATE DOMAIN made AS int
+---d CREATE FUNCTION made() RETURNS int LANGUAGE sql AS 'SELECT 1'
+---d CREATE EXTENSION pgcrypto
+nrwd CREATE TEMP TABLE made (a int)
+-r-d CREATE TEMP TABLE made AS SELECT * FROM {t}
+nrwd DO 'BEGIN END'
 ---d CREATE ROLE made
 ---d ALTER ROLE spare LOGIN
 ---d ALTER ROLE CURRENT_USER SUPERUSER
@@ -162,6 +193,40 @@ const OTHER_MODES: &str = "
 --wd DELETE FROM {t} WHERE false //
 ---d DELETE FROM {t} WHERE value = 'x' //
 ";
+
+/// The statements about [`OBJECTS`], which the administrator owns.
+const OTHER_OBJECTS: &str = "
+-r-d SELECT * FROM shown
+---d SELECT * FROM as_user
+-r-d CREATE TEMP VIEW made AS SELECT * FROM raft; SELECT * FROM made
+--wd DELETE FROM shown
+---d DELETE FROM shown WHERE a = 1
+---d CREATE OR REPLACE VIEW shown AS SELECT a FROM hidden
+---d ALTER VIEW shown SET (security_barrier)
+---d ALTER VIEW shown OWNER TO writer
+---d DROP VIEW shown
+-r-d SELECT * FROM stored
+---d REFRESH MATERIALIZED VIEW stored
+---d DROP MATERIALIZED VIEW stored
+--wd SELECT nextval('counter')
+---d ALTER SEQUENCE counter RESTART
+---d DROP SEQUENCE counter
+-r-d SELECT one()
+---d ALTER FUNCTION one RENAME TO made
+---d DROP FUNCTION one
+---d ALTER TYPE mood ADD VALUE 'happy'
+---d DROP TYPE mood
+---d CREATE TRIGGER made BEFORE INSERT ON hidden EXECUTE FUNCTION fired()
+---d DROP TRIGGER fires ON hidden
+";
+
+const OBJECTS: &str = "CREATE TABLE hidden (a int); CREATE VIEW shown AS SELECT a FROM hidden;
+    CREATE VIEW as_user WITH (security_invoker) AS SELECT a FROM hidden; CREATE MATERIALIZED VIEW stored AS SELECT 1 AS a;
+    CREATE SEQUENCE counter; CREATE TYPE mood AS ENUM ('sad'); CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1';
+    CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+    CREATE TRIGGER fires AFTER INSERT ON hidden EXECUTE FUNCTION fired();
+    GRANT SELECT ON shown, as_user, stored TO reader; GRANT DELETE ON shown TO writer; GRANT USAGE ON SEQUENCE counter TO writer;
+    REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA public FROM PUBLIC; GRANT EXECUTE ON FUNCTION one() TO reader";
 
 struct Case<'a> {
     allowed: &'a str,
@@ -241,9 +306,10 @@ fn each_user_runs_only_what_is_granted() {
     let grants = "GRANT SELECT ON ALL TABLES IN SCHEMA public TO reader; \
         GRANT INSERT, UPDATE, DELETE ON raft, leader, multi TO writer; CREATE INDEX by_value ON raft (value)";
     administrator.batch_execute(grants).unwrap();
+    administrator.batch_execute(OBJECTS).unwrap();
 
     let (mut clients, mut wrong) = (USERS.map(|user| log_in(&node, user).unwrap()), Vec::new());
-    for (table, lines) in tables {
+    for (table, lines) in tables.into_iter().chain([("", OTHER_OBJECTS)]) {
         for case in cases(&lines.replace("{t}", table)) {
             for ((user, client), mark) in USERS.iter().zip(&mut clients).zip(case.allowed.chars()) {
                 let begin = case.undo.is_none().then_some("BEGIN");
