@@ -47,8 +47,25 @@ pub(super) fn bounds_text(table: &Table, index: IndexId, bounds: &[Bound]) -> Op
         Some(format!("({})", index.expressions.get(part.expression()?)?.sql.text()))
     };
     let name = |position| field.clone().or_else(|| computed(position)).unwrap_or_else(|| column_name(table, position));
-    let each = bounds.iter().zip(positions).map(|(bound, position)| bound_text(bound, &name(position)));
+    let names: Vec<String> = positions.into_iter().map(name).collect();
+    let fixed = bounds.iter().take_while(|bound| !matches!(bound, Bound::Range { .. })).count();
+    let single = if bounds.len() > fixed + 1 { fixed } else { bounds.len() };
+    let each = bounds[..single].iter().zip(&names).map(|(bound, name)| bound_text(bound, name));
+    let each = each.chain(
+        [true, false].into_iter().filter_map(|is_low| row_limit(&bounds[single..], names.get(single..)?, is_low)),
+    );
     (!bounds.is_empty()).then(|| each.collect::<Vec<_>>().join(" AND "))
+}
+
+/// One side of a run of ranges, which come from a comparison of rows.
+fn row_limit(ranges: &[Bound], names: &[String], is_low: bool) -> Option<String> {
+    let limits = ranges.iter().map_while(|bound| match bound {
+        Bound::Range { low, high } => (if is_low { low } else { high }).as_ref(),
+        _ => None,
+    });
+    let (values, included): (Vec<_>, Vec<bool>) = limits.cloned().unzip();
+    let operator = format!("{}{}", if is_low { ">" } else { "<" }, if *included.first()? { "=" } else { "" });
+    Some(format!("(ROW({}) {operator} ROW({}))", names.get(..values.len())?.join(", "), list(&values, &[])))
 }
 
 fn bound_text(bound: &Bound, name: &str) -> String {
