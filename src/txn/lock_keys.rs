@@ -24,6 +24,8 @@ pub struct LockRequest {
     pub waits: bool,
     /// A key that has changed since the snapshot is skipped, instead of making the statement stale.
     pub skips_changed: bool,
+    /// The transaction has locked the whole table, so the keys are checked but their locks are not kept.
+    pub is_covered: bool,
 }
 
 /// What became of a key that was to be locked.
@@ -85,7 +87,7 @@ impl Transactions {
         };
         let mut state = self.0.state.borrow_mut();
         let open = writer.open(&mut state)?;
-        if found != KeyState::Locked {
+        if found != KeyState::Locked || request.is_covered {
             reduce_lock(&mut state, writer.transaction, key_hash(key), held);
         } else if !self.0.options.ignore_row_locks {
             open.locked.add(key.to_vec(), request.mode, writer.statement)?;

@@ -9,7 +9,10 @@
 
 use super::Session;
 use crate::{
-    coordinator::execution::{Execution, READ_TRIES_MAX},
+    coordinator::{
+        execution::{Execution, READ_TRIES_MAX},
+        state::connection::Connection,
+    },
     error::{Effect, Error, Result},
     kv::{Level, Mark},
     sql::plan::MultiUse,
@@ -19,6 +22,9 @@ use std::time::Duration;
 
 /// How often a statement is tried when others keep changing the same rows.
 const CONFLICT_TRIES_MAX: u32 = 100;
+/// After so many conflicts under READ COMMITTED a statement locks its tables. Row locks alone do not help one that changes many
+/// rows: its attempts would keep meeting new ones.
+const CONFLICTS_BEFORE_TABLE_LOCK: u32 = 20;
 /// For how long a statement is tried again because a partition's leader was lost, and how soon.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
@@ -30,6 +36,8 @@ pub(super) struct Retry {
     is_read: bool,
     is_autocommit: bool,
     tries_left: u32,
+    /// Write conflicts under READ COMMITTED, which use up no tries.
+    conflicts: u32,
     /// Where the transaction stood before the statement.
     mark: Mark,
 }
@@ -37,14 +45,14 @@ pub(super) struct Retry {
 impl Retry {
     pub fn of_read(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
-        Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, mark }
+        Retry { is_read: true, is_autocommit, tries_left: READ_TRIES_MAX - 1, conflicts: 0, mark }
     }
 
     pub fn of_change(execution: &Execution<'_>) -> Retry {
         let (is_autocommit, mark) = (execution.is_autocommit(), execution.connection.mark());
         // Multi-leader tables have no conflicts and no elections to wait out.
         let tries = if execution.state.multi_use == MultiUse::Only { READ_TRIES_MAX } else { CONFLICT_TRIES_MAX };
-        Retry { is_read: false, is_autocommit, tries_left: tries - 1, mark }
+        Retry { is_read: false, is_autocommit, tries_left: tries - 1, conflicts: 0, mark }
     }
 
     pub fn is_read(&self) -> bool {
@@ -97,7 +105,7 @@ impl Retry {
             false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
         if keeps_transaction {
-            return Ok(());
+            return if is_free { self.count_conflict(connection).await } else { Ok(()) };
         }
         if !self.is_autocommit {
             return Err(error);
@@ -109,6 +117,17 @@ impl Retry {
             session.connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
         }
         (session.state.last_in_batch, session.running_portal) = (true, portal);
+        Ok(())
+    }
+
+    async fn count_conflict(&mut self, connection: &mut Connection) -> Result<()> {
+        self.conflicts = self.conflicts.saturating_add(1);
+        if self.conflicts == CONFLICTS_BEFORE_TABLE_LOCK - 1 {
+            connection.contended = Some(Default::default());
+        } else if self.conflicts == CONFLICTS_BEFORE_TABLE_LOCK {
+            // One more attempt may fail on what was committed during the wait.
+            connection.lock_contended_tables().await?;
+        }
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use super::{
     audit::{AuditEvent, AuditKind},
     cancel::Cancel,
     identity::{Login, Principal},
-    notifications::{Action, Listening},
+    notifications::Listening,
     replicas::ReplicaAccess,
     settings::Settings,
     shared::Core,
@@ -16,13 +16,13 @@ use super::{
 use crate::{
     base::{
         features::Feature,
-        ids::{DatabaseId, RoleId, StorageId},
+        ids::{DatabaseId, RoleId, StorageId, TableId},
         sqlstate::SqlState,
         text::Style,
     },
     catalog::{Catalog, Object, Privileges},
-    error::{Effect, Error, Result},
-    kv::{self, CatalogChange, Level, Mark},
+    error::{Error, Result},
+    kv::{self, CatalogChange, Mark},
     sql::{
         self,
         access::{Actor, Scope},
@@ -82,8 +82,10 @@ pub struct Connection {
     pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,
+    /// Collects the tables that a statement changes or locks rows of, once it has met many conflicts.
+    pub contended: Option<BTreeSet<TableId>>,
     /// Under SERIALIZABLE: the storages of the running statement and of those within it.
-    statement_storages: BTreeSet<StorageId>,
+    pub(super) statement_storages: BTreeSet<StorageId>,
 }
 
 impl Connection {
@@ -132,6 +134,7 @@ impl Connection {
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
             temporary: Default::default(),
             definer: None,
+            contended: None,
             statement_storages: BTreeSet::new(),
             core,
         };
@@ -215,83 +218,6 @@ impl Connection {
         event
     }
 
-    /// The open transaction; an implicit one is begun if there is none.
-    pub fn open_transaction(&mut self) -> &mut SessionTransaction {
-        self.transaction.get_or_insert_with(|| {
-            let mut open = SessionTransaction::begin(self.core.shard.kv());
-            open.kv.set_session(self.process_id);
-            open.kv.set_level(self.settings.level());
-            open.kv.recorder().set_statement_storages(&self.statement_storages);
-            if self.temporary.acts_on_commit() {
-                open.kv.forbid_one_hop_commit();
-            }
-            self.advisory.attach(self.core.shard.kv(), &mut open);
-            self.activity.begin_transaction(open.kv.id(), open.started_micros);
-            open
-        })
-    }
-
-    /// Before a statement of the client is planned. Under READ COMMITTED it gets a snapshot of its own.
-    pub fn start_statement(&mut self) {
-        self.statement_storages.clear();
-        self.advisory.start_statement();
-        let Some(open) = &mut self.transaction else { return };
-        open.kv.set_level(self.settings.level());
-        open.earlier_actions = open.actions.len();
-        open.has_queried |= open.kv.snapshot().is_some();
-        if open.kv.level() == Level::ReadCommitted {
-            open.kv.drop_snapshot();
-        }
-    }
-
-    /// Before a statement runs, also within another: tells a serializable transaction what it may read.
-    #[inline]
-    pub fn note_plan(&mut self, statement: &Statement) {
-        if self.settings.level() == Level::Serializable {
-            let catalog = self.catalog();
-            let tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
-            self.statement_storages.extend(tables.map(|table| table.storage));
-            self.kv().iter().for_each(|kv| kv.recorder().set_statement_storages(&self.statement_storages));
-        }
-    }
-
-    /// Takes back what a statement has done outside of its reads and writes, before it runs again.
-    pub async fn undo_attempt(&mut self, mark: Mark) {
-        if let Some(open) = &mut self.transaction {
-            open.actions.truncate(open.earlier_actions);
-            open.constraints.discard_from(mark.next_statement());
-        }
-        self.advisory.undo_attempt().await;
-    }
-
-    /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
-    pub fn on_commit(&mut self, action: Action) -> Result<()> {
-        if matches!(action, Action::Notify(_)) {
-            self.core.shard.router().require_feature(Feature::ApplicationSql)?;
-        }
-        self.open_transaction().kv.forbid_one_hop_commit();
-        self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
-    }
-
-    /// Releases the locks taken since the newest savepoint, after a statement has failed or the savepoint was rolled back to.
-    pub async fn release_advisory_since_savepoint(&mut self) {
-        if self.advisory.is_in_use() {
-            let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
-            Box::pin(self.advisory.release_since(since)).await;
-        }
-    }
-
-    /// Forgets a transaction that has committed in one hop.
-    pub fn end_committed_transaction(&mut self) {
-        self.transaction = None;
-        self.note_end(true);
-    }
-
-    fn note_end(&mut self, has_committed: bool) {
-        self.settings.end_transaction(has_committed);
-        self.activity.end_transaction(has_committed);
-    }
-
     /// The reads, writes and locks of the open transaction, if there is one.
     pub fn kv(&self) -> Option<&kv::Transaction> {
         self.transaction.as_ref().map(|open| &open.kv)
@@ -302,70 +228,9 @@ impl Connection {
         self.open_transaction().kv.begin_statement();
     }
 
-    /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
-    pub async fn commit(&mut self) -> Result<()> {
-        let has_more = |open: &SessionTransaction| {
-            !open.deferred.is_empty()
-                || !open.audited.is_empty()
-                || !open.actions.is_empty()
-                || self.advisory.is_in_use()
-        };
-        if self.transaction.as_ref().is_some_and(has_more) {
-            // Boxed: every commit would have to have room for it.
-            return Box::pin(self.commit_mixed()).await;
-        }
-        let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
-        let committed = committing.await;
-        self.note_end(committed.is_ok());
-        committed
-    }
-
-    /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
-    /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
-    async fn commit_mixed(&mut self) -> Result<()> {
-        let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
-        let mut checked = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv()));
-        let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
-        if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
-            checked = self.advisory.check(core.shard.kv()).await;
-        }
-        if let Err(error) = checked {
-            self.roll_back().await;
-            return Err(error);
-        }
-        let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
-        let committed = kv.commit().await;
-        self.note_end(committed.is_ok());
-        if committed.is_ok()
-            && let Some(warning) = self.listening.commit(actions).await
-        {
-            self.warning(warning);
-        }
-        self.advisory.release_since(0).await;
-        if committed.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown) {
-            for mut event in audited {
-                event.unconfirmed = committed.is_err();
-                core.audit(&event);
-            }
-        }
-        committed?;
-        for writes in deferred {
-            writes.send(core.shard.kv()).await?;
-        }
-        Ok(())
-    }
-
     /// How the next statement reads and writes replicas.
     pub fn replicas(&self) -> ReplicaAccess {
         ReplicaAccess { consistency: self.settings.consistency(), token: self.settings.token().clone() }
-    }
-
-    /// Rolls the open transaction back.
-    pub async fn roll_back(&mut self) {
-        let Some(transaction) = self.transaction.take() else { return };
-        self.note_end(false);
-        transaction.kv.rollback().await;
-        self.release_advisory_since_savepoint().await;
     }
 
     /// After a statement failed because the snapshot is too old: see [`kv::Transaction::refresh`].

@@ -31,14 +31,39 @@ impl Connection {
         // A row that has changed since the statement began was locked at some time during it.
         let is_fresh = !open.has_queried || open.kv.level() == Level::ReadCommitted;
         let skips_changed = wait == LockWait::SkipLocked && is_fresh;
-        let request = LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed };
-        let tables = open.kv.table_use(table).into_iter().collect();
-        let states = cancel.race(open.kv.lock_rows(tables, keys, request, timeout)).await?;
+        let request =
+            LockRequest { mode: mode.into(), waits: wait == LockWait::Wait, skips_changed, is_covered: false };
+        let states = loop {
+            let request = LockRequest { is_covered: open.kv.has_locked_table(table.id), ..request };
+            let tables = open.kv.table_use(table).into_iter().collect();
+            match cancel.race(open.kv.lock_rows(tables, &keys, request, timeout)).await {
+                // Too many row locks escalate to a lock of the table.
+                Err(error)
+                    if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED && request.waits && !request.is_covered =>
+                {
+                    Box::pin(open.kv.lock_table(table.id, timeout, cancel.requested())).await?;
+                }
+                states => break states?,
+            }
+        };
         if wait == LockWait::NoWait && states.contains(&KeyState::Skipped) {
             let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
             return Err(Error::new(SqlState::LOCK_NOT_AVAILABLE, message));
         }
         Ok(states)
+    }
+
+    /// For a statement that keeps meeting changed rows: gives up its row locks, and keeps other writers out of its tables instead.
+    pub async fn lock_contended_tables(&mut self) -> Result<()> {
+        let (cancel, timeout) = (self.cancel.clone(), self.lock_timeout());
+        let tables = self.contended.take().unwrap_or_default();
+        let kv = &mut self.open_transaction().kv;
+        kv.release_unused_locks().await;
+        for table in tables {
+            kv.begin_statement();
+            kv.lock_table(table, timeout, cancel.requested()).await?;
+        }
+        Ok(())
     }
 
     /// A view of everything that is committed by now, and of the transaction's writes so far. It can be read while the snapshot exists.

@@ -9,6 +9,7 @@ pub(crate) mod cluster_activity;
 pub mod connection;
 pub(crate) mod constraints;
 pub mod identity;
+pub(crate) mod lifecycle;
 pub mod live;
 pub(crate) mod locks;
 pub mod node_access;

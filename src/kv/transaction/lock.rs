@@ -18,7 +18,7 @@ impl Transaction {
     pub async fn lock_rows(
         &mut self,
         tables: Vec<TableUse>,
-        keys: Vec<Vec<u8>>,
+        keys: &[Vec<u8>],
         request: LockRequest,
         lock_timeout: Option<Duration>,
     ) -> Result<Vec<KeyState>> {
@@ -69,7 +69,7 @@ impl Transaction {
             snapshot: now.timestamp(),
             statement: self.statement,
             keys: vec![target.name()],
-            request: LockRequest { mode, waits, skips_changed: false },
+            request: LockRequest { mode, waits, skips_changed: false, is_covered: false },
             tables: Vec::new(),
             lock_timeout,
         };

@@ -18,7 +18,7 @@ use crate::{
 use std::sync::Arc;
 
 record!(Stop { secret, ends });
-record!(LockRequest { mode, waits, skips_changed });
+record!(LockRequest { mode, waits, skips_changed, is_covered });
 
 choice!(LockMode, "lock mode":
     1 AccessShare,

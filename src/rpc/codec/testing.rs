@@ -253,6 +253,7 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
                 mode: crate::base::lock_mode::LockMode::RowShare,
                 waits: true,
                 skips_changed: false,
+                is_covered: false,
             },
             tables: Vec::new(),
             lock_timeout: None,

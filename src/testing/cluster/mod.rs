@@ -43,6 +43,8 @@ mod restarts;
 #[cfg(test)]
 mod roles_tests;
 #[cfg(test)]
+mod serializable_tests;
+#[cfg(test)]
 mod stale_catalog_tests;
 #[cfg(test)]
 mod statement_tests;

@@ -21,6 +21,7 @@ mod lists;
 mod multi;
 mod registers;
 mod schema;
+pub(crate) mod shifts;
 
 pub use families::Enforcement;
 pub use multi::await_convergence;

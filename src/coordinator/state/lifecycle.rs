@@ -1,0 +1,159 @@
+//! How the transaction of a connection begins and ends, and what it does at the start of each statement and attempt.
+
+use super::{connection::Connection, notifications::Action, transaction::SessionTransaction};
+use crate::{
+    base::features::Feature,
+    catalog::Privileges,
+    error::{Effect, Result},
+    kv::{Level, Mark},
+    sql::{access::Need, plan::Statement},
+};
+
+impl Connection {
+    /// The open transaction; an implicit one is begun if there is none.
+    pub fn open_transaction(&mut self) -> &mut SessionTransaction {
+        self.transaction.get_or_insert_with(|| {
+            let mut open = SessionTransaction::begin(self.core.shard.kv());
+            open.kv.set_session(self.process_id);
+            open.kv.set_level(self.settings.level());
+            open.kv.recorder().set_statement_storages(&self.statement_storages);
+            if self.temporary.acts_on_commit() {
+                open.kv.forbid_one_hop_commit();
+            }
+            self.advisory.attach(self.core.shard.kv(), &mut open);
+            self.activity.begin_transaction(open.kv.id(), open.started_micros);
+            open
+        })
+    }
+
+    /// Before a statement of the client is planned. Under READ COMMITTED it gets a snapshot of its own.
+    pub fn start_statement(&mut self) {
+        self.statement_storages.clear();
+        self.contended = None;
+        self.advisory.start_statement();
+        let Some(open) = &mut self.transaction else { return };
+        open.kv.set_level(self.settings.level());
+        open.earlier_actions = open.actions.len();
+        open.has_queried |= open.kv.snapshot().is_some();
+        if open.kv.level() == Level::ReadCommitted {
+            open.kv.drop_snapshot();
+        }
+    }
+
+    /// Before a statement runs, also within another: tells a serializable transaction what it may read.
+    #[inline]
+    pub fn note_plan(&mut self, statement: &Statement) {
+        if let Some(tables) = &mut self.contended {
+            tables.extend(statement.needs.iter().filter_map(|need| match *need {
+                Need::Table(table, it) if it.contains(Privileges::UPDATE) || it.contains(Privileges::DELETE) => {
+                    Some(table)
+                }
+                _ => None,
+            }));
+        }
+        if self.settings.level() == Level::Serializable {
+            let catalog = self.catalog();
+            let tables = statement.dependencies.iter().filter_map(|(table, _)| catalog.table(*table));
+            self.statement_storages.extend(tables.map(|table| table.storage));
+            self.kv().iter().for_each(|kv| kv.recorder().set_statement_storages(&self.statement_storages));
+        }
+    }
+
+    /// Takes back what a statement has done outside of its reads and writes, before it runs again.
+    pub async fn undo_attempt(&mut self, mark: Mark) {
+        if let Some(open) = &mut self.transaction {
+            open.actions.truncate(open.earlier_actions);
+            open.constraints.discard_from(mark.next_statement());
+        }
+        self.advisory.undo_attempt().await;
+    }
+
+    /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
+    pub fn on_commit(&mut self, action: Action) -> Result<()> {
+        if matches!(action, Action::Notify(_)) {
+            self.core.shard.router().require_feature(Feature::ApplicationSql)?;
+        }
+        self.open_transaction().kv.forbid_one_hop_commit();
+        self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
+    }
+
+    /// Releases the locks taken since the newest savepoint, after a statement has failed or the savepoint was rolled back to.
+    pub async fn release_advisory_since_savepoint(&mut self) {
+        if self.advisory.is_in_use() {
+            let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
+            Box::pin(self.advisory.release_since(since)).await;
+        }
+    }
+
+    /// Forgets a transaction that has committed in one hop.
+    pub fn end_committed_transaction(&mut self) {
+        self.transaction = None;
+        self.note_end(true);
+    }
+
+    fn note_end(&mut self, has_committed: bool) {
+        self.settings.end_transaction(has_committed);
+        self.activity.end_transaction(has_committed);
+    }
+
+    /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
+    pub async fn commit(&mut self) -> Result<()> {
+        let has_more = |open: &SessionTransaction| {
+            !open.deferred.is_empty()
+                || !open.audited.is_empty()
+                || !open.actions.is_empty()
+                || self.advisory.is_in_use()
+        };
+        if self.transaction.as_ref().is_some_and(has_more) {
+            // Boxed: every commit would have to have room for it.
+            return Box::pin(self.commit_mixed()).await;
+        }
+        let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
+        let committed = committing.await;
+        self.note_end(committed.is_ok());
+        committed
+    }
+
+    /// Commits, and then records its DDL, sends its notifications and its writes to multi-leader tables, and releases its advisory
+    /// locks. It rolls back instead if these writes are sure to fail, or if the locks were lost.
+    async fn commit_mixed(&mut self) -> Result<()> {
+        let (core, deferred) = (self.core.clone(), std::mem::take(&mut self.open_transaction().deferred));
+        let mut checked = deferred.iter().try_for_each(|writes| writes.check(core.shard.kv()));
+        let has_written = self.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
+        if checked.is_ok() && has_written && core.shard.router().leaders_can_change() {
+            checked = self.advisory.check(core.shard.kv()).await;
+        }
+        if let Err(error) = checked {
+            self.roll_back().await;
+            return Err(error);
+        }
+        let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
+        let committed = kv.commit().await;
+        self.note_end(committed.is_ok());
+        if committed.is_ok()
+            && let Some(warning) = self.listening.commit(actions).await
+        {
+            self.warning(warning);
+        }
+        self.advisory.release_since(0).await;
+        if committed.as_ref().err().is_none_or(|error| error.effect() == Effect::Unknown) {
+            for mut event in audited {
+                event.unconfirmed = committed.is_err();
+                core.audit(&event);
+            }
+        }
+        committed?;
+        for writes in deferred {
+            writes.send(core.shard.kv()).await?;
+        }
+        Ok(())
+    }
+
+    /// Rolls the open transaction back.
+    pub async fn roll_back(&mut self) {
+        let Some(transaction) = self.transaction.take() else { return };
+        self.note_end(false);
+        transaction.kv.rollback().await;
+        self.release_advisory_since_savepoint().await;
+    }
+}
