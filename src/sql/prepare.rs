@@ -39,7 +39,7 @@ pub fn prepare(parsed: &Parsed, bind: &BindContext<'_>, parameter_types: &[Optio
         let multi_use = match dependencies.iter().filter(is_multi).count() {
             0 => MultiUse::None,
             _ if !touches_rows(&bound) => MultiUse::None,
-            all if all == dependencies.len() && !reads_sizes => MultiUse::Only,
+            all if all == dependencies.len() && !reads_sizes && !matches!(bound, Bound::Write(_)) => MultiUse::Only,
             _ => MultiUse::Mixed,
         };
         let whole = Whole { parameters, subplans, dependencies, reads_sizes, multi_use, needs };

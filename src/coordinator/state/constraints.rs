@@ -77,6 +77,11 @@ impl DeferredChecks {
         self.pending == 0
     }
 
+    /// The memory that it holds.
+    pub fn bytes(&self) -> usize {
+        self.held.as_ref().map_or(0, Held::bytes)
+    }
+
     /// Whether an event of a table is pending.
     pub fn has_events_of(&self, table: TableId) -> bool {
         self.entries.iter().any(|entry| entry.run_by.is_none() && entry.event.table == table)

@@ -111,6 +111,8 @@ pub struct Plan {
     pub booking_clients: u64,
     /// Further clients, which use multi-leader tables.
     pub multi_clients: u64,
+    /// Further clients, which run serializable transactions.
+    pub serializable_clients: u64,
     /// If set, further clients delete parents and insert their children.
     pub families: Option<Enforcement>,
     /// From machine to machine a sync may take longer by this; on the first it is as quick as the network.
@@ -166,6 +168,7 @@ impl Plan {
             clients,
             booking_clients: if seed >= 1000 && Random::new(seed, 30).one_in(4) { 3 } else { 0 },
             multi_clients: if seed >= 1000 && Random::new(seed, 40).one_in(5) { 3 } else { 0 },
+            serializable_clients: if seed >= 1000 && Random::new(seed, 60).one_in(5) { 3 } else { 0 },
             families: (seed >= 1000 && Random::new(seed, 50).one_in(5)).then_some(Enforcement::ForeignKeys),
             sync_latency,
             drift_micros: 10_000,
@@ -367,6 +370,9 @@ impl Scenario {
         if self.plan.multi_clients > 0 {
             workload.check_multi(client).await;
         }
+        if self.plan.serializable_clients > 0 {
+            workload::shifts::check(client, &self.trace).await;
+        }
         if self.plan.families.is_some() {
             workload.check_families(client).await;
         }
@@ -382,6 +388,9 @@ impl Scenario {
         if multi_clients > 0 {
             setup.extend(Workload::setup_multi(tables));
         }
+        if self.plan.serializable_clients > 0 {
+            setup.extend(workload::shifts::setup(tables));
+        }
         setup.extend(families.into_iter().flat_map(|enforcement| Workload::setup_families(tables, enforcement)));
         self.within(START_MAX, &setup, "a new cluster").await.then_some(())?;
         let work = |number| self.env.spawn(TaskClass::Query, workload.clone().work(self.client(100 + number), number));
@@ -393,6 +402,8 @@ impl Scenario {
             let family = |number| workload.clone().use_families(self.client(180 + number), enforcement);
             tasks.extend((0..FAMILY_CLIENTS).map(|number| self.env.spawn(TaskClass::Query, family(number))));
         }
+        let shift = |number| self.env.spawn(TaskClass::Query, workload.clone().work_shifts(self.client(190 + number)));
+        tasks.extend((0..self.plan.serializable_clients).map(shift));
         Some(tasks)
     }
 

@@ -11,8 +11,10 @@ use crate::{
     sql::execute::memory::{Budget, Held},
 };
 
-/// From this size on, checks that already pass are taken out of the queue before the statement ends.
-const EARLY_CHECK_BYTES: usize = 8 << 20;
+/// From this size on, checks that already pass are dropped instead of waiting for the end of the statement or transaction.
+fn early_check_bytes(budget: &Budget) -> usize {
+    (budget.limit() / 8).min(8 << 20)
+}
 
 /// Events in the order of their rows. They count as memory of the statement.
 pub struct EventQueue {
@@ -23,8 +25,7 @@ pub struct EventQueue {
 
 impl EventQueue {
     pub fn new(budget: &Budget) -> EventQueue {
-        let early_check_bytes = EARLY_CHECK_BYTES.min(budget.limit() / 8);
-        EventQueue { events: Vec::new(), held: budget.hold(0), early_check_bytes }
+        EventQueue { events: Vec::new(), held: budget.hold(0), early_check_bytes: early_check_bytes(budget) }
     }
 
     /// 53200 when the core has no memory for it.
@@ -62,6 +63,9 @@ pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_
             return Ok(());
         }
         let budget = execution.connection.core.shard.scratch().budget().clone();
+        if execution.connection.open_transaction().constraints.bytes() > early_check_bytes(&budget) {
+            Box::pin(shrink(execution, pipeline)).await?;
+        }
         let (events, held) = pipeline.events.take(&budget);
         let statement = pipeline.output.claim(execution);
         let deferred = &mut execution.connection.open_transaction().constraints;
@@ -122,8 +126,8 @@ fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
     (groups, calls)
 }
 
-/// Drops the foreign key events that are settled already, so that a statement of any size needs little memory for them.
-/// Whatever could unsettle one later is a change of the other table, which has its own event.
+/// Drops the events of constraints that are settled already, so that a statement of any size needs little memory for them.
+/// Whatever could unsettle one later is a change of another row, which has its own event.
 pub async fn shrink(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
     let (events, held) = pipeline.events.take(&execution.connection.core.shard.scratch().budget().clone());
     let (groups, mut remaining) = by_constraint(events);
@@ -131,7 +135,7 @@ pub async fn shrink(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> R
         remaining.extend(match group.first().map(|event| &event.kind) {
             Some(EventKind::Referencing(_)) => foreign_keys::without_parent(execution, pipeline, group).await?,
             Some(EventKind::Referenced { .. }) => foreign_keys::with_children(execution, pipeline, group).await?,
-            _ => group,
+            _ => unique::duplicated(execution, pipeline, group).await?,
         });
     }
     drop(held);

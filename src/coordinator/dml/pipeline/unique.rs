@@ -36,34 +36,44 @@ pub fn queue(pipeline: &mut Pipeline, table: &Table, layout: &Layout<'_>, row: &
 
 /// Checks the events of one index.
 pub async fn check(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events: Vec<Event>) -> Result<()> {
+    match duplicated(execution, pipeline, events).await?.first().map(|event| &event.kind) {
+        Some(EventKind::Unique { key, .. }) => Err(duplicate_key(&execution.connection.catalog(), key)),
+        _ => Ok(()),
+    }
+}
+
+/// Locks the values of one index's events, and gives an event for each value that several rows have.
+pub async fn duplicated(
+    execution: &mut Execution<'_>,
+    pipeline: &mut Pipeline,
+    events: Vec<Event>,
+) -> Result<Vec<Event>> {
     let catalog = execution.connection.catalog();
     let Some((table, index)) = events.first().and_then(|event| {
         let table = catalog.table(event.table)?;
         Some((table, table.indexes.iter().find(|index| index.oid == event.oid)?))
     }) else {
-        return Ok(());
+        return Ok(Vec::new());
     };
-    let positions = positions(index);
-    let checks = events.into_iter().filter_map(|event| match event.kind {
-        EventKind::Unique { values, key } => Some((key, values)),
-        _ => None,
-    });
-    let (keys, values): (Vec<_>, Vec<_>) = checks.unzip();
-    let at_once = keys_at_once(&positions);
-    for (keys, values) in keys.chunks(at_once).zip(values.chunks(at_once)) {
+    let (positions, mut duplicated) = (positions(index), Vec::new());
+    for part in events.chunks(keys_at_once(&positions)) {
+        let checks = part.iter().filter_map(|event| match &event.kind {
+            EventKind::Unique { values, key } => Some((key.clone(), values.clone())),
+            _ => None,
+        });
+        let (keys, values): (Vec<_>, Vec<_>) = checks.unzip();
         pipeline.output.flush(execution).await?;
         let (cancel, lock_timeout) = (execution.connection.cancel.clone(), execution.connection.lock_timeout());
         let transaction = execution.transaction();
         let used = transaction.table_use(table).into_iter().collect();
-        cancel.race(transaction.lock(used, keys.to_vec(), lock_timeout)).await?;
+        cancel.race(transaction.lock(used, keys, lock_timeout)).await?;
         pipeline.output.renumber(execution);
-        let mut lookup = Lookup::start(execution, pipeline, (table, &positions), values, &[]).await?;
-        let mut is_taken = vec![false; keys.len()];
+        let mut lookup = Lookup::start(execution, pipeline, (table, &positions), &values, &[]).await?;
+        let mut counts = vec![0_u64; part.len()];
         while let Some(rows) = lookup.next(execution).await? {
-            if let Some(second) = rows.iter().find(|row| std::mem::replace(&mut is_taken[row.place], true)) {
-                return Err(duplicate_key(&catalog, &keys[second.place]));
-            }
+            rows.iter().for_each(|row| counts[row.place] += 1);
         }
+        duplicated.extend(part.iter().zip(counts).filter(|(_, count)| *count > 1).map(|(event, _)| event.clone()));
     }
-    Ok(())
+    Ok(duplicated)
 }

@@ -8,6 +8,7 @@
 //! - `generations`: a table that is truncated and filled again; no read sees a generation that had been replaced.
 //! - `bookings`, in some runs: key-value transactions that would book a room twice under write skew.
 //! - `families`, in some runs: parents that are deleted while they get children; no row is left without its parent.
+//! - `shifts`, in some runs: serializable transactions that would break a rule under write skew or a phantom.
 //! - `multi`, in some runs: multi-leader tables of each conflict mode, which must converge.
 //!
 //! For all of them: acknowledged is there, refused is not, unknown is either, as a whole.
@@ -174,6 +175,14 @@ impl Workload {
     /// Compares the multi-leader tables, as one node has them, with what their clients were told.
     pub async fn check_multi(&self, client: &mut Client) {
         self.multi.check(client, &self.trace).await;
+    }
+
+    /// The life of a client that runs serializable transactions.
+    pub async fn work_shifts(self: Rc<Self>, mut client: Client) {
+        while !self.stopped.get() {
+            self.env.sleep(Duration::from_millis(1 + client.random.below(60))).await;
+            shifts::step(self.next(), &mut client, &self.trace).await;
+        }
     }
 
     /// Statements that show that every table is served, and change nothing that is checked.
