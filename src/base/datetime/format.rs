@@ -1,4 +1,4 @@
-//! Dates, times and intervals to text. Dates are always in ISO form.
+//! Dates, times and intervals to text. Dates are in ISO form here; `traditional.rs` has the others.
 
 use super::calendar::{Date, Fields, TimeOfDay, date_from_days};
 use super::zone::{Zone, show_offset};
@@ -23,7 +23,7 @@ pub enum IntervalStyle {
     Iso8601,
 }
 
-fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
+pub(super) fn put(out: &mut Vec<u8>, text: std::fmt::Arguments<'_>) {
     // Writing to memory does not fail.
     let _ = out.write_fmt(text);
 }
@@ -59,7 +59,7 @@ fn write_day(date: Date, out: &mut Vec<u8>) {
     two_digits(date.day, out);
 }
 
-fn write_era(date: Date, out: &mut Vec<u8>) {
+pub(super) fn write_era(date: Date, out: &mut Vec<u8>) {
     if date.year <= 0 {
         out.extend_from_slice(b" BC");
     }

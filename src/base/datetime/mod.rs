@@ -21,6 +21,7 @@ mod parts;
 pub mod pattern;
 pub mod range;
 mod token;
+pub(crate) mod traditional;
 pub mod truncate;
 pub(crate) mod tzdb;
 mod zone;
@@ -29,6 +30,7 @@ pub use format::IntervalStyle;
 pub(crate) use interval_text::{fit as fit_interval, parse as parse_interval};
 pub use parse::DateOrder;
 pub use range::round_fraction;
+pub use traditional::DateFormat;
 pub use zone::{NamedZone, OFFSET_SECONDS_MAX, Zone};
 
 pub const MICROS_PER_SECOND: i64 = 1_000_000;
