@@ -1,8 +1,7 @@
 //! Descriptors: one serialisable struct per kind of object.
 
-pub use super::index::{Index, IndexColumn, IndexExpression};
 use super::{
-    HiddenColumn, MultiOptions, StoredSql,
+    HiddenColumn, Index, IndexColumn, MultiOptions, StoredSql,
     constraint::{CheckConstraint, ForeignKey},
     trigger::Trigger,
 };
