@@ -15,13 +15,13 @@ settings.configure(
                            'OPTIONS': {'isolation_level': 2}}})
 django.setup()
 
-from django.contrib.auth.models import User  # noqa: E402
-from django.contrib.postgres.aggregates import ArrayAgg, JSONBAgg  # noqa: E402
-from django.core.management import call_command  # noqa: E402
-from django.db import IntegrityError, connection, transaction  # noqa: E402
-from django.db.models import Count, Exists, F, OuterRef, Sum, Window  # noqa: E402
-from django.db.models.functions import Rank, TruncMonth  # noqa: E402
-from shop.models import Line, Order, Product, Tag  # noqa: E402
+from django.contrib.auth.models import User
+from django.contrib.postgres.aggregates import ArrayAgg, JSONBAgg
+from django.core.management import call_command
+from django.db import IntegrityError, connection, transaction
+from django.db.models import Count, Exists, F, OuterRef, Sum, Window
+from django.db.models.functions import Rank, TruncMonth
+from shop.models import Line, Order, Product, Tag
 
 
 def violates(state, work):
