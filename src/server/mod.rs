@@ -14,7 +14,7 @@ mod auth;
 pub mod http;
 pub mod kv;
 pub mod pg;
-mod tls;
+pub(crate) mod tls;
 
 pub use auth::Security;
 pub use tls::Tls;

@@ -298,7 +298,6 @@ impl Function {
     /// Whether it looks into [`SessionFacts::settings`](super::SessionFacts).
     pub fn reads_settings(self) -> bool {
         matches!(self, Function::CurrentSetting | Function::SetConfig)
-            || self.entry().is_some_and(|entry| entry.reads_settings)
     }
 
     /// Whether it looks into [`SessionFacts::catalog`](super::SessionFacts).

@@ -102,7 +102,6 @@ pub(crate) struct Entry {
     /// The extension that must be installed for it to be found.
     pub extension: Option<&'static str>,
     pub reads_catalog: bool,
-    pub reads_settings: bool,
     /// It must not run in a fragment.
     pub on_coordinator: bool,
     /// It returns records whose columns the query defines. The binder appends a name and a typed NULL for each.
@@ -119,7 +118,6 @@ const fn entry(name: &'static str, arguments: &'static [Slot], result: Slot, kin
         columns: &[],
         extension: None,
         reads_catalog: false,
-        reads_settings: false,
         on_coordinator: false,
         needs_columns: false,
     }
@@ -200,11 +198,6 @@ impl Entry {
     /// It reads `context.session.catalog`, which other nodes get only for such functions. Make it stable too.
     pub const fn reads_catalog(self) -> Entry {
         Entry { reads_catalog: true, ..self }
-    }
-
-    /// It reads `context.session.settings`, likewise.
-    pub const fn reads_settings(self) -> Entry {
-        Entry { reads_settings: true, ..self }
     }
 
     /// It needs the session, so it runs on the coordinator. Make it stable or volatile too.
