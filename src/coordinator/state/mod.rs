@@ -8,6 +8,7 @@ pub mod cancel;
 pub(crate) mod cluster_activity;
 pub mod connection;
 pub(crate) mod constraints;
+pub(crate) mod cursor_rows;
 pub mod identity;
 pub(crate) mod lifecycle;
 pub mod live;

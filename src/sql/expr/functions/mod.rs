@@ -13,6 +13,7 @@ pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub mod catalog;
 pub(crate) mod crypto;
+pub(crate) mod current_of;
 pub mod datetime;
 mod datetime_operators;
 pub(crate) mod degrees;
