@@ -65,7 +65,7 @@ pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentReque
 /// Fails unless the plans of a statement arrive as they are sent, both where the tables are known and where they are not.
 pub(crate) fn travels(statement: &Statement, catalog: &Catalog) {
     let (known, other) = (Arc::new(catalog.clone()), Arc::new(Catalog::bootstrap(2)));
-    for request in fragments(statement) {
+    for request in fragments(statement).into_iter().flat_map(sendable) {
         for catalog in [&known, &other] {
             let arrived = through(&request, catalog).unwrap();
             assert_eq!(shown(&arrived.plan), shown(&request.plan));
@@ -73,6 +73,17 @@ pub(crate) fn travels(statement: &Statement, catalog: &Catalog) {
             assert_eq!((arrived.view, arrived.watched), (request.view, request.watched));
         }
     }
+}
+
+/// A request as it is, or the parts of its plan below the operators that only a coordinator runs.
+fn sendable(request: FragmentRequest) -> Vec<FragmentRequest> {
+    fn is_local(node: &Node) -> bool {
+        matches!(node, Node::Sequential { .. } | Node::Nested { .. }) || node.inputs().into_iter().any(is_local)
+    }
+    if !is_local(&request.plan) {
+        return vec![request];
+    }
+    request.plan.inputs().into_iter().flat_map(|input| sendable(fragment(Arc::new(input.clone()), None))).collect()
 }
 
 /// All plans and expressions of a statement, as fragments.
