@@ -62,6 +62,7 @@ mod protocol;
 mod pruning;
 mod records_api;
 mod repair;
+mod routines;
 mod scaling;
 mod scripts;
 mod seeds;

@@ -27,7 +27,7 @@ use std::time::Duration;
 /// Between two looks at a block that another task is replacing, and between two tries of a counter's transaction.
 const PAUSE: Duration = Duration::from_millis(1);
 /// For how long a counter is tried while others change it or its tablet has no leader.
-const PATIENCE: Duration = Duration::from_secs(15);
+const RETRY_TIME_MAX: Duration = Duration::from_secs(15);
 /// Allows for clocks that run at different speeds.
 const LEASE_MARGIN: Duration = Duration::from_millis(200);
 /// One new counter in so many looks for the rows of dropped sequences, and reads at most so many rows.
@@ -150,7 +150,7 @@ async fn write(core: &Core, mut transaction: Transaction, sequence: &Sequence, c
     if counter.version == 1 && core.shard.env().random_u64().is_multiple_of(SWEEP_INTERVAL) {
         sweep(core, &mut transaction, &mut batch).await?;
     }
-    transaction.commit_with(batch, Some(PATIENCE)).await.map(drop)
+    transaction.commit_with(batch, Some(RETRY_TIME_MAX)).await.map(drop)
 }
 
 /// Deletes the counters of dropped sequences and of earlier generations. Those of uncommitted DDL have higher numbers than the
@@ -175,7 +175,7 @@ async fn sweep(core: &Core, transaction: &mut Transaction, batch: &mut WriteBatc
 /// Gives the error back unless another try may help. A write that took effect unnoticed only leaves a gap.
 async fn before_retry(core: &Core, cancel: &Cancel, began: Duration, error: Error) -> Result<()> {
     let may_help = error.is_retryable() || error.has_lost_leader() || error.effect() == Effect::Unknown;
-    if !may_help || core.shard.env().now().saturating_sub(began) > PATIENCE {
+    if !may_help || core.shard.env().now().saturating_sub(began) > RETRY_TIME_MAX {
         return Err(error);
     }
     pause(core, cancel).await

@@ -25,7 +25,10 @@ use crate::{
         },
         names,
         parse::{self, routine::RoutineTree},
-        plan::{Field, expressions, logical::Logical},
+        plan::{
+            Field, SubplanKind, SubplanRuns, expressions,
+            logical::{BoundSubplan, Logical},
+        },
         routines::{
             body,
             overloads::{self, Arguments, Candidate, call_parameters, resolved},
@@ -136,6 +139,33 @@ impl<'a> Binder<'a> {
         }
         self.uses_routine(schema, name, routine.oid);
         self.routine_call(routine, &chosen, arguments).map(Some)
+    }
+
+    /// Turns a stable call with constant arguments in a condition into a subquery, which runs once before the statement. The
+    /// condition can then choose an index and run where the rows are.
+    pub(super) fn computed_once(&mut self, call: Expr, scope: Scope<'_>) -> Expr {
+        // In a body, a condition on the parameters may be what ends a recursion.
+        let is_in_body = !self.source.variables.list.is_empty();
+        let is_constant = |part: &Expr| match part {
+            Expr::Parameter { .. } => !is_in_body,
+            Expr::Cast { operand, .. } => matches!(**operand, Expr::Literal { .. }),
+            other => matches!(other, Expr::Literal { .. }),
+        };
+        let Expr::Call { function, arguments, data_type } = &call else { return call };
+        let is_stable = function.runs_on_coordinator() && function::volatility(*function) != Volatility::Volatile;
+        let is_condition =
+            matches!(scope.clause, Clause::Where | Clause::JoinCondition) && !scope.namespace.tables.is_empty();
+        if !is_stable || !is_condition || !arguments.iter().all(is_constant) {
+            return call;
+        }
+        let (data_type, plan) = (*data_type, Logical::one_row().projected(vec![call]));
+        self.subplans.push(BoundSubplan {
+            plan,
+            kind: SubplanKind::Scalar,
+            runs: SubplanRuns::Once,
+            is_volatile: false,
+        });
+        Expr::Subplan { number: self.subplans.len() - 1, data_type }
     }
 
     /// The name of a call's only column in FROM, if the function gives it one.

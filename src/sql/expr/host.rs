@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_call_that_nobody_serves_fails() {
+    fn a_call_without_a_host_fails() {
         assert!(collect(last).0.is_err(), "outside a fiber");
         let mut fiber = Fiber::new(last).unwrap();
         assert_eq!(fiber.resume().unwrap().unwrap_err().state(), SqlState::FEATURE_NOT_SUPPORTED);
