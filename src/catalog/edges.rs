@@ -137,6 +137,18 @@ impl Catalog {
         edges.0
     }
 
+    /// The types that tables and other objects have come to depend on since `base`, from which this catalog was made.
+    pub fn types_used_since(&self, base: &Catalog) -> BTreeSet<u32> {
+        let [_, entries] = base.objects.entries.unshared(&self.objects.entries);
+        let holders =
+            self.tables_changed_since(base).into_iter().map(|table| table.0).chain(entries.into_keys().copied());
+        let new_edges = holders.flat_map(|holder| {
+            let old = base.edges_of(holder);
+            self.edges_of(holder).into_iter().filter(move |edge| old.binary_search(edge).is_err())
+        });
+        new_edges.map(|edge| edge.on.oid).filter(|oid| self.user_type(*oid).is_some()).collect()
+    }
+
     /// A table that is being restored has copies of the OIDs of other tables' parts, so it stays out of the graph.
     fn visible_table(&self, oid: u32) -> Option<&Table> {
         self.table(TableId(oid)).map(Arc::as_ref).filter(|table| table.schema != NO_SCHEMA)

@@ -2,7 +2,7 @@
 
 use crate::{
     base::features::Feature,
-    catalog::{Object, Verifier},
+    catalog::{Catalog, Object, Privileges, Verifier},
     coordinator::{execution::Execution, state::audit::AuditKind},
     error::Result,
     sql::{
@@ -36,6 +36,20 @@ pub fn adopt(execution: &mut Execution<'_>, object: Object) -> Result<()> {
     let owner = execution.connection.actor(&execution.connection.catalog()).role;
     execution.connection.catalog_mut()?.adopt(object, owner);
     Ok(())
+}
+
+/// Fails with 42501 if the statement has made an object depend on a type that the role has no USAGE on.
+pub fn check_type_usage(execution: &Execution<'_>, before: &Catalog) -> Result<()> {
+    let catalog = execution.connection.catalog();
+    let role = execution.connection.actor(&catalog).role;
+    // Without a change of its own the session may be looking at what others have committed meanwhile.
+    if catalog.roles().is_superuser(role) || execution.connection.catalog_change().is_none() {
+        return Ok(());
+    }
+    catalog
+        .types_used_since(before)
+        .into_iter()
+        .try_for_each(|oid| catalog.require(role, Object::Type(oid), Privileges::USAGE))
 }
 
 /// Fails if the transaction would give the catalog its first rows about roles while a node of the cluster cannot read them.

@@ -59,6 +59,7 @@ async fn edit_and_fill<T>(
             continue;
         }
         install(execution, &before, after, &tables).await?;
+        super::access::check_type_usage(execution, &before)?;
         return finish(execution, effects).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())

@@ -73,6 +73,9 @@ pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Res
             skipping(execution, SqlState::SUCCESSFUL_COMPLETION, message);
         }
     }
+    if !matches!(define, Define::Edit(_)) {
+        access::check_type_usage(execution, &before)?;
+    }
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());

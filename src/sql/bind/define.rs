@@ -135,11 +135,6 @@ impl Binder<'_> {
     }
 
     /// The schema that a new object goes to.
-    pub(super) fn schema_for(&self, name: &Name) -> Result<SchemaId> {
-        self.schema_for_new(name, false)
-    }
-
-    /// The same for one that may be declared temporary.
     pub(super) fn schema_for_new(&self, name: &Name, is_temporary: bool) -> Result<SchemaId> {
         edit::creation_schema(self.context, name.schema.as_deref(), &name.name, is_temporary)
             .map_err(|error| self.at(error, name.span))

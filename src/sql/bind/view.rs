@@ -1,7 +1,7 @@
 //! Reading what the catalog has under a name: a table, a sequence, or a view, whose query is bound in its place.
 
 use super::{
-    Binder, Query,
+    Binder, Bound, Query,
     lookup::Lookup,
     relation::Name,
     scope::{ScopeColumn, plain},
@@ -16,7 +16,14 @@ use crate::{
     },
     catalog::{Object, Privileges, Relation, Table, View},
     error::{Error, Result},
-    sql::{access::Need, expr::Expr, parse, plan::logical::Logical},
+    sql::{
+        access::Need,
+        define::Define,
+        edit::{Finder, view::AlterView},
+        expr::Expr,
+        parse::{self, Tree},
+        plan::logical::Logical,
+    },
 };
 use sqlparser::ast;
 use std::sync::Arc;
@@ -56,6 +63,14 @@ impl Binder<'_> {
             }
         };
         Ok(Stored { plan, columns: self.recorded_columns(oid, columns), oid, table })
+    }
+
+    /// ALTER TABLE, which as in PostgreSQL also takes a view.
+    pub(super) fn table_or_view(&mut self, table: &Tree, view: &Arc<AlterView>) -> Result<Bound> {
+        match (Finder { catalog: self.context.catalog, session: self.context.scope() }).relation(&view.name) {
+            Ok(Some(Relation::View(_))) => Ok(Bound::Define(Define::Edit(view.clone()))),
+            _ => self.tree(table),
+        }
     }
 
     pub(super) fn require_populated(&self, table: TableId) -> Result<()> {

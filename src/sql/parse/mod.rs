@@ -55,7 +55,10 @@ mod weight;
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
-    sql::{access::statement::AccessStatement, edit::CatalogEdit},
+    sql::{
+        access::statement::AccessStatement,
+        edit::{CatalogEdit, view::AlterView},
+    },
 };
 use scan::Scanner;
 use source::Source;
@@ -98,6 +101,8 @@ pub enum Tree {
     Edit(Arc<dyn CatalogEdit>),
     /// A statement about tables and indexes.
     Table(Box<table::TableStatement>),
+    /// An ALTER TABLE that is also a valid ALTER VIEW. Which it is depends on what the name means.
+    TableOrView(Box<Tree>, Arc<AlterView>),
     /// DO or CALL.
     Routine(Box<routine::RoutineTree>),
     Utility(UtilityTree),

@@ -39,11 +39,14 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         return Ok(Some(Tree::edit(Refresh { name, concurrently, with_data: with_data(reader)? })));
     }
     if reader.accept_all(&["alter", "view"]) {
-        return alter_view(reader, Kind::View).map(Some);
+        return alter_view(reader, Kind::View).map(Tree::edit).map(Some);
+    }
+    if reader.next_are(&["alter", "table"]) {
+        return table_or_view(reader);
     }
     reader
         .accept_all(&["alter", "materialized", "view"])
-        .then(|| alter_view(reader, Kind::MaterializedView))
+        .then(|| alter_view(reader, Kind::MaterializedView).map(Tree::edit))
         .transpose()
 }
 
@@ -180,8 +183,17 @@ pub(super) fn select_into(reader: &mut Reader<'_, '_>, start: usize, query: &ast
     })))
 }
 
+/// `None` for an ALTER TABLE that no view takes.
+fn table_or_view(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
+    let start = reader.mark();
+    reader.expect_all(&["alter", "table"])?;
+    let Some(view) = alter_view(reader, Kind::View).ok().filter(|_| reader.is_at_end()) else { return Ok(None) };
+    reader.rewind(start);
+    Ok(table::statement(reader)?.map(|table| Tree::TableOrView(Box::new(table), view.into())))
+}
+
 /// What follows ALTER VIEW or ALTER MATERIALIZED VIEW.
-pub(super) fn alter_view(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<Tree> {
+fn alter_view(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<AlterView> {
     let if_exists = reader.accept_all(&["if", "exists"]);
     reader.accept("only");
     let name = reader.qualified_name()?;
@@ -196,7 +208,7 @@ pub(super) fn alter_view(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<Tree
         return Err(Error::unsupported("this form of ALTER MATERIALIZED VIEW")
             .with_hint("It takes RENAME, RENAME COLUMN, SET SCHEMA and OWNER TO."));
     };
-    Ok(Tree::edit(AlterView { kind, name, if_exists, actions }))
+    Ok(AlterView { kind, name, if_exists, actions })
 }
 
 fn view_action(reader: &mut Reader<'_, '_>) -> Result<ViewAction> {
