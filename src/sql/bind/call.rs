@@ -191,7 +191,7 @@ impl Binder<'_> {
                 let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
                 let bound = bound.collect::<Result<Vec<_>>>()?;
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
-                    Some(call) => Ok(call),
+                    Some(call) => Ok(self.computed_once(call, scope)),
                     None if is_built_in(schema, name) => self.built_in_call(name, bound, (&names, variadic), span),
                     None => {
                         let types: Vec<DataType> = bound.iter().map(|(argument, _)| data_type(argument)).collect();

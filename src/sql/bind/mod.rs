@@ -233,11 +233,6 @@ pub fn statement(
     binder.finish(bound)
 }
 
-/// Binds a stored DEFAULT in the type of its column.
-pub fn default_value(text: &str, data_type: DataType, context: &BindContext<'_>) -> Result<Expr> {
-    super::parse::with_expression(text, |tree, source| Binder::new(context, source).default(tree, "", data_type))
-}
-
 /// The state of binding one statement.
 pub(in crate::sql) struct Binder<'a> {
     pub(super) context: &'a BindContext<'a>,
@@ -324,6 +319,7 @@ impl<'a> Binder<'a> {
             Tree::Edit(statement) => Ok(Bound::Define(super::define::Define::Edit(statement.clone()))),
             Tree::Routine(tree) => self.routine_statement(tree).map(Bound::Query),
             Tree::Table(statement) => self.table_statement(statement).map(Bound::Define),
+            Tree::TableOrView(table, view) => self.table_or_view(table, view),
             Tree::Utility(utility) => self.utility(utility).map(Bound::Utility),
             Tree::Explain(explain) => self.explain(explain),
             Tree::Copy(copy) => self.copy(copy),

@@ -3,6 +3,7 @@
 use super::{JSON, JSONB, invalid, of_type, wrong_subscripts};
 use crate::{
     base::{
+        datetime::format,
         fiber,
         json::write_string,
         sqlstate::SqlState,
@@ -111,19 +112,20 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// The text of a scalar. Timestamps have the form of XML Schema: a `T`, and minutes in the offset.
+/// The text of a scalar. Whatever `DateStyle` is, timestamps have the form of XML Schema: a `T`, and minutes in the offset.
 fn scalar_text(value: &Value, data_type: DataType, context: &Context) -> String {
-    let text = to_text(value, data_type, context);
+    let mut bytes = Vec::new();
     match value {
-        Value::Bool(truth) => truth.to_string(),
-        Value::Timestamp(_) => text.replacen(' ', "T", 1),
-        Value::Timestamptz(_) => {
-            let (time, era) = text.strip_suffix(" BC").map_or((text.as_str(), ""), |time| (time, " BC"));
-            let has_hours_only = matches!(time.as_bytes(), [.., b'+' | b'-', _, _]);
-            format!("{}{}{era}", time.replacen(' ', "T", 1), if has_hours_only { ":00" } else { "" })
-        }
-        _ => text,
+        Value::Bool(truth) => return truth.to_string(),
+        Value::Date(days) => format::write_date(*days, &mut bytes),
+        Value::Timestamp(micros) => format::write_timestamp(*micros, &mut bytes),
+        Value::Timestamptz(micros) => format::write_timestamptz(*micros, context.zone(), &mut bytes),
+        _ => return to_text(value, data_type, context),
     }
+    let text = String::from_utf8_lossy(&bytes);
+    let (time, era) = text.strip_suffix(" BC").map_or((&*text, ""), |time| (time, " BC"));
+    let lacks_minutes = matches!((value, time.as_bytes()), (Value::Timestamptz(_), [.., b'+' | b'-', _, _]));
+    format!("{}{}{era}", time.replacen(' ', "T", 1), if lacks_minutes { ":00" } else { "" })
 }
 
 fn to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
