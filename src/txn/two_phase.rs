@@ -131,7 +131,9 @@ impl Transactions {
             let open = state.open.get(&transaction).ok_or_else(gone)?;
             self.check_doom(open)?;
             self.check_places(open)?;
-            let others = |pending: &Pending| pending.transaction != Some(transaction);
+            // A large commit counts for every key of its storages, but it has not written one whose lock is held here.
+            let is_apart = |pending: &Pending| pending.spilled && pending.range.is_none();
+            let others = |pending: &Pending| pending.transaction != Some(transaction) && !is_apart(pending);
             let busy = open.buffer.keys().any(|key| state.pending.on_key(key, others).is_some());
             if busy && !state.pending.is_empty() {
                 return Err(self.conflicts(conflict()));

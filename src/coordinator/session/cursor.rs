@@ -88,6 +88,7 @@ pub(super) async fn declare_cursor(
     let sees_own_writes =
         session.connection.kv().is_some_and(|kv| !kv.participants().is_empty() || kv.catalog_change().is_some());
     portal.hold = is_held.then(|| Hold { ahead: Kept::counted(budget), sees_own_writes, is_lasting: false });
+    portal.current = Some(session.connection.cursor_rows.open(name, portal.prepared.shared_fields()));
     session.portals.insert(name, portal);
     let last_in_batch = session.state.last_in_batch;
     begin_portal(session, name).await?;
@@ -198,6 +199,7 @@ async fn scrolled(session: &mut Session, name: &str, travel: Travel) -> Result<O
     }
     let given = read.map(|()| scroll.go(travel, &types));
     if let Some(portal) = session.portals.get_mut(name) {
+        portal.current.iter().for_each(|current| current.stand_on(scroll.current().as_ref()));
         portal.scroll = Some(scroll);
     }
     given.map(Some)
@@ -217,6 +219,14 @@ pub(super) async fn next_of_cursor(
     if rows_max == 0 {
         return Ok(None);
     }
+    let batch = next_rows(session, fetching, rows_max).await?;
+    if let Some(current) = session.portals.get(&fetching.cursor).and_then(|portal| portal.current.as_ref()) {
+        current.stand_on(batch.as_ref());
+    }
+    Ok(batch)
+}
+
+async fn next_rows(session: &mut Session, fetching: &mut Fetching, rows_max: usize) -> Result<Option<Batch>> {
     let portal = session.portals.get_mut(&fetching.cursor).ok_or_else(|| no_cursor(&fetching.cursor))?;
     if let Some(hold) = &mut portal.hold
         && let Some(batch) = hold.ahead.pop()
@@ -258,7 +268,7 @@ pub(super) async fn read_ahead(session: &mut Session, name: &str) -> Result<()> 
     let Some(mut hold) = session.portals.get_mut(name).and_then(|portal| portal.hold.take()) else { return Ok(()) };
     let (mut fetching, mut bytes) = (Fetching { cursor: name.to_string(), left: usize::MAX, given: 0 }, 0);
     while bytes < READ_AHEAD_BYTES || hold.sees_own_writes {
-        let Some(batch) = next_of_cursor(session, &mut fetching, usize::MAX).await? else { break };
+        let Some(batch) = next_rows(session, &mut fetching, usize::MAX).await? else { break };
         bytes += batch.bytes();
         hold.ahead.push(batch)?;
     }

@@ -5,7 +5,7 @@
 use super::{admit::Retained, prepared::Prepared, run::Run, scroll::Scroll};
 use crate::{
     base::{sqlstate::SqlState, value::Value},
-    coordinator::execution::kept::Kept,
+    coordinator::{execution::kept::Kept, state::cursor_rows::CursorRow},
     error::Error,
     sql::expr::Context,
 };
@@ -22,6 +22,8 @@ pub(super) struct Portal {
     pub context: Option<Arc<Context>>,
     /// Of a SCROLL cursor.
     pub scroll: Option<Scroll>,
+    /// The row that a declared cursor stands on, for WHERE CURRENT OF.
+    pub current: Option<Rc<CursorRow>>,
     /// Of a cursor WITH HOLD.
     pub hold: Option<Hold>,
     /// It met an error, so the rest of its rows are lost.
@@ -55,6 +57,7 @@ impl Portal {
             suspended: None,
             context: None,
             scroll: None,
+            current: None,
             hold: None,
             failed: false,
             number: 0,

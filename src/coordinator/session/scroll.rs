@@ -61,6 +61,12 @@ impl Scroll {
         Ok(())
     }
 
+    /// The row that it stands on.
+    pub fn current(&self) -> Option<Batch> {
+        let rows = self.rows.as_ref().filter(|rows| (1..=rows.rows).contains(&self.position))?;
+        Some(rows.slice(self.position - 1, 1))
+    }
+
     /// There are no more rows.
     pub fn end(&mut self) {
         self.ended = true;

@@ -28,7 +28,7 @@ const LOCKS_MAX: usize = 10_000;
 
 type Lock = (AdvisoryKey, LockMode);
 
-/// See the module.
+/// The advisory locks that one session holds.
 #[derive(Default)]
 pub struct AdvisoryLocks {
     owner: Option<Box<Owner>>,

@@ -79,6 +79,7 @@ pub struct Connection {
     pub activity: Rc<SessionActivity>,
     pub advisory: AdvisoryLocks,
     pub listening: Listening,
+    pub cursor_rows: super::cursor_rows::CursorRows,
     pub temporary: super::temporary::Temporary,
     /// The owner of the SECURITY DEFINER function that is running.
     pub definer: Option<RoleId>,
@@ -133,6 +134,7 @@ impl Connection {
             advisory: AdvisoryLocks::default(),
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
             temporary: Default::default(),
+            cursor_rows: Default::default(),
             definer: None,
             contended: None,
             statement_storages: BTreeSet::new(),

@@ -78,7 +78,7 @@ impl Transaction {
 
     /// Makes the commit fail if the names that the transaction has locked were lost.
     pub fn rely_on_names(&mut self) {
-        self.participants.extend(self.contacted.get(&system_tablet(&self.catalog())));
+        (self.relies_on_names, self.needs_full_commit) = (true, true);
     }
 
     /// Releases the locks of one statement, or ends its wait. The transaction must have no other call in flight.

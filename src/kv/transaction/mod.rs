@@ -90,6 +90,8 @@ pub struct Transaction {
     catalog_statement: u32,
     /// See [`Transaction::forbid_one_hop_commit`].
     needs_full_commit: bool,
+    /// See [`Transaction::rely_on_names`].
+    relies_on_names: bool,
 }
 
 struct Savepoint {
@@ -133,6 +135,7 @@ impl Transaction {
             level: Level::Snapshot,
             catalog_statement: 0,
             needs_full_commit: false,
+            relies_on_names: false,
         }
     }
 
@@ -184,6 +187,10 @@ impl Transaction {
     pub async fn commit(mut self) -> Result<()> {
         self.check_leaders()?;
         let _registration = self.registration.take();
+        if self.relies_on_names {
+            // Only now: reads of a transaction with participants fail on any new leader.
+            self.participants.extend(self.contacted.get(&system_tablet(&self.kv.router().catalog())));
+        }
         match self.catalog_change.take() {
             // Boxed: every commit would have to have room for it.
             Some(change) => Box::pin(catalog_change::commit(&mut self, change)).await,

@@ -167,6 +167,7 @@ pub(super) fn facts(catalog: &Arc<Catalog>) -> SessionFacts {
             array_nulls: false,
             zone: Zone::named("Europe/Berlin").unwrap(),
             now_micros: -5,
+            ..Style::default()
         },
         user: "somebody".into(),
         role: None,

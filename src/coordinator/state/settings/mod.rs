@@ -444,8 +444,7 @@ impl Settings {
             },
             array_nulls: text("array_nulls") == "on",
             zone: Zone::named(text("TimeZone")).unwrap_or_default(),
-            now_micros: 0,
-            types: Default::default(),
+            ..Style::default()
         }
     }
 
