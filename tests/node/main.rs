@@ -74,4 +74,5 @@ mod storage;
 mod subqueries;
 mod unread;
 mod upsert;
+mod user_types;
 mod waiting;

@@ -119,11 +119,13 @@ pub(crate) fn write_scalar(value: &Value, data_type: DataType, style: &Style, ou
         },
         Value::Uuid(bytes) => plain::write_uuid(bytes, out),
         Value::Numeric(number) => number.write(out),
-        Value::Date(days) => format::write_date(*days, out),
+        Value::Date(days) => style.date_format.write_date(style.date_order, *days, out),
         Value::Time(micros) => format::write_time(*micros, out),
         Value::Timetz(micros, west) => format::write_timetz(*micros, *west, out),
-        Value::Timestamp(micros) => format::write_timestamp(*micros, out),
-        Value::Timestamptz(micros) => format::write_timestamptz(*micros, &style.zone, out),
+        Value::Timestamp(micros) => style.date_format.write_timestamp(style.date_order, *micros, None, out),
+        Value::Timestamptz(micros) => {
+            style.date_format.write_timestamp(style.date_order, *micros, Some(&style.zone), out)
+        }
         Value::Interval(interval) => format::write_interval(*interval, style.interval, out),
         Value::Array(array) if data_type.is_vector() => {
             for (position, value) in array.values.iter().enumerate() {

@@ -1,6 +1,6 @@
 //! What of the text form a session may choose.
 
-use crate::base::datetime::{DateOrder, IntervalStyle, Zone};
+use crate::base::datetime::{DateFormat, DateOrder, IntervalStyle, Zone};
 use crate::base::types::Types;
 
 /// How values are read and written. The default is what a new session has.
@@ -9,8 +9,10 @@ pub struct Style {
     pub bytea: ByteaOutput,
     /// Above 0: the shortest digits that read back the same. PostgreSQL's default is 1.
     pub extra_float_digits: i32,
-    /// The order of the numbers of an ambiguous date that is read. Dates are always written in ISO form.
+    /// The order of the numbers of an ambiguous date that is read, and of one that is not written in ISO form.
     pub date_order: DateOrder,
+    /// How dates and timestamps are written.
+    pub date_format: DateFormat,
     pub interval: IntervalStyle,
     /// Whether NULL without quotes in an array that is read is a null, and not that word.
     pub array_nulls: bool,
@@ -36,6 +38,7 @@ impl Default for Style {
             bytea: ByteaOutput::default(),
             extra_float_digits: 1,
             date_order: DateOrder::default(),
+            date_format: DateFormat::Iso,
             interval: IntervalStyle::default(),
             array_nulls: true,
             zone: Zone::Utc,

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{
-        datetime::{DateOrder, IntervalStyle, Zone},
+        datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
         text::{ByteaOutput, Style},
         types::Types,
     },
@@ -216,26 +216,52 @@ impl Form for Arc<Catalog> {
     }
 }
 
-record!(Style { bytea, extra_float_digits, date_order, interval, array_nulls, zone, now_micros, types });
+const DATE_ORDERS: [DateOrder; 3] = [DateOrder::MonthDayYear, DateOrder::DayMonthYear, DateOrder::YearMonthDay];
 
-/// They are not sent: the reader takes them from the catalog that follows.
-impl Form for Types {
-    fn write(&self, _: &mut Writer<'_>) {}
+/// One byte has the order and the format of dates. Types are not sent: the reader takes them from the catalog that follows.
+impl Form for Style {
+    fn write(&self, to: &mut Writer<'_>) {
+        let Style {
+            bytea,
+            extra_float_digits,
+            date_order,
+            date_format,
+            interval,
+            array_nulls,
+            zone,
+            now_micros,
+            types: _,
+        } = self;
+        bytea.write(to);
+        extra_float_digits.write(to);
+        let order = DATE_ORDERS.iter().position(|order| order == date_order).unwrap_or(0);
+        to.byte(1 + order as u8 + 3 * *date_format as u8);
+        interval.write(to);
+        array_nulls.write(to);
+        zone.write(to);
+        now_micros.write(to);
+    }
 
-    fn read(_: &mut Reader<'_>) -> Result<Types> {
-        Ok(Types::default())
+    fn read(from: &mut Reader<'_>) -> Result<Style> {
+        let (bytea, extra_float_digits) = (Form::read(from)?, Form::read(from)?);
+        let dates = usize::from(from.byte()?.wrapping_sub(1));
+        Ok(Style {
+            bytea,
+            extra_float_digits,
+            date_order: DATE_ORDERS[dates % 3],
+            date_format: *DateFormat::ALL.get(dates / 3).ok_or_else(|| broken("a style of dates is unknown"))?,
+            interval: Form::read(from)?,
+            array_nulls: Form::read(from)?,
+            zone: Form::read(from)?,
+            now_micros: Form::read(from)?,
+            types: Types::default(),
+        })
     }
 }
 
 choice!(ByteaOutput, "form of bytea":
     1 Hexadecimal,
     2 Escaped,
-);
-
-choice!(DateOrder, "order of dates":
-    1 MonthDayYear,
-    2 DayMonthYear,
-    3 YearMonthDay,
 );
 
 choice!(IntervalStyle, "form of intervals":
