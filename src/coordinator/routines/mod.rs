@@ -51,6 +51,9 @@ impl Runtime for Routines {
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
             HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
             HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
+            HostCall::Cursor(wanted) => {
+                Box::pin(std::future::ready(execution.connection.cursor_rows.value(&wanted, execution.state.depth > 0)))
+            }
             HostCall::RandomBytes(count) => {
                 let mut bytes = vec![0; count];
                 execution.connection.core.shard.env().fill_random(&mut bytes);

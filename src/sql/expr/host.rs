@@ -19,6 +19,7 @@ pub enum HostCall {
     Routine(RoutineCall),
     Transaction(super::functions::locks::TransactionCall),
     Backend(super::functions::backend::BackendCall),
+    Cursor(super::functions::current_of::CursorColumn),
     /// The body of DO.
     Block(std::sync::Arc<str>),
     /// So many bytes that cannot be predicted. The kernel bounds their number.
