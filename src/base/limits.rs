@@ -75,8 +75,6 @@ pub const CTE_INLINED_DEPTH_MAX: usize = 1200;
 pub const CTE_COPIED_RELATIONS_MAX: usize = 200;
 /// Tables without statistics that one statement samples in order to tell their sizes.
 pub const SIZE_SAMPLES_MAX: usize = 64;
-/// Levels of a DEFAULT expression. It is parsed again by each statement that uses it.
-pub const DEFAULT_DEPTH_MAX: usize = 64;
 /// Bytes in an identifier; longer ones are cut, as PostgreSQL does.
 pub const IDENTIFIER_BYTES_MAX: usize = 63;
 /// Bytes in the name, and in the value, of a setting.

@@ -169,7 +169,7 @@ impl Binder<'_> {
         span: Span,
     ) -> Result<Expr> {
         let trees = parts.trees();
-        let CallParts { arguments, names, variadic, star, distinct, order_by, filter } = parts;
+        let CallParts { arguments, mut names, variadic, star, distinct, order_by, filter } = parts;
         let clauses = [("DISTINCT", distinct), ("ORDER BY", !order_by.is_empty()), ("FILTER", filter.is_some())];
         if let Some((clause, _)) = clauses.into_iter().find(|(_, is_written)| *is_written) {
             let message = format!("{clause} specified, but {name} is not an aggregate function");
@@ -189,7 +189,12 @@ impl Binder<'_> {
             ("pg_terminate_backend", [id]) => self.stopped_session(id, SubplanKind::Terminate, scope),
             _ => {
                 let bound = trees.iter().map(|tree| Ok((self.expression(tree, scope)?, *tree)));
-                let bound = bound.collect::<Result<Vec<_>>>()?;
+                let mut bound = bound.collect::<Result<Vec<_>>>()?;
+                // JDBC passes a parameter of type void for each OUT parameter of a function.
+                bound.retain(
+                    |(it, _)| !matches!(it, Expr::Parameter { data_type, .. } if data_type.kind == TypeKind::Void),
+                );
+                names.truncate(bound.len());
                 match self.user_call(schema, name, &bound, &names, variadic, span)? {
                     Some(call) => Ok(self.computed_once(call, scope)),
                     None if is_built_in(schema, name) => self.built_in_call(name, bound, (&names, variadic), span),
@@ -294,6 +299,9 @@ impl Binder<'_> {
         match (resolved.function, arguments.as_slice()) {
             (Function::TypeOf, [(Expr::Literal { data_type, .. }, _)]) if is_unknown(*data_type) => {
                 return Ok(Expr::Literal { value: Value::Oid(data_type.oid()), data_type: resolved.result });
+            }
+            (_, [(only, _)]) if name == "unnest" && is_unknown(data_type(only)) => {
+                return Err(self.at(function::unresolved(name, &types, Failure::Ambiguous), span));
             }
             (Function::CurrentUser, _) if name == "session_user" => return Ok(self.session_user(resolved.result)),
             // They quote what a cast to text gives, which for a boolean is not its output form.
@@ -451,7 +459,7 @@ impl Binder<'_> {
             let message = "count(*) must be used to call a parameterless aggregate function";
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let keys = order_by.iter().map(|key| self.sort_key_of(key, scope)).collect::<Result<Vec<_>>>()?;
+        let mut keys = order_by.iter().map(|key| self.sort_key_of(key, scope)).collect::<Result<Vec<_>>>()?;
         let trees = call.trees();
         let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
         let types: Vec<DataType> = bound.iter().map(data_type).collect();
@@ -475,6 +483,12 @@ impl Binder<'_> {
             Some(filter) => Some(self.condition(filter, "FILTER", Scope { clause: Clause::Filter, ..scope })?),
             None => None,
         };
+        // PostgreSQL removes duplicates by sorting, and applications rely on that order.
+        if distinct && keys.is_empty() && resolved.function.depends_on_order() {
+            let key =
+                |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
+            keys = arguments.iter().map(key).collect();
+        }
         let data_type = self.derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
         if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
             arguments.extend(as_json(&arguments)?);
@@ -571,7 +585,7 @@ fn needs_array_type(function: Function) -> bool {
             | F::ArrayToString
             | F::ArrayFill
             | F::TrimArray
-    )
+    ) || function.entry().is_some_and(|entry| entry.signature.arguments.first() == Some(&Slot::AnyArray))
 }
 
 fn allows_aggregates(clause: Clause) -> bool {

@@ -177,14 +177,19 @@ pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<AggregateF
     select(candidates(name), arguments, false).map_err(|failure| unresolved(name, arguments, failure))
 }
 
+impl AggregateFunction {
+    /// Whether its result may depend on the order of the rows.
+    pub fn depends_on_order(self) -> bool {
+        matches!(self, A::StringAgg | A::ArrayAgg | A::Registered(_))
+    }
+}
+
 impl Aggregate {
     /// Whether it may be computed in parts (`Partial` where the rows are, `Final` above the exchange).
     ///
     /// DISTINCT needs all rows in one place; so does an aggregate whose result depends on the order of rows.
     pub fn is_splittable(&self) -> bool {
-        !self.distinct
-            && self.order_by.is_empty()
-            && !matches!(self.function, A::StringAgg | A::ArrayAgg | A::Registered(_))
+        !self.distinct && self.order_by.is_empty() && !self.function.depends_on_order()
     }
 
     /// The type of its partial state: what a `Partial` aggregate node puts out in its place.

@@ -283,8 +283,14 @@ impl Postgres {
             ("unknown", false) => Expr::IsUnknown(left),
             ("unknown", true) => Expr::IsNotUnknown(left),
             ("document", _) => return self.refuse(parser, Error::unsupported("IS DOCUMENT")),
-            ("normalized" | "nfc" | "nfd" | "nfkc" | "nfkd", _) => {
-                return self.refuse(parser, Error::unsupported("IS NORMALIZED"));
+            (word @ ("normalized" | "nfc" | "nfd" | "nfkc" | "nfkd"), negated) => {
+                use ast::NormalizationForm as Form;
+                let forms = [("nfc", Form::NFC), ("nfd", Form::NFD), ("nfkc", Form::NFKC), ("nfkd", Form::NFKD)];
+                let form = forms.into_iter().find(|(name, _)| *name == word).map(|(_, form)| form);
+                if form.is_some() {
+                    parser.advance_token();
+                }
+                return self.expect(parser, "normalized").map(|()| Expr::IsNormalized { expr: left, form, negated });
             }
             _ => return self.syntax_error(parser),
         };
