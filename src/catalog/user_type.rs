@@ -156,9 +156,13 @@ impl Catalog {
 
 impl TypeCatalog for Catalog {
     fn type_name(&self, oid: u32) -> Option<String> {
-        let (_, name) = self.type_identity(oid)?;
-        let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
-        Some(if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) })
+        let quoted = |name: &str| {
+            let is_plain = name.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_');
+            if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
+        };
+        let (schema, name) = self.type_identity(oid)?;
+        let schema = self.schema(schema).filter(|it| it.name != "public" && !self.is_temporary(it.id));
+        Some(schema.map(|schema| quoted(&schema.name) + ".").unwrap_or_default() + &quoted(name))
     }
 
     fn labels(&self, oid: u32) -> Option<&[EnumLabel]> {

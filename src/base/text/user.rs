@@ -2,7 +2,12 @@
 
 use super::{Style, array, parse_with, shorten, write_with};
 use crate::{
-    base::{fiber, sqlstate::SqlState, types::DataType, value::Value},
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        types::{DataType, write_placeholder},
+        value::Value,
+    },
     error::{Error, Result},
 };
 
@@ -24,6 +29,9 @@ pub(crate) fn write_label(value: &Value, data_type: DataType, style: &Style, out
 
 pub(crate) fn write_row(value: &Value, data_type: DataType, style: &Style, out: &mut Vec<u8>) {
     let Value::Record(values) = value else { return };
+    if data_type.kind.user_oid().is_some() && style.types.is_empty() {
+        return write_placeholder(value, data_type, out);
+    }
     let fields = style.types.row(data_type, values).into_iter().map(|(field, value)| {
         let mut text = Vec::new();
         write_with(&value, field.data_type, style, &mut text);

@@ -16,6 +16,7 @@ pub use collation::Collation;
 pub use facts::KINDS;
 pub(crate) use functions::Order;
 pub use names::{format_modifier, kind_from_name};
+pub(crate) use user::write_placeholder;
 pub use user::{DeclaredType, EnumLabel, RowField, TypeCatalog, Types, user_array_oid, user_element_oid};
 
 use serde::{Deserialize, Serialize};

@@ -1,11 +1,16 @@
 //! User-defined types, as far as values need them: the labels of enums and the fields of composite types.
 //!
-//! Code without a catalog, such as a tablet that reports a duplicate key, writes placeholders in place of names and labels.
+//! Code without a catalog, such as a tablet that reports a duplicate key, writes placeholders in place of names and values.
 //! [`Types::resolve_error`] replaces them before a client sees the message.
 
 use super::{DataType, TypeKind};
 use crate::{
-    base::{sqlstate::SqlState, value::Value},
+    base::{
+        json, row,
+        sqlstate::SqlState,
+        text::{self, Style},
+        value::Value,
+    },
     error::{Error, Result},
 };
 use serde::{Deserialize, Serialize};
@@ -104,7 +109,7 @@ impl RowField {
 
 /// What a catalog knows of user-defined types.
 pub trait TypeCatalog: Send + Sync {
-    /// The unqualified name of a type, quoted where SQL needs it.
+    /// The name of a type, with its schema unless that is `public`, and quoted where SQL needs it.
     fn type_name(&self, oid: u32) -> Option<String>;
 
     /// The labels of an enum, in order.
@@ -127,21 +132,34 @@ impl fmt::Debug for Types {
     }
 }
 
-const TYPE_PLACEHOLDER: &str = "<type ";
-const LABEL_PLACEHOLDER: &str = "<label ";
+const TYPE_PLACEHOLDER: &str = "<type:";
+const VALUE_PLACEHOLDER: &str = "<value:";
+/// A longer value is left out of a message.
+const PLACEHOLDER_BYTES_MAX: usize = 1 << 10;
 
 pub(super) fn type_placeholder(oid: u32) -> String {
     format!("{TYPE_PLACEHOLDER}{oid}>")
 }
 
-fn hexadecimal(key: &[u8]) -> String {
-    key.iter().map(|byte| format!("{byte:02x}")).collect()
+/// Adds the placeholder of a value of an enum or composite type, which holds the value in its stored form.
+pub(crate) fn write_placeholder(value: &Value, data_type: DataType, out: &mut Vec<u8>) {
+    let stored = row::encode(0, std::slice::from_ref(value), &[data_type]);
+    if stored.len() > PLACEHOLDER_BYTES_MAX {
+        return out.extend_from_slice(b"(...)");
+    }
+    let digits: String = stored.iter().map(|byte| format!("{byte:02x}")).collect();
+    out.extend(format!("{VALUE_PLACEHOLDER}{}:{digits}>", data_type.kind.oid()).bytes());
 }
 
 impl Types {
     /// The types of a catalog.
     pub fn new(catalog: Arc<dyn TypeCatalog>) -> Types {
         Types(Some(catalog))
+    }
+
+    /// Whether there is no catalog behind it.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
     }
 
     /// The name of a type, for a client.
@@ -160,7 +178,7 @@ impl Types {
         let labels = self.labels(data_type).unwrap_or_default();
         match labels.binary_search_by(|label| label.key.as_slice().cmp(key)) {
             Ok(found) => out.extend_from_slice(labels[found].label.as_bytes()),
-            Err(_) => out.extend(format!("{LABEL_PLACEHOLDER}{}:{}>", data_type.kind.oid(), hexadecimal(key)).bytes()),
+            Err(_) => write_placeholder(&Value::bytea(key), data_type, out),
         }
     }
 
@@ -196,19 +214,32 @@ impl Types {
         oid == data_type.oid() || base().is_some_and(|base| base.oid() == data_type.oid())
     }
 
-    /// The error with names and labels in place of their placeholders.
+    /// The error with names and values in place of their placeholders.
     pub fn resolve_error(&self, error: Error) -> Error {
         error.map_texts(|text| {
-            (text.contains(TYPE_PLACEHOLDER) || text.contains(LABEL_PLACEHOLDER)).then(|| self.resolve(text))
+            (text.contains(TYPE_PLACEHOLDER) || text.contains(VALUE_PLACEHOLDER)).then(|| self.resolve(text))
         })
     }
 
-    /// The text with names and labels in place of their placeholders.
+    /// The text with names and values in place of their placeholders.
     pub fn resolve(&self, text: &str) -> String {
+        self.substitute(text, |meaning| meaning)
+    }
+
+    /// The same where the placeholders are within the strings of a JSON text.
+    pub fn resolve_json(&self, json: &str) -> String {
+        self.substitute(json, |meaning| {
+            let mut string = String::new();
+            json::write_string(&meaning, &mut string);
+            string[1..string.len() - 1].to_owned()
+        })
+    }
+
+    fn substitute(&self, text: &str, escape: fn(String) -> String) -> String {
         let mut resolved = String::with_capacity(text.len());
         for (position, part) in text.split('<').enumerate() {
             let found = part.split_once('>').filter(|_| position > 0);
-            match found.and_then(|(inside, rest)| Some((self.meaning(inside)?, rest))) {
+            match found.and_then(|(inside, rest)| Some((escape(self.meaning(inside)?), rest))) {
                 Some((meaning, rest)) => resolved.extend([meaning.as_str(), rest]),
                 None => resolved.extend([if position > 0 { "<" } else { "" }, part]),
             }
@@ -221,9 +252,12 @@ impl Types {
         if let Some(oid) = placeholder.strip_prefix(&TYPE_PLACEHOLDER[1..]) {
             return catalog.type_name(oid.parse().ok()?);
         }
-        let (oid, key) = placeholder.strip_prefix(&LABEL_PLACEHOLDER[1..])?.split_once(':')?;
-        let mut labels = catalog.labels(oid.parse().ok()?)?.iter();
-        labels.find(|label| hexadecimal(&label.key) == key).map(|label| label.label.clone())
+        let (oid, digits) = placeholder.strip_prefix(&VALUE_PLACEHOLDER[1..])?.split_once(':')?;
+        let data_type = catalog.base_type(oid.parse().ok()?).filter(|found| found.kind.user_oid().is_some())?;
+        let value = row::RowReader::new(&text::parse_hexadecimal(digits).ok()?).ok()?.get(0, data_type).ok()??;
+        let mut shown = Vec::new();
+        text::write_with(&value, data_type, &Style { types: self.clone(), ..Style::default() }, &mut shown);
+        String::from_utf8(shown).ok()
     }
 }
 

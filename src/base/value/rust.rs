@@ -112,6 +112,10 @@ impl FromValue for String {
     fn from_value(value: &Value, data_type: DataType) -> Result<String> {
         match value {
             Value::Null => Err(unreadable(value, data_type, "String")),
+            // A program has no catalog, so the fields of a composite value are printed by their own types.
+            value if data_type.kind.is_row() => {
+                Ok(text::to_text(value, DataType { kind: TypeKind::Record, modifier: -1, ..data_type }))
+            }
             value => Ok(text::to_text(value, data_type)),
         }
     }

@@ -105,6 +105,7 @@ impl Binder<'_> {
                 let style = Style { types: self.context.catalog.types(), ..self.style.cloned().unwrap_or_default() };
                 literal(text::parse_with(written, bare, &style).map_err(|error| self.at(error, span))?, bare)
             }
+            _ if to.is_vector() => literal(self.read_literal(written, to).map_err(|error| self.at(error, span))?, to),
             // Its fields decide what a number without a unit counts.
             (TypeKind::Interval, _) => {
                 let value = self.read_literal(written, to).map_err(|error| self.at(error, span))?;

@@ -43,7 +43,7 @@ pub fn is_assignable(from: DataType, to: DataType) -> bool {
 }
 
 fn is_string(kind: TypeKind) -> bool {
-    matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name | TypeKind::Char)
+    matches!(kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Bpchar | TypeKind::Name)
 }
 
 fn is_object(kind: TypeKind) -> bool {

@@ -67,7 +67,8 @@ fn change_type(value: &Value, from: DataType, to: DataType, explicit: bool, cont
         _ => {}
     }
     if !to.array && to.kind.is_textual() {
-        return Ok(Value::text(written(value, from, to, context)));
+        let written = written(value, from, to, context);
+        return if to.kind == TypeKind::Name { text::parse(&written, to) } else { Ok(Value::text(written)) };
     }
     if from.array || to.array {
         return Err(no_cast(from, to));
@@ -186,9 +187,7 @@ fn from_text(text: &str, from: DataType, to: DataType, context: &Context) -> Res
 /// The text that a cast to a string type gives: that of clients, except that bool is spelled out and inet always has its mask.
 fn written(value: &Value, from: DataType, to: DataType, context: &Context) -> String {
     match value {
-        Value::Bool(truth) if !matches!(to.kind, TypeKind::Unknown | TypeKind::Name | TypeKind::Char) => {
-            truth.to_string()
-        }
+        Value::Bool(truth) if !matches!(to.kind, TypeKind::Unknown | TypeKind::Name) => truth.to_string(),
         Value::Bytea(_) if from.kind == TypeKind::Inet => to_text(value, DataType::of(TypeKind::Cidr), context),
         _ => to_text(value, from, context),
     }

@@ -355,7 +355,9 @@ pub fn common_type(types: &[DataType]) -> Option<DataType> {
         false => chosen.unwrap_or(TEXT),
     };
     let fits = types.iter().all(|&data_type| cast::is_implicit(data_type, chosen));
-    fits.then_some(chosen)
+    let mut collations = types.iter().filter_map(DataType::collation);
+    let collation = collations.next().filter(|first| collations.all(|other| other == *first));
+    fits.then(|| collation.and_then(|collation| chosen.with_collation(collation)).unwrap_or(chosen))
 }
 
 /// An anonymous row takes a named type. Anonymous rows lose their fields unless these have the same types.

@@ -6,7 +6,7 @@ use crate::{
     error::{Error, Result},
     sql::expr::{
         kinds::{BIT, INT4, INT8, VARBIT},
-        registry::{Entry, operator, scalar},
+        registry::{AggregateKernel, Entry, aggregate, operator, scalar},
     },
 };
 
@@ -20,6 +20,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
     operator("<<", &[BIT, INT4], BIT, |_, arguments| Ok(shifted(bytea(arguments, 0)?, integer(arguments, 1)?))),
     operator(">>", &[BIT, INT4], BIT, |_, arguments| Ok(shifted(bytea(arguments, 0)?, -integer(arguments, 1)?))),
     operator("||", &[VARBIT, VARBIT], VARBIT, |_, arguments| joined(&[bytea(arguments, 0)?, bytea(arguments, 1)?])),
+    aggregate("bit_and", &[BIT], BIT, folded(|state, row| fold(state, row, "AND", |a, b| a & b))),
+    aggregate("bit_or", &[BIT], BIT, folded(|state, row| fold(state, row, "OR", |a, b| a | b))),
+    aggregate("bit_xor", &[BIT], BIT, folded(|state, row| fold(state, row, "XOR", |a, b| a ^ b))),
     scalar("length", &[BIT], INT4, length),
     scalar("bit_length", &[BIT], INT4, length),
     scalar("octet_length", &[BIT], INT4, |_, arguments| Ok(Value::Int4(bytea(arguments, 0)?.len().div_ceil(8) as i32))),
@@ -42,6 +45,19 @@ fn combine(arguments: &[Value], name: &str, apply: fn(u8, u8) -> u8) -> Result<V
         return Err(Error::new(SqlState::STRING_DATA_LENGTH_MISMATCH, message));
     }
     Ok(Value::Bytea(left.iter().zip(right).map(|(a, b)| b'0' | apply(*a, *b)).collect()))
+}
+
+/// An aggregate whose state is its result so far.
+const fn folded(step: fn(&mut Vec<Value>, &[Value]) -> Result<()>) -> AggregateKernel {
+    AggregateKernel { step, finish: |state, _| Ok(state.first().cloned().unwrap_or(Value::Null)) }
+}
+
+fn fold(state: &mut Vec<Value>, row: &[Value], name: &str, apply: fn(u8, u8) -> u8) -> Result<()> {
+    state.extend(row.iter().filter(|value| !value.is_null()).cloned());
+    if state.len() == 2 {
+        *state = vec![combine(state, name, apply)?];
+    }
+    Ok(())
 }
 
 fn shifted(bits: &[u8], left: i64) -> Value {
