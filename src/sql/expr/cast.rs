@@ -55,7 +55,7 @@ fn kind_context(from: TypeKind, to: TypeKind) -> Option<CastContext> {
     if listed.is_some() {
         return listed;
     }
-    if from == TypeKind::Void || (to.is_pseudo() && to != TypeKind::Cstring) {
+    if to.is_pseudo() && to != TypeKind::Cstring {
         return None;
     }
     if is_string(to) {
