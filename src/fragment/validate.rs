@@ -12,7 +12,7 @@ use crate::{
     rpc::{Reread, calls::ValidateCommit},
     sql::{
         execute::{self, Executor},
-        expr::Context,
+        expr::{Context, predicate},
         plan::Scan,
     },
     storage::lsm::Direction,
@@ -80,8 +80,13 @@ async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context
         let mut source = Source::new(tablet.clone(), scan.clone(), &positions, context, view)?;
         let (mut hasher, mut bytes) = (Box::new(Xxh3::new()), Vec::new());
         while let Some(batch) = source.next().await? {
+            let matching = || scan.filter.as_ref().map(|filter| predicate(filter, &batch, context)).transpose();
+            // The condition may fail on rows that the query has not come to. All of these count as read.
+            let mask = tablet.env().run_preemptible(matching).await.ok().flatten();
             bytes.clear();
-            (0..batch.rows).for_each(|number| row::encode_batch_row(0, &batch.columns, number, &mut bytes));
+            (0..batch.rows)
+                .filter(|number| mask.as_ref().is_none_or(|mask| mask[*number]))
+                .for_each(|number| row::encode_batch_row(0, &batch.columns, number, &mut bytes));
             hasher.update(&bytes);
             tablet.env().yield_if_needed().await;
         }

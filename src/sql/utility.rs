@@ -53,6 +53,8 @@ pub enum Utility {
     Execute {
         name: String,
         arguments: Vec<super::expr::Expr>,
+        /// EXPLAIN with its options, if that stands before it.
+        explain: Option<String>,
     },
     /// DECLARE name CURSOR FOR statement text.
     Declare {

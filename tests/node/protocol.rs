@@ -134,7 +134,7 @@ fn startup_options_hold_or_end_the_connection() {
     let (mut wire, greeting) = Wire::open(&node, "_pq_.new\0on\0options\0-c default-transaction-read-only=on\0");
     assert!(greeting.starts_with("v(3.0) R"), "{greeting}");
     assert_eq!(wire.query("CREATE TABLE t (a int)"), "E(25006)");
-    assert_eq!(Wire::open(&node, "default_transaction_isolation\0serializable\0").1, "E(0A000)");
+    assert_eq!(Wire::open(&node, "default_transaction_isolation\0chaotic\0").1, "E(22023)");
 }
 
 #[test]

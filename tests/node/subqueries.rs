@@ -177,13 +177,9 @@ fn statements_that_are_not_there_are_told_as_such() {
     let folder = Folder::new();
     let node = start(&folder);
     let mut client = node.connect();
-    for statement in [
-        "DO $$ BEGIN NULL; END $$",
-        "REINDEX TABLE t",
-        "CREATE OR REPLACE RULE r AS ON INSERT TO t DO NOTHING",
-        "ALTER SYSTEM SET work_mem = 1",
-        "SELECT c, grouping(c) FROM t GROUP BY c",
-    ] {
+    for statement in
+        ["REINDEX TABLE t", "CREATE OR REPLACE RULE r AS ON INSERT TO t DO NOTHING", "PREPARE TRANSACTION 'x'"]
+    {
         let error = client.batch_execute(statement).unwrap_err();
         let told = error.as_db_error().unwrap();
         assert_eq!((told.code().code(), told.hint().is_some()), ("0A000", true), "{statement}: {told:?}");

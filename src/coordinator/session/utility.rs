@@ -24,7 +24,7 @@ use crate::{
     sql::{
         self,
         expr::cast::{CastContext, cast_context},
-        parse::{Tree, UtilityTree},
+        plan::Body,
         utility::{Isolation, Listing, TransactionModes, Utility},
     },
 };
@@ -73,8 +73,8 @@ pub(super) async fn run_utility(
             let oids: Vec<u32> = types.iter().map(|data_type| data_type.oid()).collect();
             session.add_statement(name, statement, &oids).await?;
         }
-        Utility::Execute { name, arguments } => {
-            return execute_prepared(session, name, arguments, values, prepared).await;
+        Utility::Execute { name, arguments, explain } => {
+            return execute_prepared(session, (name, explain.as_deref()), arguments, values, prepared).await;
         }
         Utility::Declare { .. } => Box::pin(declare_cursor(session, utility, values, prepared)).await?,
         Utility::Fetch { name, travel, moves: false } => return start_fetch(session, name, *travel, prepared).await,
@@ -294,17 +294,23 @@ pub(super) fn text_rows(session: &mut Session, rows: Vec<Vec<String>>, columns: 
 /// EXECUTE name (arguments).
 async fn execute_prepared(
     session: &mut Session,
-    name: &str,
+    (name, explain): (&str, Option<&str>),
     arguments: &[sql::expr::Expr],
     parameters: Vec<Value>,
     execute: &Prepared,
 ) -> Result<Started> {
-    let prepared: Rc<Prepared> = session.find_statement(name)?;
+    let mut prepared: Rc<Prepared> = session.find_statement(name)?;
     // It could come back to itself, and nest without end.
-    if matches!(prepared.parsed().tree(), Tree::Utility(UtilityTree::Execute { .. })) {
+    if matches!(prepared.plan().last().body, Body::Utility(Utility::Execute { .. })) {
         return Err(Error::unsupported("EXECUTE of a prepared EXECUTE"));
     }
-    execute.check_fields(prepared.fields())?;
+    if let Some(explain) = explain {
+        let parsed = session.parse_one(&format!("{explain} {}", prepared.parsed().text)).await?;
+        let oids: Vec<u32> = prepared.parameters().iter().map(DataType::oid).collect();
+        prepared = Rc::new(Box::pin(Prepared::new(session, parsed, &oids)).await?);
+    } else {
+        execute.check_fields(prepared.fields())?;
+    }
     let expected = prepared.parameters().len();
     if arguments.len() != expected {
         let message = format!("wrong number of parameters for prepared statement \"{name}\"");

@@ -85,6 +85,8 @@ pub struct Connection {
     pub definer: Option<RoleId>,
     /// Collects the tables that a statement changes or locks rows of, once it has met many conflicts.
     pub contended: Option<BTreeSet<TableId>>,
+    /// In a read-only transaction: the statement that was planned last writes to temporary tables only.
+    pub(super) writes_only_temporary: bool,
     /// Under SERIALIZABLE: the storages of the running statement and of those within it.
     pub(super) statement_storages: BTreeSet<StorageId>,
 }
@@ -135,6 +137,7 @@ impl Connection {
             listening: Listening::new(core.shard.kv().clone(), database.id, process_id),
             temporary: Default::default(),
             cursor_rows: Default::default(),
+            writes_only_temporary: false,
             definer: None,
             contended: None,
             statement_storages: BTreeSet::new(),
@@ -338,9 +341,10 @@ impl Connection {
         }
     }
 
-    /// Refuses writes in a read-only transaction (25006).
+    /// Refuses writes in a read-only transaction (25006), except to the rows of temporary tables.
     pub fn check_writable(&self, name: &str) -> Result<()> {
-        match self.settings.is_read_only() {
+        let is_about_rows = matches!(name, "INSERT" | "UPDATE" | "DELETE" | "MERGE" | "COPY FROM");
+        match self.settings.is_read_only() && !(is_about_rows && self.writes_only_temporary) {
             false => Ok(()),
             true => Err(Error::new(
                 SqlState::READ_ONLY_SQL_TRANSACTION,

@@ -2,8 +2,8 @@
 
 use super::{connection::Connection, notifications::Action, transaction::SessionTransaction};
 use crate::{
-    base::features::Feature,
-    catalog::Privileges,
+    base::{features::Feature, ids::TableId},
+    catalog::{Object, Privileges},
     error::{Effect, Result},
     kv::{Level, Mark},
     sql::{access::Need, plan::Statement},
@@ -40,16 +40,18 @@ impl Connection {
         }
     }
 
-    /// Before a statement runs, also within another: tells a serializable transaction what it may read.
+    /// Before a statement runs, also within another: notes the tables that it may read and write, where that matters.
     #[inline]
     pub fn note_plan(&mut self, statement: &Statement) {
         if let Some(tables) = &mut self.contended {
-            tables.extend(statement.needs.iter().filter_map(|need| match *need {
-                Need::Table(table, it) if it.contains(Privileges::UPDATE) || it.contains(Privileges::DELETE) => {
-                    Some(table)
-                }
-                _ => None,
-            }));
+            tables.extend(tables_needing(statement, &[Privileges::UPDATE, Privileges::DELETE]));
+        }
+        if self.settings.is_read_only() {
+            let catalog = self.catalog();
+            let is_temporary = |table: TableId| catalog.table(table).is_some_and(|it| catalog.is_temporary(it.schema));
+            let mut written =
+                tables_needing(statement, &[Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE]).peekable();
+            self.writes_only_temporary = written.peek().is_some() && written.all(is_temporary);
         }
         if self.settings.level() == Level::Serializable {
             let catalog = self.catalog();
@@ -156,4 +158,14 @@ impl Connection {
         transaction.kv.rollback().await;
         self.release_advisory_since_savepoint().await;
     }
+}
+
+/// The tables on which a statement needs one of these privileges.
+fn tables_needing<'a>(statement: &'a Statement, any_of: &'a [Privileges]) -> impl Iterator<Item = TableId> + 'a {
+    statement.needs.iter().filter_map(move |need| match *need {
+        Need::Table(table, needed) | Need::ThroughView(_, Object::Table(table), needed) => {
+            any_of.iter().any(|privilege| needed.contains(*privilege)).then_some(table)
+        }
+        _ => None,
+    })
 }

@@ -56,10 +56,14 @@ impl Binder<'_> {
             UtilityTree::Deallocate(name) => Utility::Deallocate(name.clone()),
             UtilityTree::Discard => Utility::Discard,
             UtilityTree::Prepare { name, types, statement } => {
-                let types: Result<Vec<_>> = types.iter().map(super::types::data_type).collect();
+                let types: Result<Vec<_>> =
+                    types.iter().map(|tree| self.declared_type(tree).map(|declared| declared.data_type)).collect();
                 Utility::Prepare { name: name.clone(), types: types?, statement: statement.clone() }
             }
-            UtilityTree::Execute { name, arguments } => self.execute(name, arguments)?,
+            UtilityTree::Execute { name, arguments } => self.execute(name, arguments, None)?,
+            UtilityTree::Session(SessionTree::ExplainExecute { explain, name, arguments }) => {
+                self.execute(name, arguments, Some(explain.clone()))?
+            }
             UtilityTree::Vacuum { tables, analyze, verbose } => {
                 if !analyze && tables.iter().any(|tree| !tree.columns.is_empty()) {
                     let message = "ANALYZE option must be specified when a column list is provided";
@@ -78,14 +82,14 @@ impl Binder<'_> {
     }
 
     /// Literals without a type keep it open: the statement that is executed decides.
-    fn execute(&mut self, name: &str, trees: &[ast::Expr]) -> Result<Utility> {
+    fn execute(&mut self, name: &str, trees: &[ast::Expr], explain: Option<String>) -> Result<Utility> {
         let namespace = Namespace::default();
         let scope = Scope { namespace: &namespace, clause: Clause::Execute };
         let mut arguments = Vec::with_capacity(trees.len());
         for tree in trees {
             arguments.push(self.expression(tree, scope)?);
         }
-        Ok(Utility::Execute { name: name.to_owned(), arguments })
+        Ok(Utility::Execute { name: name.to_owned(), arguments, explain })
     }
 
     fn analyzed(&mut self, trees: &[AnalyzeTree]) -> Result<Vec<AnalyzeTable>> {

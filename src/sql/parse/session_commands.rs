@@ -1,4 +1,4 @@
-//! LOCK, LISTEN, UNLISTEN, NOTIFY, DECLARE, DISCARD, SET CONSTRAINTS, and the statements that store settings.
+//! LOCK, LISTEN, UNLISTEN, NOTIFY, DECLARE, EXPLAIN EXECUTE, DISCARD SEQUENCES, SET CONSTRAINTS, and the statements that store settings.
 
 use super::{Tree, UtilityTree, roles, utility::Reader};
 use crate::{
@@ -23,9 +23,18 @@ pub enum SessionTree {
     },
     /// DECLARE, with the tree of its query, from which the types of its parameters follow.
     Declare(Box<Utility>, Box<Tree>),
+    /// With the text of EXPLAIN and its options.
+    ExplainExecute {
+        explain: String,
+        name: String,
+        arguments: Vec<ast::Expr>,
+    },
     /// One that names nothing in the catalog.
     Ready(Box<Utility>),
 }
+
+/// More than all options of EXPLAIN take.
+const EXPLAIN_TOKENS_MAX: usize = 64;
 
 const LOCK_MODES: [(&[&str], LockMode); 8] = [
     (&["access", "share", "mode"], LockMode::AccessShare),
@@ -44,6 +53,9 @@ pub(super) fn statement(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
         lock(reader)?
     } else if reader.accept("declare") {
         declare(reader)?
+    } else if reader.next_is("explain") {
+        let Some(tree) = explain_execute(reader)? else { return Ok(None) };
+        tree
     } else if reader.accept("listen") {
         ready(Utility::Listen(roles::name(reader)?))
     } else if reader.accept("unlisten") {
@@ -106,6 +118,24 @@ fn declare(reader: &mut Reader<'_, '_>) -> Result<SessionTree> {
     let query = Box::new(reader.plannable()?);
     let statement = reader.source.text().get(start..stop).unwrap_or_default().trim_end().to_owned();
     Ok(SessionTree::Declare(Box::new(Utility::Declare { name, scroll, is_held, statement }), query))
+}
+
+/// The options are checked when they are parsed again, in front of the prepared statement's text.
+fn explain_execute(reader: &mut Reader<'_, '_>) -> Result<Option<SessionTree>> {
+    let length = match reader.peek(1) {
+        "(" => (2..EXPLAIN_TOKENS_MAX).find(|ahead| reader.peek(*ahead) == ")").map(|last| last + 1),
+        _ => (1..4).find(|ahead| !matches!(reader.peek(*ahead), "analyze" | "analyse" | "verbose")),
+    };
+    let Some(length) = length.filter(|length| reader.peek(*length) == "execute") else { return Ok(None) };
+    let ((), explain) = reader.text_of(|reader| {
+        (0..length).for_each(|_| reader.parser.advance_token());
+        Ok(())
+    })?;
+    reader.expect_word("execute")?;
+    let name = reader.identifier()?;
+    let has_arguments = reader.peek(0) == "(";
+    let arguments = if has_arguments { reader.parenthesized(|it| it.list(Reader::expression))? } else { Vec::new() };
+    Ok(Some(SessionTree::ExplainExecute { explain, name, arguments }))
 }
 
 fn set_constraints(reader: &mut Reader<'_, '_>) -> Result<Utility> {

@@ -6,7 +6,7 @@ use super::{
 };
 use crate::{
     base::{
-        datetime::Zone,
+        datetime::{DateFormat, Zone},
         limits,
         modes::Quorum,
         sqlstate::SqlState,
@@ -132,8 +132,9 @@ fn text_value(name: &str, value: &str, current: &dyn Fn(&str) -> Option<String>)
         "TimeZone" => time_zone(value).map(|zone| zone.to_string()).ok_or_else(|| {
             refused("Give a name such as Europe/Berlin, hours east of UTC, or an interval without days and months.")
         }),
-        "DateStyle" => date_style(value, &current(name).unwrap_or_default())
-            .ok_or_else(|| refused("The only style is ISO, with one of the orders MDY, DMY and YMD.")),
+        "DateStyle" => date_style(value, &current(name).unwrap_or_default()).ok_or_else(|| {
+            refused("Give one of the styles ISO, SQL, Postgres and German, and one of the orders MDY, DMY and YMD.")
+        }),
         "search_path" => match schema_names(value) {
             Some(_) => Ok(value.to_string()),
             None => Err(refused("Give names of schemas, separated by commas.")),
@@ -160,26 +161,28 @@ fn time_zone(value: &str) -> Option<Zone> {
     }
 }
 
-/// ISO is the only output style; the input order may be any, and stays if none is named.
+/// An output style and an input order. What is not named stays, except that German implies DMY.
 fn date_style(value: &str, current: &str) -> Option<String> {
-    let (mut order, mut unnamed) = (None, current.rsplit(' ').next().filter(|order| !order.is_empty()));
+    let (mut format, mut order) = (None, None);
+    let mut unnamed = current.split_once(", ").unwrap_or(("ISO", "MDY"));
     for part in value.split(',').map(str::trim) {
-        let named = match part.to_ascii_uppercase().as_str() {
-            "ISO" => continue,
+        let (slot, named) = match part.to_ascii_uppercase().as_str() {
             "DEFAULT" => {
-                unnamed = None;
+                unnamed = ("ISO", "MDY");
                 continue;
             }
-            "YMD" => "YMD",
-            "DMY" | "EURO" | "EUROPEAN" => "DMY",
-            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => "MDY",
-            _ => return None,
+            "YMD" => (&mut order, "YMD"),
+            "DMY" | "EURO" | "EUROPEAN" => (&mut order, "DMY"),
+            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => (&mut order, "MDY"),
+            "POSTGRESQL" => (&mut format, DateFormat::Postgres.name()),
+            other => (&mut format, DateFormat::named(other)?.name()),
         };
-        if order.replace(named).is_some_and(|before| before != named) {
+        if slot.replace(named).is_some_and(|before| before != named) {
             return None;
         }
     }
-    Some(format!("ISO, {}", order.or(unnamed).unwrap_or("MDY")))
+    let implied = format.filter(|format| *format == DateFormat::German.name()).map(|_| "DMY");
+    Some(format!("{}, {}", format.unwrap_or(unnamed.0), order.or(implied).unwrap_or(unnamed.1)))
 }
 
 /// Any unambiguous beginning of a word for true or false counts.

@@ -5,7 +5,7 @@
 
 use crate::{
     base::{
-        datetime::{DateOrder, IntervalStyle, Zone},
+        datetime::{DateFormat, DateOrder, IntervalStyle, Zone},
         limits,
         modes::Quorum,
         session::SessionToken,
@@ -431,6 +431,7 @@ impl Settings {
         Style {
             bytea: if text("bytea_output") == "escape" { ByteaOutput::Escaped } else { ByteaOutput::Hexadecimal },
             extra_float_digits: text("extra_float_digits").parse().unwrap_or(1),
+            date_format: text("DateStyle").split(',').next().and_then(DateFormat::named).unwrap_or_default(),
             date_order: match text("DateStyle").rsplit(' ').next() {
                 Some("DMY") => DateOrder::DayMonthYear,
                 Some("YMD") => DateOrder::YearMonthDay,
