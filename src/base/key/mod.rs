@@ -14,6 +14,7 @@
 //! values do. Integers are big-endian with the sign bit turned; floats likewise, made to sort; strings end in `00 01`
 //! and have a zero byte inside written as `00 FF`; `char(n)` is without the blanks at its end; a numeric is a class, an
 //! exponent and digit pairs. A descending column has its bytes inverted, but not its marker. See [`encode_value`].
+//! Rows and `jsonb` are described in `row.rs` and `jsonb.rs`.
 //!
 //! All of this is on disk and never changes.
 

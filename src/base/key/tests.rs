@@ -86,3 +86,79 @@ fn golden() {
         format!("{} -> {}", golden::hexadecimal(&key), text::to_text(&back, data_type))
     });
 }
+
+/// Checks that the keys of ascending values ascend, and can be skipped and read.
+fn check_ascending(values: &[Value], data_type: DataType) {
+    for descending in [false, true] {
+        let key = |value: &Value| {
+            let mut key = Vec::new();
+            encode_value(value, data_type, descending, false, &mut key);
+            assert_eq!(skip_value(&[&key[..], b"rest"].concat(), data_type, descending), Some(&b"rest"[..]));
+            let back = decode_value(&mut key.as_slice(), data_type, descending).unwrap();
+            assert!(back.compare_as(value, data_type).is_eq(), "{value:?} {back:?}");
+            key
+        };
+        for pair in values.windows(2) {
+            assert!(pair[0].compare_as(&pair[1], data_type).is_lt(), "{pair:?}");
+            assert_eq!(key(&pair[0]) < key(&pair[1]), !descending, "{pair:?}");
+        }
+    }
+}
+
+fn stored(value: &Value, data_type: DataType) -> Vec<u8> {
+    let mut key = Vec::new();
+    encode_value(value, data_type, false, false, &mut key);
+    key
+}
+
+#[test]
+fn jsonb_has_keys_by_value_or_by_text() {
+    let by_text = DataType::of(TypeKind::Jsonb);
+    let by_value = by_text.with_value_keys();
+    let long = format!("[{}0]", "0, ".repeat(300));
+    let ascending = [
+        "[]",
+        "null",
+        "\"\"",
+        "\"a\"",
+        "-1",
+        "9.50",
+        "10",
+        "false",
+        "true",
+        "[[]]",
+        "[1, 2]",
+        &long,
+        "{}",
+        "{\"a\": 1}",
+    ];
+    check_ascending(&ascending.map(Value::text), by_value);
+    assert_eq!(stored(&Value::text("[1.0]"), by_value), [1, 7, 1, 4, 4, 0x81, 11, 0, 0xFF, 0, 1]);
+    assert_eq!(stored(&Value::text("[1.0]"), by_text), b"\x01[1.0]\0\x01");
+}
+
+#[test]
+fn rows_have_keys_that_ignore_nulls_at_the_end() {
+    let data_type = DataType::of(TypeKind::Composite(20_000));
+    let row = |fields: &[Value]| Value::Record(fields.into());
+    let (one, list) = (Value::Int2(1), |count: usize| Value::array(vec![row(&[Value::text("x")]); count]));
+    let ascending = [
+        row(&[one.clone(), list(0)]),
+        row(&[one.clone(), list(2)]),
+        row(&[one.clone(), Value::Null, Value::Bool(true)]),
+        row(std::slice::from_ref(&one)),
+        row(&[Value::Int2(2)]),
+        row(&[]),
+    ];
+    check_ascending(&ascending, data_type);
+    assert_eq!(stored(&row(&[one, Value::Null]), data_type), [1, 1, 0, 21, 0x80, 1, 3]);
+}
+
+#[test]
+fn addresses_sort_by_network_first() {
+    let inet = DataType::of(TypeKind::Inet);
+    let ascending =
+        ["9.0.0.1", "10.9.0.0/8", "10.0.0.0/16", "10.0.0.1", "::/0"].map(|it| text::parse(it, inet).unwrap());
+    check_ascending(&ascending, inet);
+    assert_eq!(text::parse("1.2.3.4/16", inet).unwrap(), Value::bytea([4, 1, 2, 0, 0, 16, 1, 2, 3, 4]));
+}
