@@ -6,7 +6,7 @@
 //! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
 
 use super::followers::Followers;
-use super::inner_plan::{InnerPlan, Parent};
+use super::inner_plan::{InnerPlan, Parent, without_with_rows};
 use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
@@ -20,7 +20,7 @@ use crate::{
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::{Catalog, Keyspace},
-    coordinator::state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
+    coordinator::state::{replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
     fragment::{
         FragmentStream,
@@ -55,6 +55,8 @@ pub struct Query {
     scratch: ScratchFile,
     feeds: Vec<Feed>,
     context: Arc<Context>,
+    /// The same without the rows of WITH queries, which only the coordinator reads.
+    pub(super) fragment_context: Arc<Context>,
     view: ReadView,
     /// Rows that were made but not fetched.
     leftover: Option<Batch>,
@@ -204,6 +206,7 @@ impl Query {
             executor,
             scratch,
             feeds,
+            fragment_context: without_with_rows(node, context.clone()),
             context,
             view,
             leftover: None,
@@ -270,7 +273,7 @@ impl Query {
     }
 
     fn reread(&self, plan: &Arc<Node>) -> Reread {
-        Reread::Scans { plan: plan.clone(), context: self.context.clone() }
+        Reread::Scans { plan: plan.clone(), context: self.fragment_context.clone() }
     }
 
     /// The next rows; `None` after the last.
@@ -328,6 +331,7 @@ impl Query {
     async fn ask(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
         let parent = Box::new(Parent {
             context: self.context.clone(),
+            fragment_context: self.fragment_context.clone(),
             view: self.view,
             access: self.access.clone(),
             followers: self.followers.clone(),
@@ -402,7 +406,7 @@ impl Query {
     fn exchanges<'a>(&'a mut self, core: &'a Core) -> (FragmentStarter<'a>, &'a mut [Feed], &'a mut [Measurements]) {
         let starter = FragmentStarter {
             shard: &core.shard,
-            context: &self.context,
+            context: &self.fragment_context,
             view: self.view,
             watched: !self.fragments.is_empty(),
             followers: self.followers.as_deref(),
@@ -575,9 +579,4 @@ impl Merging {
         }
         self.streams[number].next().await
     }
-}
-
-/// The next rows of a query, unless the statement is cancelled.
-pub fn next_of_query(connection: &Connection, query: &mut Query) -> impl Future<Output = Result<Option<Batch>>> {
-    connection.cancel.race(query.next(&connection.core))
 }

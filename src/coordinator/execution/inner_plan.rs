@@ -12,8 +12,8 @@ use crate::{
     kv::Recorder,
     sql::{
         execute::{Clock, Measurements, SubplanMeasurements},
-        expr::Context,
-        plan::Node,
+        expr::{Context, Expr},
+        plan::{Generator, Node},
     },
     txn::ReadView,
 };
@@ -22,6 +22,7 @@ use std::{future::Future, pin::Pin, rc::Rc, sync::Arc, time::Duration};
 /// What a query passes on to the queries that it starts.
 pub struct Parent {
     pub context: Arc<Context>,
+    pub fragment_context: Arc<Context>,
     pub view: ReadView,
     pub access: ReplicaAccess,
     pub followers: Option<Rc<Followers>>,
@@ -35,22 +36,21 @@ pub struct Parent {
 impl Parent {
     /// Sets up one run of a plan, with values in some slots.
     pub fn child(&self, plan: &Node, values: impl Iterator<Item = (usize, Value)>, core: &Core) -> Result<Query> {
-        let mut context = Context::clone(&self.context);
-        for (slot, value) in values {
-            // The optimizer takes any number that the plan does not use, also that of a subquery elsewhere in the statement.
-            context.subplans.resize(context.subplans.len().max(slot + 1), Value::Null);
-            context.subplans[slot] = value;
-            context.subplan_errors.retain(|(number, _)| *number != slot);
-        }
+        let values: Vec<(usize, Value)> = values.collect();
+        let context = with_slots(&self.context, &values);
         let session = &self.context.session;
         let place = Place {
             catalog: &session.catalog,
             database: session.database_id,
+
             scratch: core.shard.scratch(),
             access: self.access.clone(),
         };
         // The outermost query holds the snapshot.
-        let mut query = Query::new(plan, Arc::new(context), self.view, None, place, self.clock.clone())?;
+        let mut query = Query::new(plan, context, self.view, None, place, self.clock.clone())?;
+        if !Arc::ptr_eq(&self.context, &self.fragment_context) {
+            query.fragment_context = without_with_rows(plan, with_slots(&self.fragment_context, &values));
+        }
         (query.in_background, query.deadline) = (self.in_background, self.deadline);
         query.followers.clone_from(&self.followers);
         if let Some(recorder) = self.recorder.as_ref().filter(|recorder| recorder.is_recording()) {
@@ -58,6 +58,32 @@ impl Parent {
         }
         Ok(query)
     }
+}
+
+fn with_slots(context: &Context, values: &[(usize, Value)]) -> Arc<Context> {
+    let mut context = context.clone();
+    for (slot, value) in values {
+        // The optimizer takes any number that the plan does not use, also that of a subquery elsewhere in the statement.
+        context.subplans.resize(context.subplans.len().max(slot + 1), Value::Null);
+        context.subplans[*slot] = value.clone();
+        context.subplan_errors.retain(|(number, _)| number != slot);
+    }
+    Arc::new(context)
+}
+
+/// The context without the rows that a plan reads of WITH queries, so that they are not sent to other nodes with each fragment.
+pub fn without_with_rows(plan: &Node, mut context: Arc<Context>) -> Arc<Context> {
+    let mut pending = if context.subplans.is_empty() { Vec::new() } else { vec![plan] };
+    while let Some(node) = pending.pop() {
+        if let Node::Generate { generator: Generator::Rows(rows) | Generator::WorkTable(rows), .. } = node
+            && let Expr::Subplan { number, .. } = rows
+            && context.subplans.get(*number).is_some_and(|rows| !rows.is_null())
+        {
+            Arc::make_mut(&mut context).subplans[*number] = Value::Null;
+        }
+        pending.extend(node.inputs());
+    }
+    context
 }
 
 /// An inner plan with its current run.

@@ -22,7 +22,7 @@ use crate::{
         expr::{Aggregate, Expr},
         plan::{
             JoinKind,
-            expressions::{BOOL, column, columns, conjunction},
+            expressions::{BOOL, column, columns, conjunction, is_volatile, of_aggregate_mut},
             logical::Logical,
         },
     },
@@ -179,6 +179,11 @@ pub(super) fn aggregated(input: Logical, groups: Vec<Expr>, sets: &[Set], mut ag
     let mut computed = columns(input.types());
     let (first_group, types): (_, Vec<DataType>) = (computed.len(), groups.iter().map(Expr::data_type).collect());
     computed.extend(groups);
+    // Once for a row, not for each of its sets.
+    for argument in aggregates.iter_mut().flat_map(of_aggregate_mut).filter(|argument| is_volatile(argument)) {
+        let place = column(computed.len(), argument.data_type());
+        computed.push(std::mem::replace(argument, place));
+    }
     let (is_row, set_number) = (column(computed.len(), BOOL), column(computed.len() + 1, SET_NUMBER));
     computed.push(Expr::Literal { value: Value::Bool(true), data_type: BOOL });
     let numbers =

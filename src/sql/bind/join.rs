@@ -187,7 +187,17 @@ impl Binder<'_> {
         kind: JoinKind,
         span: Span,
     ) -> Result<ScopeColumn> {
+        let types = [&left, &right].map(|side| side.expression.data_type());
         match kind {
+            JoinKind::Inner | JoinKind::Left | JoinKind::Right if types[0].kind != types[1].kind => {
+                let (mut both, _) =
+                    self.unify(vec![(left.expression, span), (right.expression, span)], "JOIN/USING")?;
+                Ok(ScopeColumn {
+                    expression: both.swap_remove(usize::from(kind == JoinKind::Right)),
+                    origin: None,
+                    ..left
+                })
+            }
             JoinKind::Right => Ok(right),
             JoinKind::Full => {
                 let operands = vec![(left.expression, span), (right.expression, span)];

@@ -40,7 +40,15 @@ impl Binder<'_> {
 
     /// Binds a query; literals without a type stay so in the output, for INSERT and UNION to decide.
     pub(super) fn open_query(&mut self, query: &ast::Query) -> Result<Query> {
-        let QueryClauses { with, body, tail } = self.query_clauses(query)?;
+        let QueryClauses { mut with, mut body, tail } = self.query_clauses(query)?;
+        // Clauses outside of parentheses belong to the query inside, if it has none of its own.
+        while let SetExpr::Query(inner) = body {
+            let inner = self.query_clauses(inner)?;
+            if !inner.tail.is_empty() || inner.with.is_some() && with.is_some() {
+                break;
+            }
+            (with, body) = (with.or(inner.with), inner.body);
+        }
         let bound = self.apart(|binder| {
             binder.with_clause(with, |binder| match body {
                 SetExpr::Select(select) => binder.select(select, tail),

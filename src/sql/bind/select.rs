@@ -36,6 +36,7 @@ impl Binder<'_> {
         }
         self.read.clear();
         self.aggregates = Some(Vec::new());
+        self.select.subqueries = select.is_grouped.then(Vec::new);
         self.open_windows(select.windows, &namespace)?;
         let mut outputs = self.outputs(select.items, &namespace, Clause::Select)?;
         outputs.extend(carried(&namespace));
@@ -120,8 +121,23 @@ impl Binder<'_> {
 
     fn table_star(&mut self, table: &ast::ObjectName, namespace: &Namespace, outputs: &mut Vec<Output>) -> Result<()> {
         let name = self.name(table)?;
-        let table = self.find_table(name.schema.as_deref(), &name.name, namespace, name.span)?;
-        self.star(&table.columns, namespace, name.span, outputs)
+        let (schema, span) = (name.schema.as_deref(), name.span);
+        let missing = match self.find_table(schema, &name.name, namespace, span) {
+            Ok(table) => return self.star(&table.columns, namespace, span, outputs),
+            Err(error) if error.state() == SqlState::UNDEFINED_TABLE => error,
+            Err(error) => return Err(error),
+        };
+        let around = self.namespaces_around().enumerate().rev().find_map(|(depth, around)| {
+            let table = self.find_table(schema, &name.name, around, span).ok()?;
+            table.columns.iter().for_each(|column| self.uses_column(column, Some(around), span));
+            Some((depth, table.columns.clone()))
+        });
+        let (depth, columns) = around.ok_or(missing)?;
+        for ScopeColumn { name, expression, origin } in columns {
+            self.count_implied(expressions::size(&expression))?;
+            outputs.push(Output { expression: self.capture(depth, expression, name.clone()), name, origin, span });
+        }
+        Ok(())
     }
 
     fn star(

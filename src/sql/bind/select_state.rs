@@ -31,6 +31,8 @@ pub(super) struct SelectState {
     pub windows: Option<Windows>,
     /// The arguments of each call of GROUPING.
     pub groupings: Vec<Vec<Expr>>,
+    /// With GROUP BY: the correlated subqueries so far by their text, so that one can be recognized as a group.
+    pub subqueries: Option<Vec<(String, Expr)>>,
     pub has_set_calls: bool,
     /// VALUES may call set-returning functions: it is the only row of an INSERT.
     pub values_allow_sets: bool,

@@ -64,7 +64,8 @@ impl Binder<'_> {
     pub(super) fn scalar_subquery(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
         let inner = self.inner_query(query, scope)?;
         let data_type = self.single_column(&inner.query, query)?;
-        Ok(self.subplan(inner, SubplanKind::Scalar, data_type))
+        let value = self.subplan(inner, SubplanKind::Scalar, data_type);
+        Ok(self.first_of_its_text(value, query))
     }
 
     /// The only row of a subquery as a record; NULL if it has none.
@@ -80,7 +81,25 @@ impl Binder<'_> {
     pub(super) fn exists(&mut self, query: &ast::Query, negated: bool, scope: Scope<'_>) -> Result<Expr> {
         let inner = self.inner_query(query, scope)?;
         let found = self.subplan(inner, SubplanKind::Exists, BOOL);
+        let found = self.first_of_its_text(found, query);
         Ok(if negated { Expr::Not(Box::new(found)) } else { found })
+    }
+
+    /// In a SELECT with GROUP BY, a correlated subquery that is written again is the same expression.
+    fn first_of_its_text(&mut self, value: Expr, query: &ast::Query) -> Expr {
+        let (Some(known), Expr::Correlated { number, .. }) = (&mut self.select.subqueries, &value) else {
+            return value;
+        };
+        let text = format!("{:?} {query}", self.subplans[*number].kind);
+        fiber::charge(10 * text.len() + 10 * known.len());
+        // The parser leaves a marker in place of a long list.
+        if text.contains('\0') {
+            return value;
+        }
+        known.iter().find(|(other, _)| *other == text).map(|(_, first)| first.clone()).unwrap_or_else(|| {
+            known.push((text, value.clone()));
+            value
+        })
     }
 
     /// The first column of a subquery as an array.

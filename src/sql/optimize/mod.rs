@@ -28,6 +28,7 @@ mod merge_projects;
 mod never_true;
 mod or_factors;
 mod order;
+mod outer_join_order;
 mod physical;
 mod prune;
 mod push_down;
@@ -70,6 +71,7 @@ pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Logical {
     let plan = never_true::rule(plan);
     let plan = merge_projects::rule(plan);
     let plan = push_down::rule(plan);
+    let plan = outer_join_order::rule(plan, statistics);
     let plan = join_order::rule(plan, statistics);
     let plan = push_down::rule(plan);
     let plan = prune::rule(plan);

@@ -137,7 +137,8 @@ fn at_distance(
     let data_type = key.expression.data_type();
     let function = if adds { Function::Add } else { Function::Subtract };
     let moved = Expr::Call { function, arguments: vec![column(0, data_type), offset.clone()], data_type };
-    let targets = without_new_nans(evaluate(&moved, &own, context)?, &own.columns[0], data_type, adds)?;
+    let targets =
+        without_new_nans(evaluate(&moved, &own, context)?, &own.columns[0], data_type, is_end != key.descending)?;
     let search = |(number, place): (usize, &Place)| {
         fiber::charge(SEARCH_UNITS);
         let (mut low, mut high) = (place.partition.start, place.partition.end);
@@ -151,12 +152,12 @@ fn at_distance(
     Ok(places.iter().enumerate().map(search).collect())
 }
 
-/// An infinite offset reaches the other infinity, although their sum is NaN.
-fn without_new_nans(targets: Column, keys: &Column, data_type: DataType, adds: bool) -> Result<Column> {
+/// Infinity minus infinity is NaN, but as a limit of a frame it excludes no number.
+fn without_new_nans(targets: Column, keys: &Column, data_type: DataType, is_upper: bool) -> Result<Column> {
     if !targets.values().any(|target| is_nan(&target)) {
         return Ok(targets);
     }
-    let infinity = text::parse(if adds { "Infinity" } else { "-Infinity" }, data_type)?;
+    let infinity = text::parse(if is_upper { "Infinity" } else { "-Infinity" }, data_type)?;
     let mut mended = Column::new(data_type);
     for (target, key) in targets.values().zip(keys.values()) {
         mended.push(if is_nan(&target) && !is_nan(&key) { infinity.clone() } else { target });
