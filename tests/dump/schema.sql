@@ -55,7 +55,7 @@ CREATE TABLE shop.orders (
     count smallint DEFAULT 1,
     double_count integer GENERATED ALWAYS AS (count * 2) STORED,
     changed timestamptz,
-    CONSTRAINT sensible CHECK (count BETWEEN 1 AND 100 AND state IN ('new', 'paid', 'packed', 'sent'))
+    CONSTRAINT sensible CHECK (state IN ('new', 'paid', 'packed', 'sent') AND count BETWEEN 1 AND 100)
 );
 CREATE TABLE shop.lines (
     order_id bigint,
@@ -77,7 +77,7 @@ CREATE PROCEDURE shop.pay(which bigint) LANGUAGE sql AS $$ UPDATE shop.orders SE
 
 CREATE VIEW shop.active AS SELECT id, name FROM shop.customers WHERE active WITH CASCADED CHECK OPTION;
 CREATE VIEW shop.a_summary AS
-    SELECT c.name, count(*) AS orders, sum(shop.with_tax(o.net, 0.2)) AS total
+    SELECT c.name, count(*) AS orders, sum(shop.with_tax(o.count, 0.2)) AS total
     FROM shop.active c JOIN shop.orders o ON o.customer = c.id GROUP BY c.name HAVING count(*) > 0 ORDER BY c.name;
 
 INSERT INTO shop.customers (public_id, name, email, home, tags, since, changed) VALUES

@@ -1,5 +1,6 @@
 //! The IANA time zone database: the release that is compiled in, or a newer one that the process installs at start.
 
+pub(crate) use super::abbreviations::{ABBREVIATIONS, ZONE_ABBREVIATIONS};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},

@@ -66,7 +66,7 @@ impl Entry {
     }
 }
 
-/// See the module.
+/// The statements that a core tracks.
 #[derive(Default)]
 pub struct Statements {
     entries: RefCell<HashMap<StatementKey, Rc<Entry>>>,

@@ -15,7 +15,7 @@ const SESSIONS_MAX: usize = 4;
 /// And no more bytes than this.
 const BYTES_MAX: usize = 16 << 20;
 
-/// See the module.
+/// Batches of system relations, by session.
 #[derive(Default)]
 pub struct Cache {
     sessions: Vec<Rows>,

@@ -4,7 +4,7 @@ use super::{Viewer, namespace_oid};
 use crate::{
     base::{
         ids::{IndexId, SchemaId},
-        types::{DataType, DeclaredType, RowField},
+        types::{DataType, DeclaredType, RowField, TypeKind},
     },
     catalog::{
         Column, Index, IndexColumn, Object, Relation, Sequence, StoredSql, Table, TableKind, Trigger, TypeDefinition,
@@ -60,7 +60,10 @@ pub fn indexes(table: &Table) -> impl Iterator<Item = (&str, Cow<'_, Index>)> {
 
 /// All relations that a session sees.
 pub fn all<'a>(viewer: &Viewer<'a>) -> Vec<Class<'a>> {
-    let mut classes: Vec<Class<'a>> = super::all().map(Class::of_system).collect();
+    // These can always be read, but tools take their presence for that of the extension.
+    let has_extension = viewer.catalog.has_extension(viewer.database, "pg_stat_statements");
+    let listed = super::all().filter(|relation| has_extension || !relation.name.starts_with("pg_stat_statements"));
+    let mut classes: Vec<Class<'a>> = listed.map(Class::of_system).collect();
     classes.extend(of_users(viewer));
     classes
 }
@@ -175,8 +178,8 @@ impl<'a> Class<'a> {
                 ..Attribute::new(&column.name, column.data_type)
             })),
             Source::Sequence(_) => {
-                use crate::base::types::TypeKind::{Bool, Int8};
-                let columns = [("last_value", Int8), ("log_cnt", Int8), ("is_called", Bool)];
+                let columns =
+                    [("last_value", TypeKind::Int8), ("log_cnt", TypeKind::Int8), ("is_called", TypeKind::Bool)];
                 columns.map(|(name, kind)| Attribute::new(name, DataType::of(kind))).into()
             }
             Source::Composite(fields) => Vec::from_iter(fields.iter().map(|field| Attribute {
@@ -235,6 +238,10 @@ fn index_attributes<'a>(table: &'a Table, index: &Index) -> Vec<Attribute<'a>> {
                 Attribute { name: name.into(), ..Attribute::new("", table.key_type(index, &part)) }
             }
         };
+        if index.hash {
+            // PostgreSQL's hash indexes hold only the hash.
+            attribute.declared = DataType::of(TypeKind::Int4).into();
+        }
         let base = attribute.name.clone();
         for number in 1..=attributes.len() {
             if attributes.iter().any(|earlier| earlier.name == attribute.name) {

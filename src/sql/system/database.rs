@@ -6,7 +6,10 @@ use super::{
 };
 use crate::{
     base::{
-        datetime::{Zone, tzdb},
+        datetime::{
+            Zone,
+            tzdb::{self, ABBREVIATIONS, ZONE_ABBREVIATIONS},
+        },
         value::{Interval, Value},
     },
     catalog::{Database, Object},
@@ -24,6 +27,7 @@ pub(super) const ROWS: &[Provider] = &[
     ("pg_settings", setting_rows),
     ("pg_tablespace", |_| TABLESPACES.map(|(oid, name)| row! { oid: oid, spcname: name, spcowner: OWNER_OID }).into()),
     ("pg_timezone_names", time_zones),
+    ("pg_timezone_abbrevs", zone_abbreviations),
 ];
 
 fn database(viewer: &Viewer<'_>, database: &Database) -> Row {
@@ -93,9 +97,20 @@ fn time_zones(viewer: &Viewer<'_>) -> Vec<Row> {
         let zone = Zone::named(name)?;
         let (offset, seasons) =
             (zone.offset_at(now), [-2, -1, 1, 2].map(|quarters| now + quarters * HALF_YEAR_MICROS / 2));
-        let interval = Value::Interval(Interval { micros: i64::from(offset) * 1_000_000, ..Interval::default() });
         let is_summer = seasons.into_iter().any(|then| zone.offset_at(then) < offset);
-        Some(row! { name: name, abbrev: zone.abbreviation_at(now), utc_offset: interval, is_dst: is_summer })
+        Some(row! { name: name, abbrev: zone.abbreviation_at(now), utc_offset: interval(offset), is_dst: is_summer })
     };
     tzdb::names().filter_map(row).collect()
+}
+
+fn interval(seconds: i32) -> Value {
+    Value::Interval(Interval { micros: i64::from(seconds) * 1_000_000, ..Interval::default() })
+}
+
+fn zone_abbreviations(viewer: &Viewer<'_>) -> Vec<Row> {
+    let now = viewer.context.transaction_timestamp();
+    let changing =
+        ZONE_ABBREVIATIONS.iter().filter_map(|&(name, _)| Some((name, Zone::parse(name).ok()?.offset_at(now), false)));
+    let all = ABBREVIATIONS.iter().copied().chain(changing);
+    all.map(|(name, offset, is_summer)| row! { abbrev: name.to_uppercase(), utc_offset: interval(offset), is_dst: is_summer }).collect()
 }

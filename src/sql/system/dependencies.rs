@@ -40,7 +40,7 @@ const REWRITE: u32 = 2618;
 const TRIGGER: u32 = 2620;
 const EXTENSION: u32 = 3079;
 const PLPGSQL_EXTENSION_OID: u32 = 13_560;
-/// The comment that pg_dump expects of a schema `public` that nobody has changed.
+/// The comment that pg_dump expects of a schema `public` that was never changed.
 const PUBLIC_SCHEMA_COMMENT: &str = "standard public schema";
 
 pub(super) const ROWS: &[Provider] = &[
@@ -262,17 +262,21 @@ fn owners(viewer: &Viewer<'_>) -> Vec<Row> {
 /// The comment on an object or column.
 pub fn comment<'a>(viewer: &Viewer<'a>, on: Address) -> Option<&'a str> {
     let is_public = || on.column.is_none() && viewer.schema_name(SchemaId(on.oid)) == "public";
+    if [PLPGSQL_EXTENSION_OID, PLPGSQL_LANGUAGE_OID].contains(&on.oid) {
+        return EXTENSIONS.iter().find(|extension| extension.0 == "plpgsql").map(|extension| extension.2);
+    }
     viewer.catalog.comment(on).or_else(|| is_public().then_some(PUBLIC_SCHEMA_COMMENT))
 }
 
 fn descriptions(viewer: &Viewer<'_>) -> Vec<Row> {
     let mut commented: BTreeSet<Address> = viewer.catalog.comments().map(|(on, _)| on).collect();
     commented.extend(viewer.schemas().map(|schema| Address::of(schema.id.0)));
-    let row = |on: Address| {
-        let (catalog, oid, column) = place(viewer, on)?;
+    let built_in = [(EXTENSION, PLPGSQL_EXTENSION_OID), (LANGUAGE, PLPGSQL_LANGUAGE_OID)];
+    let built_in = built_in.map(|(catalog, oid)| (Address::of(oid), (catalog, oid, 0)));
+    let row = |(on, (catalog, oid, column)): (Address, Place)| {
         Some(row! { objoid: oid, classoid: catalog, objsubid: column, description: comment(viewer, on)? })
     };
-    commented.into_iter().filter_map(row).collect()
+    commented.into_iter().filter_map(|on| Some((on, place(viewer, on)?))).chain(built_in).filter_map(row).collect()
 }
 
 fn shared_descriptions(viewer: &Viewer<'_>) -> Vec<Row> {

@@ -79,7 +79,7 @@ pub(crate) fn is_function_visible(viewer: &Viewer<'_>, oid: u32) -> Option<bool>
     if let Some(routine) = viewer.catalog.routine(oid) {
         return Some(routines::is_visible(viewer, routine));
     }
-    let Some(found) = functions::find(oid) else { return functions::name_of(oid).map(|_| true) };
+    let Some(found) = functions::find(oid) else { return functions::signature_of(oid).map(|_| true) };
     let schema = found.schema(viewer)?;
     Some(schema.0 == PG_CATALOG_OID || viewer.search_path().iter().any(|name| name == viewer.schema_name(schema)))
 }
@@ -106,7 +106,7 @@ pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String
     let viewer = Viewer::of(context);
     let function = || match viewer.catalog.routine(oid) {
         Some(routine) => Some((routines::name(&viewer, routine), routine.signature())),
-        None => Some((functions::name_of(oid)?, functions::find(oid).map(|it| it.argument_oids()).unwrap_or_default())),
+        None => functions::signature_of(oid),
     };
     match kind {
         _ if oid == 0 => Some("-".to_owned()),

@@ -21,6 +21,7 @@ pub(super) const INTERNAL_LANGUAGE_OID: u32 = 12;
 const C_LANGUAGE_OID: u32 = 13;
 pub(super) const SQL_LANGUAGE_OID: u32 = 14;
 pub(super) const PLPGSQL_LANGUAGE_OID: u32 = 13_564;
+const PLPGSQL_HANDLER_OID: u32 = 13_561;
 pub(super) const LANGUAGES: [(u32, &str); 4] = [
     (INTERNAL_LANGUAGE_OID, "internal"),
     (C_LANGUAGE_OID, "c"),
@@ -76,17 +77,25 @@ impl BuiltIn {
     }
 }
 
-/// The name that `regproc` shows for an oid.
-pub(super) fn name_of(oid: u32) -> Option<String> {
-    let of_type = || super::types::io_functions().find(|(number, _)| *number == oid).map(|(_, name)| name);
-    find(oid).map(|found| found.name().to_owned()).or_else(of_type)
+/// A function that other catalogs refer to. It has a signature, but no code.
+pub(super) struct Uncallable {
+    pub oid: u32,
+    pub name: String,
+    pub arguments: Vec<u32>,
+    pub result: u32,
 }
 
-/// The oid of the first built-in function with a name, which may be qualified by `pg_catalog`.
-pub(crate) fn oid_of(written: &str) -> Option<u32> {
-    let name = crate::sql::names::unquoted(written.strip_prefix("pg_catalog.").unwrap_or(written));
-    let callable = built_in().find(|found| found.name() == name).map(|found| found.oid);
-    callable.or_else(|| super::types::io_functions().find(|(_, known)| *known == name).map(|(oid, _)| oid))
+pub(super) static UNCALLABLE: LazyLock<Vec<Uncallable>> = LazyLock::new(|| {
+    let (name, result) = ("plpgsql_call_handler".into(), TypeKind::Internal.oid());
+    super::types::io_functions()
+        .chain([Uncallable { oid: PLPGSQL_HANDLER_OID, name, arguments: Vec::new(), result }])
+        .collect()
+});
+
+/// The name and argument types of a function or operator of the system.
+pub(super) fn signature_of(oid: u32) -> Option<(String, Vec<u32>)> {
+    let uncallable = || UNCALLABLE.iter().find(|it| it.oid == oid).map(|it| (it.name.clone(), it.arguments.clone()));
+    find(oid).map(|found| (found.name().to_owned(), found.argument_oids())).or_else(uncallable)
 }
 
 /// What a built-in function with this oid takes, as `pg_get_function_arguments` shows it.
@@ -133,10 +142,21 @@ fn procs(viewer: &Viewer<'_>) -> Vec<Row> {
     let functions = built_in().filter(|found| !found.is_operator());
     let functions = functions.filter_map(|found| Some(proc_row(found, found.schema(viewer)?)));
     // Drivers join `pg_type.typinput` and `typreceive` with these.
-    let of_types = super::types::io_functions().map(|(oid, name)| {
-        let (owner, language) = (OWNER_OID, INTERNAL_LANGUAGE_OID);
-        row! { oid: oid, proname: &name, pronamespace: PG_CATALOG_OID, proowner: owner, prolang: language, prokind: 'f' }
-            .and(row! { provolatile: 'i', proparallel: 's', proargtypes: Vec::<u32>::new(), prosrc: name })
+    let of_types = UNCALLABLE.iter().map(|it| {
+        row! {
+            oid: it.oid,
+            proname: &it.name,
+            pronamespace: PG_CATALOG_OID,
+            proowner: OWNER_OID,
+            prolang: INTERNAL_LANGUAGE_OID,
+            prokind: 'f',
+            provolatile: 'i',
+            proparallel: 's',
+            pronargs: it.arguments.len(),
+            prorettype: it.result,
+            proargtypes: it.arguments.clone(),
+            prosrc: &it.name,
+        }
     });
     functions.chain(of_types).chain(viewer.routines().map(|routine| routines::proc_row(viewer, routine))).collect()
 }
@@ -220,6 +240,7 @@ fn languages(_: &Viewer<'_>) -> Vec<Row> {
     let row = |(oid, name): (u32, &str)| {
         let (is_procedural, is_trusted) = (oid == PLPGSQL_LANGUAGE_OID, oid >= SQL_LANGUAGE_OID);
         row! { oid: oid, lanname: name, lanowner: OWNER_OID, lanispl: is_procedural, lanpltrusted: is_trusted }
+            .and(row! { lanplcallfoid: if is_procedural { PLPGSQL_HANDLER_OID } else { 0 } })
     };
     LANGUAGES.map(row).into()
 }

@@ -72,6 +72,7 @@ const PROVIDERS: &[&[Provider]] = &[
     information::routines::ROWS,
     information::tables::ROWS,
     information::types::ROWS,
+    information::usage::ROWS,
     relations::ROWS,
     roles::ROWS,
     statistics::ROWS,
@@ -96,6 +97,20 @@ impl Relation {
     /// Whether PostgreSQL stores it as a table.
     fn is_table(&self) -> bool {
         self.oid < FIRST_VIEW_OID
+    }
+
+    /// The error for a statement that would change its definition, or its rows.
+    pub(crate) fn refusal(&self, changes_rows: bool) -> Error {
+        let name = self.name;
+        match changes_rows {
+            _ if self.is_table() => Error::new(
+                SqlState::INSUFFICIENT_PRIVILEGE,
+                format!("permission denied: \"{name}\" is a system catalog"),
+            ),
+            true => Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("cannot change view \"{name}\"")),
+            false => Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is a system view")),
+        }
+        .with_hint("System relations follow from the catalog. Change the objects that they show.")
     }
 
     /// Its rows for a session.

@@ -12,6 +12,7 @@ use crate::{
     base::{ids::RoleId, value::Value},
     catalog::{Catalog, Index, IndexState, Object, Schema, Sequence, Table, TableKind, View},
 };
+use std::borrow::Cow;
 
 /// Bytes of a page, as clients take them to be.
 const PAGE_BYTES: f64 = 8192.0;
@@ -45,7 +46,10 @@ fn namespace(viewer: &Viewer<'_>, schema: &Schema) -> Row {
     // pg_dump takes `public` for the schema that came with the database only if it has this owner.
     let is_initial = schema.name == "public" && owner == catalog.owner(Object::Database(viewer.database));
     let shown = if is_initial { RoleId::DATABASE_OWNER } else { owner };
-    let list = catalog.changed_acl(object).map(|list| acl::items(viewer.context, &list.with_owner(owner, shown)));
+    // NULL would mean that only the owner may use it.
+    let list =
+        (schema.name == "public").then(|| catalog.acl(object)).or(catalog.changed_acl(object).map(Cow::Borrowed));
+    let list = list.map(|list| acl::items(viewer.context, &list.with_owner(owner, shown)));
     row! { oid: schema.id, nspname: &schema.name, nspowner: shown, nspacl: list }
 }
 

@@ -76,6 +76,8 @@ fn overloads(scope: Names<'_>, written: &str, is_operator: bool) -> Result<Vec<(
     };
     let built_in = functions::built_in().filter(|it| it.name() == name && it.is_operator() == is_operator);
     let mut found: Vec<_> = built_in.filter(is_there).map(|it| (it.oid, it.argument_oids())).collect();
+    let uncallable = functions::UNCALLABLE.iter().filter(|it| it.name == name && is_searched("pg_catalog"));
+    found.extend(uncallable.map(|it| (it.oid, it.arguments.clone())));
     let path = if schema.is_some() { schema.as_slice() } else { scope.search_path };
     for schema in path.iter().filter_map(|name| scope.catalog.resolve_schema(scope.database, name)) {
         found.extend(scope.catalog.routines_named(schema.id, &name).map(|routine| (routine.oid, routine.signature())));
@@ -90,7 +92,7 @@ fn function(scope: Names<'_>, kind: TypeKind, written: &str) -> Result<u32> {
     if matches!(kind, TypeKind::Regproc | TypeKind::Regoper) {
         let found = overloads(scope, written, is_operator)?;
         return match found.first() {
-            None => functions::oid_of(written).filter(|oid| functions::find(*oid).is_none()).ok_or_else(missing),
+            None => Err(missing()),
             Some((oid, first)) if found.iter().all(|(_, types)| types == first) => Ok(*oid),
             Some(_) => {
                 Err(Error::new(SqlState::AMBIGUOUS_FUNCTION, format!("more than one {what} named \"{written}\""))

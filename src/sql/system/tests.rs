@@ -143,7 +143,7 @@ fn objects_are_described() {
     assert_eq!(describe::relation_oid(&context, ""), None);
     assert_eq!(describe::relation_bytes(&context, table.id.0, describe::Part::All), Some(0));
     assert_eq!(describe::relation_bytes(&context, 7, describe::Part::All), None);
-    let lower = functions::oid_of("split_part").unwrap();
+    let lower = functions::built_in().find(|it| it.name() == "split_part").unwrap().oid;
     assert_eq!(functions::arguments(lower).as_deref(), Some("text, text, integer"));
     assert_eq!(functions::result(lower).as_deref(), Some("text"));
 }

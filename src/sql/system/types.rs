@@ -4,6 +4,7 @@ use super::{
     OWNER_OID, PG_CATALOG_OID, Provider, Viewer,
     class::{self, Source},
     definitions::StoredAt,
+    functions::Uncallable,
     row::{Row, row},
 };
 use crate::{
@@ -34,7 +35,8 @@ const IO_OID_BASE: u32 = 1 << 27;
 /// In the order of the columns of `pg_type`.
 const IO_SUFFIXES: [&str; 4] = ["in", "out", "recv", "send"];
 /// The input and output functions that whole classes of types share, numbered like those of a type with this oid.
-const SHARED_IO: [(u32, &str); 3] = [(0, "array_"), (1, "enum_"), (2, "domain_")];
+const SHARED_IO: [(u32, &str, TypeKind); 3] =
+    [(0, "array_", TypeKind::AnyArray), (1, "enum_", TypeKind::AnyEnum), (2, "domain_", TypeKind::Any)];
 /// pg_dump takes casts and operator classes with oids below 16384 for built-in ones.
 const FIRST_CAST_OID: u32 = 10_000;
 const FIRST_CLASS_OID: u32 = 14_000;
@@ -78,18 +80,37 @@ fn plain_types() -> impl Iterator<Item = DataType> {
     KINDS.iter().copied().map(DataType::of).chain(vectors)
 }
 
-fn io_stem(data_type: DataType) -> (u32, String) {
+fn io_stem(data_type: DataType) -> String {
     use TypeKind as K;
     let is_joined = matches!(data_type.category(), b'S' | b'B' | b'N' | b'Z' | b'X') && data_type.kind != K::Numeric;
     let separator = if is_joined || data_type.is_vector() || data_type.kind == K::Bytea { "" } else { "_" };
-    (data_type.oid(), data_type.catalog_name() + separator)
+    data_type.catalog_name() + separator
 }
 
-/// Oids and names of the input and output functions of all types.
-pub(super) fn io_functions() -> impl Iterator<Item = (u32, String)> {
-    let stems = SHARED_IO.map(|(number, stem)| (number, stem.to_owned())).into_iter().chain(plain_types().map(io_stem));
-    stems.flat_map(|(number, stem)| {
-        (0..).zip(IO_SUFFIXES).map(move |(which, suffix)| (io_oid(number, which), format!("{stem}{suffix}")))
+/// The input and output functions of all types.
+pub(super) fn io_functions() -> impl Iterator<Item = Uncallable> {
+    use TypeKind as K;
+    let shared = SHARED_IO.map(|(number, stem, kind)| (number, stem.to_owned(), DataType::of(kind)));
+    let own = plain_types().map(|data_type| (data_type.oid(), io_stem(data_type), data_type));
+    shared.into_iter().chain(own).flat_map(|(number, stem, data_type)| {
+        // Input functions of types with elements or modifiers are also given those.
+        let more: &[K] = match data_type.kind {
+            K::AnyEnum => &[K::Oid],
+            K::AnyArray | K::Any | K::Record | K::Bpchar | K::Varchar | K::Numeric | K::Bit | K::Varbit => {
+                &[K::Oid, K::Int4]
+            }
+            K::Time | K::Timetz | K::Timestamp | K::Timestamptz | K::Interval => &[K::Oid, K::Int4],
+            _ => &[],
+        };
+        let input = |from: K| (Vec::from_iter([from].iter().chain(more).map(|kind| kind.oid())), data_type.oid());
+        let output = |to: K| (vec![data_type.oid()], to.oid());
+        let signatures = [input(K::Cstring), output(K::Cstring), input(K::Internal), output(K::Bytea)];
+        (0..).zip(IO_SUFFIXES).zip(signatures).map(move |((which, suffix), (arguments, result))| Uncallable {
+            oid: io_oid(number, which),
+            name: format!("{stem}{suffix}"),
+            arguments,
+            result,
+        })
     })
 }
 

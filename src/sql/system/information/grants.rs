@@ -20,6 +20,8 @@ pub(in crate::sql::system) const ROWS: &[Provider] = &[
     ("role_routine_grants", |viewer| Grants::new(viewer, false).on_routines()),
     ("usage_privileges", |viewer| Grants::new(viewer, true).of_usage()),
     ("role_usage_grants", |viewer| Grants::new(viewer, false).of_usage()),
+    ("udt_privileges", |viewer| Grants::new(viewer, true).on_row_types()),
+    ("role_udt_grants", |viewer| Grants::new(viewer, false).on_row_types()),
     ("enabled_roles", |viewer| {
         enabled(viewer).into_iter().map(|it| row! { role_name: viewer.role_name(it) }).collect()
     }),
@@ -112,6 +114,15 @@ impl<'v, 'a> Grants<'v, 'a> {
         for routine in viewer.routines() {
             let names = specific(viewer, routine).and(place!("routine", viewer, routine.schema, &routine.name));
             rows.extend(self.on(Object::Routine(routine.oid)).into_iter().map(|(_, row)| row.and(names.clone())));
+        }
+        rows
+    }
+
+    fn on_row_types(&self) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for class in class::of_users(self.viewer).iter().filter(|class| class.kind() == 'c') {
+            let names = place!("udt", self.viewer, class.schema, class.name).and(row! { privilege_type: "TYPE USAGE" });
+            rows.extend(self.on(Object::Type(class.oid)).into_iter().map(|(_, row)| row.and(names.clone())));
         }
         rows
     }

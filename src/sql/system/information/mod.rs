@@ -17,6 +17,7 @@ pub(super) mod grants;
 pub(super) mod routines;
 pub(super) mod tables;
 pub(super) mod types;
+pub(super) mod usage;
 
 use super::{
     Viewer,
