@@ -1,7 +1,7 @@
 //! Runs pure edits of the catalog: finds and locks the tables that they change, and installs the result.
 
 use crate::{
-    base::ids::TableId,
+    base::{ids::TableId, types::DataType, value::Value},
     catalog::{Catalog, Table},
     coordinator::dml::check_no_pending_events,
     coordinator::execution::{
@@ -16,16 +16,27 @@ use std::{collections::BTreeSet, sync::Arc};
 /// Each round locks more tables or the catalog, so only an edit whose tables keep changing needs more than a few.
 const ROUNDS_MAX: usize = 100;
 
+/// The types and the values of a statement's parameters.
+pub(super) type Parameters<'p> = (&'p [DataType], &'p [Value]);
+
 /// Applies `work` to the transaction's catalog. Until the catalog is locked its runs are only trials, so a statement that is
 /// refused waits for nothing.
 pub async fn edit_catalog<T>(execution: &mut Execution<'_>, work: impl Fn(&mut Editor<'_>) -> Result<T>) -> Result<T> {
     // Boxed: a statement that is nested in the edit may be one itself.
-    Box::pin(edit_and_fill(execution, work)).await.map(|(value, _)| value)
+    Box::pin(edit_and_fill(execution, work, (&[], &[]))).await.map(|(value, _)| value)
 }
 
 /// Runs a statement, and gives its command tag.
-pub(super) async fn run_edit(execution: &mut Execution<'_>, statement: &dyn CatalogEdit) -> Result<String> {
-    let ((), rows) = Box::pin(edit_and_fill(execution, |edit| statement.apply(edit))).await?;
+pub(super) async fn run_edit(
+    execution: &mut Execution<'_>,
+    statement: &dyn CatalogEdit,
+    parameters: Parameters<'_>,
+) -> Result<String> {
+    let work = |edit: &mut Editor<'_>| {
+        edit.parameters = parameters.0.iter().copied().map(Some).collect();
+        statement.apply(edit)
+    };
+    let ((), rows) = Box::pin(edit_and_fill(execution, work, parameters)).await?;
     Ok(rows.map_or_else(|| statement.tag().to_owned(), |rows| format!("SELECT {rows}")))
 }
 
@@ -33,6 +44,7 @@ pub(super) async fn run_edit(execution: &mut Execution<'_>, statement: &dyn Cata
 async fn edit_and_fill<T>(
     execution: &mut Execution<'_>,
     work: impl Fn(&mut Editor<'_>) -> Result<T>,
+    parameters: Parameters<'_>,
 ) -> Result<(T, Option<u64>)> {
     let mut locked = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
@@ -54,13 +66,17 @@ async fn edit_and_fill<T>(
             super::temporary::create_schema(execution).await?;
             continue;
         }
+        // Its CREATE TABLE locks the catalog itself, and only for a moment.
+        if effects.fill.as_ref().is_some_and(|fill| fill.is_temporary(&before)) {
+            return finish(execution, effects, parameters).await.map(|rows| (value, rows));
+        }
         lock(execution, &before, &tables, &mut locked).await?;
         if execution.connection.catalog().version() != before.version() {
             continue;
         }
         install(execution, &before, after, &tables).await?;
         super::access::check_type_usage(execution, &before)?;
-        return finish(execution, effects).await.map(|rows| (value, rows));
+        return finish(execution, effects, parameters).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
 }
@@ -128,7 +144,7 @@ pub(super) async fn install(
     Ok(())
 }
 
-async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<Option<u64>> {
+async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Parameters<'_>) -> Result<Option<u64>> {
     for (query, error) in effects.checks {
         if Box::pin(nested::run_sql(execution, &query, &[], Vec::new())).await?.rows > 0 {
             return Err(error);
@@ -140,7 +156,7 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects) -> Result<Optio
         Box::pin(super::schema::run_script(execution, script)).await?;
     }
     match effects.fill {
-        Some(fill) => Box::pin(super::from_query::run(execution, fill)).await,
+        Some(fill) => Box::pin(super::from_query::run(execution, fill, parameters)).await,
         None => Ok(None),
     }
 }

@@ -1,6 +1,7 @@
 //! Creates and fills the tables whose rows come from a query (`sql/edit/from_query.rs`).
 
 use super::{
+    catalog_edit::Parameters,
     edit::{current_table, new_storage, replace_table},
     fill::fill_indexes,
 };
@@ -13,6 +14,7 @@ use crate::{
     coordinator::execution::{
         Execution,
         nested::{self, Cursor, row_of},
+        plan::CachedPlan,
         write::{ROWS_BETWEEN_YIELDS, end_load, fail_load, layout, send_packs},
     },
     error::{Error, Result},
@@ -21,14 +23,21 @@ use crate::{
 };
 
 /// Gives the number of rows, if the command tag reports it.
-pub async fn run(execution: &mut Execution<'_>, fill: Fill) -> Result<Option<u64>> {
+pub(super) async fn run(
+    execution: &mut Execution<'_>,
+    fill: Fill,
+    (types, values): Parameters<'_>,
+) -> Result<Option<u64>> {
     let (schema, name, definition, query, view) = match fill {
         Fill::Refresh(table) => return refresh(execution, table).await.map(|_| None),
         Fill::Create { schema, name, definition, query, view } => (schema, name, definition, query, view),
     };
     // Before the table exists, which might hide one that the query reads.
     let rows = match query {
-        Some(query) => Some(open(execution, &query).await?),
+        Some(query) => {
+            let plan = CachedPlan::with_types(execution.connection, query, types).await?;
+            Some(nested::open(execution, &plan, values.to_vec()).await?)
+        }
         None => None,
     };
     nested::run_sql(execution, &definition, &[], Vec::new()).await?;

@@ -27,7 +27,7 @@ mod table;
 pub(crate) mod temporary;
 
 use crate::{
-    base::{features::Feature, sqlstate::SqlState},
+    base::{features::Feature, sqlstate::SqlState, value::Value},
     catalog::Catalog,
     coordinator::execution::{Execution, plan::CachedPlan},
     error::{Error, Result},
@@ -47,12 +47,33 @@ use table::{create_table, truncate};
 
 /// Carries out a DDL statement; gives the command tag.
 pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
+    run_define_with(execution, plan, &[]).await
+}
+
+/// The same with the values of its parameters.
+pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
+    if execution.connection.temporary.has_abandoned() {
+        Box::pin(temporary::drop_abandoned(execution)).await?;
+    }
+    let statement = plan.statement(execution.connection).await?;
+    if let Define::CreateTable(create) = as_define(&statement)?
+        && temporary::is_created_apart(execution, create)
+        && let Some(tag) = Box::pin(temporary::create_table_apart(execution, plan)).await?
+    {
+        return Ok(tag);
+    }
+    run_in_transaction(execution, plan, values).await
+}
+
+async fn run_in_transaction(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
     let statement = lock_for(execution, plan).await?;
     let define = as_define(&statement)?;
     let (before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
     check_not_built_in(define, &execution.connection.catalog())?;
     match define {
-        Define::Edit(statement) => tag = catalog_edit::run_edit(execution, &**statement).await?,
+        Define::Edit(statement) => {
+            tag = catalog_edit::run_edit(execution, &**statement, (plan.parameters(), values)).await?
+        }
         Define::Access(statement) => access::change_access(execution, statement).await?,
         Define::CreateDatabase { name, owner } => create_database(execution, name, *owner)?,
         Define::DropDatabase { name, if_exists } => drop_database(execution, name, *if_exists).await?,

@@ -2,21 +2,94 @@
 
 use super::catalog_edit::edit_catalog;
 use crate::{
-    base::{features::Feature, ids::SchemaId},
+    base::{features::Feature, ids::SchemaId, sqlstate::SqlState},
     catalog::{Node, Object, Relation, Schema},
-    coordinator::execution::{Execution, nested},
-    error::Result,
+    coordinator::{
+        execution::{Execution, nested, plan::CachedPlan},
+        state::{connection::Connection, temporary::CATALOG_WAIT, transaction::SessionTransaction},
+    },
+    error::{Effect, Error, Result},
     sql::{
         define::{CreateTable, OnCommit},
+        edit::MISSING_TEMPORARY_SCHEMA,
         names::quote,
     },
 };
 
-/// Adds the session's temporary schema to the transaction's catalog.
+/// Whether a table is created in a transaction of its own, so that a longer one does not hold the lock of the catalog for it.
+pub(super) fn is_created_apart(execution: &Execution<'_>, create: &CreateTable) -> bool {
+    let connection = &*execution.connection;
+    (create.schema == MISSING_TEMPORARY_SCHEMA || connection.catalog().is_temporary(create.schema))
+        && connection.catalog_change().is_none()
+        && create.steps.iter().all(|step| step.parent().is_none())
+        && (execution.state.depth > 0 || !execution.state.last_in_batch || connection.not_in_a_block("").is_err())
+}
+
+/// Runs CREATE TABLE and commits it. The session drops the table again if its own transaction does not commit. `None` if another
+/// transaction is changing the catalog.
+pub(super) async fn create_table_apart(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Option<String>> {
+    execution.connection.check_writable("CREATE TABLE")?;
+    let Some(outer) = begin_apart(execution.connection).await? else { return Ok(None) };
+    let before = execution.connection.catalog();
+    let created = super::run_in_transaction(execution, plan, &[]).await;
+    let connection = &mut *execution.connection;
+    let tables = connection.catalog().tables_changed_since(&before);
+    let statement = outer.kv.statement();
+    connection.temporary.unconfirmed.extend(tables.into_iter().map(|table| (statement, table)));
+    end_apart(connection, outer, created).await.map(Some)
+}
+
+/// Sets the session's transaction aside for one that has locked the catalog. It does not wait long, since a deadlock between the
+/// holder of the lock and the session's transaction would not be noticed.
+async fn begin_apart(connection: &mut Connection) -> Result<Option<SessionTransaction>> {
+    connection.begin_statement();
+    let (mut own, cancel) = (SessionTransaction::begin(connection.core.shard.kv()), connection.cancel.clone());
+    own.started_micros = connection.open_transaction().started_micros;
+    match own.kv.lock_catalog(Some(CATALOG_WAIT), cancel.requested()).await {
+        Ok(()) => Ok(connection.transaction.replace(own)),
+        Err(error) if error.state() == SqlState::LOCK_NOT_AVAILABLE => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+async fn end_apart<T>(connection: &mut Connection, mut outer: SessionTransaction, outcome: Result<T>) -> Result<T> {
+    outer.audited.append(&mut connection.open_transaction().audited);
+    let Some(own) = connection.transaction.replace(outer) else { return outcome };
+    match outcome {
+        // Whether it has committed or not, the session's transaction fails and takes the table with it.
+        Ok(value) => own.kv.commit().await.map(|()| value).map_err(|error| error.with_effect(Effect::NotDone)),
+        Err(error) => {
+            own.kv.rollback().await;
+            Err(error)
+        }
+    }
+}
+
+/// Before DDL: drops the tables of rolled-back transactions that are still there.
+pub(super) async fn drop_abandoned(execution: &mut Execution<'_>) -> Result<()> {
+    let connection = &mut *execution.connection;
+    if connection.catalog_change().is_none() {
+        connection.temporary.drop_abandoned(connection.core.shard.kv()).await;
+    }
+    let left = connection.temporary.abandoned_in(&connection.catalog());
+    if left.is_empty() { Ok(()) } else { drop_silently(execution, &left).await }
+}
+
+/// Creates the session's temporary schema, if possible in a transaction of its own.
 pub(super) async fn create_schema(execution: &mut Execution<'_>) -> Result<()> {
     let connection = &mut *execution.connection;
     connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
+    if connection.catalog_change().is_none()
+        && let Some(outer) = begin_apart(connection).await?
+    {
+        let added = add_schema(connection);
+        return end_apart(connection, outer, added).await;
+    }
     connection.begin_definition().await?;
+    add_schema(connection)
+}
+
+fn add_schema(connection: &mut Connection) -> Result<()> {
     let (catalog, database, env) = (connection.catalog(), connection.database, connection.core.shard.env().clone());
     let is_free = |name: &str| catalog.resolve_schema(database, name).is_none();
     let name = connection.temporary.choose_name(connection.process_id, || env.random_u64(), is_free).to_owned();
@@ -54,6 +127,12 @@ pub async fn before_commit(execution: &mut Execution<'_>) -> Result<()> {
     let emptied =
         connection.temporary.emptied_on_commit.iter().filter_map(|id| catalog.table(*id)).filter(|_| has_written);
     let emptied: Vec<_> = emptied.cloned().collect();
+    let emptied_ids = &connection.temporary.emptied_on_commit;
+    let mut children = emptied_ids.iter().filter_map(|id| catalog.table(*id)).flat_map(|table| &table.referenced_by);
+    if connection.catalog_change().is_some() && children.any(|child| !emptied_ids.contains(child)) {
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "unsupported ON COMMIT and foreign key combination")
+            .with_hint("A table that refers to one with ON COMMIT DELETE ROWS needs the same clause."));
+    }
     if !dropped.is_empty() {
         drop_silently(execution, &dropped).await?;
     }

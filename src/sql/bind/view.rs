@@ -19,7 +19,7 @@ use crate::{
     sql::{
         access::Need,
         define::Define,
-        edit::{Finder, view::AlterView},
+        edit::{CatalogEdit, Finder, view::AlterView},
         expr::Expr,
         parse::{self, Tree},
         plan::logical::Logical,
@@ -63,6 +63,15 @@ impl Binder<'_> {
             }
         };
         Ok(Stored { plan, columns: self.recorded_columns(oid, columns), oid, table })
+    }
+
+    /// A statement that edits the catalog is bound when it runs, but the types of its parameters are needed now.
+    pub(super) fn edit(&mut self, statement: &Arc<dyn CatalogEdit>) -> Result<Bound> {
+        if let Some(query) = statement.query() {
+            let bound = super::statement(query, self.context, &self.parameters).map_err(Error::without_position)?;
+            self.parameters = bound.parameters.into_iter().map(Some).collect();
+        }
+        Ok(Bound::Define(Define::Edit(statement.clone())))
     }
 
     /// ALTER TABLE, which as in PostgreSQL also takes a view.

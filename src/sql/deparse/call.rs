@@ -108,6 +108,11 @@ impl Printer<'_> {
             {
                 self.expression(tree, None)
             }
+            (None, DataType { kind: TypeKind::Varchar, array: false, .. })
+                if matches!(bound, Some(Expr::Coalesce { .. })) =>
+            {
+                self.argument_as(tree, Some(used), bound.map(Expr::data_type))
+            }
             _ => self.argument(tree, Some(used)),
         };
         trees.iter().zip(used).enumerate().map(piece).collect()

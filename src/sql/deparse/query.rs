@@ -108,7 +108,9 @@ impl Printer<'_> {
         };
         for (position, output) in outputs.iter().enumerate() {
             let name = columns.get(position).copied().unwrap_or(&output.name);
-            let is_named = output.implied.as_deref() == Some(name) || output.text.ends_with('*');
+            let is_named = output.implied.as_deref() == Some(name)
+                || output.text.ends_with('*')
+                || (name == "?column?" && columns.is_empty());
             let alias = if is_named { String::new() } else { format!(" AS {}", quote(name)) };
             let start = match (position, output.text.starts_with('\n')) {
                 (_, true) => String::new(),

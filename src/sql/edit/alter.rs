@@ -39,6 +39,12 @@ impl CatalogEdit for AlterObject {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        if let (Kind::Schema, Action::Rename(name)) = (self.target.kind, &self.action)
+            && (name.starts_with("pg_") || name == system::placement::SCHEMA)
+        {
+            return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
+                .with_detail("The prefix \"pg_\" and the name \"system\" are reserved for system schemas."));
+        }
         let oid = match self.find(edit) {
             Err(error) if is_missing(&error) => return edit.skip_if(self.if_exists, error),
             found => found?,
@@ -205,10 +211,6 @@ fn rename_schema(edit: &mut Editor<'_>, id: SchemaId, name: &str) -> Result<()> 
         return Err(Error::new(SqlState::DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")));
     }
     catalog.require(edit.role(), Object::Database(database), Privileges::CREATE)?;
-    if name.starts_with("pg_") || name == system::placement::SCHEMA {
-        return Err(Error::new(SqlState::RESERVED_NAME, format!("unacceptable schema name \"{name}\""))
-            .with_detail("The prefix \"pg_\" and the name \"system\" are reserved for system schemas."));
-    }
     // The key-value calls and a failover find their tables by these names.
     let is_fixed = catalog.records_entry().is_some_and(|entry| entry.schema == id)
         || catalog.name_of(Object::Schema(id)) == Some(system::placement::SCHEMA);

@@ -11,12 +11,9 @@ use crate::{
         ids::{SchemaId, TableId},
         sqlstate::SqlState,
     },
-    catalog::{Index, Object, StoredSql, View},
+    catalog::{Catalog, Index, Object, StoredSql, View},
     error::{Error, Result},
-    sql::{
-        bind::stored::{describe_query, store_query},
-        names::quote,
-    },
+    sql::{bind::stored::store_query, names::quote, parse::Parsed, prepare},
 };
 
 /// What the coordinator has to do.
@@ -28,12 +25,19 @@ pub enum Fill {
         /// The CREATE TABLE statement.
         definition: String,
         /// The query of CREATE TABLE AS, unless it is WITH NO DATA.
-        query: Option<String>,
+        query: Option<Parsed>,
         /// The descriptor of a materialized view, but for its OID.
         view: Option<Box<View>>,
     },
     /// Replaces the rows of a materialized view, or only removes them if its descriptor says that it is not populated.
     Refresh(TableId),
+}
+
+impl Fill {
+    /// Whether it creates a temporary table.
+    pub fn is_temporary(&self, catalog: &Catalog) -> bool {
+        matches!(self, Fill::Create { schema, .. } if catalog.is_temporary(*schema))
+    }
 }
 
 /// CREATE TABLE AS, SELECT INTO or CREATE MATERIALIZED VIEW.
@@ -47,7 +51,7 @@ pub struct CreateFromQuery {
     pub columns: Vec<String>,
     /// The text of the clauses that CREATE TABLE has after its columns.
     pub options: String,
-    pub query: String,
+    pub query: Parsed,
     pub with_data: bool,
 }
 
@@ -56,10 +60,16 @@ impl CatalogEdit for CreateFromQuery {
         if self.is_materialized_view { "CREATE MATERIALIZED VIEW" } else { "CREATE TABLE AS" }
     }
 
+    fn query(&self) -> Option<&Parsed> {
+        (!self.is_materialized_view).then_some(&self.query)
+    }
+
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
         let (stored, fields) = match self.is_materialized_view {
-            true => store_query(&self.query, &edit.bind()).map(|(stored, fields)| (Some(stored), fields))?,
-            false => (None, describe_query(&self.query, &edit.bind())?),
+            true => store_query(&self.query.text, &edit.bind()).map(|(stored, fields)| (Some(stored), fields))?,
+            false => {
+                (None, prepare(&self.query, &edit.bind(), &edit.parameters).map_err(Error::without_position)?.fields)
+            }
         };
         let (schema, name) = (edit.creation_schema(&self.name, self.is_temporary)?, &self.name.name);
         if let Err(error) = edit.require_free_relation(schema, name) {

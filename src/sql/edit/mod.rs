@@ -17,7 +17,7 @@ pub mod view;
 pub use cascade::drop_nodes;
 pub use target::Finder;
 
-use super::{BindContext, deparse::Names, expr::Context, system};
+use super::{BindContext, deparse::Names, expr::Context, parse::Parsed, system};
 use crate::{
     base::{
         ids::{RoleId, SchemaId, TableId},
@@ -37,6 +37,11 @@ pub const MISSING_TEMPORARY_SCHEMA: SchemaId = SchemaId(1);
 pub trait CatalogEdit: fmt::Debug + Send + Sync {
     /// The command tag.
     fn tag(&self) -> &'static str;
+
+    /// The query that it runs. Its parameters are those of the statement.
+    fn query(&self) -> Option<&Parsed> {
+        None
+    }
 
     /// Checks and makes the change. It may be called several times, each with a fresh copy of the catalog.
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()>;
@@ -80,6 +85,8 @@ pub struct Editor<'a> {
     /// For evaluating constants.
     pub context: &'a Context,
     session: &'a BindContext<'a>,
+    /// The types of the statement's parameters.
+    pub parameters: Vec<Option<DataType>>,
     pub effects: Effects,
 }
 
@@ -105,7 +112,13 @@ pub struct Effects {
 impl<'a> Editor<'a> {
     /// Begins with a copy of the session's catalog.
     pub fn new(session: &'a BindContext<'a>, context: &'a Context) -> Editor<'a> {
-        Editor { catalog: session.catalog.clone(), context, session, effects: Effects::default() }
+        Editor {
+            catalog: session.catalog.clone(),
+            context,
+            session,
+            parameters: Vec::new(),
+            effects: Effects::default(),
+        }
     }
 
     /// For binding against the catalog as edited so far.

@@ -1,6 +1,6 @@
 //! Views, materialized views, CREATE TABLE AS and SELECT INTO.
 
-use super::{Tree, table, table::Persistence, tokens, utility::Reader};
+use super::{Parsed, Script, Tree, table, table::Persistence, tokens, utility::Reader};
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
@@ -128,13 +128,23 @@ fn from_query(reader: &mut Reader<'_, '_>, persistence: Persistence, is_material
     if reader.next_is("execute") {
         return Err(Error::unsupported("CREATE TABLE AS EXECUTE").with_hint("Write the query in place of EXECUTE."));
     }
-    let (query, with_data) = (reader.query_text()?, with_data(reader)?);
+    let (text, with_data) = (reader.query_text()?, with_data(reader)?);
+    let query = part(reader, &text)?;
     let (is_temporary, is_unlogged) = (persistence == Persistence::Temporary, persistence == Persistence::Unlogged);
     #[rustfmt::skip]
     let create = CreateFromQuery {
         is_materialized_view, name, is_temporary, is_unlogged, if_not_exists, columns, options, query, with_data,
     };
     Ok(Tree::edit(create))
+}
+
+/// A query as a statement of its own, which sees the variables of the function that it may be in.
+fn part(reader: &Reader<'_, '_>, text: &str) -> Result<Parsed> {
+    let parsed = Script::with_variables(text, reader.source.variables.clone()).and_then(|mut script| script.next());
+    match parsed.map_err(Error::without_position)? {
+        Some(parsed) if !matches!(parsed.tree(), Tree::Edit(_)) => Ok(parsed),
+        _ => Err(Error::new(SqlState::SYNTAX_ERROR, "SELECT ... INTO is not allowed here")),
+    }
 }
 
 fn with_data(reader: &mut Reader<'_, '_>) -> Result<bool> {
@@ -178,7 +188,7 @@ pub(super) fn select_into(reader: &mut Reader<'_, '_>, start: usize, query: &ast
         if_not_exists: false,
         columns: Vec::new(),
         options: String::new(),
-        query: format!("{before} {after}"),
+        query: part(reader, &format!("{before} {after}"))?,
         with_data: true,
     })))
 }
