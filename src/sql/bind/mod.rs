@@ -316,7 +316,7 @@ impl<'a> Binder<'a> {
             Tree::Sql(statement) => self.sql(statement),
             Tree::OwnedDatabase(statement, owner) => self.owned_database(statement, owner).map(Bound::Define),
             Tree::Access(statement) => Ok(Bound::Define(super::define::Define::Access(statement.clone()))),
-            Tree::Edit(statement) => Ok(Bound::Define(super::define::Define::Edit(statement.clone()))),
+            Tree::Edit(statement) => self.edit(statement),
             Tree::Routine(tree) => self.routine_statement(tree).map(Bound::Query),
             Tree::Table(statement) => self.table_statement(statement).map(Bound::Define),
             Tree::TableOrView(table, view) => self.table_or_view(table, view),
