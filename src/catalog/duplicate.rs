@@ -62,7 +62,8 @@ pub fn show_value(value: &Value, data_type: DataType) -> String {
     let mut bytes = Vec::new();
     crate::base::text::write(value, data_type, &mut bytes);
     let text = String::from_utf8_lossy(&bytes);
-    match text.char_indices().nth(SHOWN_CHARACTERS_MAX) {
+    // The value of a user's type is a placeholder here, which the session expands.
+    match text.char_indices().nth(SHOWN_CHARACTERS_MAX).filter(|_| data_type.kind.user_oid().is_none()) {
         None => text.into_owned(),
         Some((end, _)) => format!("{}...", &text[..end]),
     }

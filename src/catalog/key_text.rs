@@ -42,7 +42,8 @@ pub fn stored_key(catalog: &Catalog, stored: &[u8]) -> String {
         None if storage == SYSTEM_STORAGE => return format!("(catalog) {}", hexadecimal(stored)),
         None => return format!("(storage {storage}) {}", hexadecimal(columns)),
     };
-    let mut values = key_texts(table, index, columns).map_or_else(|| hexadecimal(columns), |texts| texts.join(", "));
+    let texts = key_texts(table, index, columns);
+    let mut values = texts.map_or_else(|| hexadecimal(columns), |texts| catalog.types().resolve(&texts.join(", ")));
     if let Some((end, _)) = values.char_indices().nth(CHARACTERS_MAX) {
         values = format!("{}…", &values[..end]);
     }
@@ -63,7 +64,7 @@ pub fn primary_key(table: &Table, columns: &[u8]) -> String {
 fn key_texts(table: &Table, index: IndexId, columns: &[u8]) -> Option<Vec<String>> {
     let text = |(value, data_type): &(Value, DataType)| match value {
         Value::Null => "NULL".into(),
-        Value::Bytea(bytes) => match std::str::from_utf8(bytes) {
+        Value::Bytea(bytes) if data_type.kind == TypeKind::Bytea => match std::str::from_utf8(bytes) {
             Ok(text) if !text.contains(char::is_control) => text.into(),
             _ => to_text(value, *data_type),
         },

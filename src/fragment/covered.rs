@@ -14,7 +14,7 @@ use std::sync::Arc;
 /// Encoded key columns, and where in the output each one goes.
 type Parts = Vec<(KeyColumn, Vec<usize>)>;
 
-/// See the module.
+/// Decodes the columns of a scan from index entries.
 pub struct Covered {
     key: Parts,
     /// `None` if no value is read.

@@ -10,6 +10,7 @@ mod bad_input;
 mod certificates;
 mod cluster;
 mod cluster_backup;
+mod concurrent_index;
 mod constraints;
 mod copy_input;
 mod deadlocks;

@@ -57,13 +57,15 @@ fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
         "a CHECK constraint"
     } else if table.indexes.iter().any(|index| !index.is_plain() || index.has_extended_entries()) {
         "this kind of index"
+    } else if table.is_multi() && table.live_columns().any(|(_, column)| column.data_type.kind.user_oid().is_some()) {
+        "a column of an enum or composite type"
     } else if table.needs_pipeline() {
         "a generated column, domain, foreign key or deferrable constraint"
     } else {
         return Ok(());
     };
     let (kind, detail) = match table.is_multi() {
-        true => ("multi-leader", "Its replicas merge rows without evaluating SQL."),
+        true => ("multi-leader", "Its replicas merge rows without evaluating SQL, and may have an outdated catalog."),
         false => ("key-value", "The key-value calls write its rows without evaluating SQL."),
     };
     Err(Error::unsupported(format_args!("{feature} on {kind} table \"{}\"", table.name))

@@ -25,7 +25,10 @@ use crate::{
         bind::new_values::index_values,
         expr::{self, Context, Expr},
         modify::Layout,
-        plan::{Gather, Node, Scan, Targets},
+        plan::{
+            Gather, Node, Scan, SortKey, Targets,
+            expressions::{column, is_volatile},
+        },
     },
     txn::{ReadView, Snapshot},
 };
@@ -183,7 +186,11 @@ async fn load_each(
 ) -> Result<()> {
     let catalog = execution.connection.catalog();
     let layout = layout(&catalog, into)?;
-    let mut query = scan_table(execution, from)?;
+    // New row ids, and the values of a new serial column, follow the order of the old keys.
+    let is_rewrite = from.storage != into.storage;
+    let ordered = is_rewrite && (into.primary_key.is_none() || maker.assignments.iter().any(|it| is_volatile(&it.1)));
+    let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
+    let mut query = scan_at(execution, Scan { ordered, ..all_rows(from) }, snapshot)?;
     let cancel = execution.connection.cancel.clone();
     while let Some(batch) = cancel.race(query.next(&execution.connection.core)).await? {
         for start in (0..batch.rows).step_by(ROWS_AT_ONCE) {
@@ -213,12 +220,16 @@ pub fn keys_of(scanned: &Batch) -> Result<Vec<Vec<u8>>> {
 
 /// All rows of a table with their keys, as of now.
 pub fn scan_table(execution: &mut Execution<'_>, table: &Arc<Table>) -> Result<Query> {
-    let scan = Scan::whole(table.clone(), table.live_columns().map(|(position, _)| position).collect(), true);
     let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
-    scan_at(execution, scan, snapshot)
+    scan_at(execution, all_rows(table), snapshot)
 }
 
-/// Runs a scan on all tablets of its table. It sees the snapshot and the transaction's own writes.
+fn all_rows(table: &Arc<Table>) -> Scan {
+    Scan::whole(table.clone(), table.live_columns().map(|(position, _)| position).collect(), true)
+}
+
+/// Runs a scan on all tablets of its table. It sees the snapshot and the transaction's own writes. An ordered scan must put
+/// out its keys.
 pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>) -> Result<Query> {
     let table = scan.table.clone();
     let mut types: Vec<DataType> = scan.columns.iter().map(|&position| table.columns[position].data_type).collect();
@@ -228,7 +239,9 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
         // Replicas do not know the storage yet, and no transaction can write to it before they do.
         Node::Values { rows: Vec::new(), types }
     } else {
-        Node::Gather(Gather { input: Arc::new(Node::Scan(scan)), targets: Targets::All, merge: None, types })
+        let key = column(scan.columns.len(), DataType::of(TypeKind::Bytea));
+        let merge = scan.ordered.then(|| vec![SortKey { expression: key, descending: false, nulls_first: false }]);
+        Node::Gather(Gather { input: Arc::new(Node::Scan(scan)), targets: Targets::All, merge, types })
     };
     let transaction = &execution.connection.open_transaction().kv;
     let own = (!transaction.participants().is_empty()).then_some(transaction.id());

@@ -22,7 +22,7 @@ use crate::{
         BindContext,
         bind::{
             foreign_key::resolve_foreign_key,
-            new_values::{converted_value, index_sql, not_castable},
+            new_values::{converted_value, index_sql, not_castable, require_immutable},
             operator_class::check_indexable,
             stored::{Row, bind_stored},
         },
@@ -174,13 +174,7 @@ fn rebind(mut table: Table, changed: &BTreeMap<ColumnId, Impact>, bind: &BindCon
     }
     for place in 0..table.indexes.len() {
         let bound = index_sql(&table, &table.indexes[place], bind)?;
-        if bound
-            .iter()
-            .any(|sql| crate::sql::expr::volatility(sql) != crate::sql::expr::function::Volatility::Immutable)
-        {
-            let message = "functions in index expression must be marked IMMUTABLE";
-            return Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, message));
-        }
+        require_immutable(&bound)?;
         for (key, bound) in table.indexes[place].expressions.iter_mut().zip(bound) {
             key.data_type = bound.data_type().with_value_keys();
         }

@@ -12,7 +12,7 @@
 
 use crate::{
     base::ids::StorageId,
-    catalog::{Catalog, Index, Table},
+    catalog::{Catalog, Index, Table, TableKind},
 };
 use std::ops::Range;
 
@@ -52,6 +52,7 @@ impl Newer {
 
     /// Whether a table's storage has no rows for the snapshot.
     pub fn has_rows_of(&self, table: &Table) -> bool {
-        self.storages.contains(&table.storage)
+        // Only its own session writes to a temporary table.
+        table.kind != TableKind::Temporary && self.storages.contains(&table.storage)
     }
 }

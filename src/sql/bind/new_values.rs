@@ -16,7 +16,7 @@ use crate::{
         expr::{Expr, function::type_name},
         names,
         parse::SourceText,
-        plan::expressions::{BOOL, columns_of},
+        plan::expressions::{BOOL, any, columns_of},
     },
 };
 
@@ -85,6 +85,14 @@ pub fn index_sql(table: &Table, index: &Index, context: &BindContext<'_>) -> Res
     let keys = index.expressions.iter().map(|key| (&key.sql, None));
     let all = keys.chain(index.predicate.iter().map(|predicate| (predicate, Some(BOOL))));
     all.map(|(sql, to)| bind_stored(sql, Row::Table(table), to, context)).collect()
+}
+
+/// Fails with 42P17 if new types have given the SQL of an index a function that depends on more than its arguments.
+pub fn require_immutable(index_sql: &[Expr]) -> Result<()> {
+    if !index_sql.iter().any(|sql| any(sql, &super::stored::is_mutable)) {
+        return Ok(());
+    }
+    Err(Error::new(SqlState::INVALID_OBJECT_DEFINITION, "functions in index expression must be marked IMMUTABLE"))
 }
 
 /// The values of [`Table::index_expressions`]. The keys of a partial index are computed only where its predicate holds.

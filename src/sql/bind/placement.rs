@@ -134,6 +134,15 @@ impl Binder<'_> {
             "range" => {
                 let first = table.primary_key.as_ref().and_then(|(_, key)| table.columns.get(*key.first()?));
                 let first = first.ok_or_else(|| no_primary_key(table))?;
+                let mut key = table
+                    .primary_key
+                    .iter()
+                    .flat_map(|(_, key)| key)
+                    .take(table.partition_columns.map_or(usize::MAX, usize::from));
+                if key.any(|&position| table.columns[position].data_type.kind.user_oid().is_some()) {
+                    let error = Error::unsupported("range partitioning by an enum or composite type");
+                    return Err(error.with_hint("Use PARTITION BY HASH."));
+                }
                 let column = BoundColumn::new(&first.name, first.data_type);
                 let bounds = options.get("bounds").map(|tree| self.bounds(tree, column)).transpose()?;
                 Partitioning::Range { bounds: bounds.unwrap_or_default() }

@@ -4,7 +4,7 @@
 use super::{
     candidates::{Candidate, LIST_MAX, Served, candidates, equality, has_array, range},
     cost, estimate,
-    expression_index::{self, IndexView, Predicate},
+    expression_index::{self, Predicate},
     field_index::field_candidates,
     order::{KeyPart, Order, key_parts},
     row_bounds::row_limits,
@@ -135,9 +135,12 @@ impl Question<'_> {
         if index.is_plain() {
             return Some(self.way(index.id, &parts, index.unique, plain, &Predicate::default()));
         }
-        let IndexView { filter, columns, predicate } =
-            expression_index::view(self.table, index, self.filter, self.columns, self.known)?;
-        Some(self.way(index.id, &parts, index.unique, &candidates(&filter, &columns), &predicate))
+        let view = expression_index::view(self.table, index, self.filter, self.columns, self.known)?;
+        let keys: Vec<_> =
+            self.wanted.order.iter().flat_map(|order| order.keys).map(|key| view.order_key(*key)).collect();
+        let order = self.wanted.order.map(|order| Order { keys: &keys, limit: order.limit });
+        let question = Question { wanted: Wanted { read: self.wanted.read, order }, ..*self };
+        Some(question.way(index.id, &parts, index.unique, &candidates(&view.filter, &view.columns), &view.predicate))
     }
 
     /// The tablets that a way has to visit, unless it reads one row by its primary key.

@@ -1,11 +1,12 @@
 //! Partial indexes and indexes on expressions.
 //!
 //! For choosing bounds, each key expression counts as one more column of the scan, which takes the expression's place in the
-//! filter. No row has that column, so it never serves an order or a covered scan.
+//! filter. No row has that column, so it never serves a covered scan.
 
 use super::{
     folded,
     implication::{implies, is_equivalent},
+    order::OrderKey,
 };
 use crate::{
     base::fiber,
@@ -26,6 +27,16 @@ pub struct IndexView {
     /// The scan's columns, then the numbers of the key expressions.
     pub columns: Vec<usize>,
     pub predicate: Predicate,
+    /// The key expressions, over the scan's output.
+    keys: Vec<Expr>,
+}
+
+impl IndexView {
+    /// A sort key with the number of the key expression that it is, if it is one.
+    pub fn order_key<'a>(&self, key: OrderKey<'a>) -> OrderKey<'a> {
+        let place = self.keys.iter().position(|own| own.is_same(key.expression));
+        OrderKey { column: place.map_or(key.column, |place| usize::from(IndexColumn::expression_id(place).0)), ..key }
+    }
 }
 
 /// How a filter relates to the predicate of an index, by the numbers of its conjuncts.
@@ -60,7 +71,7 @@ pub fn view(
     let mut filter = filter.to_vec();
     filter.iter_mut().for_each(|part| replace_keys(part, &keys, columns.len()));
     let computed = (0..keys.len()).map(|place| usize::from(IndexColumn::expression_id(place).0));
-    Some(IndexView { filter, columns: columns.iter().copied().chain(computed).collect(), predicate })
+    Some(IndexView { filter, columns: columns.iter().copied().chain(computed).collect(), predicate, keys })
 }
 
 /// Puts column `first + n` in the place of key `n`.

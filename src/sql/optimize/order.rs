@@ -20,15 +20,18 @@ use crate::{
 #[derive(Clone, Copy)]
 pub struct Order<'a> {
     /// By column (position in `table.columns`).
-    pub keys: &'a [OrderKey],
+    pub keys: &'a [OrderKey<'a>],
     /// Rows that are wanted; infinite for all.
     pub limit: f64,
 }
 
 /// A part of an order.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OrderKey {
+#[derive(Clone, Copy, Debug)]
+pub struct OrderKey<'a> {
+    /// `usize::MAX` for an expression that no index has claimed.
     pub column: usize,
+    /// Over the scan's output.
+    pub expression: &'a Expr,
     pub descending: bool,
     pub nulls_first: bool,
 }
@@ -129,15 +132,14 @@ impl Order<'_> {
     }
 }
 
-/// Sort keys that are plain columns of a scan's output.
-pub fn order_keys(keys: &[SortKey], columns: &[usize]) -> Option<Vec<OrderKey>> {
-    let key = |key: &SortKey| match key.expression {
-        Expr::Column { position, .. } => columns.get(position).map(|&column| OrderKey {
-            column,
-            descending: key.descending,
-            nulls_first: key.nulls_first,
-        }),
-        _ => None,
+/// Sort keys over a scan's output.
+pub fn order_keys<'k>(keys: &'k [SortKey], columns: &[usize]) -> Option<Vec<OrderKey<'k>>> {
+    let key = |SortKey { expression, descending, nulls_first }: &'k SortKey| {
+        let column = match expression {
+            Expr::Column { position, .. } => *columns.get(*position)?,
+            _ => usize::MAX,
+        };
+        Some(OrderKey { column, expression, descending: *descending, nulls_first: *nulls_first })
     };
     keys.iter().map(key).collect()
 }

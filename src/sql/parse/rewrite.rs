@@ -139,8 +139,6 @@ impl Rewriter<'_> {
             // There is no inheritance.
             ("from" | "update" | "join" | "using" | "," | "on", "only", _) if next_is_name => self.skip(1),
             ("from" | "update" | "join" | "using" | ",", "only", "(") => self.only_in_parentheses(),
-            // A plain DROP INDEX keeps others waiting no longer.
-            ("index", "concurrently", _) if self.behind(2) == "drop" => self.skip(1),
             // They differ only with grouping sets.
             ("by", "all" | "distinct", _) if self.behind(2) == "group" => self.skip(1),
             ("for", "no", "key") if self.ahead(2) == "update" => self.skip(2),

@@ -66,7 +66,9 @@ pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: A
     let at_home = table.index(index).is_none_or(|index| !index.is_global());
     let place_of = |column: usize| columns.iter().position(|&stored| stored == column);
     let hashed: Option<Vec<usize>> = table.partition_positions().map(place_of).collect();
-    let hashed = hashed.filter(|key| at_home && !key.is_empty());
+    // Equal values of `jsonb` with keys of text may lie in different partitions.
+    let is_by_value = table.partition_positions().all(|position| table.columns[position].data_type.has_ordered_keys());
+    let hashed = hashed.filter(|key| at_home && is_by_value && !key.is_empty());
     let part = Part { targets, keyspace: table.keyspace, hashed };
     let scan = Scan {
         index,
