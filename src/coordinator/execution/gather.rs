@@ -20,7 +20,7 @@ use crate::{
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::{Catalog, Keyspace},
-    coordinator::state::{replicas::ReplicaAccess, shared::Core},
+    coordinator::state::{connection::Connection, replicas::ReplicaAccess, shared::Core},
     error::{Error, Result},
     fragment::{
         FragmentStream,
@@ -167,6 +167,18 @@ pub struct Place<'a> {
     pub database: DatabaseId,
     pub scratch: &'a Scratch,
     pub access: ReplicaAccess,
+}
+
+impl<'a> Place<'a> {
+    /// On the core of a connection.
+    pub fn of(connection: &'a Connection, catalog: &'a Catalog) -> Place<'a> {
+        Place {
+            catalog,
+            database: connection.database,
+            scratch: connection.core.shard.scratch(),
+            access: connection.replicas(),
+        }
+    }
 }
 
 impl Query {

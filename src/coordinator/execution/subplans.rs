@@ -12,7 +12,7 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    coordinator::state::shared::Core,
+    coordinator::state::{cluster_activity::role_of, shared::Core},
     error::{Error, Result},
     rpc::Stop,
     sql::{
@@ -132,15 +132,12 @@ async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context
 
 /// Stops a session; false, with a warning, if there is none with this process id.
 async fn stop(process_id: i32, ends: bool, core: &Rc<Core>, context: &Context) -> Result<bool> {
-    check_may_stop(core.access.borrow().role_of(process_id), context)?;
+    let target = role_of(core, process_id).await?;
+    check_may_stop(target.unwrap_or(RoleId::ADMINISTRATOR), context)?;
     let found = core.stop(process_id, Stop { secret: None, ends }).await?;
     if !found {
         let message = format!("PID {process_id} is not a PostgreSQL backend process");
-        let warning = Error::new(SqlState::WARNING, message);
-        context.warn(match core.shard.router().has_other_nodes() {
-            false => warning,
-            true => warning.with_hint("Each node knows its own sessions only: connect to the one that has it."),
-        });
+        context.warn(Error::new(SqlState::WARNING, message));
     }
     Ok(found)
 }

@@ -93,7 +93,7 @@ impl Binder<'_> {
         let text = format!("{:?} {query}", self.subplans[*number].kind);
         fiber::charge(10 * text.len() + 10 * known.len());
         // The parser leaves a marker in place of a long list.
-        if text.contains('\0') {
+        if text.contains("$deferred") {
             return value;
         }
         known.iter().find(|(other, _)| *other == text).map(|(_, first)| first.clone()).unwrap_or_else(|| {

@@ -20,6 +20,11 @@ pub(crate) struct Halves {
 }
 
 impl Halves {
+    /// An input with one more batch at its start.
+    pub fn before(batch: Batch, input: Box<Operator>) -> Halves {
+        Halves { input, batches: vec![batch] }
+    }
+
     /// An input that has this batch and nothing else.
     pub fn only(batch: Batch) -> Halves {
         Halves { input: Box::new(Operator::Append(Append::new(Vec::new()))), batches: vec![batch] }

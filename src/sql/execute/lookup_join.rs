@@ -12,7 +12,10 @@ use super::{
 use crate::{
     base::{batch::Batch, limits::BATCH_ROWS, types::DataType, value::Value},
     error::Result,
-    sql::{expr::evaluate, plan::coordinated::Lookup},
+    sql::{
+        expr::{Context, Expr, evaluate},
+        plan::coordinated::Lookup,
+    },
 };
 
 pub(crate) struct LookupJoin {
@@ -67,10 +70,7 @@ impl LookupJoin {
         self.batch_rows = (4 * self.batch_rows).min(BATCH_ROWS);
 
         let Lookup { key, kind, keys, residual, order, .. } = &self.lookup;
-        let (column, mut distinct) = (evaluate(key, &batch, &environment.context)?, Groups::new(vec![key.data_type()]));
-        distinct.assign(&[&column], batch.rows, &mut Vec::new());
-        let values = distinct.fresh().iter().map(|&row| column.value(row as usize));
-        let values: Vec<Value> = values.filter(|value| !value.is_null()).collect();
+        let values = distinct_keys(key, &batch, &environment.context)?;
         match values.is_empty() {
             true => self.inner.skip(environment),
             false => self.inner.start(vec![Value::array(values)], environment),
@@ -86,4 +86,14 @@ impl LookupJoin {
         });
         Ok(())
     }
+}
+
+/// The different values of a key among some rows, without NULL.
+pub(super) fn distinct_keys(key: &Expr, batch: &Batch, context: &Context) -> Result<Vec<Value>> {
+    if batch.rows == 0 {
+        return Ok(Vec::new());
+    }
+    let (column, mut distinct) = (evaluate(key, batch, context)?, Groups::new(vec![key.data_type()]));
+    distinct.assign(&[&column], batch.rows, &mut Vec::new());
+    Ok(distinct.fresh().iter().map(|&row| column.value(row as usize)).filter(|value| !value.is_null()).collect())
 }

@@ -41,6 +41,7 @@ mod portions;
 mod project;
 mod recursive;
 mod row_by_row;
+mod runtime_filter;
 mod sample;
 mod set_functions;
 mod sort;

@@ -21,6 +21,7 @@ use super::{
     project::Project,
     recursive::RecursiveUnion,
     row_by_row::RowByRow,
+    runtime_filter::FilteredJoin,
     sample::Sample,
     set_functions::Unfold,
     sort::Sort,
@@ -118,6 +119,7 @@ pub(crate) enum Operator {
     Lateral(Box<LateralJoin>),
     Recursive(Box<RecursiveUnion>),
     Lookup(Box<LookupJoin>),
+    Filtered(Box<FilteredJoin>),
     RowByRow(RowByRow),
     Halves(Halves),
     Watched(Watched),
@@ -241,6 +243,9 @@ impl Operator {
             Nesting::Recursive { is_distinct, .. } => {
                 Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, is_distinct)))
             }
+            Nesting::RuntimeFilter(filter) => {
+                Operator::Filtered(Box::new(FilteredJoin::new(outer, super::output_types(outer_plan), inner, filter)))
+            }
             Nesting::Lookup(lookup) => {
                 Operator::Lookup(Box::new(LookupJoin::new(outer, super::output_types(outer_plan), inner, lookup)))
             }
@@ -301,6 +306,7 @@ impl Operator {
             Operator::Lateral(operator) => operator.next(environment),
             Operator::Recursive(operator) => operator.next(environment),
             Operator::Lookup(operator) => operator.next(environment),
+            Operator::Filtered(operator) => operator.next(environment),
             Operator::RowByRow(operator) => operator.next(environment),
             Operator::Halves(operator) => operator.next(environment),
             Operator::Watched(operator) => operator.next(environment),

@@ -51,10 +51,14 @@ fn types_of(node: &Node) -> Vec<DataType> {
         },
         Node::Sample { input, .. } => crate::sql::statistics::Sample::batch_types(output_types(input).len()),
         Node::Sequential { input, operation } => [output_types(input), operation.added_types()].concat(),
-        Node::Nested { outer, inner, nesting } if nesting.has_inner_columns() => {
-            [output_types(outer), output_types(inner)].concat()
+        Node::Nested { outer, inner, nesting } => {
+            let (left, right) = nesting.sides(&**outer, &**inner);
+            if nesting.has_right_columns() {
+                [output_types(left), output_types(right)].concat()
+            } else {
+                output_types(left)
+            }
         }
-        Node::Nested { outer, .. } => output_types(outer),
         Node::Append { inputs } => inputs.first().map(output_types).unwrap_or_default(),
     }
 }

@@ -5,6 +5,7 @@ use super::{
     shown::Detail,
     words::{join_name, sort_keys},
 };
+use crate::sql::expr::Expr;
 use crate::sql::plan::{
     coordinated::{Nesting, Operation, SetCall, SetFunction},
     window::{Computed, Exclusion, Frame, FrameBound, FrameUnits, WindowCall},
@@ -37,8 +38,18 @@ pub(super) fn operation(operation: &Operation, names: &mut Vec<String>) -> Descr
     (title.to_owned(), details.map(|(label, items)| (label, Detail::List(items))).collect())
 }
 
-/// A nested operator. `names` has those of the outer plan's `outer_width` columns, then the inner plan's.
-pub(super) fn nesting(nesting: &Nesting, names: &[String], outer_width: usize) -> Described {
+/// A nested operator. `names` has those of the left side's `left_width` columns, then the right side's.
+pub(super) fn nesting(nesting: &Nesting, names: &[String], left_width: usize) -> Described {
+    let right = names.get(left_width..).unwrap_or_default();
+    let conditions = |keys: &[(Expr, Expr)], residual: &Option<Expr>| {
+        let equal =
+            |(of_left, of_right): &_| format!("({} = {})", expression(of_left, names), expression(of_right, right));
+        let rest = residual.iter().map(|rest| ("Join Filter", Detail::Text(expression(rest, names))));
+        [("Hash Cond", Detail::Text(keys.iter().map(equal).collect::<Vec<_>>().join(" AND ")))]
+            .into_iter()
+            .chain(rest)
+            .collect::<Vec<_>>()
+    };
     let slot = |slot: usize, value: String| format!("(SubPlan {}) := {value}", slot + 1);
     match nesting {
         Nesting::Recursive { is_distinct, .. } => {
@@ -50,14 +61,15 @@ pub(super) fn nesting(nesting: &Nesting, names: &[String], outer_width: usize) -
             let title = if lateral.is_left { "Lateral Left Join" } else { "Lateral Join" };
             (title.to_owned(), vec![("Parameters", Detail::List(values.collect()))])
         }
+        Nesting::RuntimeFilter(filter) => {
+            let mut details = conditions(&filter.keys, &filter.residual);
+            let key = expression(&filter.key, if filter.is_outer_left { names } else { right });
+            details.push(("Runtime Filter", Detail::Text(slot(filter.slot, key))));
+            (format!("Hash {}", join_name(filter.kind)), details)
+        }
         Nesting::Lookup(lookup) => {
-            let inner = names.get(outer_width..).unwrap_or_default();
-            let equal = |(left, right): &_| format!("({} = {})", expression(left, names), expression(right, inner));
-            let mut details = vec![
-                ("Lookup Keys", Detail::Text(slot(lookup.slot, expression(&lookup.key, names)))),
-                ("Join Cond", Detail::Text(lookup.keys.iter().map(equal).collect::<Vec<_>>().join(" AND "))),
-            ];
-            details.extend(lookup.residual.iter().map(|rest| ("Join Filter", Detail::Text(expression(rest, names)))));
+            let mut details = conditions(&lookup.keys, &lookup.residual);
+            details.push(("Lookup Keys", Detail::Text(slot(lookup.slot, expression(&lookup.key, names)))));
             if !lookup.order.is_empty() {
                 details.push(("Presorted Key", Detail::List(sort_keys(&lookup.order, names))));
             }

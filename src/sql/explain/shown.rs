@@ -367,10 +367,12 @@ impl Builder<'_, '_> {
         let mut outer = self.input(outer);
         let estimate = self.estimate.and_then(|estimate| estimate.inputs.get(1));
         let mut inner = node(inner, estimate, &mut self.cursor.next_source());
-        let (width, mut names) = (outer.names.len(), std::mem::take(&mut outer.names));
-        names.append(&mut inner.names);
+        let (mut names, mut of_right) =
+            nesting.sides(std::mem::take(&mut outer.names), std::mem::take(&mut inner.names));
+        let width = names.len();
+        names.append(&mut of_right);
         let (title, details) = coordinated::nesting(nesting, &names, width);
-        if !nesting.has_inner_columns() {
+        if !nesting.has_right_columns() {
             names.truncate(width);
         }
         Shown { title, details, inputs: vec![outer, inner], names, ..Shown::default() }

@@ -64,6 +64,8 @@ pub enum Nesting {
     },
     /// Only in physical plans.
     Lookup(Lookup),
+    /// Likewise.
+    RuntimeFilter(RuntimeFilter),
 }
 
 /// A dependent join: the inner plan runs for each outer row. Output: outer columns, then inner columns.
@@ -92,6 +94,22 @@ pub struct Lookup {
     pub order: Vec<SortKey>,
     /// Outer rows in the first batch: few where few are wanted. Later batches grow.
     pub first_rows: usize,
+}
+
+/// Rows of a small side up to which their keys filter the large one.
+pub const FILTER_ROWS_MAX: usize = 4096;
+
+/// A hash join whose outer plan is its small side. The inner plan runs once, and drops the rows without one of the outer keys.
+#[derive(Clone, Debug)]
+pub struct RuntimeFilter {
+    /// Gets the values of `key` as an array, or NULL if there are too many.
+    pub slot: usize,
+    pub key: Expr,
+    /// Which side of the join the outer plan is. The rest is as in [`Node::HashJoin`](super::Node::HashJoin).
+    pub is_outer_left: bool,
+    pub kind: JoinKind,
+    pub keys: Vec<(Expr, Expr)>,
+    pub residual: Option<Expr>,
 }
 
 impl Operation {
@@ -143,12 +161,23 @@ impl SetFunctions {
 }
 
 impl Nesting {
-    /// Whether the inner plan's columns follow the outer plan's in the output.
-    pub fn has_inner_columns(&self) -> bool {
+    /// Of something that the outer and the inner plan each have, that of the left side first.
+    pub fn sides<T>(&self, outer: T, inner: T) -> (T, T) {
+        if matches!(self, Nesting::RuntimeFilter(filter) if !filter.is_outer_left) {
+            (inner, outer)
+        } else {
+            (outer, inner)
+        }
+    }
+
+    /// Whether the right side's columns follow the left side's in the output.
+    pub fn has_right_columns(&self) -> bool {
         match self {
             Nesting::Lateral(_) => true,
             Nesting::Recursive { .. } => false,
-            Nesting::Lookup(lookup) => !matches!(lookup.kind, JoinKind::Semi | JoinKind::Anti),
+            Nesting::Lookup(Lookup { kind, .. }) | Nesting::RuntimeFilter(RuntimeFilter { kind, .. }) => {
+                !matches!(kind, JoinKind::Semi | JoinKind::Anti)
+            }
         }
     }
 
@@ -156,7 +185,9 @@ impl Nesting {
     pub fn slots(&self) -> &[usize] {
         match self {
             Nesting::Lateral(lateral) => &lateral.slots,
-            Nesting::Recursive { slot, .. } | Nesting::Lookup(Lookup { slot, .. }) => std::slice::from_ref(slot),
+            Nesting::Recursive { slot, .. }
+            | Nesting::Lookup(Lookup { slot, .. })
+            | Nesting::RuntimeFilter(RuntimeFilter { slot, .. }) => std::slice::from_ref(slot),
         }
     }
 }

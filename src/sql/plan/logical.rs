@@ -259,7 +259,7 @@ impl Logical {
                 | Logical::Limit { input, .. }
                 | Logical::Distinct { input }
                 | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => input,
-                Logical::Nested { outer, nesting, .. } if !nesting.has_inner_columns() => outer,
+                Logical::Nested { outer, nesting, .. } if !nesting.has_right_columns() => outer,
                 Logical::Join { left, right, .. } | Logical::Nested { outer: left, inner: right, .. } => {
                     later.extend(next.replace(&**left));
                     right

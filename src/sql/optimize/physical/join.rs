@@ -4,6 +4,7 @@
 //! partition keys that the join compares), or when the right side is small enough to be brought to every core. Otherwise
 //! both sides are gathered.
 
+use super::runtime_filter;
 use super::{Part, Place, Placed, gathered, is_partial};
 use crate::sql::{
     expr::{Comparison, Expr},
@@ -16,20 +17,19 @@ use crate::sql::{
     },
 };
 
-/// A join; `rows` come out.
+/// A join of which so many rows are expected. With a slot, it may get a runtime filter.
 pub fn placed(
-    left: Placed,
-    right: Placed,
+    (left, right): (Placed, Placed),
     kind: JoinKind,
     mut condition: Vec<Expr>,
-    rows: f64,
+    expected: (f64, Option<usize>),
     known: &dyn Statistics,
 ) -> Placed {
     let (left_width, right_width) = (left.types.len(), right.types.len());
     // The right side is built: it should be the smaller one.
     let swap = left.rows() < right.rows() && !matches!(kind, JoinKind::Semi | JoinKind::Anti);
     if !swap {
-        return joined(left, right, kind, condition, rows, known);
+        return joined(left, right, kind, condition, expected, known);
     }
     condition.iter_mut().for_each(|part| {
         move_columns(part, &|place| if place < left_width { place + right_width } else { place - left_width });
@@ -42,7 +42,7 @@ pub fn placed(
     let of_left = left.types.iter().enumerate().map(|(place, &data_type)| column(place + right_width, data_type));
     let of_right = right.types.iter().enumerate().map(|(place, &data_type)| column(place, data_type));
     let back: Vec<Expr> = of_left.chain(of_right).collect();
-    super::project(joined(right, left, kind, condition, rows, known), back)
+    super::project(joined(right, left, kind, condition, expected, known), back)
 }
 
 fn joined(
@@ -50,12 +50,16 @@ fn joined(
     right: Placed,
     kind: JoinKind,
     condition: Vec<Expr>,
-    rows: f64,
+    (rows, slot): (f64, Option<usize>),
     known: &dyn Statistics,
 ) -> Placed {
     let is_local = condition.iter().any(needs_coordinator);
     let (left, right) = if is_local { (gathered(left, None), gathered(right, None)) } else { (left, right) };
     let (keys, rest) = equi_keys(condition, left.types.len());
+    if let Some(filter) = slot.and_then(|slot| runtime_filter::filter_for((&left, &right), kind, (&keys, &rest), slot))
+    {
+        return runtime_filter::placed(left, right, filter, rows);
+    }
     let (left, right) = meet(left, right, kind, &keys, rows, known);
     let mut types = left.types;
     if !matches!(kind, JoinKind::Semi | JoinKind::Anti) {

@@ -123,7 +123,7 @@ impl Join<'_> {
 }
 
 /// `operand = ANY (slot)`
-fn is_among(operand: Expr, slot: usize) -> Expr {
+pub fn is_among(operand: Expr, slot: usize) -> Expr {
     let array = Expr::Subplan { number: slot, data_type: DataType { array: true, ..operand.data_type() } };
     let function = Function::Quantified { comparison: Comparison::Equal, all: false };
     Expr::Call { function, arguments: vec![operand, array], data_type: BOOL }
@@ -140,7 +140,7 @@ impl Choice {
         let (outer_width, inner_width) = (outer.types.len(), inner.types.len());
         let nesting = Box::new(Nesting::Lookup(self.lookup));
         let mut types = outer.types;
-        types.extend(inner.types.into_iter().filter(|_| nesting.has_inner_columns()));
+        types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
         let cost = outer.estimate.cost + self.cost + rows * (cost::SENT + cost::HASHED + cost::PROBED);
         let estimate = Estimate { rows, cost, inputs: vec![outer.estimate, inner.estimate] };
         let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };

@@ -9,6 +9,7 @@
 mod aggregate;
 mod join;
 mod lookup;
+mod runtime_filter;
 mod scan;
 mod sort;
 
@@ -191,7 +192,7 @@ fn nested(outer: Placed, inner: Placed, nesting: Box<Nesting>, rows: f64) -> Pla
     let runs = if let Nesting::Recursive { .. } = *nesting { estimate::ITERATIONS } else { outer.rows() };
     let own_cost = (runs - 1.0).max(0.0) * inner.estimate.cost + rows * cost::PASSED;
     let mut types = outer.types;
-    types.extend(inner.types.into_iter().filter(|_| nesting.has_inner_columns()));
+    types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
     let estimate = Estimate::over(vec![outer.estimate, inner.estimate], rows, own_cost);
     let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
     Placed { node, types, place: Place::Here, estimate }
