@@ -29,17 +29,19 @@ impl Binder<'_> {
     pub(super) fn select(&mut self, select: &ast::Select, tail: Tail<'_>) -> Result<Query> {
         let select = self.select_clauses(select)?;
         let (mut plan, namespace) = self.from(select.from)?;
-        if let Some(tree) = select.selection {
-            let scope = Scope { namespace: &namespace, clause: Clause::Where };
-            let condition = self.condition(tree, "WHERE", scope)?;
-            plan = plan.filtered(conjuncts(condition));
-        }
         self.read.clear();
         self.aggregates = Some(Vec::new());
         self.select.subqueries = select.is_grouped.then(Vec::new);
         self.open_windows(select.windows, &namespace)?;
         let mut outputs = self.outputs(select.items, &namespace, Clause::Select)?;
         outputs.extend(carried(&namespace));
+        if let Some(tree) = select.selection {
+            // The columns that it reads need not be grouped by.
+            let (read, aggregates) = (std::mem::take(&mut self.read), self.aggregates.take());
+            let condition = self.condition(tree, "WHERE", Scope { namespace: &namespace, clause: Clause::Where });
+            (self.read, self.aggregates) = (read, aggregates);
+            plan = plan.filtered(conjuncts(condition?));
+        }
         let grouping = self.group_by(select.group_by, &outputs, &namespace)?;
         let mut having = match select.having {
             Some(tree) => {

@@ -6,7 +6,11 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    sql::expr::{Aggregate, Comparison, Expr, function::Function},
+    sql::expr::{
+        Aggregate, Comparison, Expr,
+        function::{AggregateFunction, Function},
+        registry::Kind,
+    },
 };
 
 /// Items of a list that are shown before it is cut.
@@ -86,7 +90,10 @@ pub(super) fn items(exprs: &[Expr], names: &[String]) -> Vec<String> {
 
 /// An aggregate call.
 pub(super) fn aggregate_text(call: &Aggregate, names: &[String]) -> String {
-    let name = spoken(&format!("{:?}", call.function));
+    let name = match call.function {
+        AggregateFunction::Registered(registered) => registered.0.signature.name.to_owned(),
+        other => spoken(&format!("{other:?}")),
+    };
     let distinct = if call.distinct { "DISTINCT " } else { "" };
     let filter = match &call.filter {
         Some(filter) => format!(" FILTER (WHERE {})", expression(filter, names)),
@@ -158,7 +165,7 @@ fn symbol(function: Function) -> &'static str {
         Function::NotInsensitiveLike => "!~~*",
         Function::Matches => "~",
         Function::NotMatches => "!~",
-        _ => "",
+        other => other.entry().filter(|entry| entry.kind == Kind::Operator).map_or("", |entry| entry.signature.name),
     }
 }
 
@@ -174,6 +181,9 @@ fn call(function: Function, arguments: &[Expr], names: &[String]) -> String {
         {
             let word = if all { "ALL" } else { "ANY" };
             format!("({} {} {word} ({}))", expression(left, names), comparison(operator), expression(right, names))
+        }
+        ("", arguments) if let Some(entry) = function.entry() => {
+            format!("{}({})", entry.signature.name, list(arguments, names))
         }
         ("", arguments) => format!("{}({})", spoken(&format!("{function:?}")), list(arguments, names)),
         (symbol, [operand]) => format!("({symbol} {})", expression(operand, names)),

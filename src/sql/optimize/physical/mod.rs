@@ -181,7 +181,14 @@ fn joined(
         Some(choice) if choice.outer == 0 => choice.placed(placed(left, of_left, known), rows),
         Some(choice) => choice.placed(placed(right, of_right, known), rows),
         None => {
-            join::placed(placed(left, of_left, known), placed(right, of_right, known), kind, condition, rows, known)
+            let slot = runtime_filter::slot_for([&left, &right], side_rows, rows);
+            join::placed(
+                (placed(left, of_left, known), placed(right, of_right, known)),
+                kind,
+                condition,
+                (rows, slot),
+                known,
+            )
         }
     }
 }
