@@ -248,12 +248,7 @@ pub fn scan_at(execution: &mut Execution<'_>, scan: Scan, snapshot: Rc<Snapshot>
     let view = ReadView { snapshot: snapshot.timestamp(), transaction: own, statement: u32::MAX, schema: None };
     let context = execution.context(Vec::new());
     let catalog = execution.connection.catalog();
-    let place = Place {
-        catalog: &catalog,
-        database: execution.connection.database,
-        scratch: execution.connection.core.shard.scratch(),
-        access: execution.connection.replicas(),
-    };
+    let place = Place::of(execution.connection, &catalog);
     let mut query = Query::new(&gather, context, view, Some(snapshot), place, None)?;
     query.deadline = execution.connection.cancel.deadline();
     Ok(query)
