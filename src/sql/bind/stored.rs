@@ -93,7 +93,7 @@ impl Purpose {
 }
 
 /// Whether a node depends on more than its operands. For the planner a function is as volatile as any of its overloads.
-fn is_mutable(node: &Expr) -> bool {
+pub(super) fn is_mutable(node: &Expr) -> bool {
     let of_call = |function: Function, types: &[DataType]| {
         let overloads = function::all().chain(operator::SIGNATURES).filter(|it| it.function == function);
         let chosen = resolve::select(overloads.copied().collect::<Vec<_>>().into_iter(), types, false);
