@@ -94,7 +94,7 @@ pub fn encode_column_value(
     };
     out.push(PRESENT);
     let start = out.len();
-    escaped(if data_type.kind == TypeKind::Bpchar { trim_blanks(text) } else { text }, out);
+    text_payload(text, data_type.kind, out);
     if descending {
         invert(&mut out[start..]);
     }
@@ -132,8 +132,7 @@ pub(super) fn payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
         Value::Float4(number) => out.extend_from_slice(&ordered_32(*number).to_be_bytes()),
         Value::Float8(number) => out.extend_from_slice(&ordered_64(*number).to_be_bytes()),
         Value::Numeric(number) => numeric(number, out),
-        Value::Text(text) if kind == TypeKind::Bpchar => escaped(trim_blanks(text.as_bytes()), out),
-        Value::Text(text) => escaped(text.as_bytes(), out),
+        Value::Text(text) => text_payload(text.as_bytes(), kind, out),
         Value::Bytea(bytes) => escaped(bytes, out),
         Value::Timetz(micros, zone) => {
             let (instant, zone) = timetz_order(*micros, *zone);
@@ -149,6 +148,15 @@ pub(super) fn payload(value: &Value, kind: TypeKind, out: &mut Vec<u8>) {
         Value::Oid(number) => out.extend_from_slice(&number.to_be_bytes()),
         Value::Array(array) => array_payload(array, out, |value, out| payload(value, kind, out)),
         Value::Record(values) => super::row::encode(values, out),
+    }
+}
+
+#[inline]
+fn text_payload(text: &[u8], kind: TypeKind, out: &mut Vec<u8>) {
+    match kind {
+        TypeKind::Bpchar => escaped(trim_blanks(text), out),
+        TypeKind::Citext => escaped(&text.to_ascii_lowercase(), out),
+        _ => escaped(text, out),
     }
 }
 

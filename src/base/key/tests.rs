@@ -10,7 +10,8 @@ use crate::base::value::Value;
 fn order_is_that_of_values() {
     let mut random = Generator::new(1);
     for data_type in column_types() {
-        let compare = if data_type.kind == TypeKind::Bpchar { Value::compare_padded } else { Value::compare };
+        let data_type = data_type.with_value_keys();
+        let compare = |a: &Value, b: &Value| a.compare_as(b, data_type);
         for _ in 0..400 {
             let (a, b) = (random.value(data_type), random.value(data_type));
             for descending in [false, true] {

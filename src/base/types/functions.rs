@@ -29,6 +29,7 @@ pub(super) const SCALAR: Functions = Functions {
     order: Order::Natural,
 };
 pub(super) const PADDED: Functions = Functions { order: Order::Padded, ..SCALAR };
+pub(super) const CITEXT: Functions = Functions { order: Order::Caseless, ..SCALAR };
 pub(super) const JSONB: Functions = Functions { order: Order::Jsonb, ..SCALAR };
 pub(super) const ENUM: Functions = Functions {
     input: user::parse_label,
@@ -81,6 +82,8 @@ pub(crate) enum Order {
     Natural,
     /// Blanks at the end do not count.
     Padded,
+    /// ASCII letters count in lower case.
+    Caseless,
     /// By the JSON value.
     Jsonb,
     /// By a locale, and then by bytes.
@@ -111,6 +114,7 @@ impl Order {
         match self {
             Order::Natural => a.cmp(b),
             Order::Padded => trim_blanks(a).cmp(trim_blanks(b)),
+            Order::Caseless => a.iter().map(u8::to_ascii_lowercase).cmp(b.iter().map(u8::to_ascii_lowercase)),
             _ if a == b => Ordering::Equal,
             Order::Jsonb | Order::Collated { .. } => self.key(a).cmp(&self.key(b)),
         }
@@ -122,6 +126,7 @@ impl Order {
         match self {
             Order::Natural => Cow::Borrowed(text),
             Order::Padded => Cow::Borrowed(trim_blanks(text)),
+            Order::Caseless => Cow::Owned(text.to_ascii_lowercase()),
             Order::Jsonb => Cow::Owned(jsonb::sort_key(text)),
             Order::Collated { collation, is_padded } => {
                 Cow::Owned(collation.sort_key(if is_padded { trim_blanks(text) } else { text }))

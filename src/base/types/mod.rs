@@ -96,6 +96,8 @@ pub enum TypeKind {
     Enum(u32),
     /// The composite type, or the row type of the table or view, with this oid.
     Composite(u32),
+    /// Text that compares without the case of ASCII letters. The extension of this name makes it visible.
+    Citext,
 }
 
 /// A type as a column or expression has it. Arrays of any depth are one type, as in PostgreSQL.
@@ -259,6 +261,7 @@ impl TypeKind {
                 | TypeKind::Refcursor
                 | TypeKind::Jsonpath
                 | TypeKind::Cstring
+                | TypeKind::Citext
         )
     }
 

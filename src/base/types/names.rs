@@ -68,7 +68,7 @@ const ALIASES: &[(&str, TypeKind)] = &[
 pub fn kind_from_name(name: &str) -> Option<TypeKind> {
     let lower = name.to_ascii_lowercase();
     let alias = ALIASES.iter().find(|(alias, _)| *alias == lower).map(|(_, kind)| *kind);
-    alias.or_else(|| super::KINDS.iter().copied().find(|kind| kind.name() == lower))
+    alias.or_else(|| super::KINDS.iter().copied().find(|kind| kind.name() == lower && *kind != TypeKind::Citext))
 }
 
 impl DataType {

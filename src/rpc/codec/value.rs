@@ -103,6 +103,7 @@ choice!(TypeKind, "type":
     60 AnyCompatibleArray,
     61 Enum(oid),
     62 Composite(oid),
+    63 Citext,
 );
 
 record!(RowField { name, data_type, domain, dropped });

@@ -29,6 +29,7 @@ pub const UUID: Slot = of(TypeKind::Uuid);
 pub const OID: Slot = of(TypeKind::Oid);
 pub const REGCLASS: Slot = of(TypeKind::Regclass);
 pub const REGTYPE: Slot = of(TypeKind::Regtype);
+pub const CITEXT: Slot = of(TypeKind::Citext);
 pub const INET: Slot = of(TypeKind::Inet);
 pub const CIDR: Slot = of(TypeKind::Cidr);
 pub const MACADDR: Slot = of(TypeKind::Macaddr);

@@ -109,7 +109,14 @@ fn array_of(catalog: &Catalog, element: DeclaredType) -> Result<DeclaredType> {
 
 /// The name of a type with its modifier, qualified if the search path does not lead to it.
 pub fn format_type(catalog: &Catalog, database: DatabaseId, search_path: &[String], declared: DeclaredType) -> String {
-    let Some(oid) = declared.dependency() else { return declared.data_type.to_string() };
+    let Some(oid) = declared.dependency() else {
+        let extension = Some(declared.data_type.kind).filter(|kind| *kind == TypeKind::Citext).and_then(|kind| {
+            let is_visible = find(catalog, database, search_path, None, kind.name()) == Some(kind.oid());
+            catalog.schema(catalog.extension_named(database, kind.name()).filter(|_| !is_visible)?.schema)
+        });
+        return extension.map(|schema| names::quote(&schema.name) + ".").unwrap_or_default()
+            + &declared.data_type.to_string();
+    };
     let Some((schema, name)) = catalog.type_identity(oid) else { return "???".to_owned() };
     let is_hidden =
         DataType::from_name(name).is_some_and(|found| found.kind != TypeKind::Unknown && found.catalog_name() == name);

@@ -12,6 +12,7 @@ pub(crate) mod bit_strings;
 pub(crate) mod bits_of_bytes;
 pub mod bytes;
 pub mod catalog;
+pub(crate) mod citext;
 pub(crate) mod crypto;
 pub(crate) mod current_of;
 pub mod datetime;
