@@ -237,6 +237,7 @@ fn fields_of(utility: &Utility) -> Vec<Field> {
         Utility::ShowListing(listing) => {
             super::system::show::columns(listing).iter().copied().map(text_field).collect()
         }
+        Utility::Execute { explain: Some(_), .. } => vec![text_field("QUERY PLAN")],
         Utility::Show(None) => ["name", "setting", "description"].map(text_field).into(),
         _ => Vec::new(),
     }

@@ -371,7 +371,7 @@ impl Binder<'_> {
             (Some(_), _) => return Err(self.unsupported("this assignment to a CRDT column", at.span)),
             (None, Written::Tree(tree)) if is_default(tree) => {
                 self.check_default_target(at)?;
-                self.target_default(target, at.position)?
+                self.target_default(target, at.position, false)?
             }
             (None, value) => {
                 let value = match value {

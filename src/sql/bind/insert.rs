@@ -9,7 +9,12 @@ use super::{
     write::ChangeParts,
 };
 use crate::{
-    base::{fiber, sqlstate::SqlState, value::Value},
+    base::{
+        fiber,
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     catalog::{Column, Privileges},
     error::{Error, Result},
     sql::{
@@ -150,10 +155,13 @@ impl Binder<'_> {
         } else if named.is_empty() {
             columns.extend(target.table.live_columns().map(|(position, _)| Ok(whole(position))));
         }
-        for tree in named {
+        for name in target.columns_with_view_default() {
+            self.column_of_target(target, name, "insert into", span)?;
+        }
+        for (place, tree) in named.iter().enumerate() {
             let at = self.column_target(target, tree, "insert into")?;
             let overlaps = |other: &ColumnTarget| other.position == at.position && !(other.is_part && at.is_part);
-            if columns.iter().flatten().any(overlaps) {
+            if columns.iter().flatten().any(overlaps) && (!target.is_view() || named[..place].contains(tree)) {
                 let message = format!("column \"{}\" specified more than once", target.table.columns[at.position].name);
                 return Err(self.error(SqlState::DUPLICATE_COLUMN, message, at.span));
             }
@@ -204,18 +212,25 @@ impl Binder<'_> {
         if let Some(without) = targets.named.get(width) {
             return Err(self.no_value_for(without));
         }
+        // An untyped literal for a part of a column takes its type when the part is assigned.
+        let mut untyped = vec![None; width];
         let plan = self.retype(bound.plan, |binder, place, expr| {
             let at = targets.columns[place].clone()?;
             let stored = &target.table.columns[at.position];
             match at.is_part {
                 false => binder.assign(expr, &stored.name, stored.data_type, Span::empty()),
-                true => binder.settle(expr, at.span),
+                true if data_type(&expr).kind != TypeKind::Unknown => Ok(expr),
+                true => {
+                    untyped[place] = Some(expr);
+                    Ok(Expr::Literal { value: Value::Null, data_type: DataType::of(TypeKind::Text) })
+                }
             }
         })?;
         let (mut cells, namespace) = (Cells::new(target), Namespace::default());
         let scope = Scope { namespace: &namespace, clause: Clause::Values };
         for (place, data_type) in plan.types().into_iter().enumerate().take(width) {
-            self.put_value((target, targets), place, (column(place, data_type), Span::empty()), scope, &mut cells)?;
+            let value = untyped[place].take().unwrap_or(column(place, data_type));
+            self.put_value((target, targets), place, (value, Span::empty()), scope, &mut cells)?;
         }
         Ok(plan.projected(self.take_row(target, &mut cells)?))
     }
@@ -269,6 +284,11 @@ impl Binder<'_> {
         let at = targets.columns[place].clone()?;
         let stored = &target.table.columns[at.position];
         let earlier = cells.values[at.position].take();
+        // Two columns of a view may be the same column of its table.
+        if earlier.is_some() && !at.is_part {
+            let message = format!("multiple assignments to same column \"{}\"", stored.name);
+            return Err(self.error(SqlState::SYNTAX_ERROR, message, at.span));
+        }
         let before = || earlier.unwrap_or(Expr::Literal { value: Value::Null, data_type: stored.data_type });
         let value = self.stored_value((stored, at), before, value, scope)?;
         cells.values[at.position] = targets.takes_value(stored)?.then_some(value);
@@ -282,7 +302,7 @@ impl Binder<'_> {
             row.push(match (cells.values[position].take(), &mut cells.defaults[position]) {
                 (Some(value), _) => value,
                 (None, Some(default)) => default.clone(),
-                (None, unbound) => unbound.insert(self.target_default(target, position)?).clone(),
+                (None, unbound) => unbound.insert(self.target_default(target, position, true)?).clone(),
             });
         }
         Ok(row)

@@ -2,6 +2,7 @@
 
 use super::{
     Binder, Bound, Returning,
+    constraint::located,
     from::Source,
     scope::{Clause, Scope},
     target::Target,
@@ -12,12 +13,12 @@ use crate::{
     catalog::{HiddenColumn, Privileges, Table, trigger::TriggerEvent},
     error::Result,
     sql::{
-        expr::Expr,
+        expr::{Comparison, Expr, functions::current_of::CursorColumn},
         parse::dml::CURRENT_OF,
         plan::{
-            JoinKind,
+            JoinKind, SubplanKind, SubplanRuns,
             expressions::{column, conjuncts, needs_coordinator},
-            logical::Logical,
+            logical::{BoundSubplan, Logical},
             write::ChangeSource,
         },
     },
@@ -172,7 +173,7 @@ impl Binder<'_> {
         (selection, returning): (Option<&ast::Expr>, Option<&[ast::SelectItem]>),
     ) -> Result<Bound> {
         let scope = Scope { namespace: &namespace, clause: Clause::Where };
-        let condition = selection.map_or(Ok(Vec::new()), |tree| self.restriction(tree, scope))?;
+        let condition = selection.map_or(Ok(Vec::new()), |tree| self.restriction(target, tree, scope))?;
         let returning = self.returning(returning, &namespace)?;
         let mut change = Modification { rows, condition, assignments, returning };
         self.need_to_read_target(target, change.expressions())?;
@@ -211,12 +212,35 @@ impl Binder<'_> {
     }
 
     /// What must hold for a row to be changed.
-    fn restriction(&mut self, tree: &ast::Expr, scope: Scope<'_>) -> Result<Vec<Expr>> {
+    fn restriction(&mut self, target: &Target, tree: &ast::Expr, scope: Scope<'_>) -> Result<Vec<Expr>> {
         if let ast::Expr::CompoundIdentifier(parts) = tree
-            && let Some((CURRENT_OF, span)) = parts.first().map(|first| (first.value.as_str(), first.span))
+            && let [marker, cursor] = &parts[..]
+            && located(marker).0 == CURRENT_OF
         {
-            return Err(self.unsupported("WHERE CURRENT OF", span).with_hint("Name the row by its primary key."));
+            return self.current_of(target, cursor);
         }
         self.condition(tree, "WHERE", scope).map(conjuncts)
+    }
+
+    /// The primary key equals that of a cursor's row. Each of its values is a subplan, so a single row is looked up.
+    fn current_of(&mut self, target: &Target, cursor: &ast::Ident) -> Result<Vec<Expr>> {
+        let (table, (cursor, span)) = (&target.table, located(cursor));
+        if target.is_view() || table.primary_key.is_none() {
+            let what = "WHERE CURRENT OF on a view or on a table without a primary key";
+            return Err(self.unsupported(what, span).with_hint("Name the row by its values."));
+        }
+        let mut condition = Vec::new();
+        for (place, (position, stored)) in table.readable_columns().enumerate() {
+            if !table.key_positions().any(|key| key == position) {
+                continue;
+            }
+            let (data_type, number) = (stored.data_type, self.subplans.len());
+            let value = CursorColumn { cursor: cursor.clone(), table: table.id, column: stored.id }.call(data_type)?;
+            let (plan, kind) = (Logical::one_row().projected(vec![value]), SubplanKind::Scalar);
+            self.subplans.push(BoundSubplan { plan, kind, runs: SubplanRuns::Once, is_volatile: true });
+            let (left, right) = (Box::new(column(place, data_type)), Box::new(Expr::Subplan { number, data_type }));
+            condition.push(Expr::Compare { operator: Comparison::Equal, left, right });
+        }
+        Ok(condition)
     }
 }

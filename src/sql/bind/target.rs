@@ -110,6 +110,12 @@ impl Target {
         self.table.live_columns().nth(place).map(|(position, _)| position)
     }
 
+    /// The names of the view's columns that have a default.
+    pub fn columns_with_view_default(&self) -> impl Iterator<Item = &str> {
+        let columns = self.view.iter().flat_map(|view| view.columns.iter().zip(&view.defaults));
+        columns.filter(|(_, default)| default.is_some()).map(|(column, _)| column.name.as_str())
+    }
+
     /// The default that the view has for a stored position.
     pub fn view_default(&self, position: usize) -> Option<&StoredSql> {
         let view = self.view.as_ref()?;
@@ -133,7 +139,7 @@ impl Binder<'_> {
     pub(super) fn named_target(&mut self, name: Name, alias: Option<String>, privileges: Privileges) -> Result<Target> {
         let (table, view) = match self.view_target(&name, privileges)? {
             None => (self.table(&name, privileges)?, None),
-            Some(ViewTarget::Table { view: _, table, columns, defaults, conditions, checks }) => {
+            Some(ViewTarget::Table { table, columns, defaults, conditions, checks, .. }) => {
                 (table, Some(ThroughView { columns, defaults, conditions, checks, rows: None }))
             }
             Some(ViewTarget::Triggers { view, plan, columns }) => {
@@ -241,10 +247,13 @@ impl Binder<'_> {
     }
 
     /// What a stored position gets where the statement gives no value.
-    pub(super) fn target_default(&mut self, target: &Target, position: usize) -> Result<Expr> {
+    pub(super) fn target_default(&mut self, target: &Target, position: usize, is_insert: bool) -> Result<Expr> {
         let column = &target.table.columns[position];
         match target.view_default(position) {
-            Some(sql) => self.stored_expression(sql, super::stored::Row::None, Some(column.data_type)),
+            Some(sql) => {
+                super::assignment::generated_always(column, is_insert).map_or(Ok(()), Err)?;
+                self.stored_expression(sql, super::stored::Row::None, Some(column.data_type))
+            }
             None => self.column_default(column),
         }
     }

@@ -35,6 +35,7 @@ struct Adapter<'t> {
     around: Vec<Level>,
     /// Where the column list of the latest INSERT would open.
     column_list: Option<usize>,
+    is_merge: bool,
 }
 
 /// The tokens with markers in place of the clauses that `sqlparser` lacks.
@@ -43,8 +44,14 @@ pub fn adapt(tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     if !matches!(first, "insert" | "update" | "delete" | "merge" | "with" | "explain" | "prepare" | "copy") {
         return tokens;
     }
-    let mut adapter =
-        Adapter { tokens: &tokens, edits: Vec::new(), level: Level::default(), around: Vec::new(), column_list: None };
+    let mut adapter = Adapter {
+        tokens: &tokens,
+        edits: Vec::new(),
+        level: Level::default(),
+        around: Vec::new(),
+        column_list: None,
+        is_merge: false,
+    };
     let mut index = 0;
     while index < tokens.len() {
         fiber::charge(10);
@@ -144,6 +151,9 @@ impl Adapter<'_> {
             (_, "from" | "where" | "returning", _) => self.level = Level::default(),
             (_, "insert", "into") | ("then", "insert", _) => self.insert(index),
             (_, "merge", "into") => self.merge(index),
+            ("when" | "not", "matched", "then" | "and") if self.is_merge_clause(index) => {
+                self.make_keyword(index, "matched");
+            }
             ("on", "conflict", "(") => return self.conflict(index + 1),
             _ => {}
         }
@@ -188,8 +198,19 @@ impl Adapter<'_> {
         self.replace(first..clause + 3, self.span(clause..clause + 3), [opening, quoted(marker.into()), Token::RParen]);
     }
 
+    /// The words of MERGE are keywords only there, so that they remain names everywhere else.
+    fn make_keyword(&mut self, index: usize, word: &str) {
+        self.replace(index..index + 1, self.span(index..index + 1), [Token::make_keyword(word)]);
+    }
+
+    fn is_merge_clause(&self, matched: usize) -> bool {
+        self.is_merge && (self.before(matched) == "when" || self.before(matched - 1) == "when")
+    }
+
     /// `sqlparser` takes a join as the source of MERGE only in parentheses.
     fn merge(&mut self, start: usize) {
+        self.is_merge = true;
+        self.make_keyword(start, "merge");
         if self.text(start + 2) == "only" {
             self.replace(start + 2..start + 3, Span::empty(), []);
         }

@@ -106,7 +106,7 @@ pub async fn run(execution: &mut Execution<'_>, pipeline: &mut Pipeline, events:
     Ok(())
 }
 
-/// The events of each constraint and side, in the order in which they first occur; and those of triggers.
+/// The events of each constraint and side, actions first, otherwise in the order in which they first occur; and those of triggers.
 fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
     let class = |event: &Event| match &event.kind {
         EventKind::Referenced { new, .. } => (event.oid, 1 + u8::from(new.is_some())),
@@ -123,6 +123,8 @@ fn by_constraint(events: Vec<Event>) -> (Vec<Vec<Event>>, Vec<Event>) {
             None => groups.push(vec![event]),
         }
     }
+    // An action may create the parent that a check looks for.
+    groups.sort_by_key(|group| class(&group[0]).1 == 0);
     (groups, calls)
 }
 
