@@ -149,7 +149,7 @@ impl Maker {
             Slot::Exact(result) => result == data_type,
             Slot::AnyElement | Slot::AnyCompatible => !data_type.array,
             Slot::AnyArray => data_type.array,
-            Slot::Any | Slot::AsText => false,
+            Slot::Any | Slot::AsText | Slot::AnyEnum => false,
         };
         let fitting: Vec<Signature<Function>> =
             self.signatures.iter().filter(|signature| fits(signature.result)).copied().collect();
@@ -173,7 +173,7 @@ impl Maker {
                     Slot::Exact(argument) => argument,
                     Slot::Any => self.kind(),
                     Slot::AsText => DataType::of(TypeKind::Text),
-                    Slot::AnyElement | Slot::AnyCompatible => element,
+                    Slot::AnyElement | Slot::AnyCompatible | Slot::AnyEnum => element,
                     Slot::AnyArray => DataType { array: true, ..element },
                 };
                 self.expression(argument, depth)

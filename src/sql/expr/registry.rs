@@ -33,6 +33,7 @@ const MODULES: &[&[Entry]] = &[
     functions::bit_strings::ENTRIES,
     functions::bits_of_bytes::ENTRIES,
     functions::crypto::ENTRIES,
+    functions::current_of::ENTRIES,
     functions::degrees::ENTRIES,
     functions::indirect::ENTRIES,
     functions::json::access::ENTRIES,
