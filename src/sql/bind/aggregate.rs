@@ -258,6 +258,7 @@ impl Binder<'_> {
             let of_key = table.columns.iter().find(|column| column.origin.map(|origin| origin.1) == number);
             of_key.is_some_and(|column| grouping.always_has(&column.expression))
         });
+        stored.primary_key.iter().filter(|_| grouped).for_each(|key| self.uses_object(key.oid));
         grouped.then(|| here.expression.clone())
     }
 }

@@ -17,7 +17,7 @@ use crate::{
         expr::{Aggregate, Expr},
         plan::{
             AggregateMode, Body, Gather, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Targets,
-            coordinated::Nesting, estimate::Estimate,
+            coordinated::Nesting, estimate::Estimate, write::Change,
         },
     },
 };
@@ -138,11 +138,23 @@ pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
             over(format!("{kind} on {}", change.table.name), Vec::new(), input)
         }
         Body::Write(write) => {
-            let input = self::node(&write.input, estimate, &mut cursor);
-            let Some(change) = &write.change else { return input };
-            let table = &change.rules.table;
-            let details = change.conflict.iter().flat_map(|it| conflict(table, &it.clause));
-            over(format!("{} on {}", change.source.title(), table.name), details.collect(), input)
+            let changing = |change: Option<&Change>, input: Shown| {
+                let Some(change) = change else { return input };
+                let table = &change.rules.table;
+                let details = change.conflict.iter().flat_map(|it| conflict(table, &it.clause));
+                over(format!("{} on {}", change.source.title(), table.name), details.collect(), input)
+            };
+            let mut shown = changing(write.change.as_ref(), self::node(&write.input, estimate, &mut cursor));
+            for step in &write.prelude {
+                let input = self::node(
+                    &step.subplan.plan,
+                    options.costs.then_some(&step.subplan.estimate),
+                    &mut Cursor::default(),
+                );
+                let inputs = vec![changing(step.change.as_ref(), input)];
+                shown.inputs.push(Shown { title: format!("SubPlan {}", step.number + 1), inputs, ..Shown::default() });
+            }
+            shown
         }
         Body::Explain(explain) => self::statement(&explain.statement, options),
         Body::Define(_) | Body::Utility(_) => Shown { title: "Utility Statement".to_owned(), ..Shown::default() },
