@@ -13,20 +13,22 @@ pub fn duplicate_key(catalog: &Catalog, user_key: &[u8]) -> Error {
         || Error::new(SqlState::UNIQUE_VIOLATION, "duplicate key value violates unique constraint").with_key(user_key);
     let Some((storage, index, _, columns)) = key::split(user_key) else { return fallback() };
     let Some(table) = catalog.table_of_storage(storage) else { return fallback() };
-    let (name, parts): (&str, Vec<Part<'_>>) = match (table.index(index), &table.primary_key) {
+    let (name, parts): (&str, Vec<Part>) = match (table.index(index), &table.primary_key) {
         (Some(index), _) => {
             let part = |part: &IndexColumn| {
                 let name = match part.expression() {
-                    Some(place) => index.expressions.get(place).map_or("", |expression| expression.sql.text()),
-                    None => table.columns.get(usize::from(part.column.0)).map_or("", |column| &column.name),
+                    Some(place) => {
+                        index.expressions.get(place).map(|expression| shown_expression(expression.sql.text()))
+                    }
+                    None => table.columns.get(usize::from(part.column.0)).map(|column| column.name.clone()),
                 };
-                (name, table.key_type(index, part), part.descending)
+                (name.unwrap_or_default(), table.key_type(index, part), part.descending)
             };
             (&index.name, index.columns.iter().map(part).collect())
         }
         (None, Some(primary)) if index == IndexId::PRIMARY => {
             let columns = table.key_positions().map(|position| &table.columns[position]);
-            (&primary.name, columns.map(|column| (column.name.as_str(), column.data_type, false)).collect())
+            (&primary.name, columns.map(|column| (column.name.clone(), column.data_type, false)).collect())
         }
         (None, _) => return fallback(),
     };
@@ -41,13 +43,20 @@ pub fn duplicate_key(catalog: &Catalog, user_key: &[u8]) -> Error {
 }
 
 /// A key column's name or expression, its type, and whether it is descending.
-type Part<'a> = (&'a str, DataType, bool);
+type Part = (String, DataType, bool);
 
-fn decode_parts(parts: &[Part<'_>], mut bytes: &[u8]) -> Option<(String, String)> {
+/// As in an index definition, all but a function call is in parentheses.
+fn shown_expression(text: &str) -> String {
+    let is_name = |name: &str| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_');
+    let is_call = text.ends_with(')') && text.split('(').next().is_some_and(is_name);
+    if is_call { text.to_owned() } else { format!("({text})") }
+}
+
+fn decode_parts(parts: &[Part], mut bytes: &[u8]) -> Option<(String, String)> {
     let (mut names, mut values) = (Vec::new(), Vec::new());
-    for &(name, data_type, descending) in parts {
+    for &(ref name, data_type, descending) in parts {
         let value = key::decode_value(&mut bytes, data_type, descending).ok()?;
-        names.push(name);
+        names.push(name.as_str());
         values.push(show_value(&value, data_type));
     }
     Some((names.join(", "), values.join(", ")))

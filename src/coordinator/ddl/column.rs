@@ -32,27 +32,22 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc};
 
-/// A column as it is stored, at its position, before [`attach_generation`].
-pub async fn stored_column(
-    execution: &mut Execution<'_>,
-    position: usize,
-    column: &ColumnDefinition,
-) -> Result<Column> {
+/// A column as it is stored, at its position, without its default and before [`attach_generation`].
+pub fn stored_column(position: usize, column: &ColumnDefinition) -> Column {
     let mut stored = Column {
         not_null: column.not_null,
         domain: column.domain,
         crdt: column.crdt,
         ..Column::new(ColumnId(position as u16), &column.name, column.data_type)
     };
-    stored.default = stored_default(execution, &stored, column.default.as_deref()).await?;
     if let Some(kind) = column.crdt {
         stored.set_missing_value(&if kind.is_counter() { Value::Int8(0) } else { Value::array(Vec::new()) });
     }
-    Ok(stored)
+    stored
 }
 
 /// A default with its literals read now: `'now'` is the time at which the default is made.
-async fn stored_default(
+pub async fn stored_default(
     execution: &mut Execution<'_>,
     column: &Column,
     text: Option<&str>,
@@ -119,7 +114,8 @@ pub async fn add(execution: &mut Execution<'_>, old: &Arc<Table>, definition: &C
     }
     let declared = DeclaredType { data_type, domain: definition.domain };
     check_not_recursive(&execution.connection.catalog(), old, declared)?;
-    let column = stored_column(execution, position, definition).await?;
+    let mut column = stored_column(position, definition);
+    column.default = stored_default(execution, &column, definition.default.as_deref()).await?;
     change_table(execution, old.id, |table| table.columns.push(column))?;
     if let Some(generation) = &definition.generation {
         let is_generated = |at: usize| old.columns.get(at).is_none_or(|column| column.generated.is_some());

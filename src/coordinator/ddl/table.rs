@@ -2,7 +2,7 @@
 
 use super::{
     alter::{Rows, run_action},
-    column::{attach_generation, stored_column},
+    column::{attach_generation, stored_column, stored_default},
     constraint::set_primary_key,
     edit::{change_table, current_table, new_storage, relation_exists, replace_table, skipping},
     keyspace, quorums, sequence,
@@ -12,7 +12,7 @@ use crate::{
     catalog::{SQL_KEYSPACE, Table},
     coordinator::{dml, execution::Execution},
     error::{Error, Result},
-    sql::define::{CreateTable, Generation},
+    sql::define::{ColumnDefinition, CreateTable, Generation},
 };
 
 pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -> Result<()> {
@@ -39,7 +39,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
         let error = Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{}\" already exists", create.name));
         return Err(error.with_hint("A table has a type of the same name, so choose a name that no type has."));
     }
-    let mut table = descriptor(execution, create).await?;
+    let mut table = descriptor(execution, create)?;
     let id = table.id;
     quorums::check(execution, &table, &create.placement.replication)?;
     // Last of what the options decide, so that a statement that is refused for them creates no tablets.
@@ -47,13 +47,7 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     replace_table(execution, table)?;
     super::access::adopt(execution, crate::catalog::Object::Table(id))?;
     execution.connection.open_transaction().kv.note_new_table(id);
-    let is_generated =
-        |at: usize| create.columns.get(at).is_some_and(|it| matches!(it.generation, Some(Generation::Expression(_))));
-    for (position, column) in create.columns.iter().enumerate() {
-        if let Some(generation) = &column.generation {
-            attach_generation(execution, id, position, generation, is_generated).await?;
-        }
-    }
+    complete_columns(execution, id, &create.columns).await?;
     for step in &create.steps {
         run_action(execution, id, step, Rows::None).await?;
     }
@@ -68,8 +62,24 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
     Ok(())
 }
 
+/// Adds sequences and expressions. Defaults come last, since they may name the table and its sequences.
+async fn complete_columns(execution: &mut Execution<'_>, id: TableId, columns: &[ColumnDefinition]) -> Result<()> {
+    let is_generated =
+        |at: usize| columns.get(at).is_some_and(|it| matches!(it.generation, Some(Generation::Expression(_))));
+    for (position, column) in columns.iter().enumerate() {
+        if let Some(generation) = &column.generation {
+            attach_generation(execution, id, position, generation, is_generated).await?;
+        }
+    }
+    let mut table = Table::clone(&*current_table(execution, id)?);
+    for (stored, column) in table.columns.iter_mut().zip(columns).filter(|(_, column)| column.default.is_some()) {
+        stored.default = stored_default(execution, stored, column.default.as_deref()).await?;
+    }
+    replace_table(execution, table).map(drop)
+}
+
 /// The description of a new table with its columns and primary key, before its first version.
-async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Result<Table> {
+fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Result<Table> {
     let storage = new_storage(execution)?;
     let id = TableId(execution.connection.catalog_mut()?.next_oid());
     let mut table = Table {
@@ -82,7 +92,7 @@ async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Resu
         ..Table::new(id, create.schema, &create.name, SQL_KEYSPACE, storage)
     };
     for (position, column) in create.columns.iter().enumerate() {
-        table.columns.push(stored_column(execution, position, column).await?);
+        table.columns.push(stored_column(position, column));
     }
     if let Some((name, positions)) = &create.primary_key {
         set_primary_key(execution, &mut table, name.as_deref(), (positions, &create.primary_key_include))?;
