@@ -68,6 +68,7 @@ impl Connection {
             open.constraints.discard_from(mark.next_statement());
         }
         self.advisory.undo_attempt().await;
+        self.temporary.undo_since(self.core.shard.kv(), mark.next_statement()).await;
     }
 
     /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
@@ -79,12 +80,14 @@ impl Connection {
         self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
     }
 
-    /// Releases the locks taken since the newest savepoint, after a statement has failed or the savepoint was rolled back to.
+    /// Releases the advisory locks and drops the temporary tables made since the newest savepoint,
+    /// after a statement has failed or the savepoint was rolled back to.
     pub async fn release_advisory_since_savepoint(&mut self) {
+        let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
         if self.advisory.is_in_use() {
-            let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
             Box::pin(self.advisory.release_since(since)).await;
         }
+        self.temporary.undo_since(self.core.shard.kv(), since).await;
     }
 
     /// Forgets a transaction that has committed in one hop.
@@ -96,6 +99,7 @@ impl Connection {
     fn note_end(&mut self, has_committed: bool) {
         self.settings.end_transaction(has_committed);
         self.activity.end_transaction(has_committed);
+        self.temporary.end_transaction(has_committed);
     }
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
