@@ -23,6 +23,7 @@ mod partitions;
 pub(crate) mod routines;
 mod session;
 mod state;
+pub(crate) mod vacuum;
 
 use crate::{error::Result, rpc::Stop, shard::Shard};
 use jobs::auto_analyze::start_auto_analyze;

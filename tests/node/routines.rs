@@ -3,8 +3,8 @@
 use crate::{
     cluster::Plan,
     harness::Node,
-    membership::{distdb, is_at_rest, wait_until},
-    partitions::{eventually, partitions},
+    membership::{distdb, is_at_rest, partitions, wait_until},
+    partitions::eventually,
     scaling::start_member,
 };
 use postgres::Client;

@@ -228,6 +228,7 @@ pub async fn visible_plan(execution: &mut Execution<'_>, plan: &CachedPlan) -> R
         execution.state.planned_with = execution.connection.committed_catalog_version();
         let statement = plan.statement(execution.connection).await?;
         execution.connection.note_plan(&statement);
+        execution.state.uses_tables = !statement.dependencies.is_empty() || !matches!(statement.body, Body::Query(_));
         execution.state.multi_use = statement.multi_use;
         if statement.multi_use != MultiUse::None && Box::pin(super::multi::admit(execution, &statement)).await? {
             continue;

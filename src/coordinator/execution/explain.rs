@@ -53,9 +53,12 @@ pub async fn run_explain(
     };
     options.measured = measured.as_ref().map(|watch| &watch.measured);
     options.subplans = measured.as_ref().map(|watch| &watch.subplans);
+    let types = execution.connection.style().types;
     Ok(match shape.format {
-        ExplainFormat::Text => sql::explain::text(&explain.statement, &options),
-        ExplainFormat::Json => vec![sql::explain::json(&explain.statement, &options)],
+        ExplainFormat::Text => {
+            sql::explain::text(&explain.statement, &options).iter().map(|line| types.resolve(line)).collect()
+        }
+        ExplainFormat::Json => vec![types.resolve_json(&sql::explain::json(&explain.statement, &options))],
     })
 }
 

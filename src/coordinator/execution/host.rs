@@ -49,6 +49,9 @@ pub trait Runtime {
     fn trigger<'a>(&'a self, execution: &'a mut Execution<'_>, call: TriggerCall<'a>)
     -> Served<'a, Option<Vec<Value>>>;
 
+    /// Whether the session has taken a row, table or advisory lock since the last call.
+    fn take_has_locked(&self) -> bool;
+
     /// Forgets what `currval` and `lastval` give.
     fn discard_sequences(&self);
 }

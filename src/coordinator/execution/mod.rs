@@ -42,7 +42,7 @@ use crate::{
 };
 use explain::Watch;
 use gather::{Place, Query};
-use std::{cell::Cell, sync::Arc};
+use std::{cell::Cell, rc::Rc, sync::Arc};
 
 /// Between the seeds of two statements: odd, so that none comes twice.
 const SEED_STEP: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -71,18 +71,23 @@ pub struct StatementState {
     /// It may read leader-follower tables on this node's followers.
     pub reads_followers: bool,
     /// Serves host calls and nested statements.
-    pub runtime: Option<std::rc::Rc<dyn host::Runtime>>,
+    pub runtime: Option<Rc<dyn host::Runtime>>,
     /// How many statements and functions it is inside of.
     pub depth: u32,
     /// When the outermost of them came, in microseconds since the Unix epoch.
     pub outer_micros: Option<i64>,
     /// Its plan reads nothing, so the clock was not brought up to date for it.
     pub has_old_clock: bool,
+    /// It is anything but a query without tables, or is inside such a statement.
+    pub uses_tables: bool,
+    pub is_inside_table_use: bool,
+    /// Present in CALL or DO if that may end its transaction. Once it has, it cannot be run again.
+    pub has_ended_transaction: Option<Rc<Cell<bool>>>,
 }
 
 impl StatementState {
     /// The state of a session before its first statement.
-    pub fn of_session(runtime: std::rc::Rc<dyn host::Runtime>) -> StatementState {
+    pub fn of_session(runtime: Rc<dyn host::Runtime>) -> StatementState {
         StatementState { runtime: Some(runtime), ..StatementState::default() }
     }
 }
@@ -250,12 +255,7 @@ impl Execution<'_> {
     ) -> Result<Query> {
         let snapshot = self.connection.kv().and_then(|open| open.snapshot().cloned());
         let catalog = self.connection.catalog();
-        let place = Place {
-            catalog: &catalog,
-            database: self.connection.database,
-            scratch: self.connection.core.shard.scratch(),
-            access: self.connection.replicas(),
-        };
+        let place = Place::of(self.connection, &catalog);
         let mut query = Query::new(node, context.clone(), view, snapshot, place, clock)?;
         for gather in query.gathers() {
             if let (Targets::PartitionOf(key), Some(table)) = (&gather.targets, table_of(&gather.input))

@@ -23,8 +23,12 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    catalog::trigger::{Trigger, TriggerEvent},
+    catalog::{
+        Privileges, Table,
+        trigger::{Trigger, TriggerEvent},
+    },
     error::{Error, Result},
+    kv::Level,
     sql::{
         access::Need,
         parse::{Parsed, Script, Tree},
@@ -44,15 +48,6 @@ const DEPTH_MAX: u32 = 200;
 pub struct Outcome {
     /// How many rows it changed or returned.
     pub rows: u64,
-    pub fields: Vec<Field>,
-    pub batches: Kept,
-}
-
-impl Outcome {
-    /// The first row of the next batch.
-    pub fn first_row(&mut self) -> Option<Vec<Value>> {
-        self.batches.pop().filter(|batch| batch.rows > 0).map(|batch| row_of(&batch, 0))
-    }
 }
 
 /// The values of one row.
@@ -71,6 +66,27 @@ pub struct TriggerCall<'a> {
     pub event: TriggerEvent,
     pub old: Option<Vec<Value>>,
     pub new: Option<Vec<Value>>,
+}
+
+impl<'a> TriggerCall<'a> {
+    /// A firing on a table, or on a view that is described as one.
+    pub fn new(
+        trigger: &'a Trigger,
+        table: &'a Table,
+        event: TriggerEvent,
+        (old, new): (Option<Vec<Value>>, Option<Vec<Value>>),
+    ) -> Self {
+        TriggerCall {
+            trigger,
+            relation: table.id.0,
+            schema: table.schema,
+            name: &table.name,
+            columns: &[],
+            event,
+            old,
+            new,
+        }
+    }
 }
 
 /// Runs the function of a trigger, and gives the row that it returns.
@@ -105,15 +121,20 @@ impl Cursor {
         Ok(batch)
     }
 
-    async fn finish(mut self, execution: &mut Execution<'_>) -> Result<Outcome> {
-        if self.query.is_some() {
-            let mut batches = Kept::counted(execution.connection.core.shard.scratch().budget());
-            while let Some(batch) = self.next(execution).await? {
-                batches.push(batch)?;
-            }
-            self.ready = batches;
+    /// Reads all rows that are left, so that it needs its transaction no more.
+    pub async fn read_ahead(&mut self, execution: &mut Execution<'_>) -> Result<()> {
+        let mut batches = Kept::counted(execution.connection.core.shard.scratch().budget());
+        while let Some(batch) = self.next(execution).await? {
+            batches.push(batch)?;
         }
-        Ok(Outcome { rows: self.rows, fields: self.fields, batches: self.ready })
+        self.ready = batches;
+        Ok(())
+    }
+
+    /// Runs the statement to its end, and drops its rows.
+    pub async fn finish(mut self, execution: &mut Execution<'_>) -> Result<Outcome> {
+        while self.next(execution).await?.is_some() {}
+        Ok(Outcome { rows: self.rows })
     }
 }
 
@@ -148,42 +169,59 @@ pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<V
     open(execution, plan, values).await?.finish(execution).await
 }
 
-/// Runs a query or a change of rows that the caller has planned and authorized.
-pub async fn run_planned(execution: &mut Execution<'_>, statement: &Statement, values: Vec<Value>) -> Result<Outcome> {
-    let mut state = enter(execution).await?;
-    execution.connection.note_plan(statement);
-    state.made = execution.connection.made_by_now();
-    state.planned_with = execution.connection.committed_catalog_version();
-    state.multi_use = statement.multi_use;
-    let starting = async {
-        let mut inner = Execution { connection: execution.connection, state: &mut state };
-        start(&mut inner, statement, values).await
-    };
-    let (rows, ready, query) = with_stack(Box::pin(starting)).await?;
-    Cursor { fields: statement.fields.clone(), rows, ready, query, state }.finish(execution).await
-}
-
 /// Begins a statement. Any but a query runs to its end here.
 pub async fn open(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>) -> Result<Cursor> {
     let mut state = enter(execution).await?;
+    let is_call = matches!(plan.parsed().tree(), Tree::Routine(_));
+    state.has_ended_transaction = execution.state.has_ended_transaction.clone().filter(|_| is_call);
     let starting = async {
         let mut inner = Execution { connection: execution.connection, state: &mut state };
+        let has_moved = follow_lock(&mut inner)?;
         let statement = current_plan(&mut inner, plan, &values).await?;
+        if has_moved {
+            inner.transaction();
+        }
         let started = match &statement.body {
             Body::Define(_) | Body::Utility(_) | Body::Explain(_) => {
                 let ready = runtime(&inner)?.command(&mut inner, plan, values).await?;
                 inner.apply_effects().await?;
                 (0, ready, None)
             }
-            _ if matches!(plan.parsed().tree(), Tree::Routine(_)) => {
-                (0, run_call(&mut inner, &statement, values).await?, None)
+            // Its locks are checked against the snapshot that it reads at, so all are taken before that moves.
+            Body::Query(_) if locks_rows(&statement) => {
+                let (rows, ready) = run_query(&mut inner, &statement, values).await?;
+                inner.apply_effects().await?;
+                (rows, ready, None)
             }
+            _ if is_call => (0, run_call(&mut inner, &statement, values).await?, None),
             _ => start(&mut inner, &statement, values).await?,
         };
         Ok((statement.fields.clone(), started))
     };
     let (fields, (rows, ready, query)) = with_stack(Box::pin(starting)).await?;
     Ok(Cursor { fields, rows, ready, query, state })
+}
+
+/// Under READ COMMITTED, a statement that follows a lock must see what the lock's last holder has committed. Gives whether it
+/// needs a new snapshot. There is none inside a statement on tables, whose writes are checked against the one it has read at.
+fn follow_lock(execution: &mut Execution<'_>) -> Result<bool> {
+    let (runtime, open) = (runtime(execution)?, execution.connection.open_transaction());
+    let moves =
+        open.kv.level() == Level::ReadCommitted && !execution.state.is_inside_table_use && runtime.take_has_locked();
+    if moves {
+        open.has_queried = true;
+        open.kv.drop_snapshot();
+    }
+    Ok(moves)
+}
+
+/// Whether it is a query that locks rows, for which it needs the UPDATE privilege.
+pub fn locks_rows(statement: &Statement) -> bool {
+    let is_update = |need: &Need| match need {
+        Need::Table(_, privileges) | Need::ThroughView(_, _, privileges) => privileges.contains(Privileges::UPDATE),
+        _ => false,
+    };
+    matches!(statement.body, Body::Query(_)) && statement.needs.iter().any(is_update)
 }
 
 /// The state of a statement inside the running one.
@@ -205,6 +243,7 @@ pub fn deeper(execution: &Execution<'_>) -> Result<StatementState> {
     Ok(StatementState {
         depth: outer.depth + 1,
         runtime: outer.runtime.clone(),
+        is_inside_table_use: outer.is_inside_table_use || outer.uses_tables,
         outer_micros: outer.outer_micros.or(outer.context.as_ref().map(|context| context.statement_micros)),
         ..StatementState::default()
     })

@@ -110,7 +110,10 @@ pub async fn fire(
             data_type: DataType::array_of(TypeKind::Text),
         },
     ];
-    let Value::Record(values) = run(routines, execution, &code, variables, row_type).await? else { return Ok(None) };
+    routines.trigger_depth.update(|depth| depth + 1);
+    let returned = run(routines, execution, &code, variables, row_type).await;
+    routines.trigger_depth.update(|depth| depth - 1);
+    let Value::Record(values) = returned? else { return Ok(None) };
     Ok(Some(facts.style.types.row(row_type, &values).into_iter().map(|(_, value)| value).collect()))
 }
 
@@ -124,6 +127,10 @@ async fn run(
 ) -> Result<Value> {
     let (mut state, routine) = (nested::deeper(outer)?, &*code.routine);
     state.has_old_clock = outer.state.has_old_clock;
+    let is_plain = routine.is_procedure && !routine.is_security_definer && routine.settings.is_empty();
+    if is_plain && matches!(code.body, Body::Program(_)) {
+        state.has_ended_transaction.clone_from(&outer.state.has_ended_transaction);
+    }
     let mut execution = Execution { connection: outer.connection, state: &mut state };
     execution.connection.open_transaction();
     let _running = routines.cursors.enter();

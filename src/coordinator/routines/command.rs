@@ -1,5 +1,6 @@
 //! DDL, EXPLAIN and utility statements inside a function.
 
+use super::Routines;
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -8,22 +9,31 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        ddl::run_define,
+        ddl::run_define_with,
         dml::{run_change, set_constraints},
         execution::{Execution, explain::run_explain, kept::Kept, plan::CachedPlan, utility},
+        vacuum::maintain,
     },
     error::{Error, Result},
     sql::{plan::Body, utility::Utility},
 };
 
 /// Runs the statement, and gives its rows.
-pub async fn run(execution: &mut Execution<'_>, plan: &CachedPlan, values: Vec<Value>) -> Result<Kept> {
+pub async fn run(
+    routines: &Routines,
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: Vec<Value>,
+) -> Result<Kept> {
     let statement = plan.statement(execution.connection).await?;
+    if matches!(statement.body, Body::Utility(Utility::Lock { .. })) {
+        routines.has_locked.set(true);
+    }
     let lines = match &statement.body {
         Body::Explain(explain) => Box::pin(run_explain(execution, explain, values, run_change)).await?,
         Body::Utility(Utility::Show(Some(name))) => vec![execution.connection.settings.show(name)?],
         Body::Utility(utility) => return run_utility(execution, utility, plan).await.map(|()| Kept::default()),
-        _ => return Box::pin(run_define(execution, plan)).await.map(|_| Kept::default()),
+        _ => return Box::pin(run_define_with(execution, plan, &values)).await.map(|_| Kept::default()),
     };
     let mut column = Column::new(DataType::of(TypeKind::Text));
     lines.iter().for_each(|line| column.push(Value::text(line)));
@@ -37,6 +47,7 @@ async fn run_utility(execution: &mut Execution<'_>, utility: &Utility, plan: &Ca
     match utility {
         Utility::Empty | Utility::Accepted(_) => Ok(()),
         Utility::SetConstraints { names, deferred } => Box::pin(set_constraints(execution, names, *deferred)).await,
+        Utility::Analyze { tables, verbose } => Box::pin(maintain(execution, tables, (false, true), *verbose)).await,
         Utility::Vacuum { .. } => {
             Err(Error::new(SqlState::ACTIVE_SQL_TRANSACTION, "VACUUM cannot be executed from a function"))
         }

@@ -25,6 +25,10 @@ pub struct Cursors {
 pub struct Running<'a>(&'a Cursors);
 
 impl Cursors {
+    pub fn close_all(&self) {
+        self.open.take();
+    }
+
     pub fn enter(&self) -> Running<'_> {
         self.calls.update(|calls| calls + 1);
         Running(self)
@@ -35,7 +39,7 @@ impl Drop for Running<'_> {
     fn drop(&mut self) {
         self.0.calls.update(|calls| calls - 1);
         if self.0.calls.get() == 0 {
-            self.0.open.take();
+            self.0.close_all();
         }
     }
 }

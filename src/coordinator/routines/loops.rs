@@ -28,6 +28,12 @@ enum Source<'p> {
 
 pub async fn run_loop(frame: &mut Frame<'_>, label: &Option<String>, kind: &LoopKind, body: &[Step]) -> Result<Flow> {
     let (mut source, mut has_run, place) = (Source::begin(frame, kind).await?, false, frame.place);
+    if let Source::Rows { reader, .. } = &mut source
+        && frame.program.may_end_transaction
+        && frame.execution.state.has_ended_transaction.is_some()
+    {
+        reader.cursor.read_ahead(&mut frame.execution).await?;
+    }
     let flow = loop {
         // A body may never have to wait.
         frame.execution.connection.core.shard.env().yield_if_needed().await;

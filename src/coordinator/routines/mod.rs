@@ -12,6 +12,7 @@ mod loops;
 mod rows;
 mod sequences;
 mod steps;
+mod transactions;
 mod values;
 
 use super::{
@@ -41,6 +42,10 @@ pub struct Routines {
     cursors: cursors::Cursors,
     /// The plan with which a value was last checked against a domain.
     domain_check: Cell<Option<CachedPlan>>,
+    /// Triggers that are running.
+    trigger_depth: Cell<i32>,
+    /// See [`Runtime::take_has_locked`].
+    has_locked: Cell<bool>,
 }
 
 impl Runtime for Routines {
@@ -49,7 +54,11 @@ impl Runtime for Routines {
             HostCall::Sequence(call) => Box::pin(self.sequences.serve(execution.connection, call)),
             HostCall::Routine(call) => Box::pin(call::call_routine(self, execution, call)),
             HostCall::Block(text) => Box::pin(call::run_block(self, execution, text)),
-            HostCall::Transaction(call) => Box::pin(super::execution::locking::serve(execution, call)),
+            HostCall::Transaction(call) => {
+                self.has_locked.set(true);
+                Box::pin(super::execution::locking::serve(execution, call))
+            }
+            HostCall::TriggerDepth => Box::pin(std::future::ready(Ok(Value::Int4(self.trigger_depth.get())))),
             HostCall::Backend(call) => Box::pin(super::execution::backend::serve(execution, call)),
             HostCall::Cursor(wanted) => {
                 Box::pin(std::future::ready(execution.connection.cursor_rows.value(&wanted, execution.state.depth > 0)))
@@ -77,7 +86,7 @@ impl Runtime for Routines {
         plan: &'a CachedPlan,
         values: Vec<Value>,
     ) -> Served<'a, Kept> {
-        Box::pin(command::run(execution, plan, values))
+        Box::pin(command::run(self, execution, plan, values))
     }
 
     fn trigger<'a>(
@@ -86,6 +95,10 @@ impl Runtime for Routines {
         call: TriggerCall<'a>,
     ) -> Served<'a, Option<Vec<Value>>> {
         Box::pin(call::fire(self, execution, call))
+    }
+
+    fn take_has_locked(&self) -> bool {
+        self.has_locked.take()
     }
 
     fn discard_sequences(&self) {

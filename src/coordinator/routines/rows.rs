@@ -17,7 +17,7 @@ use crate::{
 
 /// A running statement, read row by row.
 pub struct RowReader {
-    cursor: Cursor,
+    pub cursor: Cursor,
     batch: Option<Batch>,
     /// Rows of `batch` that were read.
     taken: usize,
@@ -72,9 +72,8 @@ impl RowReader {
     }
 
     /// Runs it to its end, and gives the number of rows that it has returned or changed.
-    pub async fn finish(mut self, execution: &mut Execution<'_>) -> Result<u64> {
-        while Box::pin(self.cursor.next(execution)).await?.is_some() {}
-        Ok(self.cursor.rows)
+    pub async fn finish(self, execution: &mut Execution<'_>) -> Result<u64> {
+        Ok(Box::pin(self.cursor.finish(execution)).await?.rows)
     }
 }
 

@@ -4,10 +4,11 @@ use super::{
     cursors, errors,
     frame::Frame,
     loops::run_loop,
+    transactions,
     values::{Typed, is_row, result_of},
 };
 use crate::{
-    base::{sqlstate::SqlState, types::TypeKind, value::Value},
+    base::{sqlstate::SqlState, value::Value},
     coordinator::execution::nested::with_stack,
     error::{Error, Result},
     sql::{
@@ -61,7 +62,7 @@ pub async fn run_steps(frame: &mut Frame<'_>, steps: &[Step]) -> Result<Flow> {
 async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
     match action {
         Action::Block(block) => return Box::pin(run_block(frame, block)).await,
-        Action::Assign { target, subscript, value } => assign(frame, target, subscript.as_ref(), value).await?,
+        Action::Assign { target, subscripts, value } => assign(frame, target, subscripts, value).await?,
         Action::Choose { operand, branches, otherwise } => {
             if let Some((slot, operand)) = operand {
                 let typed = frame.evaluate(operand).await?;
@@ -103,10 +104,7 @@ async fn run_action(frame: &mut Frame<'_>, action: &Action) -> Result<Flow> {
         }
         Action::Fetch { cursor, into } => Box::pin(cursors::fetch(frame, *cursor, into)).await?,
         Action::Close(cursor) => cursors::close(frame, *cursor)?,
-        Action::EndTransaction => {
-            return Err(Error::unsupported("COMMIT or ROLLBACK in a procedure or DO")
-                .with_hint("End transactions from the client, between calls."));
-        }
+        Action::EndTransaction { commits, chains } => Box::pin(transactions::end(frame, *commits, *chains)).await?,
         Action::Null => {}
     }
     Ok(Flow::Next)
@@ -125,13 +123,16 @@ fn no_case() -> Error {
     Error::new(SqlState::CASE_NOT_FOUND, "case not found").with_hint("CASE statement is missing ELSE part.")
 }
 
-async fn assign(frame: &mut Frame<'_>, target: &Target, subscript: Option<&Sql>, value: &Sql) -> Result<()> {
+async fn assign(frame: &mut Frame<'_>, target: &Target, subscripts: &[Sql], value: &Sql) -> Result<()> {
     let typed = frame.evaluate(value).await?;
-    let Some(subscript) = subscript else { return frame.assign(target, typed).await };
-    let Value::Int4(subscript) = frame.evaluate_as(subscript, TypeKind::Int4).await? else {
-        return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "array subscript in assignment must not be null"));
-    };
-    frame.change(target, |array, context| array.with_element(subscript, typed, context)).await
+    if subscripts.is_empty() {
+        return frame.assign(target, typed).await;
+    }
+    let mut path = Vec::with_capacity(subscripts.len());
+    for subscript in subscripts {
+        path.push(frame.evaluate(subscript).await?);
+    }
+    frame.change(target, |whole, context| whole.with_element(path, typed, context)).await
 }
 
 /// The value of RETURN or RETURN NEXT, in the function's type.

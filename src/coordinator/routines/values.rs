@@ -5,23 +5,21 @@ use crate::{
         sqlstate::SqlState,
         text,
         types::{DataType, RowField, TypeKind},
-        value::{Array, Value},
+        value::Value,
     },
     error::{Error, Result},
     sql::{
         expr::{
-            Context,
+            Context, Expr,
             cast::is_assignable,
+            constant,
             convert::{convert, to_text},
+            registry::find_internal,
         },
         plan::Field,
         routines::overloads::is_same,
     },
 };
-use std::sync::Arc;
-
-/// Elements that one assignment may add to an array.
-const ARRAY_GROWTH_MAX: i64 = 1 << 20;
 
 /// A value whose type is known only while a function runs.
 #[derive(Clone, Debug)]
@@ -65,12 +63,13 @@ impl Typed {
 
     /// The fields of a row, which are all NULL in a NULL row.
     pub fn fields(&self, context: &Context) -> Vec<(RowField, Typed)> {
-        let values = if let Value::Record(values) = &self.value { &values[..] } else { &[] };
+        let nulls = || vec![Value::Null; self.data_type.shape().map_or(0, |fields| fields.len())].into();
+        let values = if let Value::Record(values) = &self.value { values.clone() } else { nulls() };
         let typed = |(field, value): (RowField, Value)| {
             let data_type = field.data_type;
             (field, Typed { value, data_type })
         };
-        context.session.style.types.row(self.data_type, values).into_iter().map(typed).collect()
+        context.session.style.types.row(self.data_type, &values).into_iter().map(typed).collect()
     }
 
     /// The value in another type: by an assignment cast if there is one, else through text. Rows convert field by field.
@@ -129,32 +128,29 @@ impl Typed {
         context.session.style.types.build_row(data_type, |_| Ok(values.next().unwrap_or(Value::Null)))
     }
 
-    /// This array with another value at a subscript. It grows as far as necessary.
-    pub fn with_element(self, subscript: i32, element: Typed, context: &Context) -> Result<Typed> {
+    /// This array or jsonb document with another value at some subscripts.
+    pub fn with_element(self, subscripts: Vec<Typed>, element: Typed, context: &Context) -> Result<Typed> {
         let data_type = self.data_type;
-        if !data_type.array {
-            return Err(Error::unsupported(format_args!("assignment to a subscript of type {data_type}")));
-        }
-        let mut array = match self.value {
-            Value::Array(array) => Arc::unwrap_or_clone(array),
-            _ => Array::from_values(Vec::new()),
+        let (kernel, element_type) = match data_type.kind {
+            _ if data_type.array => ("array_assign", data_type.element()),
+            TypeKind::Jsonb => ("jsonb_assign", data_type),
+            _ => {
+                let message = format!("cannot subscript type {data_type} because it does not support subscripting");
+                return Err(Error::new(SqlState::DATATYPE_MISMATCH, message));
+            }
         };
-        let (length, lower) = match array.dimensions[..] {
-            [] => (0, subscript),
-            [only] => only,
-            _ => return Err(Error::new(SqlState::ARRAY_SUBSCRIPT_ERROR, "wrong number of array subscripts")),
+        let literal =
+            |typed: Typed, to: DataType| Ok(Expr::Literal { value: typed.into_type(to, context)?, data_type: to });
+        let subscript = |typed: Typed| {
+            let is_number = data_type.array || typed.data_type.kind.is_integer();
+            literal(typed, DataType::of(if is_number { TypeKind::Int4 } else { TypeKind::Text }))
         };
-        let place = i64::from(subscript) - i64::from(lower);
-        if place.abs() > i64::from(length) + ARRAY_GROWTH_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the subscript is too far outside the array"));
-        }
-        array.values.splice(0..0, std::iter::repeat_n(Value::Null, (-place).max(0) as usize));
-        let place = place.max(0) as usize;
-        array.values.resize(array.values.len().max(place + 1), Value::Null);
-        array.values[place] = element.into_type(data_type.element(), context)?;
-        array.dimensions = vec![(array.values.len() as u32, lower.min(subscript))];
-        array.check_bounds()?;
-        Ok(Typed { value: Value::Array(Arc::new(array)), data_type })
+        let arguments = [literal(self, data_type), literal(element, element_type)]
+            .into_iter()
+            .chain(subscripts.into_iter().map(subscript));
+        let call =
+            Expr::Call { function: find_internal(kernel)?, arguments: arguments.collect::<Result<_>>()?, data_type };
+        Ok(Typed { value: constant(&call, context)?, data_type })
     }
 }
 

@@ -16,8 +16,8 @@ mod retry;
 mod run;
 mod scroll;
 mod utility;
-mod vacuum;
 
+use super::vacuum;
 use crate::{
     base::{
         batch::Column,

@@ -67,8 +67,10 @@ impl Prepared {
         if u16::try_from(fields.len()).is_err() {
             return Err(Error::new(SqlState::TOO_MANY_COLUMNS, "the result has too many columns"));
         }
-        let forwards =
-            matches!(statement.body, Body::Utility(Utility::Execute { .. } | Utility::Fetch { moves: false, .. }));
+        let forwards = matches!(
+            statement.body,
+            Body::Utility(Utility::Execute { explain: None, .. } | Utility::Fetch { moves: false, .. })
+        );
         drop(statement);
         Ok(Prepared {
             plan,
@@ -180,7 +182,7 @@ fn is_query(parsed: &Parsed, statement: &Statement) -> bool {
 /// The statement whose rows an EXECUTE or a FETCH returns.
 fn target_of<'a>(session: &'a Session, statement: &Statement) -> Option<&'a Prepared> {
     match &statement.body {
-        Body::Utility(Utility::Execute { name, .. }) => session.prepared.get(name).map(Rc::as_ref),
+        Body::Utility(Utility::Execute { name, explain: None, .. }) => session.prepared.get(name).map(Rc::as_ref),
         Body::Utility(Utility::Fetch { name, moves: false, .. }) => {
             session.portals.get(name).map(|portal| portal.prepared.as_ref())
         }

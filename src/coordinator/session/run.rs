@@ -16,7 +16,7 @@ use crate::{
     base::{batch::Batch, sqlstate::SqlState, value::Value},
     catalog::{Object, Privileges},
     coordinator::{
-        ddl::run_define,
+        ddl::run_define_with,
         dml::{
             copy::{CopyIn, CopyOut, CopyStream, abort_copy, feed_copy, finish_copy, next_of_copy, start_copy},
             run_change,
@@ -26,7 +26,7 @@ use crate::{
             explain::run_explain,
             gather::Query,
             kept::Kept,
-            nested::{may_write, run_call, run_query},
+            nested::{locks_rows, may_write, run_call, run_query},
             point::point_read,
             subplans::statement_context,
         },
@@ -62,6 +62,7 @@ impl Session {
     /// Begins a statement with values for its parameters. Its timer runs already (`begin_running`).
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
         (self.run, self.state.ops) = (Run::None, Default::default());
+        self.state.has_ended_transaction = None;
         self.connection.start_statement();
         let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
         super::activity::note_start(self, &prepared, &statement);
@@ -70,7 +71,7 @@ impl Session {
             Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
             Body::Explain(explain) => return Box::pin(self.start_explain(explain, values, &prepared)).await,
             Body::PointRead(_) | Body::Query(_)
-                if prepared.is_query() && !may_write(&statement) && !super::locking::locks_rows(&statement) =>
+                if prepared.is_query() && !may_write(&statement) && !locks_rows(&statement) =>
             {
                 Retry::of_read(&self.execution())
             }
@@ -85,6 +86,9 @@ impl Session {
             };
             let Err(error) = attempt else { return attempt };
             let error = without_unreadable_values(error, &statement, &self.connection);
+            if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) {
+                return Err(error);
+            }
             let is_stale = error.is_stale_catalog();
             Box::pin(retry.recover(self, error)).await?;
             self.state.ops.restart();
@@ -99,7 +103,7 @@ impl Session {
     async fn attempt_change(&mut self, prepared: &Prepared, values: Vec<Value>) -> Result<Started> {
         let statement = &visible_plan(&mut self.execution(), prepared.plan()).await?;
         let (tag, batches) = if let Body::Define(_) = &statement.body {
-            (Box::pin(run_define(&mut self.execution(), prepared.plan())).await?, None)
+            (Box::pin(run_define_with(&mut self.execution(), prepared.plan(), &values)).await?, None)
         } else if !statement.body.is_change() {
             Box::pin(self.run_writing_query(prepared, statement, values)).await?
         } else {
@@ -126,6 +130,9 @@ impl Session {
         values: Vec<Value>,
     ) -> Result<(String, Option<Kept>)> {
         if let Tree::Routine(tree) = prepared.parsed().tree() {
+            let is_alone =
+                self.state.last_in_batch && self.connection.transaction.as_ref().is_none_or(|open| !open.explicit);
+            self.state.has_ended_transaction = is_alone.then(Rc::default);
             let outputs = run_call(&mut self.execution(), statement, values).await?;
             return Ok((tree.tag().to_owned(), prepared.returns_rows().then_some(outputs)));
         }

@@ -29,6 +29,7 @@ mod define;
 pub(crate) mod domain;
 mod drop;
 mod errors;
+pub(crate) mod expansion;
 mod expression;
 mod folding;
 pub(crate) mod foreign_key;

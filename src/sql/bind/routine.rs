@@ -147,7 +147,7 @@ impl<'a> Binder<'a> {
         // In a body, a condition on the parameters may be what ends a recursion.
         let is_in_body = !self.source.variables.list.is_empty();
         let is_constant = |part: &Expr| match part {
-            Expr::Parameter { .. } => !is_in_body,
+            Expr::Parameter { .. } => !is_in_body || scope.clause == Clause::Limit,
             Expr::Cast { operand, .. } => matches!(**operand, Expr::Literal { .. }),
             other => matches!(other, Expr::Literal { .. }),
         };
@@ -155,7 +155,9 @@ impl<'a> Binder<'a> {
         let is_stable = function.runs_on_coordinator() && function::volatility(*function) != Volatility::Volatile;
         let is_condition =
             matches!(scope.clause, Clause::Where | Clause::JoinCondition) && !scope.namespace.tables.is_empty();
-        if !is_stable || !is_condition || !arguments.iter().all(is_constant) {
+        // LIMIT is evaluated where no host serves it.
+        let is_count = scope.clause == Clause::Limit && function.runs_on_coordinator() && !function.returns_set();
+        if !(is_stable && is_condition || is_count) || !arguments.iter().all(is_constant) {
             return call;
         }
         let (data_type, plan) = (*data_type, Logical::one_row().projected(vec![call]));

@@ -20,6 +20,8 @@ pub enum HostCall {
     Transaction(super::functions::locks::TransactionCall),
     Backend(super::functions::backend::BackendCall),
     Cursor(super::functions::current_of::CursorColumn),
+    /// `pg_trigger_depth`.
+    TriggerDepth,
     /// The body of DO.
     Block(std::sync::Arc<str>),
     /// So many bytes that cannot be predicted. The kernel bounds their number.

@@ -26,6 +26,8 @@ pub struct Program {
     pub variables: Vec<Variable>,
     pub found: usize,
     pub block: Block,
+    /// It has COMMIT, ROLLBACK or CALL.
+    pub may_end_transaction: bool,
 }
 
 /// A variable.
@@ -105,7 +107,7 @@ pub enum Action {
     Block(Block),
     Assign {
         target: Target,
-        subscript: Option<Sql>,
+        subscripts: Vec<Sql>,
         value: Sql,
     },
     /// IF and CASE. A CASE without ELSE fails if no condition holds. A simple CASE keeps its operand in a variable.
@@ -160,7 +162,10 @@ pub enum Action {
     },
     Close(usize),
     /// COMMIT or ROLLBACK.
-    EndTransaction,
+    EndTransaction {
+        commits: bool,
+        chains: bool,
+    },
     Null,
 }
 
@@ -230,7 +235,9 @@ impl Action {
             Action::Assert { .. } => "ASSERT",
             Action::Perform(_) => "PERFORM",
             Action::Run { rows: Rows::Dynamic { .. }, .. } => "EXECUTE",
-            Action::Run { .. } | Action::EndTransaction | Action::Null => "SQL statement",
+            Action::Run { .. } | Action::Null => "SQL statement",
+            Action::EndTransaction { commits: true, .. } => "COMMIT",
+            Action::EndTransaction { .. } => "ROLLBACK",
             Action::Call { .. } => "CALL",
             Action::Diagnostics(_) => "GET DIAGNOSTICS",
             Action::Open { .. } => "OPEN",

@@ -8,7 +8,8 @@ use crate::{
     sql::expr::{
         function::Function,
         host::{self, HostCall, RoutineCall},
-        registry::{Entry, Rows, find_internal, internal, internal_set},
+        kinds::INT4,
+        registry::{Entry, Rows, find_internal, internal, internal_set, scalar},
     },
 };
 
@@ -24,6 +25,7 @@ pub(crate) const ENTRIES: &[Entry] = &[
     internal(CALL_STABLE, value).nullable().stable().on_coordinator(),
     internal(CALL_VOLATILE, value).nullable().volatile().on_coordinator(),
     internal_set(CALL_SET, rows).nullable().volatile().on_coordinator(),
+    scalar("pg_trigger_depth", &[], INT4, |_, _| host::call(HostCall::TriggerDepth)).stable().on_coordinator(),
     internal(RUN_BLOCK, block).volatile().on_coordinator(),
 ];
 

@@ -135,7 +135,9 @@ impl Parser<'_> {
         if self.at < self.tokens.len() {
             return self.unexpected();
         }
-        Ok(Program { variables: std::mem::take(&mut self.variables), found, block })
+        let may_end_transaction =
+            self.tokens.iter().any(|token| matches!(&*token.value, "commit" | "rollback" | "call"));
+        Ok(Program { variables: std::mem::take(&mut self.variables), found, block, may_end_transaction })
     }
 
     /// The keyword or symbol that is so many tokens ahead; empty for any other token.

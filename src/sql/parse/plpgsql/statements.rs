@@ -55,8 +55,12 @@ impl Parser<'_> {
             "close" => Ok(Action::Close(self.cursor()?)),
             "null" => Ok(Action::Null),
             "commit" | "rollback" => {
-                self.at -= 1;
-                self.until(&[]).map(|_| Action::EndTransaction)
+                let has_clause = self.accept("and");
+                let chains = has_clause && !self.accept("no");
+                if has_clause {
+                    self.expect("chain")?;
+                }
+                Ok(Action::EndTransaction { commits: word == "commit", chains })
             }
             _ => {
                 self.at -= 1;
@@ -66,18 +70,18 @@ impl Parser<'_> {
     }
 
     fn assignment(&mut self) -> Result<Action> {
-        let (target, mut subscript) = (self.target()?, None);
-        if self.accept("[") {
-            subscript = Some(self.expression(&["]", ":"])?);
-            if !self.accept("]") || matches!(self.peek(0), "[" | ".") {
-                return Err(Error::unsupported("assignment to a slice or to a part of an element")
+        let (target, mut subscripts) = (self.target()?, Vec::new());
+        while self.accept("[") {
+            subscripts.push(self.expression(&["]", ":"])?);
+            if !self.accept("]") || self.peek(0) == "." {
+                return Err(Error::unsupported("assignment to a slice or to a field of an element")
                     .with_hint("Assign a whole element or the whole value."));
             }
         }
         if !self.accept(":=") {
             self.expect("=")?;
         }
-        Ok(Action::Assign { target, subscript, value: self.expression(&[])? })
+        Ok(Action::Assign { target, subscripts, value: self.expression(&[])? })
     }
 
     /// A SQL statement, which may have an INTO clause anywhere.
