@@ -322,7 +322,16 @@ impl Binder<'_> {
     fn row_source<'t>(&mut self, source: &'t ast::Expr, columns: usize, scope: Scope<'_>) -> Result<Vec<Written<'t>>> {
         let (row, span) = (unnested(source), source.span());
         if let Some(fields) = row_fields(row) {
-            return Ok(fields.into_iter().map(Written::Tree).collect());
+            let has_star = fields.iter().any(|field| matches!(field, ast::Expr::QualifiedWildcard(_, _)));
+            if !has_star {
+                return Ok(fields.into_iter().map(Written::Tree).collect());
+            }
+            let record = self.expression(row, scope)?;
+            let fields = match record {
+                Expr::Row(fields) => fields,
+                record => self.expand_row(record, span)?.into_iter().map(|(_, field)| field).collect(),
+            };
+            return Ok(fields.into_iter().map(|field| Written::Bound(field, span)).collect());
         }
         let ast::Expr::Subquery(query) = row else {
             if columns == 1 {

@@ -4,7 +4,7 @@ use super::{
     Binder, Bound, Returning,
     assignment::{ColumnTarget, generated_always, is_default},
     constraint::located,
-    scope::{Clause, Namespace, Scope},
+    scope::{Clause, Namespace, Scope, plain},
     target::Target,
     write::ChangeParts,
 };
@@ -114,8 +114,9 @@ impl Binder<'_> {
         let targets = self.insert_targets(&target, columns)?;
         let input = self.insert_source(&target, &targets, source.as_deref())?;
         // Without these clauses nothing can name a column of the table.
-        let namespace = if on.is_some() || returning.is_some() { target.namespace() } else { Namespace::default() };
+        let mut namespace = if on.is_some() || returning.is_some() { target.namespace() } else { Namespace::default() };
         let on_conflict = self.on_conflict(on.as_ref(), &target, &namespace, span)?;
+        add_xmax(&mut namespace, &target, on_conflict.is_some());
         let returning = self.returning(returning.as_deref(), &namespace)?;
         self.need_to_read_target(&target, returning.iter().flat_map(|returning| &returning.expressions))?;
         self.planned_insert(&target, ChangeParts { source: ChangeSource::Insert, input, on_conflict, returning })
@@ -251,6 +252,7 @@ impl Binder<'_> {
         for written in crate::sql::parse::rows(self.source, written) {
             let written = written?;
             let ast::Parens { opening_token, content: row, closing_token: _ } = &*written;
+            let row = &self.expanded_items(row, scope)?[..];
             fiber::charge(100 * cells.values.len());
             self.reject_clauses("VALUES", &[(row.is_empty(), "an empty row")], opening_token.0.span)?;
             self.check_width(row, *width.get_or_insert(row.len()), targets.columns.len(), targets.named)?;
@@ -344,6 +346,20 @@ impl Binder<'_> {
         }
         Ok(Some(Returning { expressions, fields }))
     }
+}
+
+/// Applications tell an inserted row from an updated one by `RETURNING xmax = 0`, so that system column exists there. With
+/// ON CONFLICT the pipeline supplies it after the live columns.
+fn add_xmax(namespace: &mut Namespace, target: &Target, has_conflict_clause: bool) {
+    let Some(own) = namespace.tables.first_mut().filter(|_| !target.is_view() && !target.table.is_multi()) else {
+        return;
+    };
+    let data_type = DataType::of(TypeKind::Oid);
+    let mut xmax = plain("xmax", own.columns.len(), data_type, None);
+    if !has_conflict_clause {
+        xmax.expression = Expr::Literal { value: Value::Oid(0), data_type };
+    }
+    own.hidden.push(xmax);
 }
 
 /// The VALUES list that a query consists of, if it has no other clause. Only there may a value be DEFAULT.

@@ -38,7 +38,7 @@ pub struct Change {
     pub conflict: Option<Conflict>,
     /// The check options of the views that are written through, with their names. Over the live columns.
     pub view_checks: Option<(Vec<String>, RowProgram)>,
-    /// Over the live columns, with their new values, and what follows them in the input.
+    /// Over the live columns, with their new values, and what follows them in the input, or with `conflict` `xmax`.
     pub returning: Option<RowProgram>,
     /// Nothing else writes while its rows are inserted, so they may go on as a bulk load.
     pub may_load: bool,

@@ -157,6 +157,8 @@ async fn run_change(
             let live = &change.rules.live;
             let shown = |row: &Row, place: usize| match live.get(place) {
                 Some(position) => row.values()[*position].clone(),
+                // `xmax`, which is 0 for an inserted row.
+                None if change.conflict.is_some() => Value::Oid(u32::from(!row.old.is_empty())),
                 None => batch.columns[place].value(row.place),
             };
             if let Some((views, program)) = change.view_checks.as_ref().filter(|_| stage.event != TriggerEvent::Delete)

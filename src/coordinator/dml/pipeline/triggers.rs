@@ -157,13 +157,10 @@ pub async fn call(
     pipeline: &mut Pipeline,
     (rules, place): (&TableRules, usize),
     event: TriggerEvent,
-    (old, new): OldAndNew,
+    rows: OldAndNew,
 ) -> Result<Option<Vec<Value>>> {
     pipeline.output.flush(execution).await?;
-    let (table, trigger) = (&rules.table, &rules.triggers[place].0);
-    let columns: Vec<_> = table.live_columns().map(|(_, column)| (column.name.clone(), column.data_type)).collect();
-    let (relation, schema, name) = (table.id.0, table.schema, &*table.name);
-    let call = TriggerCall { trigger, relation, schema, name, columns: &columns, event, old, new };
+    let call = TriggerCall::new(&rules.triggers[place].0, &rules.table, event, rows);
     Box::pin(call_trigger(execution, call)).await
 }
 
