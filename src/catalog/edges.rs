@@ -105,15 +105,17 @@ impl Catalog {
 
     /// The edges that lead to a column, or to an object and all its columns.
     pub fn dependents(&self, on: Address) -> Vec<Edge> {
+        let edges = self.users_of(on.oid).flat_map(|user| self.edges_of(user));
+        let mut edges: Vec<Edge> =
+            edges.filter(|edge| edge.on.oid == on.oid && (on.column.is_none() || edge.on == on)).collect();
         if let Some(Relation::Index(parent, index)) = self.relation_by_oid(on.oid) {
             // A foreign key names its index by number, so that its edges do not change with the descriptor of the parent.
             let children = self.users_of(parent.0).filter_map(|user| self.table(TableId(user)));
             let keys = children.flat_map(|child| &child.foreign_keys);
             let keys = keys.filter(|key| key.parent == parent && key.parent_index == index.unwrap_or(IndexId::PRIMARY));
-            return keys.map(|key| Edge { from: Node::Object(key.oid), on, kind: DependencyKind::Normal }).collect();
+            edges.extend(keys.map(|key| Edge { from: Node::Object(key.oid), on, kind: DependencyKind::Normal }));
         }
-        let edges = self.users_of(on.oid).flat_map(|user| self.edges_of(user));
-        edges.filter(|edge| edge.on.oid == on.oid && (on.column.is_none() || edge.on == on)).collect()
+        edges
     }
 
     /// The edges that begin at an object, its columns and its parts. Those to its schema, and from a part to its holder, are implied.

@@ -81,6 +81,17 @@ fn objects_outlast_a_crash_and_a_backup_but_temporary_ones_do_not() {
     assert_eq!(value(&mut restored.connect(), TEMPORARY_TABLES), "0");
     check_schema(&restored);
 
+    // Neither waits for the other's transaction.
+    for client in &mut clients[..2] {
+        assert_eq!(value(client, "BEGIN; SET LOCAL lock_timeout = '30s'; SELECT count(*) FROM diary"), "2");
+        assert_eq!(value(client, "CREATE TEMP TABLE brief AS SELECT * FROM diary; SELECT count(*) FROM brief"), "2");
+    }
+    for client in &mut clients[..2] {
+        assert_eq!(value(client, "ROLLBACK; SELECT * FROM brief"), "42P01");
+    }
+    clients[0].execute("CREATE TABLE chosen AS SELECT id FROM diary WHERE id = $1", &[&2]).unwrap();
+    assert_eq!(value(&mut clients[1], "SELECT id FROM chosen"), "2");
+
     assert_eq!(value(&mut clients[0], TEMPORARY_TABLES), "3");
     drop(clients.remove(1));
     wait_for(&mut clients[0], TEMPORARY_TABLES, "2");

@@ -8,7 +8,7 @@ use crate::{
         Execution, nested,
         plan::{catalog_keeps_changing, with_bind_context},
     },
-    error::Result,
+    error::{Error, Result},
     sql::edit::{CatalogEdit, Editor, Effects},
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -62,6 +62,9 @@ async fn edit_and_fill<T>(
         }
         let value = outcome?;
         effects.outside_block.map_or(Ok(()), |name| execution.connection.not_in_a_block(name))?;
+        if let Some(database) = effects.ends_sessions_of {
+            Box::pin(super::schema::end_sessions(execution, database)).await?;
+        }
         if effects.needs_temporary_schema {
             super::temporary::create_schema(execution).await?;
             continue;
@@ -132,6 +135,10 @@ pub(super) async fn install(
             check_no_pending_events(execution, old, "DROP TABLE")?;
             continue;
         };
+        if old.schema != new.schema && super::edit::has_other_writers(&after, &new) && new.needs_application_sql() {
+            return Err(Error::unsupported(format_args!("making table \"{}\" a key-value namespace", new.name))
+                .with_hint("The key-value calls know no constraints, triggers or computed columns and indexes. Drop those first."));
+        }
         keyless.extend((old.primary_key.is_some() && new.primary_key.is_none()).then_some(old));
         if old.version == new.version {
             after.put_table(Table { version: old.version + 1, ..Table::clone(&new) });

@@ -7,8 +7,12 @@ use crate::{
         sqlstate::SqlState,
     },
     catalog::{Database, Object, Schema},
-    coordinator::execution::{Execution, nested},
+    coordinator::{
+        execution::{Execution, nested},
+        state::cluster_activity::ClusterActivity,
+    },
     error::{Error, Result},
+    rpc::{Stop, activity::ActivityRequest},
     sql::{edit::schema::SchemaScript, names::quote, system},
 };
 
@@ -89,4 +93,28 @@ pub async fn run_script(execution: &mut Execution<'_>, script: &SchemaScript) ->
     }
     execution.connection.set_definer(definer);
     outcome.and(execution.connection.set("search_path", Some(&path), true, false))
+}
+
+/// Ends the sessions that are connected to a database, on every node, if the role may end them all.
+pub async fn end_sessions(execution: &Execution<'_>, database: DatabaseId) -> Result<()> {
+    let (core, catalog) = (&execution.connection.core, execution.connection.catalog());
+    let activity =
+        ClusterActivity::collect(core, ActivityRequest { sessions: true, ..ActivityRequest::default() }).await?;
+    let sessions: Vec<_> = activity.sessions().map(|(_, it)| it).filter(|it| it.database == database.0).collect();
+    let (roles, own) = (catalog.roles(), execution.connection.actor(&catalog).role);
+    let may_end = |role: RoleId| {
+        let is_entitled = [role, RoleId::SIGNAL_BACKEND].iter().any(|it| roles.has_privileges_of(own, *it));
+        roles.is_superuser(own) || is_entitled && !roles.is_superuser(role)
+    };
+    if !sessions.iter().all(|session| may_end(RoleId(session.role))) {
+        return Err(Error::new(
+            SqlState::INSUFFICIENT_PRIVILEGE,
+            "permission denied to stop the sessions of the database",
+        )
+        .with_hint("It takes the privileges of their roles or of pg_signal_backend."));
+    }
+    for session in sessions {
+        core.stop(session.process_id, Stop { secret: None, ends: true }).await?;
+    }
+    Ok(())
 }

@@ -155,7 +155,7 @@ impl<'a> Binder<'a> {
         self.lookup.record(|meanings| meanings.uses.push(Address::of(oid)));
     }
 
-    /// Notes that a column is read. `span` is where it is named, or where the `*` stands.
+    /// Notes that a column is read. `span` is where it is named, or where the `*` stands. Without a `namespace` it is not named.
     pub(super) fn uses_column(&self, column: &ScopeColumn, namespace: Option<&Namespace>, span: Span) {
         if let Some((oid, number)) = column.origin {
             self.lookup.record(|meanings| {
@@ -164,10 +164,9 @@ impl<'a> Binder<'a> {
                 }
             });
         }
-        if let Some(trace) = &self.lookup.trace {
+        if let Some((trace, namespace)) = self.lookup.trace.as_ref().zip(namespace) {
             let is_it = |other: &ScopeColumn| other.name == column.name && other.expression.is_same(&column.expression);
-            let mut tables = namespace.into_iter().flat_map(|namespace| &namespace.tables);
-            let table = tables.find(|table| table.columns.iter().any(is_it));
+            let table = namespace.tables.iter().find(|table| table.columns.iter().any(is_it));
             let origin = column.origin.filter(|_| table.is_some_and(|table| table.is_relation));
             trace.borrow_mut().column(span, table.map(|table| table.name.as_str()), &column.name, origin);
         }

@@ -78,19 +78,19 @@ impl Binder<'_> {
             Some(_) => {
                 Err(self.error(SqlState::WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name), name.span))
             }
-            None if system::relation(name.schema.as_deref(), &name.name).is_some() => {
-                let message = format!("permission denied: \"{}\" is a system catalog", name.name);
-                Err(self.error(SqlState::INSUFFICIENT_PRIVILEGE, message, name.span))
+            None => {
+                let writes = !(privileges & (Privileges::INSERT | Privileges::UPDATE | Privileges::DELETE)).is_empty();
+                let system = system::relation(name.schema.as_deref(), &name.name);
+                Err(system.map_or_else(|| self.no_table(name), |found| self.at(found.refusal(writes), name.span)))
             }
-            None => Err(self.no_table(name)),
         }
     }
 
     /// The table of a name, `None` if there is none.
     pub(super) fn table_if_exists(&mut self, name: &Name) -> Result<Option<Arc<Table>>> {
         match self.relation(name) {
-            None => Ok(None),
-            Some(_) => self.table(name, Privileges::NONE).map(Some),
+            None if system::relation(name.schema.as_deref(), &name.name).is_none() => Ok(None),
+            _ => self.table(name, Privileges::NONE).map(Some),
         }
     }
 

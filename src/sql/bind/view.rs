@@ -19,7 +19,11 @@ use crate::{
     sql::{
         access::Need,
         define::Define,
-        edit::{CatalogEdit, Finder, view::AlterView},
+        edit::{
+            CatalogEdit, Finder,
+            target::Kind,
+            view::{AlterView, ViewAction},
+        },
         expr::Expr,
         parse::{self, Tree},
         plan::logical::Logical,
@@ -47,6 +51,7 @@ impl Binder<'_> {
         let (plan, columns, oid, table) = match self.relation(name) {
             Some(Relation::View(oid)) => {
                 let view = catalog.view(oid).ok_or_else(|| self.no_table(name))?;
+                self.refuse_foreign_temporary(view.schema)?;
                 self.need_on(Object::View(oid), Privileges::SELECT);
                 let (plan, columns) = self.view_rows(view)?;
                 (plan, columns, oid, None)
@@ -78,6 +83,15 @@ impl Binder<'_> {
     pub(super) fn table_or_view(&mut self, table: &Tree, view: &Arc<AlterView>) -> Result<Bound> {
         match (Finder { catalog: self.context.catalog, session: self.context.scope() }).relation(&view.name) {
             Ok(Some(Relation::View(_))) => Ok(Bound::Define(Define::Edit(view.clone()))),
+            Ok(Some(Relation::Table(id)))
+                if self.context.catalog.materialized_view(id).is_some()
+                    && matches!(view.actions[..], [ViewAction::RenameColumn(..)]) =>
+            {
+                Ok(Bound::Define(Define::Edit(Arc::new(AlterView {
+                    kind: Kind::MaterializedView,
+                    ..AlterView::clone(view)
+                }))))
+            }
             _ => self.tree(table),
         }
     }

@@ -26,7 +26,6 @@ use std::sync::Arc;
 pub(super) enum ViewTarget {
     /// By changing those of a table. All expressions are over its [`scan`].
     Table {
-        view: Arc<View>,
         table: Arc<Table>,
         /// Those of the view. One can be written if it is a plain column.
         columns: Vec<ScopeColumn>,
@@ -93,7 +92,7 @@ impl Binder<'_> {
         let checked = conditions.iter().filter(|(_, _, is_checked)| *is_checked);
         let checks = checked.map(|(view, condition, _)| (view.clone(), condition.clone())).collect();
         let conditions = conditions.into_iter().map(|(_, condition, _)| condition).collect();
-        Ok(Some(ViewTarget::Table { view, table, columns, defaults, conditions, checks }))
+        Ok(Some(ViewTarget::Table { table, columns, defaults, conditions, checks }))
     }
 
     /// Notes further privileges that the statement needs on its target view, and so each view's owner on what lies below.

@@ -45,10 +45,24 @@ impl Printer<'_> {
         }
         let (_, recorded) = self.meanings.columns.iter().find(|(relation, _)| *relation == oid)?;
         recorded.iter().find(|(it, name)| *it == id && *name == column.name)?;
+        self.column_name(oid, id).filter(|_| self.former_names(oid).is_none())
+    }
+
+    /// `None` for a column that was dropped.
+    fn column_name(&self, oid: u32, id: ColumnId) -> Option<&str> {
         match self.names.catalog.table(TableId(oid)) {
-            Some(table) => Some(&table.columns.get(usize::from(id.0))?.name),
+            Some(table) => Some(&table.columns.get(usize::from(id.0)).filter(|column| !column.dropped)?.name),
             None => Some(&self.names.catalog.view(oid)?.columns.get(usize::from(id.0))?.name),
         }
+    }
+
+    /// The names that the columns of a relation had, if one was renamed and a join may match columns by name. They become aliases.
+    fn former_names(&self, oid: u32) -> Option<String> {
+        let joins_by_name = self.words.contains("using") || self.words.contains("natural");
+        let (_, recorded) = self.meanings.columns.iter().find(|(relation, _)| joins_by_name && *relation == oid)?;
+        let pairs = || recorded.iter().filter_map(|(id, former)| Some((former, self.column_name(oid, *id)?)));
+        let names = || pairs().map(|(former, _)| quote(former)).collect::<Vec<_>>().join(", ");
+        pairs().any(|(former, present)| former != present).then(names)
     }
 
     /// The name that an item of FROM goes by now. That of a renamed relation follows it, unless the text uses the new name.
@@ -152,6 +166,12 @@ impl Printer<'_> {
                     None => (quote(&name), name.as_str()),
                 },
             };
+        if let Some(columns) = oid.and_then(|oid| self.former_names(oid))
+            && alias.is_none_or(|alias| alias.columns.is_empty())
+        {
+            let alias = alias.map_or_else(|| quote(self.exposed(&name)), |alias| self.alias(alias));
+            return format!("{text} {alias}({columns})");
+        }
         match alias {
             Some(alias) => format!("{text} {}", self.alias(alias)),
             None if self.exposed(&name) != own => format!("{text} {}", quote(self.exposed(&name))),

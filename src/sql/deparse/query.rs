@@ -31,9 +31,13 @@ impl Printer<'_> {
 
     /// `columns` replace the names of its first outputs.
     pub(super) fn query(&self, query: &ast::Query, columns: &[&str]) -> String {
+        self.query_with_outputs(query, columns, false).0
+    }
+
+    fn query_with_outputs(&self, query: &ast::Query, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
         let visible = self.with_names.borrow().len();
         let mut text = query.with.iter().map(|with| self.with(with)).collect::<String>();
-        let (body, outputs) = self.body(&query.body, columns, false);
+        let (body, outputs) = self.body(&query.body, columns, is_operand);
         text += &body;
         if let Some(ast::OrderBy { kind: ast::OrderByKind::Expressions(keys), .. }) = &query.order_by {
             let is_select = matches!(*query.body, SetExpr::Select(_));
@@ -54,7 +58,7 @@ impl Printer<'_> {
         text.extend(query.fetch.iter().map(|fetch| self.line(1) + &self.generic(fetch, 0)));
         text.extend(query.locks.iter().map(|lock| self.line(1) + &lock.to_string()));
         self.with_names.borrow_mut().truncate(visible);
-        text
+        (text, outputs)
     }
 
     fn with(&self, with: &ast::With) -> String {
@@ -74,7 +78,10 @@ impl Printer<'_> {
     fn body(&self, body: &SetExpr, columns: &[&str], is_operand: bool) -> (String, Vec<Output>) {
         match body {
             SetExpr::Select(select) => self.select(select, columns, is_operand),
-            SetExpr::Query(query) => (format!("({})", self.indented(0, || self.query(query, columns))), Vec::new()),
+            SetExpr::Query(query) => {
+                let (text, outputs) = self.indented(0, || self.query_with_outputs(query, columns, is_operand));
+                (format!("({text})"), outputs)
+            }
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
                 let (left, outputs) = self.indented(0, || self.body(left, columns, true));
                 let (right, _) = self.indented(0, || self.body(right, columns, true));

@@ -131,7 +131,15 @@ fn edges_to(catalog: &Catalog, node: Node) -> Vec<Edge> {
                 .map(|it| Edge { from: Node::Object(it), on: Address::of(oid), kind: DependencyKind::Normal })
                 .collect()
         }
-        Node::Object(oid) => catalog.dependents(Address::of(oid)),
+        Node::Object(oid) => {
+            // Foreign keys are found through the columns, but a `regclass` constant names an index alone.
+            let parts = catalog.parts_of(oid).into_iter().filter(|part| catalog.users_of(part.oid).next().is_some());
+            [oid]
+                .into_iter()
+                .chain(parts.map(|part| part.oid))
+                .flat_map(|oid| catalog.dependents(Address::of(oid)))
+                .collect()
+        }
         Node::Column(oid, column) => catalog.dependents(Address::column(oid, column)),
         Node::Default(..) => Vec::new(),
     }

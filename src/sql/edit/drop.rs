@@ -1,12 +1,16 @@
-//! DROP of everything but databases and roles.
+//! DROP of everything but roles, and of databases only by force.
 
 use super::{
     CatalogEdit, Editor, QualifiedName,
     target::{Kind, Target, is_missing},
 };
 use crate::{
-    base::{fiber, ids::TableId, sqlstate::SqlState},
-    catalog::{Node, PartKind},
+    base::{
+        fiber,
+        ids::{DatabaseId, TableId},
+        sqlstate::SqlState,
+    },
+    catalog::{Node, Object, PartKind},
     error::{Error, Result},
 };
 
@@ -94,6 +98,34 @@ impl Editor<'_> {
 fn no_relation(kind: Kind, name: &QualifiedName) -> Error {
     let state = if kind == Kind::Index { SqlState::UNDEFINED_OBJECT } else { SqlState::UNDEFINED_TABLE };
     Error::new(state, format!("{} \"{name}\" does not exist", kind.words().0))
+}
+
+/// DROP DATABASE … WITH (FORCE).
+#[derive(Debug)]
+pub struct DropDatabaseByForce {
+    pub name: String,
+    pub if_exists: bool,
+}
+
+impl CatalogEdit for DropDatabaseByForce {
+    fn tag(&self) -> &'static str {
+        "DROP DATABASE"
+    }
+
+    fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
+        edit.effects.outside_block = Some(self.tag());
+        let database = match edit.finder().find(&Target::named(Kind::Database, QualifiedName::plain(&self.name))) {
+            Ok(found) => DatabaseId(found.oid),
+            Err(error) => return edit.skip_if(self.if_exists, error),
+        };
+        edit.require_owner(Object::Database(database))?;
+        if database == edit.session.database {
+            return Err(Error::new(SqlState::OBJECT_IN_USE, "cannot drop the currently open database"));
+        }
+        edit.effects.ends_sessions_of = Some(database);
+        edit.catalog.remove_database(database);
+        Ok(())
+    }
 }
 
 /// DROP … IF EXISTS of a kind of object that cannot be created, as the scripts of other databases have it.

@@ -20,9 +20,9 @@ pub use target::Finder;
 use super::{BindContext, deparse::Names, expr::Context, parse::Parsed, system};
 use crate::{
     base::{
-        ids::{RoleId, SchemaId, TableId},
+        ids::{DatabaseId, RoleId, SchemaId, TableId},
         sqlstate::SqlState,
-        types::DataType,
+        types::{DataType, DeclaredType},
     },
     catalog::{Catalog, Object, Privileges, Relation, TEMPORARY_PREFIX, Table, temporary_alias},
     error::{Error, Result},
@@ -103,6 +103,8 @@ pub struct Effects {
     pub fill: Option<from_query::Fill>,
     /// Statements to run in place of the edit.
     pub script: Option<schema::SchemaScript>,
+    /// A database whose sessions are ended first.
+    pub ends_sessions_of: Option<DatabaseId>,
     /// The name of a statement that may not run in a transaction block.
     pub outside_block: Option<&'static str>,
     /// See [`MISSING_TEMPORARY_SCHEMA`].
@@ -242,7 +244,7 @@ impl<'a> Editor<'a> {
     }
 
     /// The type of a name.
-    pub fn declared_type(&self, tree: &ast::DataType) -> Result<crate::base::types::DeclaredType> {
+    pub fn declared_type(&self, tree: &ast::DataType) -> Result<DeclaredType> {
         self.finder().declared_type(tree)
     }
 }

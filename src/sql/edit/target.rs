@@ -153,10 +153,7 @@ impl Finder<'_> {
     pub fn existing_relation(&self, name: &QualifiedName) -> Result<Relation> {
         self.schemas_for(name)?;
         self.relation(name)?.ok_or_else(|| match system::relation(name.schema.as_deref(), &name.name) {
-            Some(_) => {
-                let message = format!("permission denied: \"{}\" is a system catalog", name.name);
-                Error::new(SqlState::INSUFFICIENT_PRIVILEGE, message)
-            }
+            Some(found) => found.refusal(false),
             None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation \"{name}\" does not exist")),
         })
     }

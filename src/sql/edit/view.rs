@@ -169,17 +169,12 @@ fn install(edit: &mut Editor<'_>, view: View) -> Result<()> {
             Err(error) => return Err(refused.with_hint(error.detail().unwrap_or(error.message()))),
         }
     }
-    // A write through the view that another node has planned must not go by the old definition.
-    if let Some(old) = edit.catalog.view(view.oid).filter(|old| !old.is_materialized).cloned() {
-        let tables = old.query.meanings().relations.iter().map(|it| TableId(it.oid));
-        edit.effects.locks.extend(tables);
-    }
     edit.catalog.put_view(view);
     Ok(())
 }
 
 /// ALTER VIEW and ALTER MATERIALIZED VIEW, but for the actions that all objects share.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct AlterView {
     /// [`Kind::View`] or [`Kind::MaterializedView`].
     pub kind: Kind,
@@ -189,7 +184,7 @@ pub struct AlterView {
 }
 
 /// An action of [`AlterView`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub enum ViewAction {
     RenameColumn(String, String),
     SetDefault(String, Option<String>),

@@ -1,4 +1,4 @@
-//! The options of CREATE DATABASE and DROP DATABASE. Those that ask for what distdb does anyway are accepted.
+//! The options of CREATE DATABASE. Those that ask for what distdb does anyway are accepted.
 
 use super::utility::Reader;
 use crate::{
@@ -63,15 +63,5 @@ impl Reader<'_, '_> {
             return Err(error.with_position(self.source.position(start)));
         }
         Ok(owner)
-    }
-
-    /// What follows `DROP DATABASE name`.
-    pub(super) fn drop_database_options(&mut self) -> Result<()> {
-        if !self.accept("with") && self.parser.peek_token_ref().token != Token::LParen {
-            return Ok(());
-        }
-        self.expect(&Token::LParen)?;
-        self.expect_word("force")?;
-        Err(Error::unsupported("DROP DATABASE WITH (FORCE)").with_hint("End its sessions with pg_terminate_backend."))
     }
 }

@@ -9,7 +9,7 @@ use crate::{
             QualifiedName,
             alter::{Action, AlterObject},
             comment::Comment,
-            drop::{DropAbsent, DropObjects},
+            drop::{DropAbsent, DropDatabaseByForce, DropObjects},
             extension::CreateExtension,
             schema::SchemaScript,
             target::{KINDS, Kind, Target},
@@ -117,7 +117,15 @@ fn argument(reader: &mut Reader<'_, '_>) -> Result<(ast::DataType, bool)> {
 fn drop(reader: &mut Reader<'_, '_>) -> Result<Option<Tree>> {
     let kind = match kind(reader) {
         None => return drop_absent(reader),
-        Some(Kind::Database | Kind::Role | Kind::Column | Kind::Constraint) => return Ok(None),
+        Some(Kind::Database) => {
+            let (if_exists, name) = (reader.accept_all(&["if", "exists"]), reader.identifier()?);
+            if !reader.accept("with") && reader.peek(0) != "(" {
+                return Ok(None);
+            }
+            reader.parenthesized(|reader| reader.list(|reader| reader.expect_word("force")))?;
+            return Ok(Some(Tree::edit(DropDatabaseByForce { name, if_exists })));
+        }
+        Some(Kind::Role | Kind::Column | Kind::Constraint) => return Ok(None),
         Some(kind) => kind,
     };
     let concurrently = kind == Kind::Index && reader.accept("concurrently");

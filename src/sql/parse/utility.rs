@@ -245,7 +245,6 @@ impl Reader<'_, '_> {
                     return Ok(Tree::OwnedDatabase(statement, owner));
                 }
             }
-            ast::Statement::Drop { object_type: ast::ObjectType::Database, .. } => self.drop_database_options()?,
             _ => {}
         }
         Ok(Tree::Sql(statement))
