@@ -77,6 +77,8 @@ struct Waiter {
     edges: RefCell<Vec<Edge>>,
     /// Opens when it was taken back, or gave way.
     over: Gate,
+    /// It waits for writers to end, and not for a fence.
+    is_draining: Cell<bool>,
     /// It was ended because of a deadlock.
     gave_way: Cell<bool>,
 }
@@ -300,8 +302,8 @@ impl Transactions {
         if state.fences.waiters.len() >= LOCK_WAITERS_MAX {
             return Err(too_many_waits());
         }
-        let (edges, over, gave_way) = Default::default();
-        let waiter = Rc::new(Waiter { table, transaction, statement, edges, over, gave_way });
+        let (edges, over, is_draining, gave_way) = Default::default();
+        let waiter = Rc::new(Waiter { table, transaction, statement, edges, over, is_draining, gave_way });
         state.fences.waiters.push(waiter.clone());
         Ok(Waiting { transactions: self.clone(), waiter })
     }
@@ -352,13 +354,16 @@ impl Transactions {
         std::mem::take(&mut fence.gone).open();
         // Before anybody who waits for them enters edges of its own.
         let freed = |waiter: &&Rc<Waiter>| waiter.table == table && finishing.contains(&waiter.transaction);
-        state.fences.waiters.iter().filter(freed).for_each(|waiter| waiter.edges.borrow_mut().clear());
+        for waiter in state.fences.waiters.iter().filter(freed).filter(|waiter| !waiter.is_draining.get()) {
+            waiter.edges.borrow_mut().retain(|edge| edge.holder != transaction);
+        }
     }
 
     /// The third step: waits until no other transaction that has written to the table is open, or half-way through its
     /// commit, here. Fails if the fence does not stand (any more): others may have written then.
     pub async fn drain(&self, waiting: Waiting) -> Result<(), Failure> {
         let (table, transaction) = (waiting.waiter.table, waiting.waiter.transaction);
+        waiting.waiter.is_draining.set(true);
         let storage = self.0.catalog.borrow().table(table).map(|table| table.storage);
         loop {
             waiting.check()?;

@@ -1,11 +1,12 @@
 //! Explicit row locks on one tablet.
 
 use super::{
-    Decision, Failure, Journal, Replicated, Transactions, Whole,
+    Decision, Failure, Journal, KeyState, LockRequest, ReadView, Replicated, Transactions, Whole,
     follower_tests::{apply, keep_all, lead, put, replica, simulate, user_key},
 };
 use crate::base::{
     ids::{TabletId, TransactionId},
+    lock_mode::RowLockMode,
     time::Timestamp,
     write::{Write, WriteKind},
 };
@@ -81,5 +82,48 @@ fn a_prepared_lock_holds_on_every_leader_until_the_decision() {
             leader.decide(id, Decision::Commit(proposed), true).await.unwrap();
             assert!(matches!(blind_put(&leader, "read").await, Whole::Committed(at) if at > proposed));
         }
+    });
+}
+
+#[test]
+fn a_prepared_key_share_lock_delays_deletes_only_on_every_leader() {
+    simulate(|env| async move {
+        let (common, follower) = replica(&env, "/leader").await;
+        let (entries, transactions) = lead(&env, &common, follower);
+        let before = transactions.sequencer().last();
+        blind_put(&transactions, "parent").await;
+        let id = TransactionId(transactions.draw().0);
+        let writer = transactions.begin(id, 1, before, Some(WAIT)).unwrap();
+        let request =
+            LockRequest { mode: RowLockMode::KeyShare.into(), waits: true, skips_changed: false, is_covered: false };
+        let states = transactions.lock_keys(&writer, vec![user_key("parent"), user_key("none")], request, &[]).await;
+        assert_eq!(states.unwrap(), [KeyState::Locked, KeyState::Missing]);
+        let proposed = transactions.prepare(id, vec![TabletId(0), TabletId(1)]).await.unwrap();
+
+        let journal = Replicated::new(entries.0.borrow().len() as u64, Box::new(entries.clone()));
+        let leader = transactions.step_down().lead(&common, Journal::Replicated(journal.clone()));
+        keep_all(&env, &journal, &entries);
+        let other = TransactionId(leader.draw().0);
+        let delete = || Write { key: user_key("parent"), kind: WriteKind::Delete };
+        assert_eq!(run(&leader, other, 1, put("parent".into(), vec![2])).await, "ok");
+        assert!(env.timeout(WAIT, run(&leader, other, 2, delete())).await.is_none());
+        leader.decide(id, Decision::Commit(proposed), true).await.unwrap();
+        assert_eq!(run(&leader, other, 3, delete()).await, "ok");
+    });
+}
+
+#[test]
+fn readers_wait_for_a_reserved_commit_unless_it_is_raised_above_them() {
+    simulate(|env| async move {
+        let (common, follower) = replica(&env, "/node").await;
+        let (_, transactions) = lead(&env, &common, follower);
+        let (id, key) = (TransactionId(transactions.draw().0), user_key("row"));
+        assert_eq!(run(&transactions, id, 1, put("row".into(), vec![1])).await, "ok");
+        let reserved = transactions.reserve_commit(id, Timestamp::MIN).await.unwrap();
+        let (view, later) = (ReadView::at(reserved), transactions.draw());
+        assert!(env.timeout(WAIT, transactions.get(&view, &key)).await.is_none());
+        assert_eq!(transactions.reserve_commit(id, later).await.unwrap(), later);
+        assert_eq!(transactions.get(&view, &key).await.unwrap(), None);
+        assert_eq!(transactions.prepare(id, vec![TabletId(0)]).await.unwrap(), later);
     });
 }

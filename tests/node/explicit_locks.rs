@@ -61,6 +61,10 @@ fn run(client: &mut Client, text: &str) {
     client.batch_execute(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));
 }
 
+fn assert_one_deadlock(results: [Result<(), Error>; 2]) {
+    assert_eq!(Vec::from_iter(results.iter().filter_map(|result| result.as_ref().err()).map(code)), ["40P01"]);
+}
+
 fn row_locks(mut pair: Pair<'_>) {
     let modes = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
     let table = pair.table_of(&modes, |mode| format!("SELECT * FROM t WHERE k = 1 FOR {mode}"));
@@ -101,6 +105,12 @@ fn table_locks(mut pair: Pair<'_>) {
     assert_eq!(table, ["....X", "..XXX", ".X.XX", ".XXXX", "XXXXX"]);
     assert!(pair.conflicts("UPDATE t SET v = 1 WHERE k = 1", "LOCK t IN SHARE MODE NOWAIT"));
     assert!(!pair.conflicts("SAVEPOINT s; LOCK t; ROLLBACK TO s", "LOCK t NOWAIT"));
+    // Two writers that both want to keep the other out.
+    run(&mut pair.one, "BEGIN; UPDATE t SET v = 1 WHERE k = 1");
+    let crossing = pair.blocked("BEGIN; UPDATE t SET v = 1 WHERE k = 2; LOCK t IN SHARE MODE; COMMIT");
+    let own = pair.one.batch_execute("LOCK t IN SHARE MODE");
+    run(&mut pair.one, "ROLLBACK");
+    assert_one_deadlock([own, crossing.join().unwrap()]);
     for (held, waiting) in [
         ("BEGIN; LOCK t IN SHARE MODE; SAVEPOINT s; ROLLBACK TO s", "INSERT INTO t VALUES (50, 0)"),
         ("BEGIN READ ONLY; LOCK t IN ACCESS SHARE MODE", "TRUNCATE t"),
@@ -126,8 +136,7 @@ fn advisory_locks(mut pair: Pair<'_>) {
     let crossing = pair.blocked("BEGIN; UPDATE t SET v = 1 WHERE k = 1; SELECT pg_advisory_xact_lock(1); COMMIT");
     let own = pair.one.batch_execute("BEGIN; UPDATE t SET v = 2 WHERE k = 1");
     run(&mut pair.one, "ROLLBACK; SELECT pg_advisory_unlock_all()");
-    let errors = Vec::from_iter(own.err().into_iter().chain(crossing.join().unwrap().err()));
-    assert_eq!(Vec::from_iter(errors.iter().map(code)), ["40P01"]);
+    assert_one_deadlock([own, crossing.join().unwrap()]);
 
     run(&mut pair.one, "SELECT pg_advisory_lock(3)");
     let waiting = pair.blocked("SELECT pg_advisory_lock(3)");

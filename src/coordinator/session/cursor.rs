@@ -7,7 +7,6 @@
 use super::{
     Session,
     admit::{memory_of, memory_of_values},
-    locking::locks_rows,
     portals::{Hold, Portal, cannot_be_run},
     prepared::Prepared,
     protocol::Started,
@@ -17,7 +16,9 @@ use super::{
 };
 use crate::{
     base::{batch::Batch, limits, sqlstate::SqlState, types::DataType, value::Value},
-    coordinator::execution::{catch_up::current_plan, kept::Kept, point::point_read, subplans::statement_context},
+    coordinator::execution::{
+        catch_up::current_plan, kept::Kept, nested::locks_rows, point::point_read, subplans::statement_context,
+    },
     error::{Error, Result},
     sql::{
         plan::{Body, Field},

@@ -327,11 +327,8 @@ async fn execute_prepared(
         }
         sql::expr::convert::convert(&sql::expr::constant(argument, &context)?, from, to, false, &context)
     };
-    let values = session
-        .connection
-        .preemptible()
-        .run(|| arguments.iter().zip(prepared.parameters()).map(value).collect())
-        .await?;
+    let values =
+        session.execution().evaluate(|| arguments.iter().zip(prepared.parameters()).map(value).collect()).await?;
     session.execution().apply_effects().await?;
     Box::pin(session.start(prepared, values)).await
 }

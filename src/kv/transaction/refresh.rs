@@ -126,7 +126,8 @@ pub(super) async fn refresh(transaction: &mut Transaction, mark: Mark, without_e
     if has_defined || is_held_by_definition(transaction) || !transaction.reads.go_back(mark) {
         return Ok(false);
     }
-    if transaction.snapshot.is_none() {
+    // Under READ COMMITTED a statement may have written, and then dropped its snapshot.
+    if transaction.snapshot.is_none() && transaction.statement == mark.statement {
         return Ok(true);
     }
     let statements = mark.statement + 1..=transaction.statement;

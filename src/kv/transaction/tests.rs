@@ -8,7 +8,7 @@ use crate::{
         sqlstate::SqlState,
         write::{Write, WriteKind},
     },
-    catalog::{Engine, Keyspace, Partition, Partitioner, Replication, Table},
+    catalog::{Keyspace, Partition, Partitioner, Replication, Table},
     kv::Kv,
     shard::tests::together,
 };
@@ -45,21 +45,7 @@ impl Fixture {
         let catalog = transaction.catalog_mut().unwrap();
         let database = catalog.databases().next().unwrap().id;
         let schema = catalog.schemas(database).next().unwrap().id;
-        let table = Table {
-            id: TableId(catalog.next_oid()),
-            schema,
-            name: "t".into(),
-            keyspace: KeyspaceId(900),
-            storage: catalog.next_storage(),
-            version: 1,
-            columns: Vec::new(),
-            primary_key: None,
-            indexes: Vec::new(),
-            next_index: IndexId(1),
-            partition_columns: None,
-            engine: Engine::default(),
-            multi: None,
-        };
+        let table = Table::new(TableId(catalog.next_oid()), schema, "t", KeyspaceId(900), catalog.next_storage());
         catalog.put_keyspace(Keyspace::new(
             table.keyspace,
             "t".into(),

@@ -122,7 +122,7 @@ pub(super) fn fragments(statement: &Statement) -> Vec<FragmentRequest> {
         }
         Body::ChangeFound(change) => vec![fragment(Arc::new(change.input.clone()), None)],
         Body::Explain(explain) => fragments(&explain.statement),
-        Body::Define(_) | Body::Utility(_) => Vec::new(),
+        Body::Define(_) | Body::Utility(_) | Body::Write(_) => Vec::new(),
     };
     all.extend(statement.subplans.iter().map(|subplan| fragment(Arc::new(subplan.plan.clone()), None)));
     all
@@ -491,21 +491,9 @@ pub(super) fn summary() -> Summary {
 /// A catalog with a table, and a scan of it.
 pub(super) fn scan() -> (Catalog, Node) {
     let mut catalog = Catalog::bootstrap(2);
-    let table = crate::catalog::Table {
-        id: TableId(catalog.next_oid()),
-        schema: crate::base::ids::SchemaId(2201),
-        name: "t".into(),
-        keyspace: crate::catalog::SQL_KEYSPACE,
-        storage: catalog.next_storage(),
-        version: 3,
-        columns: Vec::new(),
-        primary_key: None,
-        indexes: Vec::new(),
-        next_index: crate::base::ids::IndexId(1),
-        partition_columns: None,
-        engine: Default::default(),
-        multi: None,
-    };
+    let (id, schema, storage) = (TableId(catalog.next_oid()), crate::base::ids::SchemaId(2201), catalog.next_storage());
+    let table = crate::catalog::Table::new(id, schema, "t", crate::catalog::SQL_KEYSPACE, storage);
+    let table = crate::catalog::Table { version: 3, ..table };
     catalog.put_table(table.clone());
     (catalog, Node::Scan(Scan::whole(Arc::new(table), Vec::new(), false)))
 }

@@ -27,6 +27,8 @@ mod key_value_tests;
 #[cfg(test)]
 mod leader_tests;
 mod linearizable;
+#[cfg(test)]
+mod lock_tests;
 mod machines;
 mod members;
 #[cfg(test)]

@@ -1,0 +1,63 @@
+//! Explicit locks outlast a planned change of leaders, and their holder learns when a crash has lost them.
+
+use super::{
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::{led, plan, with_table_of},
+    *,
+};
+use crate::{catalog::CLUSTER_SYSTEM_TABLET, coordinator::Session};
+
+/// The machine that leads the system tablet, and another one.
+fn system_leader(machines: &Machines) -> (&Machine, &Machine) {
+    let leads = |machine: &&Machine| led(machine).iter().any(|(tablet, _)| *tablet == CLUSTER_SYSTEM_TABLET);
+    let (leaders, others): (Vec<&Machine>, Vec<&Machine>) = machines.all.iter().partition(leads);
+    (leaders[0], others[0])
+}
+
+async fn state(session: &mut Session, text: &str) -> Option<SqlState> {
+    ask(session, text).await.err().map(|error| error.state())
+}
+
+#[test]
+fn locks_keep_their_modes_through_a_handover() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (leader, other) = system_leader(&machines);
+        let [mut holder, mut rival] = [(); 2].map(|()| session(other));
+        ask(&mut holder, "CREATE TABLE t (k INT PRIMARY KEY, v INT)").await.unwrap();
+        ask(&mut holder, "INSERT INTO t SELECT generate_series(1, 30), 0").await.unwrap();
+        ask(&mut holder, "SELECT pg_advisory_lock_shared(1)").await.unwrap();
+        ask(&mut holder, "BEGIN; SELECT k FROM t FOR KEY SHARE").await.unwrap();
+
+        shard(leader).tablets().raft().unwrap().all().iter().for_each(|replica| replica.must_yield.set(true));
+        env.sleep(Duration::from_secs(5)).await;
+        assert!(led(leader).is_empty());
+
+        let tries = "SELECT 1 WHERE pg_try_advisory_xact_lock_shared(1) AND NOT pg_try_advisory_xact_lock(1)";
+        assert!(ask(&mut rival, tries).await.unwrap().ends_with("SELECT 1"));
+        assert_eq!(ask(&mut rival, "SELECT k FROM t FOR UPDATE SKIP LOCKED").await.unwrap(), "SELECT 0");
+        assert_eq!(ask(&mut rival, "UPDATE t SET v = 1").await.unwrap(), "UPDATE 30");
+        ask(&mut holder, "INSERT INTO t VALUES (31, 0); COMMIT").await.unwrap();
+        assert_eq!(ask(&mut rival, "DELETE FROM t").await.unwrap(), "DELETE 31");
+    });
+}
+
+#[test]
+fn the_holders_of_lost_advisory_locks_cannot_go_on() {
+    with_table_of(plan(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (leader, other) = system_leader(&machines);
+        let [mut of_session, mut of_transaction, mut rival] = [(); 3].map(|()| session(other));
+        ask(&mut rival, "CREATE TABLE t (k INT PRIMARY KEY)").await.unwrap();
+        ask(&mut of_session, "SELECT pg_advisory_lock(1)").await.unwrap();
+        ask(&mut of_transaction, "BEGIN; SELECT pg_advisory_xact_lock(2)").await.unwrap();
+
+        machines.stop(leader, true);
+        env.sleep(Duration::from_secs(20)).await;
+
+        ask(&mut rival, "SELECT pg_advisory_lock(1), pg_advisory_lock(2)").await.unwrap();
+        assert_eq!(state(&mut of_session, "SELECT 1").await, Some(SqlState::ADMIN_SHUTDOWN));
+        let written = state(&mut of_transaction, "INSERT INTO t VALUES (1); COMMIT").await;
+        assert_eq!(written, Some(SqlState::SERIALIZATION_FAILURE));
+    });
+}
