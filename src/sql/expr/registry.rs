@@ -32,6 +32,7 @@ const MODULES: &[&[Entry]] = &[
     functions::backend::ENTRIES,
     functions::bit_strings::ENTRIES,
     functions::bits_of_bytes::ENTRIES,
+    functions::citext::ENTRIES,
     functions::crypto::ENTRIES,
     functions::current_of::ENTRIES,
     functions::degrees::ENTRIES,
