@@ -31,11 +31,6 @@ impl Binder<'_> {
         types::collation(&parts.join("."), data_type).map_err(|error| self.at(error, name.span()))
     }
 
-    /// Checks `COLLATE name` on an index key, whose entries are in byte order whatever it says.
-    pub(in crate::sql) fn check_collation(&self, name: &ast::ObjectName, data_type: DataType) -> Result<()> {
-        self.collation_named(name, data_type).map(drop)
-    }
-
     /// The type of a column that is declared with `COLLATE name`.
     pub(in crate::sql) fn with_collation(&self, data_type: DataType, name: &ast::ObjectName) -> Result<DataType> {
         types::collated(data_type, self.collation_named(name, data_type)?).map_err(|error| self.at(error, name.span()))

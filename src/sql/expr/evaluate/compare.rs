@@ -262,8 +262,3 @@ fn is_same_jsonb(a: &[u8], b: &[u8]) -> bool {
     a == b
         || (a.iter().filter(is_significant).eq(b.iter().filter(is_significant)) && Order::Jsonb.compare(a, b).is_eq())
 }
-
-/// Order of two values; `char(n)`, also in arrays, without blanks at the end.
-pub(crate) fn compare_values(left: &Value, right: &Value, blank_padded: bool) -> Ordering {
-    if blank_padded { left.compare_padded(right) } else { left.compare(right) }
-}
