@@ -27,51 +27,29 @@ use crate::{
 use std::sync::Arc;
 
 fn column(number: u16, name: &str, kind: TypeKind) -> Column {
-    let data_type = DataType::of(kind);
-    Column {
-        id: ColumnId(number),
-        name: name.into(),
-        data_type,
-        not_null: number == 0,
-        default: None,
-        missing: None,
-        dropped: false,
-        crdt: None,
-        hidden: None,
-    }
+    Column { not_null: number == 0, ..Column::new(ColumnId(number), name, DataType::of(kind)) }
 }
 
 /// `t (id int8 primary key, name text unique, n int4)`, with an index on `n` in falling order.
 pub fn table() -> Table {
     let part = |column, descending| IndexColumn { column: ColumnId(column), descending, nulls_first: descending };
     let index = |id, name: &str, part, unique| Index {
-        id: IndexId(id),
-        oid: 20_000 + u32::from(id),
-        name: name.into(),
-        columns: vec![part],
         unique,
         constraint: unique,
-        hash: false,
-        expression: None,
+        ..Index::new(IndexId(id), 20_000 + u32::from(id), name.into(), vec![part])
     };
     Table {
-        id: TableId(20_000),
-        schema: SchemaId(2201),
-        name: "t".into(),
-        keyspace: SQL_KEYSPACE,
-        storage: StorageId(200),
         version: 1,
         columns: vec![
             column(0, "id", TypeKind::Int8),
             column(1, "name", TypeKind::Text),
             column(2, "n", TypeKind::Int4),
         ],
-        primary_key: Some(PrimaryKey { name: "t_pkey".into(), oid: 20_001, columns: vec![ColumnId(0)] }),
+        primary_key: Some(PrimaryKey::new("t_pkey".into(), 20_001, vec![ColumnId(0)])),
         next_index: IndexId(3),
-        partition_columns: None,
-        engine: Default::default(),
-        multi: None,
+
         indexes: vec![index(1, "t_name_key", part(1, false), true), index(2, "t_n_idx", part(2, true), false)],
+        ..Table::new(TableId(20_000), SchemaId(2201), "t", SQL_KEYSPACE, StorageId(200))
     }
 }
 

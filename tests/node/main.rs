@@ -61,6 +61,7 @@ mod plans;
 mod preemption;
 mod protocol;
 mod pruning;
+mod query_operators;
 mod records_api;
 mod repair;
 mod routines;

@@ -138,6 +138,7 @@ impl Binder<'_> {
         for row in crate::sql::parse::rows(self.source, trees) {
             let row = row?;
             let ast::Parens { opening_token, content, closing_token: _ } = &*row;
+            let content = &self.expanded_items(content, scope)?[..];
             let Some(first) = content.first() else {
                 return Err(self.other_dialect("a row of VALUES without values", opening_token.0.span));
             };

@@ -46,7 +46,7 @@ fn model_order(a: &Row, b: &Row, keys: &[SortKey]) -> Ordering {
                 }
             }
             _ => {
-                let order = crate::sql::expr::compare_values(a, b, data_type.kind == TypeKind::Bpchar);
+                let order = crate::base::types::Order::uncollated(data_type).compare_values(a, b);
                 if key.descending { order.reverse() } else { order }
             }
         };

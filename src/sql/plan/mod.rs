@@ -9,7 +9,10 @@ pub mod statistics;
 pub mod window;
 pub(crate) mod write;
 
-pub use statement::*;
+pub use statement::{
+    Body, ChangeFound, ConflictUpdate, Delete, Explain, ExplainFormat, ExplainShape, Insert, MultiUse, OnConflict,
+    PointRead, Statement, Update,
+};
 
 use super::expr::{Aggregate, Expr};
 use crate::{

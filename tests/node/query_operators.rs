@@ -1,0 +1,87 @@
+//! Windows, recursion, dependent joins and index lookups: what they read, and that they can be stopped and are bounded.
+
+use crate::{harness::Folder, plans::rows, sql::state};
+use postgres::Client;
+
+/// The rows that the scans of a table put out in all runs of a query.
+fn scanned(client: &mut Client, table: &str, query: &str) -> f64 {
+    let plan = rows(client, &format!("EXPLAIN (ANALYZE, COSTS OFF, TIMING OFF) {query}"));
+    let figure = |line: &str, name: &str| -> f64 {
+        line.split(name).nth(1).unwrap().split([' ', ')']).next().unwrap().parse().unwrap()
+    };
+    let scans = plan.iter().filter(|line| line.contains("Scan") && line.contains(&format!(" on {table} ")));
+    scans.map(|line| figure(line, "rows=") * figure(line, "loops=")).sum()
+}
+
+fn lookups_read_few_rows(client: &mut Client) {
+    let join = "SELECT c.id FROM parent p JOIN child c ON c.parent = p.id";
+    assert_eq!(scanned(client, "child", join), 8000.0);
+    assert!((1.0..10.0).contains(&scanned(client, "child", &format!("{join} WHERE p.code = 7"))));
+    let page = "SELECT c.id, p.code FROM child c JOIN parent p ON c.parent = p.id ORDER BY c.id LIMIT 5";
+    assert!((1.0..100.0).contains(&scanned(client, "parent", page)));
+    assert_eq!(rows(client, page), ["1|2", "2|3", "3|4", "4|5", "5|6"]);
+}
+
+/// Each transaction reads through a lookup the row that the other one changes.
+fn lookups_count_as_reads(first: &mut Client, second: &mut Client) {
+    let read =
+        |code: u32| format!("SELECT sum(c.n) FROM parent p JOIN child c ON c.parent = p.id WHERE p.code = {code}");
+    for (level, is_refused) in [("SERIALIZABLE", true), ("REPEATABLE READ", false)] {
+        first.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}; {}", read(2))).unwrap();
+        second.batch_execute(&format!("BEGIN ISOLATION LEVEL {level}; {}", read(3))).unwrap();
+        first.batch_execute("UPDATE child SET n = n + 1 WHERE id = 2; COMMIT").unwrap();
+        let outcome = second.batch_execute("UPDATE child SET n = n + 1 WHERE id = 1; COMMIT");
+        let code = outcome.err().map(|error| error.code().unwrap().code().to_owned());
+        assert_eq!(code.as_deref(), is_refused.then_some("40001"), "{level}");
+        second.batch_execute("ROLLBACK").unwrap();
+    }
+}
+
+fn endless_work_is_stopped(client: &mut Client) {
+    client.batch_execute("SET statement_timeout = 100").unwrap();
+    for query in [
+        "WITH RECURSIVE t (n) AS (SELECT 1 UNION ALL SELECT n FROM t) SELECT count(*) FROM t",
+        "SELECT count(*) FROM parent, generate_series(id, 2000000000)",
+        "SELECT count(*) FROM child a, LATERAL (SELECT max(b.n + a.id) FROM child b) x",
+        "SELECT count(s) FROM (SELECT string_agg('', '') OVER (ROWS 30000 PRECEDING) FROM generate_series(1, 60000)) x (s)",
+    ] {
+        assert_eq!(state(client, query), "57014", "{query}");
+    }
+    client.batch_execute("RESET statement_timeout").unwrap();
+}
+
+fn memory_is_bounded(client: &mut Client) {
+    let wide = "(SELECT n, repeat(n::text, 100000) AS t FROM generate_series(1000, 1999) n) w";
+    let counted = |call: &str| format!("SELECT count(t), max(c) FROM (SELECT t, {call} OVER () AS c FROM {wide}) x");
+    assert_eq!(state(client, &counted("count(*)")), "53200");
+    assert_eq!(rows(client, &counted("row_number()")), ["1000|1000"]);
+    let doubling =
+        "WITH RECURSIVE t (s) AS (SELECT repeat('x', 100000) UNION ALL SELECT s FROM t, (VALUES (1), (2)) v)";
+    assert_eq!(state(client, &format!("{doubling} SELECT count(*) FROM t")), "53200");
+}
+
+#[test]
+fn operators_of_the_coordinator() {
+    let folder = Folder::new();
+    let node = folder.start();
+    let (mut client, mut other) = (node.connect(), node.connect());
+    client
+        .batch_execute(
+            "CREATE TABLE parent (id int PRIMARY KEY, code int UNIQUE);
+             CREATE TABLE child (id int PRIMARY KEY, parent int, n int);
+             CREATE INDEX ON child (parent);
+             INSERT INTO parent SELECT g, g + 1 FROM generate_series(0, 3999) g;
+             INSERT INTO child SELECT g, g % 4000, 0 FROM generate_series(1, 8000) g",
+        )
+        .unwrap();
+    client.batch_execute("ANALYZE").unwrap();
+    lookups_read_few_rows(&mut client);
+    lookups_count_as_reads(&mut client, &mut other);
+    endless_work_is_stopped(&mut client);
+    memory_is_bounded(&mut client);
+
+    let nested = (1..=60).rev().fold("SELECT t59.n + 1 AS n".to_owned(), |inner, level| {
+        format!("SELECT x.n FROM (SELECT {level} AS n) t{}, LATERAL ({inner} LIMIT t{0}.n) x", level - 1)
+    });
+    assert_eq!(rows(&mut client, &nested), ["61"]);
+}
