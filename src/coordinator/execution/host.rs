@@ -1,6 +1,11 @@
 //! Serving the host calls of expressions, and the way from a running statement to the layers above it.
 
-use super::{Execution, kept::Kept, nested::TriggerCall, plan::CachedPlan};
+use super::{
+    Execution,
+    kept::Kept,
+    nested::{Cursor, TriggerCall},
+    plan::CachedPlan,
+};
 use crate::{
     base::value::Value,
     error::Result,
@@ -13,6 +18,7 @@ use crate::{
     },
 };
 use std::{
+    collections::BTreeMap,
     future::{Future, poll_fn},
     ops::ControlFlow,
     pin::Pin,
@@ -51,6 +57,9 @@ pub trait Runtime {
 
     /// Whether the session has taken a row, table or advisory lock since the last call.
     fn take_has_locked(&self) -> bool;
+
+    /// The cursors that functions have left open, by name.
+    fn take_cursors(&self) -> BTreeMap<String, Cursor>;
 
     /// Forgets what `currval` and `lastval` give.
     fn discard_sequences(&self);

@@ -90,6 +90,11 @@ impl StatementState {
     pub fn of_session(runtime: Rc<dyn host::Runtime>) -> StatementState {
         StatementState { runtime: Some(runtime), ..StatementState::default() }
     }
+
+    /// See [`host::Runtime::take_cursors`].
+    pub fn take_cursors(&self) -> std::collections::BTreeMap<String, nested::Cursor> {
+        self.runtime.as_ref().map(|runtime| runtime.take_cursors()).unwrap_or_default()
+    }
 }
 
 /// Keeps a statement that is retried from counting its operations by key again.

@@ -99,9 +99,10 @@ pub struct Cursor {
     pub fields: Vec<Field>,
     /// How many rows the statement changed, or how many it has returned so far.
     pub rows: u64,
-    ready: Kept,
-    query: Option<Box<Query>>,
-    state: StatementState,
+    /// Its rows, unless it has a query that is still running.
+    pub ready: Kept,
+    pub query: Option<Box<Query>>,
+    pub state: StatementState,
 }
 
 impl Cursor {

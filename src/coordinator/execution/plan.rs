@@ -176,6 +176,7 @@ impl Plan {
         let (catalog, newer) = (connection.catalog(), connection.newer());
         let prepare = |bind: &sql::BindContext| {
             let statement = sql::prepare(parsed, &sql::BindContext { fixes_clock, ..*bind }, types)?;
+            sql::routines::sequence::check_constants(&statement.body)?;
             Ok((sql::access::check(&statement, &catalog, bind.scope()).is_ok(), Arc::new(statement)))
         };
         let work = || with_bind_context(connection, &catalog, style, prepare);

@@ -133,7 +133,6 @@ async fn run(
     }
     let mut execution = Execution { connection: outer.connection, state: &mut state };
     execution.connection.open_transaction();
-    let _running = routines.cursors.enter();
     let owner = routine.is_security_definer.then(|| execution.connection.catalog().owner(Object::Routine(routine.oid)));
     let caller = owner.map(|owner| execution.connection.set_definer(Some(owner)));
     let mut replaced = Vec::new();

@@ -1,8 +1,9 @@
-//! The cursors of PL/pgSQL. Functions can pass them to each other by name, and they close when the outermost function returns.
+//! The cursors of PL/pgSQL. Functions can pass them to each other by name, until the session takes them over at the end of its statement.
 
 use super::{frame::Frame, rows::RowReader, values::Typed};
 use crate::{
     base::{limits, sqlstate::SqlState},
+    coordinator::execution::nested::Cursor,
     error::{Error, Result},
     sql::routines::program::{Rows, Sql, Target},
 };
@@ -15,32 +16,17 @@ use std::{
 #[derive(Default)]
 pub struct Cursors {
     open: RefCell<BTreeMap<String, RowReader>>,
-    /// Functions that are running.
-    calls: Cell<u32>,
     /// Cursors that were given a name so far.
     unnamed: Cell<u64>,
 }
 
-/// Exists while a function runs.
-pub struct Running<'a>(&'a Cursors);
-
 impl Cursors {
-    pub fn close_all(&self) {
-        self.open.take();
-    }
-
-    pub fn enter(&self) -> Running<'_> {
-        self.calls.update(|calls| calls + 1);
-        Running(self)
-    }
-}
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.calls.update(|calls| calls - 1);
-        if self.0.calls.get() == 0 {
-            self.0.close_all();
+    /// Each goes on at the row after the last one that was fetched.
+    pub fn take_all(&self) -> BTreeMap<String, Cursor> {
+        if self.open.borrow().is_empty() {
+            return BTreeMap::new();
         }
+        self.open.take().into_iter().map(|(name, reader)| (name, reader.into_cursor())).collect()
     }
 }
 

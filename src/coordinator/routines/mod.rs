@@ -21,7 +21,7 @@ use super::{
         Execution,
         host::{Runtime, Served},
         kept::Kept,
-        nested::TriggerCall,
+        nested::{Cursor, TriggerCall},
         plan::CachedPlan,
     },
 };
@@ -32,7 +32,7 @@ use crate::{
         plan::Body,
     },
 };
-use std::{cell::Cell, sync::Arc};
+use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 /// The runtime of one session.
 #[derive(Default)]
@@ -99,6 +99,10 @@ impl Runtime for Routines {
 
     fn take_has_locked(&self) -> bool {
         self.has_locked.take()
+    }
+
+    fn take_cursors(&self) -> BTreeMap<String, Cursor> {
+        self.cursors.take_all()
     }
 
     fn discard_sequences(&self) {

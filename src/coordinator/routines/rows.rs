@@ -71,6 +71,18 @@ impl RowReader {
         Ok(self.batch.as_ref().map(|batch| Typed::row(self.row_type, row_of(batch, self.taken - 1))))
     }
 
+    /// The statement, with the rows that were not read yet.
+    pub fn into_cursor(mut self) -> Cursor {
+        if let Some(batch) = self.batch.filter(|batch| self.taken < batch.rows) {
+            let rest = batch.slice(self.taken, batch.rows - self.taken);
+            match &mut self.cursor.query {
+                Some(query) => query.put_back(Some(rest)),
+                None => self.cursor.ready.put_back(rest),
+            }
+        }
+        self.cursor
+    }
+
     /// Runs it to its end, and gives the number of rows that it has returned or changed.
     pub async fn finish(self, execution: &mut Execution<'_>) -> Result<u64> {
         Ok(Box::pin(self.cursor.finish(execution)).await?.rows)

@@ -20,7 +20,7 @@ pub async fn end(frame: &mut Frame<'_>, commits: bool, chains: bool) -> Result<(
         return Err(refusal(&format!("cannot {verb} while a subtransaction is active")));
     }
     let modes = execution.connection.settings.modes();
-    frame.routines.cursors.close_all();
+    frame.routines.cursors.take_all();
     if commits {
         run_deferred(execution).await?;
         if execution.connection.temporary.acts_on_commit() {

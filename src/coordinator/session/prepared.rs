@@ -54,6 +54,11 @@ impl Prepared {
         Prepared::of(session, CachedPlan::new(&session.connection, parsed, &[], false).await?)
     }
 
+    /// Stands for a query with these columns that a function has begun. Its own plan is never run.
+    pub(super) async fn of_running_query(session: &Session, fields: Rc<[Field]>) -> Result<Prepared> {
+        Ok(Prepared { fields, ..Prepared::for_one_run(session, session.parse_one("SELECT").await?).await? })
+    }
+
     fn of(session: &Session, plan: CachedPlan) -> Result<Prepared> {
         let statement = plan.last();
         let (fields, returns_rows) = match target_of(session, &statement) {

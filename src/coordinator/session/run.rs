@@ -63,6 +63,8 @@ impl Session {
     pub(super) async fn start(&mut self, prepared: Rc<Prepared>, mut values: Vec<Value>) -> Result<Started> {
         (self.run, self.state.ops) = (Run::None, Default::default());
         self.state.has_ended_transaction = None;
+        // Those of deferred triggers.
+        self.state.take_cursors();
         self.connection.start_statement();
         let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
         super::activity::note_start(self, &prepared, &statement);
@@ -85,6 +87,7 @@ impl Session {
                 false => self.attempt_change(&prepared, values_now).await,
             };
             let Err(error) = attempt else { return attempt };
+            self.state.take_cursors();
             let error = without_unreadable_values(error, &statement, &self.connection);
             if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) {
                 return Err(error);
@@ -307,6 +310,10 @@ impl Session {
     /// told of success.
     pub(super) async fn finish_command(&mut self) -> Result<()> {
         self.execution().apply_effects().await?;
+        let cursors = self.state.take_cursors();
+        if !cursors.is_empty() {
+            Box::pin(super::returned::adopt(self, cursors)).await?;
+        }
         if std::mem::take(&mut self.state.last_in_batch) {
             return self.end_batch().await;
         }
@@ -388,6 +395,7 @@ impl Session {
         self.state.last_in_batch = false;
         self.run = Run::None;
         self.state.context = None;
+        self.state.take_cursors();
         let portal = self.running_portal.take();
         match &mut self.connection.transaction {
             Some(transaction) if transaction.explicit => {

@@ -12,7 +12,11 @@ use crate::{
         sequence::{OwnedBy, Sequence, SequenceOptions, SequenceValue},
     },
     error::{Error, Result},
-    sql::edit::{CatalogEdit, Editor, QualifiedName},
+    sql::{
+        edit::{CatalogEdit, Editor, QualifiedName},
+        expr::{self, Context, Expr, function::Volatility},
+        plan::{Body, Node, expressions::needs_coordinator},
+    },
 };
 use sqlparser::ast;
 
@@ -273,4 +277,29 @@ fn in_other_schema() -> Error {
 
 fn invalid(message: String) -> Error {
     Error::new(SqlState::INVALID_PARAMETER_VALUE, message)
+}
+
+/// Raises the error of a constant in the VALUES of an INSERT that also draws from a sequence. PostgreSQL finds it while it plans, so
+/// that the failed statement uses up no value.
+pub fn check_constants(body: &Body) -> Result<()> {
+    let mut node = match body {
+        Body::Insert(insert) => &insert.input,
+        Body::Write(write) => &write.input,
+        _ => return Ok(()),
+    };
+    while let Node::Project { input, .. } = node {
+        node = input;
+    }
+    let Node::Values { rows, .. } = node else { return Ok(()) };
+    if !rows.iter().flatten().any(needs_coordinator) {
+        return Ok(());
+    }
+    let is_unfolded = |cell: &&Expr| {
+        !matches!(cell, Expr::Literal { .. })
+            && !needs_coordinator(cell)
+            && expr::volatility(cell) == Volatility::Immutable
+    };
+    let mut errors =
+        rows.iter().flatten().filter(is_unfolded).filter_map(|cell| expr::constant(cell, &Context::default()).err());
+    errors.find(|error| error.state().as_str().starts_with("22")).map_or(Ok(()), Err)
 }

@@ -1,0 +1,33 @@
+//! Cursors that functions have left open become cursors of the session, so that a client can fetch from a returned `refcursor`.
+
+use super::{Session, portals::Portal, prepared::Prepared, run::Run};
+use crate::{
+    base::{limits, sqlstate::SqlState},
+    coordinator::execution::nested::Cursor,
+    error::{Error, Result},
+};
+use std::{collections::BTreeMap, rc::Rc};
+
+pub(super) async fn adopt(session: &mut Session, cursors: BTreeMap<String, Cursor>) -> Result<()> {
+    for (name, cursor) in cursors.into_iter().filter(|(name, _)| !name.is_empty()) {
+        if session.portals.get(&name).is_some() {
+            return Err(Error::new(SqlState::DUPLICATE_CURSOR, format!("cursor \"{name}\" already in use")));
+        }
+        if session.portals.len() >= limits::SESSION_PORTALS_MAX {
+            return Err(Error::new(SqlState::CONFIGURATION_LIMIT_EXCEEDED, "too many cursors")
+                .with_hint("CLOSE those that are not needed any more."));
+        }
+        let prepared = Prepared::of_running_query(session, cursor.fields.into()).await?;
+        let mut portal = Portal::new(Rc::new(prepared), Vec::new(), None);
+        (portal.values, portal.context) = (None, cursor.state.context);
+        portal.suspended = Some(match cursor.query {
+            Some(mut query) => {
+                query.deadline = None;
+                Run::Query(query)
+            }
+            None => Run::Rows { batches: cursor.ready, tag: format!("SELECT {}", cursor.rows) },
+        });
+        session.portals.insert(&name, portal);
+    }
+    Ok(())
+}
