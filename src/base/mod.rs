@@ -2,6 +2,7 @@
 
 pub mod batch;
 pub mod binary;
+pub(crate) mod channel_binding;
 pub mod convert;
 pub mod datetime;
 pub mod features;

@@ -14,7 +14,7 @@ mod auth;
 pub mod http;
 pub mod kv;
 pub mod pg;
-pub(crate) mod tls;
+mod tls;
 
 pub use auth::Security;
 pub use tls::Tls;

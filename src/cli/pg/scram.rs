@@ -1,7 +1,7 @@
 //! The client's side of SCRAM-SHA-256. Over TLS it is bound to the server's certificate (RFC 5929), so that a server in the middle
 //! cannot relay the exchange.
 
-use crate::server::tls::signature_hash;
+use crate::base::channel_binding::signature_hash;
 use postgres_protocol::authentication::sasl::{ChannelBinding, SCRAM_SHA_256, SCRAM_SHA_256_PLUS, ScramSha256};
 use ring::digest;
 

@@ -1,10 +1,10 @@
-//! Calls of functions and aggregates.
+//! Calls of functions: their names and arguments, and which overload they mean.
 
 use super::{
     Binder, arguments,
     composite::Argument,
     position::Start,
-    scope::{Clause, Scope, nearest},
+    scope::{Scope, nearest},
     share::Shared,
 };
 use crate::{
@@ -16,17 +16,14 @@ use crate::{
     error::{Error, Result},
     sql::{
         expr::{
-            Aggregate, Comparison, Expr, aggregate,
+            Comparison, Expr, aggregate,
             function::{self, Function, Volatility},
             operator,
             registry::{self, Kind},
             resolve::{Failure, Slot, is_unknown},
         },
         names,
-        plan::{
-            SortKey, SubplanKind,
-            expressions::{self, data_type},
-        },
+        plan::{SortKey, SubplanKind, expressions::data_type},
     },
 };
 use sqlparser::{
@@ -34,6 +31,8 @@ use sqlparser::{
     tokenizer::Span,
 };
 use std::borrow::Cow;
+
+pub(super) use super::aggregate_call::placed;
 
 /// Columns from this position on stand for aggregate calls until the grouping of their SELECT is laid out.
 pub(super) const AGGREGATE_BASE: usize = 1 << 32;
@@ -276,21 +275,8 @@ impl Binder<'_> {
             let message = format!("function {name} requires WITHIN GROUP or OVER");
             return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
         }
-        let mut resolved = match function::resolve(name, &types) {
-            Ok(resolved) => resolved,
-            Err(error) => {
-                let error = match nearest(name, function::names().map(|name| (None, name))) {
-                    // There are many functions: with more than one mistake in three letters another one was meant.
-                    Some((_, near))
-                        if !function::exists(name) && 3 * strsim::osa_distance(name, near) <= name.len() =>
-                    {
-                        error.with_hint(format!("Perhaps you meant the function \"{near}\"."))
-                    }
-                    _ => error,
-                };
-                return Err(self.at(error, span));
-            }
-        };
+        let mut resolved =
+            function::resolve(name, &types).map_err(|error| self.at(with_suggestion(error, name), span))?;
         if matches!(resolved.function, Function::Greatest | Function::Least) {
             self.require_ordering(resolved.result, span)?;
         }
@@ -408,94 +394,6 @@ impl Binder<'_> {
         operator::comparison("=", left, right).map_err(|error| self.at(error, span))
     }
 
-    /// Binds an aggregate call by `bind`, and gives the column that stands for it.
-    pub(super) fn within_aggregate(
-        &mut self,
-        name: &str,
-        scope: Scope<'_>,
-        span: Span,
-        bind: impl FnOnce(&mut Self) -> Result<Aggregate>,
-    ) -> Result<Expr> {
-        // While the arguments are bound there is no list to put aggregates in, and columns read are not "outside".
-        let calls = self.aggregates.take();
-        let read = std::mem::take(&mut self.read);
-        let named = self.named_around();
-        let bound = bind(self);
-        self.read = read;
-        self.aggregates = calls;
-        let aggregate = bound?;
-        if let Some(depth) = self.owner_around(&aggregate) {
-            return self.aggregate_around(depth, aggregate, named[depth], name, span);
-        }
-        placed(&mut self.aggregates, scope.clause, aggregate).ok_or_else(|| self.misplaced(scope.clause, span))
-    }
-
-    /// For an aggregate call where there can be none.
-    pub(super) fn misplaced(&self, clause: Clause, span: Span) -> Error {
-        let message = match allows_aggregates(clause) || clause == Clause::Filter {
-            true => "aggregate function calls cannot be nested".to_owned(),
-            false => format!("aggregate functions are not allowed in {}", clause.name()),
-        };
-        self.error(SqlState::GROUPING_ERROR, message, span)
-    }
-
-    /// The aggregate of a call with OVER, which is not one of its SELECT's.
-    pub(super) fn plain_aggregate(
-        &mut self,
-        call: &ast::Function,
-        name: &str,
-        scope: Scope<'_>,
-        span: Span,
-    ) -> Result<Aggregate> {
-        self.aggregate_of(name, &self.call_parts(call)?, scope, span)
-    }
-
-    fn aggregate_of(&mut self, name: &str, call: &CallParts<'_>, scope: Scope<'_>, span: Span) -> Result<Aggregate> {
-        let CallParts { ref arguments, ref names, variadic, star, distinct, ref order_by, filter } = *call;
-        if variadic || names.iter().any(Option::is_some) {
-            return Err(self.unsupported("a named or VARIADIC argument of an aggregate", span));
-        }
-        if name == "count" && arguments.is_empty() && !star {
-            let message = "count(*) must be used to call a parameterless aggregate function";
-            return Err(self.error(SqlState::WRONG_OBJECT_TYPE, message, span));
-        }
-        let mut keys = order_by.iter().map(|key| self.sort_key_of(key, scope)).collect::<Result<Vec<_>>>()?;
-        let trees = call.trees();
-        let bound = trees.iter().map(|tree| self.expression(tree, scope)).collect::<Result<Vec<_>>>()?;
-        let types: Vec<DataType> = bound.iter().map(data_type).collect();
-        let resolved = aggregate::resolve(name, &types).map_err(|error| self.at(error, span))?;
-        let mut is_argument: Vec<bool> =
-            keys.iter().map(|key| bound.iter().any(|one| one.is_same(&key.expression))).collect();
-        let mut arguments = Vec::with_capacity(bound.len());
-        for ((argument, tree), &to) in bound.into_iter().zip(&trees).zip(&resolved.arguments) {
-            let argument = self.argument(argument, to, tree)?;
-            if distinct {
-                self.require_equality(to, tree.start())?;
-            }
-            is_argument.iter_mut().zip(&keys).for_each(|(found, key)| *found |= argument.is_same(&key.expression));
-            arguments.push(argument);
-        }
-        if distinct && is_argument.contains(&false) {
-            let message = "in an aggregate with DISTINCT, ORDER BY expressions must appear in argument list";
-            return Err(self.error(SqlState::INVALID_COLUMN_REFERENCE, message, span));
-        }
-        let filter = match filter {
-            Some(filter) => Some(self.condition(filter, "FILTER", Scope { clause: Clause::Filter, ..scope })?),
-            None => None,
-        };
-        // PostgreSQL removes duplicates by sorting, and applications rely on that order.
-        if distinct && keys.is_empty() && resolved.function.depends_on_order() {
-            let key =
-                |expression: &Expr| SortKey { expression: expression.clone(), descending: false, nulls_first: false };
-            keys = arguments.iter().map(key).collect();
-        }
-        let data_type = self.derived_type(aggregate_type(resolved.result, &arguments), &arguments)?;
-        if matches!(data_type.kind, TypeKind::Json | TypeKind::Jsonb) && name.starts_with("json") {
-            arguments.extend(as_json(&arguments)?);
-        }
-        Ok(Aggregate { function: resolved.function, arguments, distinct, filter, order_by: keys, data_type })
-    }
-
     /// An ORDER BY key of an aggregate call.
     pub(super) fn sort_key_of(&mut self, key: &ast::OrderByExpr, scope: Scope<'_>) -> Result<SortKey> {
         // `sort_options` takes care of the others.
@@ -532,6 +430,16 @@ impl Binder<'_> {
     }
 }
 
+fn with_suggestion(error: Error, name: &str) -> Error {
+    match nearest(name, function::names().map(|name| (None, name))) {
+        // There are many functions: with more than one mistake in three letters another one was meant.
+        Some((_, near)) if !function::exists(name) && 3 * strsim::osa_distance(name, near) <= name.len() => {
+            error.with_hint(format!("Perhaps you meant the function \"{near}\"."))
+        }
+        _ => error,
+    }
+}
+
 /// Whether a name may mean a built-in function. Dumps name the functions of an extension with the schema that it was created in.
 fn is_built_in(schema: Option<&str>, name: &str) -> bool {
     match schema {
@@ -554,23 +462,6 @@ fn result_type(function: Function, declared: DataType, arguments: &[Expr]) -> Da
     if columns.len() > 1 { DataType::record(columns.iter().map(field).collect()) } else { declared }
 }
 
-/// What the JSON aggregates add up: the text of the key, if there is one, and the value as JSON.
-fn as_json(arguments: &[Expr]) -> Result<Vec<Expr>> {
-    let call = |function, argument: &Expr, kind| Expr::Call {
-        function,
-        arguments: vec![argument.clone()],
-        data_type: DataType::of(kind),
-    };
-    let Some((value, keys)) = arguments.split_last() else { return Ok(Vec::new()) };
-    let (key_text, to_json) =
-        (registry::find_internal("json_key")?, function::resolve("to_json", &[value.data_type()])?);
-    Ok(keys
-        .iter()
-        .map(|key| call(key_text, key, TypeKind::Text))
-        .chain([call(to_json.function, value, TypeKind::Json)])
-        .collect())
-}
-
 /// Whether the first argument alone says of which type the array is. Other array functions take text if nothing says so.
 fn needs_array_type(function: Function) -> bool {
     use Function as F;
@@ -586,27 +477,4 @@ fn needs_array_type(function: Function) -> bool {
             | F::ArrayFill
             | F::TrimArray
     ) || function.entry().is_some_and(|entry| entry.signature.arguments.first() == Some(&Slot::AnyArray))
-}
-
-fn allows_aggregates(clause: Clause) -> bool {
-    matches!(clause, Clause::Select | Clause::Having | Clause::OrderBy)
-}
-
-/// The column that stands for an aggregate call, which joins the calls of its SELECT; `None` if there can be none.
-pub(super) fn placed(calls: &mut Option<Vec<Aggregate>>, clause: Clause, aggregate: Aggregate) -> Option<Expr> {
-    let calls = calls.as_mut().filter(|_| allows_aggregates(clause))?;
-    let data_type = aggregate.data_type;
-    let place = calls.iter().position(|other| other.is_same(&aggregate)).unwrap_or_else(|| {
-        calls.push(aggregate);
-        calls.len() - 1
-    });
-    Some(expressions::column(AGGREGATE_BASE + place, data_type))
-}
-
-/// Aggregates without a type of their own (min of an array) keep their argument's.
-fn aggregate_type(result: DataType, arguments: &[Expr]) -> DataType {
-    match arguments.first() {
-        Some(argument) if result.kind == TypeKind::Unknown => DataType { modifier: -1, ..data_type(argument) },
-        _ => result,
-    }
 }

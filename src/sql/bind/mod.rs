@@ -11,6 +11,7 @@
 //! [`expression`], types and casts in [`coerce`].
 
 mod aggregate;
+pub(crate) mod aggregate_call;
 mod alter;
 pub(crate) mod arguments;
 pub(crate) mod assignment;

@@ -121,7 +121,7 @@ impl<'a> Parser<'a> {
         self.rest.trim_start().strip_prefix(symbol).inspect(|rest| self.rest = rest).is_some()
     }
 
-    fn expect(&mut self, symbol: &str) -> Result<()> {
+    fn require(&mut self, symbol: &str) -> Result<()> {
         if self.symbol(symbol) { Ok(()) } else { Err(self.error()) }
     }
 
@@ -296,9 +296,9 @@ impl Parser<'_> {
     }
 
     fn parenthesized(&mut self) -> Result<Node> {
-        self.expect("(")?;
+        self.require("(")?;
         let inner = self.disjunction()?;
-        self.expect(")").map(|()| inner)
+        self.require(")").map(|()| inner)
     }
 
     fn step(&mut self) -> Result<Option<Step>> {
@@ -310,7 +310,7 @@ impl Parser<'_> {
         }
         if self.symbol("[") {
             let step = if self.symbol("*") { Step::AnyElement } else { self.subscripts()? };
-            return self.expect("]").map(|()| Some(step));
+            return self.require("]").map(|()| Some(step));
         }
         if !self.symbol(".") {
             return Ok(None);
@@ -346,7 +346,7 @@ impl Parser<'_> {
         }
         let first = self.level()?;
         let last = if self.word("to") { self.level()? } else { first };
-        self.expect("}").map(|()| Step::Descendants(first, last))
+        self.require("}").map(|()| Step::Descendants(first, last))
     }
 
     fn level(&mut self) -> Result<Option<usize>> {
@@ -369,6 +369,6 @@ impl Parser<'_> {
             }
             _ => return Err(self.error()),
         };
-        self.expect(")").map(|()| method)
+        self.require(")").map(|()| method)
     }
 }
