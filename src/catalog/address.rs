@@ -1,7 +1,10 @@
 //! How one object of the catalog names another that it depends on.
 
 use super::FIRST_USER_OID;
-use crate::base::{ids::ColumnId, types::DataType};
+use crate::base::{
+    ids::ColumnId,
+    types::{DataType, TypeKind},
+};
 use serde::{Deserialize, Serialize};
 
 /// An object of any kind, or a column of a relation.
@@ -57,9 +60,9 @@ impl Dependency {
         Dependency { on, kind: DependencyKind::Internal }
     }
 
-    /// A normal dependency on a type, or on the element type of an array. `None` for a built-in type.
+    /// A normal dependency on a type, or on the element type of an array. `None` for a built-in type that no extension provides.
     pub fn on_type(data_type: DataType) -> Option<Dependency> {
         let oid = data_type.element().oid();
-        (oid >= FIRST_USER_OID).then(|| Dependency::normal(oid))
+        (oid >= FIRST_USER_OID || data_type.kind == TypeKind::Citext).then(|| Dependency::normal(oid))
     }
 }

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::base::{
     ids::{ColumnId, DatabaseId, SchemaId, TableId},
-    types::user_array_oid,
+    types::{TypeKind, user_array_oid},
 };
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -155,6 +155,11 @@ impl Catalog {
     pub fn type_oid_named(&self, schema: SchemaId, name: &str) -> Option<u32> {
         match self.relation(schema, name) {
             Some(Relation::Table(TableId(oid)) | Relation::View(oid)) => Some(oid),
+            _ if name == TypeKind::Citext.name()
+                && self.objects.names.get(&(schema, name.to_owned())).any(|oid| self.extension(oid).is_some()) =>
+            {
+                Some(TypeKind::Citext.oid())
+            }
             _ => self.type_named(schema, name).map(|found| found.oid),
         }
     }

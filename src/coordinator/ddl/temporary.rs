@@ -39,7 +39,7 @@ pub(super) async fn create_table_apart(execution: &mut Execution<'_>, plan: &Cac
     end_apart(connection, outer, created).await.map(Some)
 }
 
-/// Sets the session's transaction aside for one that has locked the catalog. It does not wait long, since a deadlock between the
+/// Suspends the session's transaction for one that has locked the catalog, and returns it. It does not wait long, since a deadlock between the
 /// holder of the lock and the session's transaction would not be noticed.
 async fn begin_apart(connection: &mut Connection) -> Result<Option<SessionTransaction>> {
     connection.begin_statement();

@@ -94,8 +94,8 @@ impl Temporary {
 
     /// After the statements from this one on were rolled back: drops the tables that they created.
     pub async fn undo_since(&mut self, kv: &Kv, statement: u32) {
-        let kept = self.unconfirmed.partition_point(|(by, _)| *by < statement);
-        self.abandoned.extend(self.unconfirmed.drain(kept..).map(|(_, table)| table));
+        let earlier = self.unconfirmed.partition_point(|(by, _)| *by < statement);
+        self.abandoned.extend(self.unconfirmed.drain(earlier..).map(|(_, table)| table));
         if self.has_abandoned() {
             // Boxed: every rollback would have to have room for a commit.
             Box::pin(self.drop_abandoned(kv)).await;

@@ -209,7 +209,7 @@ fn simple(query: &ast::Query) -> std::result::Result<Simple<'_>, &'static str> {
     let select = match &*query.body {
         ast::SetExpr::Select(select) => select,
         ast::SetExpr::Query(inner) => return simple(inner),
-        ast::SetExpr::SetOperation { .. } => {
+        ast::SetExpr::SetOperation { left: _, op: _, set_quantifier: _, right: _ } => {
             return Err("Views containing UNION, INTERSECT, or EXCEPT are not automatically updatable.");
         }
         _ => return Err(NOT_ONE_TABLE),
@@ -223,20 +223,19 @@ fn simple(query: &ast::Query) -> std::result::Result<Simple<'_>, &'static str> {
     if select.having.is_some() {
         return Err("Views containing HAVING are not automatically updatable.");
     }
-    match select.from.as_slice() {
-        [
-            ast::TableWithJoins {
-                relation: ast::TableFactor::Table { name, alias, args: None, sample: None, .. },
-                joins,
-            },
-        ] if joins.is_empty() => Ok(Simple {
-            items: &select.projection,
-            relation: name,
-            alias: alias.as_ref(),
-            selection: select.selection.as_ref(),
-        }),
-        _ => Err(NOT_ONE_TABLE),
-    }
+    let [ast::TableWithJoins { relation, joins }] = select.from.as_slice() else { return Err(NOT_ONE_TABLE) };
+    // The binder has refused the other fields when the view was created.
+    #[rustfmt::skip]
+    let ast::TableFactor::Table {
+        name, alias, args: None, sample: None, with_hints: _, version: _, with_ordinality: _, partitions: _, json_path: _, index_hints: _,
+    } = relation else { return Err(NOT_ONE_TABLE) };
+    let simple = Simple {
+        items: &select.projection,
+        relation: name,
+        alias: alias.as_ref(),
+        selection: select.selection.as_ref(),
+    };
+    if joins.is_empty() { Ok(simple) } else { Err(NOT_ONE_TABLE) }
 }
 
 fn not_updatable(view: &View, privileges: Privileges, reason: &str) -> Error {

@@ -6,6 +6,7 @@ use crate::{
         fiber,
         ids::{ColumnId, SchemaId, TableId},
         sqlstate::SqlState,
+        types::TypeKind,
     },
     catalog::{Address, Catalog, DependencyKind, Edge, Node, Object, Table, TypeDefinition},
     error::{Error, Result},
@@ -130,6 +131,17 @@ fn edges_to(catalog: &Catalog, node: Node) -> Vec<Edge> {
             members
                 .map(|it| Edge { from: Node::Object(it), on: Address::of(oid), kind: DependencyKind::Normal })
                 .collect()
+        }
+        Node::Object(oid) if catalog.extension(oid).is_some_and(|it| it.name == TypeKind::Citext.name()) => {
+            // Its type has the same OID in every database.
+            let database = |oid: u32| catalog.schema(catalog.schema_and_name(oid)?.0).map(|schema| schema.database);
+            let mut edges = catalog.dependents(Address::of(TypeKind::Citext.oid()));
+            edges.retain(|edge| match (holder(catalog, edge.from), edge.from) {
+                (Some(user), _) | (None, Node::Object(user)) => database(user) == database(oid),
+                (None, _) => false,
+            });
+            edges.extend(catalog.dependents(Address::of(oid)));
+            edges
         }
         Node::Object(oid) => {
             // Foreign keys are found through the columns, but a `regclass` constant names an index alone.

@@ -5,16 +5,14 @@ use super::{keywords, scan::Scanner, source::Source};
 use crate::{base::sqlstate::SqlState, error::Error};
 use std::{collections::VecDeque, ops::Range};
 
-const IN_THE_CLIENT: &str = "Run the statements one by one, with loops and conditions in the client.";
 const NOT_NEEDED: &str = "Leave it out: what it takes care of is done without being asked.";
 const NO_OBJECTS: &str = "There are no objects of this kind; leave the statement out.";
 const NO_PREPARED: &str = "Transactions end within their session; use COMMIT or ROLLBACK.";
-const NO_SEQUENCES: &str = "Give the column its values, or use uuid DEFAULT gen_random_uuid().";
 const LEAVE_OUT: &str = "Leave it out.";
 
 /// What CREATE, ALTER and DROP work on, and what to do instead.
 const OBJECTS: &[(&str, &str)] = &[
-    ("procedure|function|routine|trigger|event trigger|rule", IN_THE_CLIENT),
+    ("event trigger|rule", "Use a view, or a trigger on a table."),
     ("policy", "Privileges are granted on whole tables."),
     ("statistics", "ANALYZE gathers what is known of columns one by one."),
     ("tablespace", "Choose the folders with --data-dir and --wal-dir."),
@@ -28,7 +26,6 @@ const MODIFIERS: &str = "or|replace|global|local|temp|temporary|unlogged|recursi
 
 /// How other statements begin.
 const STATEMENTS: &[(&str, &str)] = &[
-    ("do|call", IN_THE_CLIENT),
     ("cluster|checkpoint|load", NOT_NEEDED),
     ("import foreign schema|security label|create default conversion", NO_OBJECTS),
     ("alter database", "It takes RENAME TO, OWNER TO, SET and RESET."),
@@ -37,20 +34,11 @@ const STATEMENTS: &[(&str, &str)] = &[
 
 /// Clauses, with the first word of the statements that have them (empty: any). They count only at the place of the error.
 const CLAUSES: &[(&str, &str, &str)] = &[
-    ("", "rows from", "Join the functions in FROM."),
-    ("", "search depth first|search breadth first|) cycle", LEAVE_OUT),
     ("", "using index tablespace|no inherit", LEAVE_OUT),
     ("create", "tablespace|without oids|using heap", LEAVE_OUT),
-    ("create", "with (", "Write each option as name = value. Storage parameters have no effect."),
-    ("alter", "collate", "Leave it out: the only collation is \"C\"."),
-    (
-        "alter",
-        "add generated|set generated|drop identity|drop expression|restart|set increment|set start|set cache",
-        NO_SEQUENCES,
-    ),
-    ("alter", "set statistics|set storage|set compression|set tablespace|set access method|set without", LEAVE_OUT),
-    ("alter", "set (|reset (|cluster on|inherit|not of|attach partition|detach partition", LEAVE_OUT),
-    ("alter", "alter constraint|depends on extension|all in tablespace", LEAVE_OUT),
+    ("alter", "set tablespace|set access method|set without", LEAVE_OUT),
+    ("alter", "cluster on|inherit|not of|attach partition|detach partition", LEAVE_OUT),
+    ("alter", "depends on extension|all in tablespace", LEAVE_OUT),
 ];
 
 /// Lexemes that are looked at from the start of a statement, and on each side of an error.
