@@ -167,9 +167,9 @@ mod tests {
     #[test]
     fn row_modes_conflict_as_in_postgresql() {
         let table = RowLockMode::ALL.map(|held| {
-            let mark = |wanted: RowLockMode| if LockMode::from(held).conflicts_with(wanted.into()) { 'X' } else { '.' };
+            let mark = |wanted: RowLockMode| if LockMode::from(held).conflicts_with(wanted.into()) { '#' } else { '.' };
             String::from_iter(RowLockMode::ALL.map(mark))
         });
-        assert_eq!(table, ["...X", "..XX", ".XXX", "XXXX"]);
+        assert_eq!(table, ["...#", "..##", ".###", "####"]);
     }
 }

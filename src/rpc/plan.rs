@@ -2,7 +2,9 @@
 
 use crate::{
     base::{
-        ids::{TabletId, TransactionId},
+        fiber,
+        ids::{StorageId, TabletId, TransactionId},
+        key,
         position::Intervals,
         time::Timestamp,
         write::Write,
@@ -11,7 +13,7 @@ use crate::{
     sql::{
         execute::Measurements,
         expr::{Context, Expr, SettingChange},
-        plan::Node,
+        plan::{Node, table_of},
     },
     txn::{ReadView, TableUse},
 };
@@ -99,4 +101,41 @@ pub enum Reread {
     Key(Vec<u8>),
     /// What the scans of a fragment read on the shard.
     Scans { plan: Arc<Node>, context: Arc<Context> },
+}
+
+impl Reread {
+    /// The storages that it reads.
+    pub fn storages(&self) -> Vec<StorageId> {
+        let mut storages = Vec::new();
+        match self {
+            Reread::Key(key) => storages.extend(key::split(key).map(|(storage, ..)| storage)),
+            Reread::Scans { plan, .. } => each_node(plan, &mut |node| {
+                if let Node::Scan(scan) = node {
+                    storages.push(scan.table.storage);
+                }
+            }),
+        }
+        storages
+    }
+
+    /// What its fragment has had other tablets read, each with the table.
+    pub fn brought(&self) -> Vec<(Arc<Table>, Reread)> {
+        let mut brought = Vec::new();
+        if let Reread::Scans { plan, context } = self {
+            each_node(plan, &mut |node| {
+                if let Node::Gather(gather) = node
+                    && let Some(table) = table_of(&gather.input)
+                {
+                    brought
+                        .push((table.clone(), Reread::Scans { plan: gather.input.clone(), context: context.clone() }));
+                }
+            });
+        }
+        brought
+    }
+}
+
+fn each_node(node: &Node, visit: &mut impl FnMut(&Node)) {
+    visit(node);
+    fiber::recurse(|| node.inputs().into_iter().for_each(|input| each_node(input, visit)));
 }

@@ -47,11 +47,11 @@ impl Pair<'_> {
         taken.inspect_err(|error| assert_eq!(code(error), "55P03", "{held}, {wanted}: {error:?}")).is_err()
     }
 
-    /// For each held mode, an X for each wanted one that conflicts with it.
+    /// For each held mode, a # for each wanted one that conflicts with it.
     fn table_of(&mut self, modes: &[&str], statement: fn(&str) -> String) -> Vec<String> {
         let mut row = |held: &&str| {
             let mut conflicts = |wanted| self.conflicts(&statement(held), &format!("{} NOWAIT", statement(wanted)));
-            modes.iter().map(|wanted| if conflicts(wanted) { 'X' } else { '.' }).collect()
+            modes.iter().map(|wanted| if conflicts(wanted) { '#' } else { '.' }).collect()
         };
         modes.iter().map(&mut row).collect()
     }
@@ -68,7 +68,7 @@ fn assert_one_deadlock(results: [Result<(), Error>; 2]) {
 fn row_locks(mut pair: Pair<'_>) {
     let modes = ["KEY SHARE", "SHARE", "NO KEY UPDATE", "UPDATE"];
     let table = pair.table_of(&modes, |mode| format!("SELECT * FROM t WHERE k = 1 FOR {mode}"));
-    assert_eq!(table, ["...X", "..XX", ".XXX", "XXXX"]);
+    assert_eq!(table, ["...#", "..##", ".###", "####"]);
     let (key_share, any) = ("SELECT * FROM t WHERE k = 1 FOR KEY SHARE NOWAIT", "SELECT * FROM t FOR SHARE NOWAIT");
     assert!(!pair.conflicts("UPDATE t SET v = 1 WHERE k = 1", key_share));
     assert!(pair.conflicts("UPDATE t SET v = 1 WHERE k = 1; DELETE FROM t WHERE k = 1", key_share));
@@ -102,7 +102,7 @@ fn job_queue(mut pair: Pair<'_>) {
 fn table_locks(mut pair: Pair<'_>) {
     let modes = ["ACCESS SHARE", "ROW EXCLUSIVE", "SHARE", "SHARE ROW EXCLUSIVE", "ACCESS EXCLUSIVE"];
     let table = pair.table_of(&modes, |mode| format!("LOCK t IN {mode} MODE"));
-    assert_eq!(table, ["....X", "..XXX", ".X.XX", ".XXXX", "XXXXX"]);
+    assert_eq!(table, ["....#", "..###", ".#.##", ".####", "#####"]);
     assert!(pair.conflicts("UPDATE t SET v = 1 WHERE k = 1", "LOCK t IN SHARE MODE NOWAIT"));
     assert!(!pair.conflicts("SAVEPOINT s; LOCK t; ROLLBACK TO s", "LOCK t NOWAIT"));
     // Two writers that both want to keep the other out.

@@ -50,22 +50,14 @@ pub(super) async fn run_utility(
             set_modes(session, "transaction", *modes)?;
         }
         Utility::SetSessionCharacteristics(modes) => set_modes(session, "default_transaction", *modes)?,
-        Utility::Set { local: true, .. } => {
-            warn_outside_block(session, "SET LOCAL");
-            Box::pin(nestable::run(&mut session.execution(), utility)).await?;
-        }
-        Utility::Lock { .. } if !is_in_block(session) => session.connection.in_block("LOCK TABLE")?,
         Utility::Set { .. }
         | Utility::Reset(_)
         | Utility::Lock { .. }
         | Utility::Listen(_)
         | Utility::Unlisten(_)
         | Utility::Notify { .. }
-        | Utility::DiscardSequences => _ = Box::pin(nestable::run(&mut session.execution(), utility)).await?,
-        Utility::SetConstraints { names, deferred } => {
-            warn_outside_block(session, "SET CONSTRAINTS");
-            Box::pin(crate::coordinator::dml::set_constraints(&mut session.execution(), names, *deferred)).await?;
-        }
+        | Utility::SetConstraints { .. }
+        | Utility::DiscardSequences => Box::pin(run_nestable(session, utility)).await?,
         Utility::Show(name) => return show(session, name.as_deref(), prepared),
         Utility::ShowListing(listing) => return show_listing(session, listing, prepared),
         Utility::Copy(copy) => return session.begin_copy(copy, values).await,
@@ -105,6 +97,20 @@ pub(super) async fn run_utility(
     }
     session.finish_command().await?;
     done(tag_of(utility))
+}
+
+/// The statements that functions can run too. From a client, some belong in a transaction block.
+async fn run_nestable(session: &mut Session, utility: &Utility) -> Result<()> {
+    match utility {
+        Utility::Set { local: true, .. } => warn_outside_block(session, "SET LOCAL"),
+        Utility::Lock { .. } if !is_in_block(session) => session.connection.in_block("LOCK TABLE")?,
+        Utility::SetConstraints { names, deferred } => {
+            warn_outside_block(session, "SET CONSTRAINTS");
+            return crate::coordinator::dml::set_constraints(&mut session.execution(), names, *deferred).await;
+        }
+        _ => {}
+    }
+    nestable::run(&mut session.execution(), utility).await.map(drop)
 }
 
 fn deallocate(session: &mut Session, name: &str) -> Result<()> {

@@ -15,13 +15,11 @@ use crate::{
     base::{
         features::Feature,
         ids::{KeyspaceId, StorageId, TabletId},
-        key,
         sqlstate::SqlState,
     },
     catalog::{Catalog, Table},
     error::{Effect, Error, Result},
     rpc::{Reread, calls},
-    sql::plan::{Node, table_of},
 };
 use futures_lite::future;
 use std::{
@@ -63,14 +61,7 @@ impl Recorder {
         if recorded.reads.len() < READS_MAX {
             return recorded.reads.push((tablet, read));
         }
-        match read {
-            Reread::Key(key) => recorded.whole.extend(key::split(&key).map(|(storage, ..)| storage)),
-            Reread::Scans { plan, .. } => each_node(&plan, &mut |node| {
-                if let Node::Scan(scan) = node {
-                    recorded.whole.insert(scan.table.storage);
-                }
-            }),
-        }
+        recorded.whole.extend(read.storages());
     }
 
     /// For a read that cannot be repeated: all tables of the running statement count as read in full.
@@ -99,11 +90,6 @@ impl Recorder {
     pub(super) fn has_reads(&self) -> bool {
         self.len() > 0 || self.0.as_ref().is_some_and(|recorded| !recorded.borrow().whole.is_empty())
     }
-}
-
-fn each_node(node: &Node, visit: &mut impl FnMut(&Node)) {
-    visit(node);
-    crate::base::fiber::recurse(|| node.inputs().into_iter().for_each(|input| each_node(input, visit)));
 }
 
 /// Steps 1 and 2, if the transaction needs them, after its last write. After an error the caller rolls the transaction back.
@@ -152,19 +138,9 @@ fn by_tablet(recorded: Recorded, catalog: &Catalog) -> Result<Checks> {
     let is_checked = |table: &Table| !table.is_multi() && !recorded.whole.contains(&table.storage);
     let mut checks = Checks::new();
     for (tablet, read) in &recorded.reads {
-        if let Reread::Scans { plan, context } = read {
-            // Rows that the fragment had brought from other tablets.
-            each_node(plan, &mut |node| {
-                let Node::Gather(gather) = node else { return };
-                for tablet in table_of(&gather.input)
-                    .filter(|it| is_checked(it))
-                    .into_iter()
-                    .flat_map(|it| tablets_of(it.keyspace))
-                {
-                    let read = Reread::Scans { plan: gather.input.clone(), context: context.clone() };
-                    add_once(&mut checks.entry(tablet).or_default().0, read);
-                }
-            });
+        for (table, brought) in read.brought().into_iter().filter(|(table, _)| is_checked(table)) {
+            tablets_of(table.keyspace)
+                .for_each(|other| add_once(&mut checks.entry(other).or_default().0, brought.clone()));
         }
         checks.entry(*tablet).or_default().0.push(read.clone());
     }

@@ -11,12 +11,12 @@ use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
     coordinator::{Coordinator, Principal},
     error::{Error, Result},
-    kv::Inbox,
     server::{Tls, auth::Authenticator},
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
 
 pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Notice, Started, Startup};
+pub use crate::kv::Inbox;
 
 /// A prepared statement, as far as the door must know it.
 pub(super) trait Description {

@@ -8,7 +8,7 @@
 //! the end of that transaction is already known; every error is told to the session exactly once (`Backend::fail`).
 
 use super::{
-    backend::{Backend, Fetch, Field, IdleLimit, Started, Watcher},
+    backend::{Backend, Fetch, Field, IdleLimit, Inbox, Started, Watcher},
     connection::{Connection, Failure},
     input::Frame,
     message::{self, Format, tag},
@@ -17,7 +17,6 @@ use super::{
 use crate::{
     base::{batch::Batch, sqlstate::SqlState},
     error::Error,
-    kv::Inbox,
 };
 use futures_lite::{
     AsyncRead, AsyncWrite,

@@ -3,7 +3,7 @@
 //! A query is first bound without its clause. Then the keys of the rows to lock are carried from the scans to the top of the plan,
 //! where a filter locks each row that comes out. If a row has changed since the snapshot, the whole statement runs again.
 
-use super::{Binder, Query, scope::Namespace};
+use super::{Binder, Query, clauses::Factor, scope::Namespace};
 use crate::{
     base::{
         fiber,
@@ -153,15 +153,13 @@ impl Binder<'_> {
     /// Collects the names under which FROM reads WITH queries, whose rows a clause does not lock.
     fn find_with_queries(&self, item: &ast::TableWithJoins, found: &mut Vec<String>) {
         for factor in std::iter::once(&item.relation).chain(item.joins.iter().map(|join| &join.relation)) {
-            match factor {
-                ast::TableFactor::Table { name, alias, args: None, .. } => {
+            match self.factor_clauses(factor) {
+                Ok((Factor::Table(name, _), alias)) => {
                     let name =
                         self.name(name).ok().filter(|it| it.schema.is_none() && self.with.find(&it.name).is_some());
-                    found.extend(name.map(|name| alias.as_ref().map_or(name.name, |alias| names::fold(&alias.name))));
+                    found.extend(name.map(|name| alias.map_or(name.name, |alias| names::fold(alias.name))));
                 }
-                ast::TableFactor::NestedJoin { table_with_joins, .. } => {
-                    fiber::recurse(|| self.find_with_queries(table_with_joins, found));
-                }
+                Ok((Factor::Join(joins), _)) => fiber::recurse(|| self.find_with_queries(joins, found)),
                 _ => {}
             }
         }
@@ -315,7 +313,7 @@ fn not_lockable(plan: &Logical, wanted: Wanted<'_>) -> Error {
         Logical::Aggregate { groups, .. } if groups.is_empty() => "aggregate functions",
         Logical::Aggregate { .. } => "GROUP BY clause",
         Logical::Distinct { .. } => "DISTINCT clause",
-        Logical::Sequential { .. } => "window functions",
+        Logical::Sequential { .. } => "window functions or DISTINCT ON",
         _ => "UNION/INTERSECT/EXCEPT",
     };
     let mode = if let Wanted::All(Some((mode, _))) = wanted { mode } else { RowLockMode::Update };
