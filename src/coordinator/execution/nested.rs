@@ -55,14 +55,13 @@ pub fn row_of(batch: &Batch, row: usize) -> Vec<Value> {
     batch.columns.iter().map(|column| column.value(row)).collect()
 }
 
-/// One firing of a trigger. Rows have the values of `columns`; a statement trigger has none.
+/// One firing of a trigger. Rows have the values of the live columns; a statement trigger has none.
 pub struct TriggerCall<'a> {
     pub trigger: &'a Trigger,
     /// The oid, schema and name of the table or view.
     pub relation: u32,
     pub schema: SchemaId,
     pub name: &'a str,
-    pub columns: &'a [(String, DataType)],
     pub event: TriggerEvent,
     pub old: Option<Vec<Value>>,
     pub new: Option<Vec<Value>>,
@@ -76,16 +75,7 @@ impl<'a> TriggerCall<'a> {
         event: TriggerEvent,
         (old, new): (Option<Vec<Value>>, Option<Vec<Value>>),
     ) -> Self {
-        TriggerCall {
-            trigger,
-            relation: table.id.0,
-            schema: table.schema,
-            name: &table.name,
-            columns: &[],
-            event,
-            old,
-            new,
-        }
+        TriggerCall { trigger, relation: table.id.0, schema: table.schema, name: &table.name, event, old, new }
     }
 }
 

@@ -38,7 +38,10 @@ use crate::{
     error::{Error, Result},
     sql::{
         execute::memory::Held,
-        expr::{Context, convert::to_text},
+        expr::{
+            Context,
+            convert::{convert, to_text},
+        },
         parse::{Parsed, Script},
         plan::Field,
     },
@@ -356,7 +359,7 @@ impl Session {
     }
 
     /// Makes a portal of a statement and values for its parameters. A query sees what was written before this call.
-    pub async fn bind(&mut self, portal: &str, statement: &str, values: Vec<Value>) -> Result<()> {
+    pub async fn bind(&mut self, portal: &str, statement: &str, mut values: Vec<Value>) -> Result<()> {
         let prepared = self.statement(statement).await?;
         self.check_not_failed(prepared.parsed())?;
         if values.len() != prepared.parameters().len() {
@@ -366,6 +369,12 @@ impl Session {
                 prepared.parameters().len()
             );
             return Err(Error::new(SqlState::PROTOCOL_VIOLATION, message));
+        }
+        for (value, &to) in values.iter_mut().zip(prepared.parameters()) {
+            // Only the session can tell which object a name means.
+            if to.kind.is_object_name() && value.as_text().is_some() {
+                *value = convert(value, DataType::of(TypeKind::Text), to, true, &Context::of(self.connection.facts()))?;
+            }
         }
         if !portal.is_empty() && self.portals.get(portal).is_some() {
             let message = format!("cursor \"{portal}\" already exists");

@@ -21,7 +21,7 @@ impl Parser<'_> {
             return Ok(None);
         }
         let label = self.name()?;
-        self.expect(">>").map(|()| Some(label))
+        self.require(">>").map(|()| Some(label))
     }
 
     /// The label that may follow END.
@@ -45,7 +45,7 @@ impl Parser<'_> {
                 }
             }
         }
-        self.expect("begin")?;
+        self.require("begin")?;
         self.enclosing.push((label.clone(), false));
         let body = self.steps(&["end", "exception"])?;
         let (mut handlers, error_slot) = (Vec::new(), self.variables.len());
@@ -57,7 +57,7 @@ impl Parser<'_> {
                 handlers.push(self.handler()?);
             }
         }
-        self.expect("end")?;
+        self.require("end")?;
         self.end_label(&label)?;
         self.enclosing.pop();
         self.scope.truncate(outer);
@@ -74,19 +74,19 @@ impl Parser<'_> {
         let mut steps = Vec::new();
         while !ends.contains(&self.peek(0)) {
             steps.push(Step { line: self.line(), action: fiber::recurse(|| self.action())? });
-            self.expect(";")?;
+            self.require(";")?;
         }
         self.depth -= 1;
         Ok(steps)
     }
 
     fn handler(&mut self) -> Result<Handler> {
-        self.expect("when")?;
+        self.require("when")?;
         let mut conditions = Vec::new();
         while conditions.is_empty() || self.accept("or") {
             conditions.push(if self.accept("others") { None } else { Some(self.condition()?.0) });
         }
-        self.expect("then")?;
+        self.require("then")?;
         Ok(Handler { conditions, body: self.steps(&["when", "end"])? })
     }
 
@@ -113,7 +113,7 @@ impl Parser<'_> {
             let found = self.find(&names).filter(|target| target.fields.is_empty());
             let target = found.ok_or_else(|| Error::new(SqlState::UNDEFINED_OBJECT, message()))?;
             self.scope.push((VariableName { label: label.clone(), name }, target.slot));
-            return self.expect(";").map(|()| None);
+            return self.require(";").map(|()| None);
         }
         let mut variable = Variable { name, ..Variable::default() };
         self.scroll_option();
@@ -122,7 +122,7 @@ impl Parser<'_> {
         } else {
             self.typed_variable(&mut variable)?;
         }
-        self.expect(";")?;
+        self.require(";")?;
         Ok(Some(self.declare(label, variable)))
     }
 
@@ -140,7 +140,7 @@ impl Parser<'_> {
         }
         variable.is_not_null = self.accept("not");
         if variable.is_not_null {
-            self.expect("null")?;
+            self.require("null")?;
         }
         if self.accept("default") || self.accept(":=") || self.accept("=") {
             variable.default = Some(self.expression(&[])?);
@@ -159,10 +159,10 @@ impl Parser<'_> {
                 let (name, declared) = (parser.name()?, parser.declared_type(&[",", ")"])?);
                 Ok(parser.declare(&Some(variable.name.clone()), Variable { name, declared, ..Variable::default() }))
             })?;
-            self.expect(")")?;
+            self.require(")")?;
         }
         if !self.accept("is") {
-            self.expect("for")?;
+            self.require("for")?;
         }
         let query = self.until(&[])?;
         variable.cursor = Some((self.sql("", &[query], "")?, arguments));
@@ -179,11 +179,11 @@ impl Parser<'_> {
         self.at = tokens.start;
         let mut parts = self.dotted_name()?;
         let quoted = |parts: &[String]| parts.iter().map(|part| names::quote(part)).collect::<Vec<_>>().join(".");
-        self.expect("%")?;
+        self.require("%")?;
         if self.accept("rowtype") {
             return Ok(Declared::Named(quoted(&parts)));
         }
-        self.expect("type")?;
+        self.require("type")?;
         match (self.find(&parts), parts.pop()) {
             (Some(mut target), _) => Ok(Declared::Like(target.slot, target.fields.pop())),
             (None, Some(column)) if !parts.is_empty() => Ok(Declared::Column(quoted(&parts), column)),

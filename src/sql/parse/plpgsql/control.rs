@@ -12,12 +12,12 @@ impl Parser<'_> {
         let mut branches = Vec::new();
         while branches.is_empty() || self.accept("elsif") || self.accept("elseif") {
             let condition = self.expression(&["then"])?;
-            self.expect("then")?;
+            self.require("then")?;
             branches.push((condition, self.steps(&["elsif", "elseif", "else", "end"])?));
         }
         let otherwise = Some(if self.accept("else") { self.steps(&["end"])? } else { Vec::new() });
-        self.expect("end")?;
-        self.expect("if").map(|()| Action::Choose { operand: None, branches, otherwise })
+        self.require("end")?;
+        self.require("if").map(|()| Action::Choose { operand: None, branches, otherwise })
     }
 
     pub(super) fn case(&mut self) -> Result<Action> {
@@ -27,19 +27,19 @@ impl Parser<'_> {
             operand = Some((self.declare(&None, Variable { name: CASE_OPERAND.into(), ..Variable::default() }), value));
         }
         while branches.is_empty() || self.peek(0) == "when" {
-            self.expect("when")?;
+            self.require("when")?;
             let tokens = [self.until(&["then"])?];
             let condition = match operand {
                 Some(_) => self.sql(&format!("SELECT \"{CASE_OPERAND}\" IN ("), &tokens, ")")?,
                 None => self.sql("SELECT ", &tokens, "")?,
             };
-            self.expect("then")?;
+            self.require("then")?;
             branches.push((condition, self.steps(&["when", "else", "end"])?));
         }
         let otherwise = self.accept("else").then(|| self.steps(&["end"])).transpose()?;
         self.scope.truncate(outer);
-        self.expect("end")?;
-        self.expect("case").map(|()| Action::Choose { operand, branches, otherwise })
+        self.require("end")?;
+        self.require("case").map(|()| Action::Choose { operand, branches, otherwise })
     }
 
     pub(super) fn repetition(&mut self, label: Option<String>) -> Result<Action> {
@@ -53,13 +53,13 @@ impl Parser<'_> {
         } else {
             LoopKind::Always
         };
-        self.expect("loop")?;
+        self.require("loop")?;
         self.enclosing.push((label.clone(), true));
         let body = self.steps(&["end"])?;
         self.enclosing.pop();
         self.scope.truncate(outer);
-        self.expect("end")?;
-        self.expect("loop")?;
+        self.require("end")?;
+        self.require("loop")?;
         self.end_label(&label)?;
         Ok(Action::Loop { label, kind: Box::new(kind), body })
     }
@@ -85,7 +85,7 @@ impl Parser<'_> {
         }
         self.at = start;
         let into = self.list(Self::target)?;
-        self.expect("in")?;
+        self.require("in")?;
         Ok(LoopKind::Query { into, rows: self.rows(&["loop"])? })
     }
 
@@ -101,8 +101,8 @@ impl Parser<'_> {
             let Ok(dimensions) = self.peek(0).parse() else { return self.unexpected() };
             (slice, self.at) = (dimensions, self.at + 1);
         }
-        self.expect("in")?;
-        self.expect("array")?;
+        self.require("in")?;
+        self.require("array")?;
         Ok(LoopKind::Elements { into, slice, array: self.expression(&["loop"])? })
     }
 

@@ -120,7 +120,7 @@ impl Parser<'_> {
         }
         let found = self.declare(&label, Variable { name: "found".into(), ..Variable::default() });
         while self.accept("#") {
-            self.expect("variable_conflict")?;
+            self.require("variable_conflict")?;
             self.conflict = match self.peek(0) {
                 "error" => Conflict::Error,
                 "use_variable" => Conflict::UseVariable,
@@ -159,7 +159,7 @@ impl Parser<'_> {
         found
     }
 
-    fn expect(&mut self, word: &str) -> Result<()> {
+    fn require(&mut self, word: &str) -> Result<()> {
         if self.accept(word) { Ok(()) } else { self.unexpected() }
     }
 

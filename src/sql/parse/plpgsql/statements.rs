@@ -58,7 +58,7 @@ impl Parser<'_> {
                 let has_clause = self.accept("and");
                 let chains = has_clause && !self.accept("no");
                 if has_clause {
-                    self.expect("chain")?;
+                    self.require("chain")?;
                 }
                 Ok(Action::EndTransaction { commits: word == "commit", chains })
             }
@@ -79,7 +79,7 @@ impl Parser<'_> {
             }
         }
         if !self.accept(":=") {
-            self.expect("=")?;
+            self.require("=")?;
         }
         Ok(Action::Assign { target, subscripts, value: self.expression(&[])? })
     }
@@ -119,7 +119,7 @@ impl Parser<'_> {
     fn call(&mut self) -> Result<Action> {
         let (start, mut arguments) = (self.at - 1, Vec::new());
         self.dotted_name()?;
-        self.expect("(")?;
+        self.require("(")?;
         if self.peek(0) != ")" {
             arguments = self.list(|parser| {
                 let name = parser.argument_name()?;
@@ -129,7 +129,7 @@ impl Parser<'_> {
                 parser.until(&[",", ")"]).map(|_| (name, target))
             })?;
         }
-        self.expect(")")?;
+        self.require(")")?;
         let tokens = start..self.at;
         Ok(Action::Call { call: self.sql("", &[tokens], "")?, arguments })
     }
@@ -178,18 +178,18 @@ impl Parser<'_> {
         let (.., item) =
             found.ok_or_else(|| syntax(format!("unrecognized RAISE statement option at or near \"{name}\"")))?;
         if !self.accept(":=") {
-            self.expect("=")?;
+            self.require("=")?;
         }
         Ok((*item, self.expression(&[","])?))
     }
 
     fn diagnostics(&mut self) -> Result<Action> {
         let is_stacked = !self.accept("current") && self.accept("stacked");
-        self.expect("diagnostics")?;
+        self.require("diagnostics")?;
         let item = |parser: &mut Self| {
             let target = parser.target()?;
             if !parser.accept(":=") {
-                parser.expect("=")?;
+                parser.require("=")?;
             }
             let name = parser.name()?;
             let found = match name.as_str() {
@@ -217,7 +217,7 @@ impl Parser<'_> {
             return Ok(Action::Open { cursor, arguments: self.cursor_arguments(cursor)?, rows: None });
         }
         self.scroll_option();
-        self.expect("for")?;
+        self.require("for")?;
         Ok(Action::Open { cursor, arguments: Vec::new(), rows: Some(self.rows(&[])?) })
     }
 
@@ -226,7 +226,7 @@ impl Parser<'_> {
         let mut given = Vec::new();
         if self.accept("(") {
             given = self.list(|parser| Ok((parser.argument_name()?, parser.expression(&[",", ")"])?)))?;
-            self.expect(")")?;
+            self.require(")")?;
         }
         let variable = &self.variables[cursor];
         let slots = variable.cursor.as_ref().map_or(&[][..], |(_, slots)| slots);
@@ -250,7 +250,7 @@ impl Parser<'_> {
         }
         let (cursor, mut into) = (self.cursor()?, Vec::new());
         if has_targets {
-            self.expect("into")?;
+            self.require("into")?;
             into = self.list(Self::target)?;
         }
         Ok(Action::Fetch { cursor, into })
