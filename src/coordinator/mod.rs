@@ -59,7 +59,7 @@ pub use state::{
 
 // What the doors need of the rows below.
 pub use crate::catalog::{Privileges, Verifier};
-pub use crate::kv::quorum::Consistency;
+pub use crate::kv::{Inbox, quorum::Consistency};
 pub use crate::sql::{
     execute::memory::Held as Memory,
     parse::{Parsed, Script},

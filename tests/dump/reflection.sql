@@ -97,3 +97,10 @@ SELECT format_type(1042, NULL), format_type(1042, -1), format_type(1560, 3), for
 SELECT name, setting, unit, vartype FROM pg_settings WHERE name IN ('DateStyle', 'lock_timeout', 'array_nulls') ORDER BY 1;
 SELECT abbrev, utc_offset, is_dst FROM pg_timezone_names WHERE name = 'Asia/Kolkata';
 SELECT * FROM pg_get_keywords() WHERE word IN ('between', 'select') ORDER BY 1;
+SELECT oidvectortypes(proargtypes), pg_size_bytes('1.5 kB'), pg_size_bytes('-3GB'), pg_relation_filenode('shop.active') FROM pg_proc WHERE oid = 'shop.with_tax'::regproc;
+SELECT n, p, pg_index_column_has_property('shop.customers_city', n, p) FROM generate_series(1, 3) n, unnest('{asc,desc,nulls_last,other}'::text[]) p ORDER BY 1, 2;
+SELECT * FROM pg_available_extensions() WHERE name = 'pgcrypto';
+SELECT * FROM pg_timezone_abbrevs WHERE abbrev IN ('CEST', 'MSK') ORDER BY 1;
+SELECT * FROM information_schema.column_column_usage;
+SELECT table_name, specific_name ~ '^with_tax_' FROM information_schema.view_routine_usage WHERE table_schema = 'shop';
+SELECT typname FROM pg_type WHERE typinput = 'array_in(cstring,oid,integer)'::regprocedure AND typnamespace = 'shop'::regnamespace ORDER BY 1;

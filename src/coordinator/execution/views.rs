@@ -29,15 +29,13 @@ pub struct ViewScan {
     /// As `schema.name`.
     relation: String,
     columns: Vec<usize>,
-    types: Vec<DataType>,
     context: Arc<Context>,
     rows: Option<(VecDeque<Batch>, Held)>,
 }
 
 impl ViewScan {
-    pub fn of(relation: &str, columns: &[usize], types: &[DataType], context: &Arc<Context>) -> ViewScan {
-        let (columns, types) = (columns.to_vec(), types.to_vec());
-        ViewScan { relation: relation.into(), columns, types, context: context.clone(), rows: None }
+    pub fn of(relation: &str, columns: &[usize], _: &[DataType], context: &Arc<Context>) -> ViewScan {
+        ViewScan { relation: relation.into(), columns: columns.to_vec(), context: context.clone(), rows: None }
     }
 
     pub async fn next(&mut self, core: &Core) -> Result<Option<Batch>> {

@@ -49,7 +49,7 @@ impl Tracked {
 
 impl Counters {
     #[cold]
-    fn new(connection: &Connection, text: &str, statement: &Arc<Statement>) -> Counters {
+    fn new(connection: &Connection, text: &str, statement: &Statement, plan: Weak<Statement>) -> Counters {
         let is_definition = matches!(statement.body, Body::Define(_));
         let constants = if is_definition { Constants::Strings } else { Constants::All };
         let role = connection.actor(&connection.catalog()).role;
@@ -57,7 +57,6 @@ impl Counters {
             StatementKey { role, database: connection.database, query_id: normalize::fingerprint(text, constants) };
         let entry = connection.core.activity.statements.entry(key, || normalize::normalized(text, constants));
         let running = Rc::new(Running { text: cut_to_bytes(text, SHOWN_BYTES_MAX).into(), entry });
-        let plan = Arc::downgrade(statement);
         let mut counters = Counters { plan, running, scans: Vec::new(), reads_own_objects: false };
         if let Body::PointRead(read) = &statement.body {
             counters
@@ -95,6 +94,7 @@ fn main_plan(body: &Body) -> Option<&Node> {
         Body::Update(update) => Some(&*update.input.input),
         Body::Delete(delete) => Some(&*delete.input.input),
         Body::ChangeFound(change) => Some(&change.input),
+        Body::Write(write) => Some(&write.input),
         _ => None,
     }
 }
@@ -104,13 +104,23 @@ pub(super) fn note_start(session: &Session, prepared: &Prepared, statement: &Arc
     let (connection, tracked) = (&session.connection, &prepared.tracked);
     let mut cached = tracked.counters.borrow_mut();
     cached.take_if(|it| it.plan.as_ptr() != Arc::as_ptr(statement) || it.running.entry.is_removed.get());
-    let counters = cached.get_or_insert_with(|| Counters::new(connection, &prepared.parsed().text, statement));
+    let counters = cached.get_or_insert_with(|| {
+        Counters::new(connection, &prepared.parsed().text, statement, Arc::downgrade(statement))
+    });
     counters.scans.iter().for_each(|scans| scans.update(|count| count + 1));
     tracked.runs.update(|runs| runs + 1);
     connection.activity.begin_statement(counters.running.clone(), session.began);
     if counters.reads_own_objects {
         connection.activity.own_objects.replace(own_objects(session));
     }
+}
+
+/// A portal that was begun ahead, or suspended, goes on. Its time counts from here.
+pub(super) fn note_resume(session: &Session, prepared: &Prepared) {
+    let (connection, mut cached) = (&session.connection, prepared.tracked.counters.borrow_mut());
+    cached.take_if(|it| it.running.entry.is_removed.get());
+    let new = || Counters::new(connection, &prepared.parsed().text, &prepared.plan().last(), Weak::new());
+    connection.activity.begin_statement(cached.get_or_insert_with(new).running.clone(), session.began);
 }
 
 /// It has succeeded with this command tag.

@@ -58,9 +58,4 @@ impl NodeAccess {
     pub(in crate::coordinator) fn leave(&self, process_id: i32) {
         self.sessions().remove(&process_id);
     }
-
-    /// The role that a session has logged in as. One that does not exist counts as the administrator's.
-    pub(in crate::coordinator) fn role_of(&self, process_id: i32) -> RoleId {
-        self.sessions().get(&process_id).copied().unwrap_or(RoleId::ADMINISTRATOR)
-    }
 }

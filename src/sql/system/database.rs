@@ -19,7 +19,7 @@ use crate::{
 /// UTF8, as PostgreSQL numbers encodings.
 const ENCODING_UTF8: i32 = 6;
 /// There is no choice of tablespaces, but clients look these up.
-pub(super) const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
+pub const TABLESPACES: [(u32, &str); 2] = [(1663, "pg_default"), (1664, "pg_global")];
 const HALF_YEAR_MICROS: i64 = 182 * 86_400_000_000;
 
 pub(super) const ROWS: &[Provider] = &[

@@ -42,11 +42,6 @@ impl Row {
         self
     }
 
-    /// The value that it has for a column.
-    pub fn get(&self, column: &str) -> Option<&Value> {
-        self.0.iter().rfind(|(name, _)| *name == column).map(|(_, value)| value)
-    }
-
     /// Puts its values at their places in a row of the relation.
     pub(super) fn into_values(self, relation: &Relation, mut values: Vec<Value>) -> Result<Vec<Value>> {
         let (columns, mut next) = (relation.columns, 0);

@@ -11,14 +11,16 @@ use crate::{
     catalog::{Address, Relation},
     error::{Error, Result},
     sql::{
+        edit::extension::EXTENSIONS,
         expr::{
-            kinds::{ANY, ARRAY, BOOL, CHAR, ELEMENT, INT4, NAME, OID, REGCLASS, REGTYPE, TEXT, TEXT_ARRAY},
+            kinds::{ANY, ARRAY, BOOL, CHAR, ELEMENT, INT4, INT8, NAME, OID, REGCLASS, REGTYPE, TEXT, TEXT_ARRAY},
             registry::{Entry, Rows, ScalarKernel, scalar, set_of, table},
             resolve::Slot,
         },
         parse::keywords::{self, Category},
         system::{
             Viewer, acl, class, constraints,
+            database::TABLESPACES,
             definitions::{self, StoredAt},
             dependencies, describe, functions,
             privileges::{Securable, has_privilege},
@@ -104,6 +106,14 @@ pub(crate) const ENTRIES: &[Entry] = &[
     privilege("has_language_privilege", true, |call, values| has_privilege(call.context, Securable::Language, values)),
     privilege("has_tablespace_privilege", false, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
     privilege("has_tablespace_privilege", true, |call, all| has_privilege(call.context, Securable::Tablespace, all)),
+    reflect("oidvectortypes", &[Slot::Exact(DataType::array_of(TypeKind::Oid))], TEXT, type_list),
+    reflect("pg_relation_filenode", &[REGCLASS], OID, |call, values| {
+        let stored = class::find(&viewer(call), oid(values)).filter(|class| !matches!(class.kind(), 'v' | 'c'));
+        Ok(stored.map_or(Value::Null, |class| Value::Oid(class.oid)))
+    }),
+    reflect("pg_tablespace_size", &[OID], INT8, tablespace_size),
+    reflect("pg_index_column_has_property", &[REGCLASS, INT4, TEXT], BOOL, index_column_property),
+    scalar("pg_size_bytes", &[TEXT], INT8, size_bytes),
     about_nothing("pg_get_statisticsobjdef", &[OID], TEXT),
     about_nothing("pg_get_partition_constraintdef", &[OID], TEXT),
     about_nothing("pg_partition_root", &[REGCLASS], REGCLASS),
@@ -126,6 +136,9 @@ pub(crate) const ENTRIES: &[Entry] = &[
     .on_coordinator(),
     table("pg_options_to_table", &[TEXT_ARRAY], &[("option_name", TEXT), ("option_value", TEXT)], options),
     table("_pg_expandarray", &[ARRAY], &[("x", ELEMENT), ("n", INT4)], expand_array),
+    table("pg_available_extensions", &[], &[("name", NAME), ("default_version", TEXT), ("comment", TEXT)], |_, _| {
+        Ok(rows_of(EXTENSIONS.map(|(name, version, comment)| record([name, version, comment].map(Value::text))).into()))
+    }),
     table("pg_get_keywords", &[], KEYWORD_COLUMNS, keyword_rows),
 ];
 
@@ -302,6 +315,62 @@ fn updatable_events(call: &Call<'_>, values: &[Value]) -> Result<Value> {
 fn is_column_updatable(call: &Call<'_>, values: &[Value]) -> Result<Value> {
     let position = values[1].as_integer().and_then(|number| usize::try_from(number - 1).ok());
     Ok(Value::Bool(position.is_some_and(|position| updatable(call, values).get(position) == Some(&true))))
+}
+
+fn type_list(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let oids = elements(values).iter().filter_map(Value::as_integer);
+    Ok(Value::text(Vec::from_iter(oids.map(|oid| describe::format_type(&viewer(call), oid as u32, None))).join(", ")))
+}
+
+/// All tables lie in the default tablespace.
+fn tablespace_size(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let databases = call.context.session.catalog.databases();
+    let sizes = databases.filter_map(|database| describe::database_bytes(call.context, None, database.id.0));
+    Ok(match TABLESPACES.iter().position(|tablespace| tablespace.0 == oid(values)) {
+        None => Value::Null,
+        Some(0) => Value::Int8(sizes.sum()),
+        Some(_) => Value::Int8(0),
+    })
+}
+
+fn index_column_property(call: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let Some(class::Source::Index(_, index)) = class::find(&viewer(call), oid(values)).map(|class| class.source) else {
+        return Ok(Value::Null);
+    };
+    let place = values[1].as_integer().and_then(|number| usize::try_from(number - 1).ok());
+    let Some(part) = place.and_then(|place| index.columns.get(place)) else { return Ok(Value::Null) };
+    let is_ordered = index.method_name() == "btree";
+    truth(match text(values, 2)?.to_ascii_lowercase().as_str() {
+        "asc" => Some(is_ordered && !part.descending),
+        "desc" => Some(is_ordered && part.descending),
+        "nulls_first" => Some(is_ordered && part.nulls_first),
+        "nulls_last" => Some(is_ordered && !part.nulls_first),
+        "orderable" | "returnable" | "search_array" | "search_nulls" => Some(is_ordered),
+        "distance_orderable" => Some(false),
+        _ => None,
+    })
+}
+
+/// The inverse of `pg_size_pretty`.
+fn size_bytes(_: &Call<'_>, values: &[Value]) -> Result<Value> {
+    let written = text(values, 0)?.trim();
+    let (number, unit) = written.split_at(written.trim_end_matches(char::is_alphabetic).len());
+    let units = ["bytes", "kb", "mb", "gb", "tb", "pb"];
+    let power = if unit.is_empty() { Some(0) } else { units.iter().position(|known| known.eq_ignore_ascii_case(unit)) };
+    let (Some(power), number) = (power, number.trim()) else { return Err(invalid_size(written)) };
+    let bytes = match (number.parse::<i64>(), number.parse::<f64>()) {
+        (Ok(whole), _) => i128::from(whole) << (10 * power),
+        (_, Ok(fraction)) if fraction.is_finite() => (fraction * (1_u64 << (10 * power)) as f64).round() as i128,
+        _ => return Err(invalid_size(written)),
+    };
+    i64::try_from(bytes)
+        .map(Value::Int8)
+        .map_err(|_| Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "bigint out of range"))
+}
+
+fn invalid_size(written: &str) -> Error {
+    Error::new(SqlState::INVALID_PARAMETER_VALUE, format!("invalid size: \"{written}\""))
+        .with_hint("Valid units are bytes, kB, MB, GB, TB and PB.")
 }
 
 fn default_acl(call: &Call<'_>, values: &[Value]) -> Result<Value> {
