@@ -433,6 +433,7 @@ impl Session {
             self.run = run;
             self.state.context = found.context.clone();
             self.running_portal = Some(portal.to_string());
+            activity::note_resume(self, &prepared);
             return Ok(Started::Rows(prepared.shared_fields()));
         }
         let Some(values) = found.values.take() else {
