@@ -108,7 +108,7 @@ impl Backend for Session {
         Session::take_notices(self)
     }
 
-    fn inbox(&self) -> Option<Rc<crate::kv::Inbox>> {
+    fn inbox(&self) -> Option<Rc<super::backend::Inbox>> {
         Session::inbox(self)
     }
 

@@ -72,6 +72,12 @@ fn parameter(bytes: &[u8], format: Format, data_type: DataType, style: &Style) -
     // A numeric of a few bytes may have a hundred thousand digits.
     fiber::charge(bytes.len() + if data_type.kind == TypeKind::Numeric { 10_000 } else { 100 });
     match format {
+        // `Session::bind` looks the name up.
+        Format::Text
+            if data_type.kind.is_object_name() && (data_type.array || !bytes.iter().all(u8::is_ascii_digit)) =>
+        {
+            Ok(Value::text(utf8(bytes)?))
+        }
         Format::Text => text::parse_with(utf8(bytes)?, data_type, style),
         Format::Binary => binary::decode_with(bytes, data_type, style),
     }

@@ -35,7 +35,8 @@ impl Binder<'_> {
         let from = data_type(&expr);
         fiber::charge(CONVERT_UNITS);
         if from == to {
-            return Ok(expr);
+            // An empty array must get a type here, if not before.
+            return if to.array { self.settle(expr, span) } else { Ok(expr) };
         }
         match expr {
             Expr::Literal { value: Value::Null, .. } => Ok(Expr::Literal { value: Value::Null, data_type: to }),

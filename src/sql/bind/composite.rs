@@ -359,7 +359,7 @@ impl Binder<'_> {
 
 /// Whether it is `(row).*`.
 fn is_expansion(tree: &ast::Expr) -> bool {
-    matches!(tree, ast::Expr::CompoundFieldAccess { access_chain, .. }
+    matches!(tree, ast::Expr::CompoundFieldAccess { root: _, access_chain }
         if matches!(access_chain.last(), Some(ast::AccessExpr::Dot(ast::Expr::Wildcard(_)))))
 }
 

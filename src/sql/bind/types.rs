@@ -215,6 +215,18 @@ pub(super) fn interval(fields: Option<String>, digits: Option<u64>) -> Result<Da
     })
 }
 
+/// The base type of a domain of `information_schema`.
+fn standard_domain(name: &str) -> Option<DataType> {
+    Some(match name {
+        "sql_identifier" => DataType::of(TypeKind::Name),
+        "character_data" => DataType::of(TypeKind::Varchar),
+        "yes_or_no" => DataType::with_length(TypeKind::Varchar, 3),
+        "cardinal_number" => DataType::of(TypeKind::Int4),
+        "time_stamp" => DataType::of(TypeKind::Timestamptz).with_modifier(2),
+        _ => return None,
+    })
+}
+
 /// A type by a name that the grammar does not know.
 fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
     let parts: Vec<String> = name.0.iter().filter_map(|part| part.as_ident()).map(names::fold).collect();
@@ -223,6 +235,9 @@ fn custom(name: &ast::ObjectName, modifiers: &[String]) -> Result<DataType> {
         [schema, name] => (Some(schema.as_str()), name),
         _ => return Err(unknown_type(&parts.join("."))),
     };
+    if let Some(base) = standard_domain(name).filter(|_| schema == Some("information_schema") && modifiers.is_empty()) {
+        return Ok(base);
+    }
     if schema.is_some_and(|schema| schema != "pg_catalog") {
         return Err(unknown_type(&parts.join(".")));
     }

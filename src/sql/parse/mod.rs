@@ -24,6 +24,7 @@ mod identifiers;
 pub(super) mod keywords;
 mod lists;
 pub(crate) mod locking;
+pub(crate) mod modifiers;
 pub(crate) mod normalize;
 pub(crate) mod objects;
 mod operand;
