@@ -42,7 +42,8 @@ impl ViewScan {
         if self.rows.is_none() {
             let mut held = core.shard.scratch().budget().hold(0);
             let batches = self.batches(core, &mut held).await?;
-            held.change(batches.iter().map(Batch::bytes).sum());
+            held.change(0);
+            held.grow(batches.iter().map(Batch::bytes).sum())?;
             self.rows = Some((batches.into(), held));
         }
         Ok(self.rows.as_mut().and_then(|(batches, _)| batches.pop_front()))

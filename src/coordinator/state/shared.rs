@@ -240,6 +240,7 @@ impl Core {
     }
 
     pub fn unregister(&self, process_id: i32) {
+        self.system_rows.borrow_mut().forget(process_id);
         let mut sessions = self.sessions.borrow_mut();
         sessions.remove(&(process_id as u32 & SESSION_MASK));
         self.metrics.sessions.set(sessions.len() as i64);

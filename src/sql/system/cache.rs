@@ -12,8 +12,10 @@ use std::{
 
 /// A core holds the rows of this many sessions, the most recent first.
 const SESSIONS_MAX: usize = 4;
-/// And no more bytes than this.
-const BYTES_MAX: usize = 16 << 20;
+/// Bytes of the most recent one. That is enough for some ten thousand tables.
+const RECENT_BYTES_MAX: usize = 64 << 20;
+/// The others stay only while all together take no more than this.
+const BYTES_MAX: usize = 8 << 20;
 
 /// Batches of system relations, by session.
 #[derive(Default)]
@@ -23,6 +25,7 @@ pub struct Cache {
 
 struct Rows {
     facts: Weak<SessionFacts>,
+    process_id: i32,
     relations: BTreeMap<u32, Vec<Batch>>,
     bytes: usize,
 }
@@ -46,16 +49,27 @@ impl Cache {
         self.sessions.retain(|rows| rows.facts.strong_count() > 0);
         let mut own = match self.sessions.iter().position(|rows| rows.facts.as_ptr() == Arc::as_ptr(facts)) {
             Some(place) => self.sessions.remove(place),
-            None => Rows { facts: Arc::downgrade(facts), relations: BTreeMap::new(), bytes: 0 },
+            None => Rows {
+                facts: Arc::downgrade(facts),
+                process_id: facts.process_id,
+                relations: BTreeMap::new(),
+                bytes: 0,
+            },
         };
-        if own.bytes + bytes <= BYTES_MAX {
+        if own.bytes + bytes <= RECENT_BYTES_MAX {
             own.bytes += bytes;
             own.relations.insert(relation.oid, whole);
         }
+        self.sessions.truncate(SESSIONS_MAX - 1);
+        while own.bytes + self.sessions.iter().map(|it| it.bytes).sum::<usize>() > BYTES_MAX
+            && self.sessions.pop().is_some()
+        {}
         self.sessions.insert(0, own);
-        while self.sessions.len() > SESSIONS_MAX || self.sessions.iter().map(|it| it.bytes).sum::<usize>() > BYTES_MAX {
-            self.sessions.pop();
-        }
         wanted
+    }
+
+    /// Frees the rows of a session that has ended.
+    pub fn forget(&mut self, process_id: i32) {
+        self.sessions.retain(|rows| rows.process_id != process_id);
     }
 }

@@ -2,10 +2,14 @@
 
 use super::integer;
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{
+        types::{DataType, TypeKind},
+        value::Value,
+    },
+    error::{Error, Result},
     sql::expr::{
         host,
-        kinds::{INT4, INT4_ARRAY, INT8, OID, TIMESTAMPTZ},
+        kinds::{INT4, INT4_ARRAY, INT8, OID, TEXT, TIMESTAMPTZ},
         registry::{Entry, ScalarKernel, scalar},
         resolve::Slot,
     },
@@ -30,7 +34,7 @@ const fn hosted(name: &'static str, arguments: &'static [Slot], result: Slot, ru
     scalar(name, arguments, result, run).volatile().on_coordinator()
 }
 
-fn ask(call: BackendCall) -> crate::error::Result<crate::base::value::Value> {
+fn ask(call: BackendCall) -> Result<Value> {
     host::call(host::HostCall::Backend(call))
 }
 
@@ -41,5 +45,8 @@ pub(crate) const ENTRIES: &[Entry] = &[
     hosted("pg_stat_get_numscans", &[OID], INT8, |_, all| ask(BackendCall::Scans(integer(all, 0)? as u32))),
     hosted("pg_stat_statements_reset", &[], VOID, |_, _| ask(BackendCall::ResetStatements)),
     hosted("pg_stat_reset", &[], VOID, |_, _| ask(BackendCall::ResetCounters)),
+    hosted("pg_export_snapshot", &[], TEXT, |_, _| {
+        Err(Error::unsupported("exporting a snapshot").with_hint("Run pg_dump without --jobs."))
+    }),
     hosted("pg_postmaster_start_time", &[], TIMESTAMPTZ, |_, _| ask(BackendCall::StartTime)),
 ];
