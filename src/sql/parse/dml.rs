@@ -139,7 +139,7 @@ impl Adapter<'_> {
                 self.around.push(std::mem::replace(&mut self.level, Level { has_update: false, lists_targets }));
             }
             (_, ")" | "]", _) => self.level = self.around.pop().unwrap_or_default(),
-            ("." | "as", _, _) => {}
+            (".", _, _) | ("as", "set" | "from" | "where" | "returning", _) => {}
             (_, "update", _) => self.level.has_update = true,
             (_, "set", _) if self.level.has_update => self.level.lists_targets = true,
             ("distinct", "from", _) => {}

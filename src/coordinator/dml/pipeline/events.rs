@@ -52,7 +52,7 @@ impl EventQueue {
 
 /// Runs or defers all events, and sends the last writes. With `may_commit` an implicit transaction may end with them.
 pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_commit: bool) -> Result<()> {
-    let is_done = |pipeline: &Pipeline| pipeline.events.events.is_empty() && pipeline.statement_triggers.is_empty();
+    let is_done = |pipeline: &Pipeline| pipeline.events.events.is_empty() && pipeline.statement_triggers.pending() == 0;
     if may_commit && is_done(pipeline) {
         return pipeline.output.deliver(execution).await;
     }
@@ -76,9 +76,11 @@ pub async fn finish(execution: &mut Execution<'_>, pipeline: &mut Pipeline, may_
                 false => immediate.push(event),
             }
         }
+        // Those that the actions add belong to the next round.
+        let statement_triggers = pipeline.statement_triggers.pending();
         Box::pin(run(execution, pipeline, immediate)).await?;
         drop(held);
-        Box::pin(triggers::end_changes(execution, pipeline)).await?;
+        Box::pin(triggers::end_changes(execution, pipeline, statement_triggers)).await?;
     }
 }
 

@@ -202,17 +202,16 @@ pub async fn begin_change(
 }
 
 impl StatementTriggers {
-    /// Whether no AFTER STATEMENT trigger is still to fire.
-    pub fn is_empty(&self) -> bool {
-        self.pending.is_empty()
+    /// How many AFTER STATEMENT triggers are still to fire.
+    pub fn pending(&self) -> usize {
+        self.pending.len()
     }
 }
 
-/// Fires the AFTER STATEMENT triggers of the tables for which no row event is queued.
-pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline) -> Result<()> {
-    let pending = std::mem::take(&mut pipeline.statement_triggers.pending).into_iter();
-    let (later, now): (Vec<_>, Vec<_>) = pending.partition(|(rules, ..)| pipeline.events.has_events_of(rules.table.id));
-    pipeline.statement_triggers.pending = later;
+/// Fires those of the first `count` pending AFTER STATEMENT triggers for whose tables no row event is queued.
+pub async fn end_changes(execution: &mut Execution<'_>, pipeline: &mut Pipeline, count: usize) -> Result<()> {
+    let (pending, events) = (&mut pipeline.statement_triggers.pending, &pipeline.events);
+    let now: Vec<_> = pending.extract_if(..count, |(rules, ..)| !events.has_events_of(rules.table.id)).collect();
     for (rules, place, event) in now.into_iter().rev() {
         call_for_statement(execution, pipeline, (&rules, place), event).await?;
     }
