@@ -135,6 +135,7 @@ pub fn store_default(
     bind: &BindContext<'_>,
     context: &Context,
 ) -> Result<Option<StoredSql>> {
+    parse::check_default_height(text).map_err(Error::without_position)?;
     // `'now'` is the time at which the default is made.
     let style = context.style();
     let (stored, bound) =

@@ -234,27 +234,30 @@ pub fn script(text: &str) -> Result<Vec<Parsed>> {
     std::iter::from_fn(|| script.next().transpose()).collect()
 }
 
-/// Parses a DEFAULT as the catalog keeps it, and shows it to `walk`, which recurses over it. It must be shallow: statements are
-/// given the stack that their own text needs, not what they find in the catalog.
+/// Parses a stored expression, and shows it to `walk`, which recurses over it.
 pub fn with_expression<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source) -> Result<T>) -> Result<T> {
-    // Its marker has no spelling, so a tree with one cannot be stored as text.
-    if text.contains(expression::SYMMETRIC) {
-        return Err(
-            Error::unsupported("BETWEEN SYMMETRIC in DEFAULT").with_hint("Use BETWEEN with least and greatest.")
-        );
-    }
+    with_height(text, |tree, source, _| walk(tree, source))
+}
+
+/// Fails with 54001 for a DEFAULT that is taller than the nodes of earlier releases can read.
+pub fn check_default_height(text: &str) -> Result<()> {
+    with_height(text, |_, _, height| height.check_stored())
+}
+
+fn with_height<T>(text: &str, walk: impl FnOnce(&ast::Expr, &Source, depth::Height) -> Result<T>) -> Result<T> {
     let source = Source::new(text);
     let read = |tokens: Tokens| {
         dialect::parse(&source, tokens, |dialect, parser| {
             dialect.expression(parser).map_err(|error| errors::syntax(&source, parser, error))
         })
     };
-    let tree = match tokens::read(&source, &mut Scanner::new(text, 0..text.len())).and_then(read) {
-        Ok((tree, height)) => on_stack(height.is_deep(), move || height.check_stored().map(|()| tree))?,
+    let (tree, height) = match tokens::read(&source, &mut Scanner::new(text, 0..text.len())).and_then(read) {
+        Ok(parsed) => parsed,
         Err(error) if error.state() == SqlState::STATEMENT_TOO_COMPLEX => return Err(error),
-        Err(error) => released_expression(text).ok_or(error)?,
+        Err(error) => (released_expression(text).ok_or(error)?, depth::Height::default()),
     };
-    on_stack(false, || walk(&tree, &source))
+    // The tree is also dropped on that stack.
+    on_stack(height.is_deep(), move || walk(&tree, &source, height))
 }
 
 /// Parses a stored query, and shows it to `walk`, which recurses over it.
@@ -264,11 +267,7 @@ pub fn with_query<T>(text: &str, walk: impl FnOnce(&ast::Query, &Source) -> Resu
     let (tree, height) = dialect::parse(&source, tokens, |dialect, parser| {
         utility::Reader { source: &source, dialect, parser, end: None }.checked(Parser::parse_query)
     })?;
-    let source = &source;
-    on_stack(height.is_deep(), move || match height.is_deep() {
-        true => Err(crate::sql::expr::too_deep()),
-        false => walk(&tree, source),
-    })
+    on_stack(height.is_deep(), move || walk(&tree, &source))
 }
 
 /// The words and quoted names of a text, as names.
