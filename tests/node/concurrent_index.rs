@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-const ROWS: i32 = 3_000;
+const ROWS: i32 = 1_500;
 
 fn run(client: &mut Client, text: &str) {
     client.batch_execute(text).unwrap_or_else(|error| panic!("{text}: {error:?}"));

@@ -3,7 +3,7 @@
 use super::{Binder, alter::pass, relation::Name};
 use crate::{
     base::{fiber, limits::TABLE_COLUMNS_MAX, sqlstate::SqlState},
-    catalog::TableKind,
+    catalog::{Relation, TableKind},
     error::{Error, Result},
     sql::{
         define::{AlterTable, ColumnDefinition, CreateTable, Define, KeyDefinition},
@@ -17,6 +17,15 @@ impl Binder<'_> {
     pub(super) fn create_table(&mut self, tree: &CreateTableTree) -> Result<Define> {
         let name = self.name(&tree.name)?;
         let mut table = self.new_table(&name, tree.persistence, tree.if_not_exists)?;
+        let catalog = self.context.catalog;
+        let existing = catalog.relation(table.schema, &table.name);
+        // The built-in table of the key-value calls may give up its name, depending on the columns.
+        let is_built_in =
+            matches!(existing, Some(Relation::Table(id)) if catalog.records_table().is_some_and(|it| it.id == id));
+        if tree.if_not_exists && existing.is_some() && !is_built_in {
+            // As in PostgreSQL, the definition is not looked at, and the tables that it refers to are not locked.
+            return Ok(Define::CreateTable(table));
+        }
         let mut steps = Vec::new();
         for element in &tree.elements {
             let constraints = match element {

@@ -28,7 +28,10 @@ use crate::{
         },
     },
 };
-use sqlparser::{ast, tokenizer::Span};
+use sqlparser::{
+    ast::{self, Spanned},
+    tokenizer::Span,
+};
 
 const FIELD_NAME_BYTES_MAX: usize = 255;
 
@@ -69,6 +72,7 @@ impl Binder<'_> {
         let mut column_names = Vec::new();
         for key in &tree.keys {
             fiber::charge(10 * table.columns.len());
+            let key = &with_outer_collation(key)?;
             column_names.push(self.add_index_key(&table, &mut index, key, classify(&key.value, takes_field)?)?);
         }
         if index.key_options.iter().all(|options| *options == KeyOptions::default()) {
@@ -237,18 +241,37 @@ impl Binder<'_> {
     }
 }
 
+/// `(x COLLATE c)` is the key `x` with that collation.
+fn with_outer_collation(key: &IndexKey) -> Result<IndexKey> {
+    let KeyValue::Expression(text) = &key.value else { return Ok(key.clone()) };
+    let split = parse::with_expression(text, |tree, source| {
+        let ast::Expr::Collate { expr: _, collation } = tree else { return Ok(None) };
+        let before = text.get(..source.offset(collation.span().start)).unwrap_or_default().trim_end();
+        let parts = before.len().checked_sub("collate".len()).and_then(|end| before.split_at_checked(end));
+        let operand = parts.filter(|(_, word)| word.eq_ignore_ascii_case("collate")).map(|(operand, _)| operand);
+        let name = collation.0.iter().filter_map(|part| part.as_ident()).map(without_span);
+        Ok(operand.map(|operand| (operand.trim_end().to_owned(), ast::ObjectName::from(name.collect::<Vec<_>>()))))
+    });
+    let Some((operand, collation)) = split.map_err(Error::without_position)? else { return Ok(key.clone()) };
+    let collation = key.collation.clone().or(Some(collation));
+    Ok(IndexKey { value: KeyValue::Expression(operand), collation, ..key.clone() })
+}
+
+/// The spans in the tree of a key's text are not those of the statement.
+fn without_span(name: &ast::Ident) -> ast::Ident {
+    ast::Ident { span: Span::empty(), ..name.clone() }
+}
+
 /// A column in parentheses is still a column.
 fn classify(value: &KeyValue, takes_field: bool) -> Result<Key> {
     let text = match value {
         KeyValue::Column(name) => return Ok(Key::Column(name.clone())),
         KeyValue::Expression(text) => text,
     };
-    // Spans of this tree are not those of the statement.
-    let moved = |name: &ast::Ident| ast::Ident { span: Span::empty(), ..name.clone() };
     let key = parse::with_expression(text, |tree, _| {
         Ok(match (unnested(tree), field_call(tree)) {
-            (ast::Expr::Identifier(name), _) => Key::Column(moved(name)),
-            (_, Some((column, field))) if takes_field => Key::Field(moved(column), field.to_owned()),
+            (ast::Expr::Identifier(name), _) => Key::Column(without_span(name)),
+            (_, Some((column, field))) if takes_field => Key::Field(without_span(column), field.to_owned()),
             _ => Key::Expression(text.clone()),
         })
     });

@@ -6,7 +6,10 @@ mod constraint;
 mod index;
 mod tree;
 
-pub use tree::*;
+pub use tree::{
+    Action, ColumnTree, Constraint, CreateIndexTree, CreateTableTree, Element, IndexKey, KeyValue, Persistence,
+    ReindexTarget, TableOptions, TableStatement,
+};
 
 use super::{Tree, utility::Reader};
 use crate::{
