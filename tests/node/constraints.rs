@@ -12,6 +12,7 @@ const LEVELS: [&str; 3] = ["READ COMMITTED", "REPEATABLE READ", "SERIALIZABLE"];
 const TABLES: &str = "CREATE TABLE parent (id int PRIMARY KEY, code int UNIQUE, note text);
     CREATE TABLE child (id serial PRIMARY KEY, parent int REFERENCES parent, code int REFERENCES parent (code));
     CREATE TABLE heir (parent int REFERENCES parent ON DELETE CASCADE);
+    CREATE TABLE ward (parent int REFERENCES parent DEFERRABLE INITIALLY DEFERRED);
     CREATE TABLE seat (place int UNIQUE DEFERRABLE INITIALLY DEFERRED)";
 
 fn run(client: &mut Client, text: &str) {
@@ -63,6 +64,19 @@ fn check_old_snapshots(late: &mut Client, other: &mut Client, level: &str) {
     }
     assert_eq!(rows(other, "SELECT count(*) FROM heir"), [["0"]], "{level}");
     run(other, "DELETE FROM child; DELETE FROM parent");
+}
+
+/// A commit that has waited for the delete of a parent reports the violation, not a conflict.
+fn check_waiting_commit(node: &Node, deleting: &mut Client) {
+    let mut client = node.connect();
+    run(deleting, "INSERT INTO parent VALUES (1); COMMIT; BEGIN; DELETE FROM parent");
+    run(&mut client, "BEGIN ISOLATION LEVEL READ COMMITTED; INSERT INTO ward VALUES (1)");
+    let committing = thread::spawn(move || state(&mut client, "COMMIT"));
+    while rows(deleting, "SELECT FROM pg_locks WHERE NOT granted").is_empty() {
+        assert!(!committing.is_finished(), "the commit did not wait");
+    }
+    run(deleting, "COMMIT");
+    assert_eq!(committing.join().unwrap(), "23503");
 }
 
 /// Of transactions that write the same deferred unique value and commit together, one succeeds.
@@ -126,6 +140,7 @@ fn check_all(nodes: &[&Node]) {
     for level in LEVELS {
         check_old_snapshots(&mut first, &mut second, level);
     }
+    check_waiting_commit(nodes[0], &mut second);
     check_deferred_unique(nodes);
     check_copy_and_error_fields(&mut second);
 }

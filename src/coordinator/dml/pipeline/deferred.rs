@@ -11,6 +11,8 @@ use crate::{
 
 /// Events that are run together.
 const EVENTS_AT_ONCE: usize = 4096;
+/// How often they are run while other transactions keep changing the same rows.
+const TRIES_MAX: usize = 100;
 
 /// Runs all deferred checks and triggers of the transaction. After an error it must be rolled back.
 pub async fn run_deferred(execution: &mut Execution<'_>) -> Result<()> {
@@ -21,9 +23,34 @@ async fn run_pending(execution: &mut Execution<'_>, is_commit: bool) -> Result<(
     if execution.connection.transaction.as_ref().is_none_or(|open| open.constraints.is_empty()) {
         return Ok(());
     }
-    // The state is that of the last statement, which may have used other tables.
-    execution.state.multi_use = MultiUse::None;
-    execution.state.planned_with = execution.connection.committed_catalog_version();
+    if execution.state.depth > 0 {
+        return attempt(execution, is_commit).await;
+    }
+    for _ in 1..TRIES_MAX {
+        // The state is that of the last statement, which may have used other tables.
+        execution.state.multi_use = MultiUse::None;
+        execution.state.made = execution.connection.made_by_now();
+        execution.state.planned_with = execution.connection.committed_catalog_version();
+        let (mark, actions) = (execution.connection.mark(), execution.connection.open_transaction().actions.len());
+        let error = match attempt(execution, is_commit).await {
+            Err(error) if error.is_stale_snapshot() => error,
+            ended => return ended,
+        };
+        // The session does not retry COMMIT, so the checks are retried here, as a statement would be.
+        if error.is_stale_catalog() {
+            execution.connection.refresh_catalog().await?;
+        }
+        let open = execution.connection.open_transaction();
+        open.constraints.discard_from(mark.next_statement());
+        open.actions.truncate(actions);
+        if !execution.connection.refresh_snapshot(mark).await? {
+            return Err(error);
+        }
+    }
+    attempt(execution, is_commit).await
+}
+
+async fn attempt(execution: &mut Execution<'_>, is_commit: bool) -> Result<()> {
     let (mut pipeline, mut next) = (Pipeline::without_statement(execution), 0);
     loop {
         let statement = pipeline.output.claim(execution);
@@ -42,10 +69,6 @@ pub async fn set_constraints(
     names: &[(Option<String>, String)],
     is_deferred: bool,
 ) -> Result<()> {
-    if execution.is_autocommit() {
-        let message = "SET CONSTRAINTS can only be used in transaction blocks";
-        execution.connection.warning(Error::new(SqlState::NO_ACTIVE_SQL_TRANSACTION, message));
-    }
     let mut oids = Vec::from_iter(names.is_empty().then_some(None));
     for (schema, name) in names {
         for (oid, deferral) in constraints_named(execution, schema.as_deref(), name)? {
