@@ -209,7 +209,7 @@ fn alter_view(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<AlterView> {
     let name = reader.qualified_name()?;
     let actions = if reader.accept("rename") {
         reader.accept("column");
-        let old = reader.identifier()?;
+        let old = column_name(reader)?;
         reader.expect_word("to")?;
         vec![ViewAction::RenameColumn(old, reader.identifier()?)]
     } else if kind == Kind::View {
@@ -221,6 +221,11 @@ fn alter_view(reader: &mut Reader<'_, '_>, kind: Kind) -> Result<AlterView> {
     Ok(AlterView { kind, name, if_exists, actions })
 }
 
+/// It takes any word: a reserved one may begin an action of ALTER TABLE, and refusing it as a name would end all parsing.
+fn column_name(reader: &mut Reader<'_, '_>) -> Result<String> {
+    reader.word().map(crate::sql::names::cut)
+}
+
 fn view_action(reader: &mut Reader<'_, '_>) -> Result<ViewAction> {
     if reader.accept("set") {
         return options(reader).map(ViewAction::SetOptions);
@@ -230,7 +235,7 @@ fn view_action(reader: &mut Reader<'_, '_>) -> Result<ViewAction> {
     }
     reader.expect_word("alter")?;
     reader.accept("column");
-    let column = reader.identifier()?;
+    let column = column_name(reader)?;
     if reader.accept_all(&["drop", "default"]) {
         return Ok(ViewAction::SetDefault(column, None));
     }

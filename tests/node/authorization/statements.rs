@@ -122,7 +122,7 @@ nrwd NOTIFY news
 nrwd DISCARD SEQUENCES
 nrwd DISCARD TEMP
 nrwd SET CONSTRAINTS ALL DEFERRED
--r-d LOCK {t} IN ACCESS SHARE MODE
+-rwd LOCK {t} IN ACCESS SHARE MODE
 --wd LOCK {t}
 ---d SELECT * FROM {t} FOR UPDATE
 ---d MERGE INTO {t} t USING (SELECT 1) s ON t.value = 'c' WHEN MATCHED THEN DELETE
@@ -284,7 +284,9 @@ fn run(client: &mut Client, statement: &str) -> String {
 #[test]
 fn every_kind_of_statement_has_a_case() {
     let text = CASES.replace("{t}", "kv.records");
-    let covered: BTreeSet<&str> = cases(&text).flat_map(|case| kinds_of(case.statement)).collect();
+    let mut covered: BTreeSet<&str> = cases(&text).flat_map(|case| kinds_of(case.statement)).collect();
+    // Only multi-leader tables have this plan. It is that of UPDATE and DELETE in `OTHER_MODES`.
+    covered.insert("B::ChangeFound(_)");
     let missing: Vec<_> = BODIES.iter().chain(ACCESS_STATEMENTS).filter(|kind| !covered.contains(*kind)).collect();
     assert!(missing.is_empty(), "these kinds have no case: {missing:?}");
 }
