@@ -15,7 +15,7 @@ use super::{
 use crate::{
     base::{
         batch::Batch,
-        ids::{DatabaseId, TabletId},
+        ids::TabletId,
         join::try_join_all,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
@@ -164,7 +164,7 @@ fn is_multi(plan: &Node) -> bool {
 /// Where a query runs.
 pub struct Place<'a> {
     pub catalog: &'a Catalog,
-    pub database: DatabaseId,
+
     pub scratch: &'a Scratch,
     pub access: ReplicaAccess,
 }
@@ -172,12 +172,7 @@ pub struct Place<'a> {
 impl<'a> Place<'a> {
     /// On the core of a connection.
     pub fn of(connection: &'a Connection, catalog: &'a Catalog) -> Place<'a> {
-        Place {
-            catalog,
-            database: connection.database,
-            scratch: connection.core.shard.scratch(),
-            access: connection.replicas(),
-        }
+        Place { catalog, scratch: connection.core.shard.scratch(), access: connection.replicas() }
     }
 }
 
@@ -191,7 +186,7 @@ impl Query {
         place: Place<'_>,
         clock: Option<Clock>,
     ) -> Result<Query> {
-        let Place { catalog, database: _, scratch, access } = place;
+        let Place { catalog, scratch, access } = place;
         let watched = clock.is_some();
         let executor = Executor::within(node, context.clone(), scratch.budget().clone(), clock.clone())?;
         let held = scratch.budget().hold_result(0);

@@ -39,13 +39,7 @@ impl Parent {
         let values: Vec<(usize, Value)> = values.collect();
         let context = with_slots(&self.context, &values);
         let session = &self.context.session;
-        let place = Place {
-            catalog: &session.catalog,
-            database: session.database_id,
-
-            scratch: core.shard.scratch(),
-            access: self.access.clone(),
-        };
+        let place = Place { catalog: &session.catalog, scratch: core.shard.scratch(), access: self.access.clone() };
         // The outermost query holds the snapshot.
         let mut query = Query::new(plan, context, self.view, None, place, self.clock.clone())?;
         if !Arc::ptr_eq(&self.context, &self.fragment_context) {
