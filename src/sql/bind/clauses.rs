@@ -11,6 +11,7 @@ use super::{
 use crate::{
     base::sqlstate::SqlState,
     error::{Error, Result},
+    sql::parse::query_syntax::COUNT_IN_LIMIT,
 };
 use sqlparser::{
     ast::{self, Spanned},
@@ -140,6 +141,11 @@ impl Binder<'_> {
         let Some(ast::Fetch { with_ties: _, percent, quantity }) = fetch else {
             return Ok((limit.map(RowLimit::Count), offset));
         };
+        if let Some(ast::Expr::Value(ast::ValueWithSpan { value: ast::Value::Placeholder(name), span: _ })) = quantity
+            && name == COUNT_IN_LIMIT
+        {
+            return Ok((limit.map(RowLimit::Count), offset));
+        }
         if let Some(limit) = limit {
             return Err(self
                 .error(SqlState::SYNTAX_ERROR, "multiple LIMIT clauses not allowed", limit.span())

@@ -20,7 +20,11 @@ use crate::{
     },
     error::{Error, Result},
     sql::{
-        expr::{Aggregate, Comparison, Expr, function::Function, operator},
+        expr::{
+            Aggregate, Comparison, Expr,
+            function::{AggregateFunction, Function},
+            operator,
+        },
         plan::{
             SubplanKind, SubplanRuns,
             coordinated::Lateral,
@@ -104,8 +108,19 @@ impl Binder<'_> {
 
     /// The first column of a subquery as an array.
     pub(super) fn array_subplan(&mut self, query: &ast::Query, scope: Scope<'_>) -> Result<Expr> {
-        let inner = self.inner_query(query, scope)?;
-        self.array_of_column(inner, query)
+        let mut inner = self.inner_query(query, scope)?;
+        let data_type = self.single_column(&inner.query, query)?;
+        if !data_type.array {
+            return self.array_of_column(inner, query);
+        }
+        // Arrays become one more dimension, as in array_agg.
+        let (function, arguments) = (AggregateFunction::ArrayAgg, vec![expressions::column(0, data_type)]);
+        let all = Aggregate { function, arguments, distinct: false, filter: None, order_by: Vec::new(), data_type };
+        inner.query.plan =
+            Logical::Aggregate { input: Box::new(inner.query.plan), groups: Vec::new(), aggregates: vec![all] };
+        let operands =
+            vec![self.subplan(inner, SubplanKind::Scalar, data_type), Expr::Array { elements: Vec::new(), data_type }];
+        Ok(Expr::Coalesce { operands, data_type })
     }
 
     fn array_of_column(&mut self, inner: Inner, query: &ast::Query) -> Result<Expr> {

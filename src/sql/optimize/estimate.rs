@@ -16,11 +16,9 @@ use crate::{
             logical::Logical,
             statistics::{self, Statistics},
         },
+        system::estimates,
     },
 };
-
-/// Rows of a catalog relation.
-const VIRTUAL_ROWS: f64 = 100.0;
 
 /// Part of left rows that have a match on a condition about which nothing is known.
 const SEMI_SELECTIVITY: f64 = 0.5;
@@ -64,7 +62,7 @@ fn rows_over(plan: &Logical, inputs: &[f64], known: &dyn Statistics) -> f64 {
             let all = statistics::rows(known, table);
             (all * selectivity(filter, table, columns, known)).max(1.0)
         }
-        Logical::Virtual { .. } => VIRTUAL_ROWS,
+        Logical::Virtual { relation, .. } => estimates::rows(relation),
         Logical::Generate { generator: Generator::WorkTable(_), .. } => FAN_OUT,
         Logical::Generate {
             generator: Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }), ..
@@ -267,7 +265,7 @@ fn distinct_of_column(plan: &Logical, position: usize, known: &dyn Statistics) -
             Logical::Scan { table, .. } => facts(plan, position, known)
                 .map_or_else(|| statistics::rows(known, table), |facts| facts.distinct.max(1.0)),
             Logical::Values { rows, .. } => (rows.len() as f64).max(1.0),
-            Logical::Virtual { .. } => VIRTUAL_ROWS,
+            Logical::Virtual { relation, columns, .. } => estimates::distinct(relation, columns.get(position).copied()),
             Logical::Generate { .. } => rows_over(plan, &[], known),
             _ => GENERATED_ROWS,
         },

@@ -205,7 +205,7 @@ impl Joining<'_> {
             // A value that comes again is remembered.
             let different: f64 = subquery.keys.iter().map(|key| estimate::distinct(left, key, known)).product();
             of_right.cost + of_right.rows * cost::HASHED + left_rows * cost::PROBED
-                < left_rows.min(different) * of_run.cost
+                < left_rows.min(different) * (of_run.cost + cost::RUN)
         };
         self.joined.extend(is_cheaper.then(|| (subquery.number, subquery.slots.to_vec())));
         is_cheaper

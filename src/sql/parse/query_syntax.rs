@@ -24,6 +24,9 @@ pub const SEARCH_BREADTH: &str = "\0search breadth";
 /// Likewise. Its columns are the compared ones, the mark and the path; its row has the two values of the mark.
 pub const CYCLE: &str = "\0cycle";
 
+/// A parameter in FETCH … WITH TIES whose count is in parentheses, which `sqlparser` takes only in LIMIT.
+pub const COUNT_IN_LIMIT: &str = "$limit";
+
 /// The work of looking at a token, in the units of [`fiber::charge`].
 const TOKEN_UNITS: usize = 10;
 
@@ -129,10 +132,6 @@ impl Adapter<'_> {
             (_, "grouping", "sets") if self.text(index + 2) == "(" => self.grouping_sets(index),
             (")", "search", "depth" | "breadth") => self.search(index),
             (")", "cycle", _) => self.cycle(index),
-            ("fetch", "first" | "next", "(") if self.text(index + 3) == ")" && self.text(index + 5) == "with" => {
-                self.replace(index + 1..index + 4, [self.tokens[index + 2].token.clone()]);
-                Some(index + 4)
-            }
             _ => None,
         };
         handled.unwrap_or(0)
@@ -157,6 +156,13 @@ impl Adapter<'_> {
         self.last_opened = open.index;
         if open.kind == Kind::NestedSets {
             self.replace(index..index + 1, []);
+        }
+        let fetch = open.index.wrapping_sub(2);
+        if self.text(fetch) == "fetch" && [index + 2, index + 3].map(|at| self.text(at)) == ["with", "ties"] {
+            self.replace(fetch..fetch + 1, [word("limit")]);
+            self.replace(fetch + 1..open.index, []);
+            let count = Token::Placeholder(COUNT_IN_LIMIT.to_owned());
+            self.replace(index + 1..index + 1, [word("fetch"), self.tokens[fetch + 1].token.clone(), count]);
         }
         None
     }
