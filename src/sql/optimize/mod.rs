@@ -27,6 +27,7 @@ mod limits;
 mod merge_projects;
 mod never_true;
 mod or_factors;
+mod or_restrictions;
 mod order;
 mod outer_join_order;
 mod physical;
@@ -71,6 +72,7 @@ pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Logical {
     let plan = never_true::rule(plan);
     let plan = merge_projects::rule(plan);
     let plan = push_down::rule(plan);
+    let plan = or_restrictions::rule(plan);
     let plan = outer_join_order::rule(plan, statistics);
     let plan = join_order::rule(plan, statistics);
     let plan = push_down::rule(plan);

@@ -43,7 +43,8 @@ fn factored(condition: Expr) -> Vec<Expr> {
     common
 }
 
-fn parts(branch: &Expr) -> &[Expr] {
+/// The conditions that must all hold in a branch.
+pub fn parts(branch: &Expr) -> &[Expr] {
     match branch {
         Expr::And(parts) => parts,
         single => std::slice::from_ref(single),

@@ -1,0 +1,51 @@
+//! A join on `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only the rows with `a.x = 1 OR a.x = 3`, and likewise of `b`.
+
+use super::{key_value::is_constant, or_factors::parts, push_down};
+use crate::{
+    base::fiber,
+    sql::{
+        expr::Expr,
+        plan::{JoinKind, expressions::conjunction, logical::Logical},
+    },
+};
+
+/// Branches of an OR up to which it is looked at.
+const BRANCHES_MAX: usize = 32;
+
+/// Adds the conditions that inner joins imply for their sides, and pushes them down.
+pub fn rule(mut plan: Logical) -> Logical {
+    let (mut pending, mut has_added) = (vec![&mut plan], false);
+    while let Some(operator) = pending.pop() {
+        fiber::charge(50);
+        if let Logical::Join { left, kind: JoinKind::Inner, condition, .. } = &mut *operator
+            && condition.iter().any(|part| matches!(part, Expr::Or(_)))
+        {
+            let width = left.width();
+            let of_sides = |part: &Expr| [implied(part, &|at| at < width), implied(part, &|at| at >= width)];
+            let added: Vec<Expr> = condition.iter().flat_map(of_sides).flatten().collect();
+            has_added |= !added.is_empty();
+            condition.extend(added);
+        }
+        pending.extend(operator.inputs_mut());
+    }
+    if has_added { push_down::rule(plan) } else { plan }
+}
+
+/// What an OR says of the columns of one side, if each branch says something.
+fn implied(condition: &Expr, is_of_side: &dyn Fn(usize) -> bool) -> Option<Expr> {
+    let Expr::Or(branches) = condition else { return None };
+    let of_branch = |branch: &Expr| {
+        conjunction(parts(branch).iter().filter(|part| tested_column(part).is_some_and(is_of_side)).cloned().collect())
+    };
+    (branches.len() <= BRANCHES_MAX).then(|| branches.iter().map(of_branch).collect::<Option<_>>())?.map(Expr::Or)
+}
+
+/// The column that a condition compares with constants. No row makes such a condition fail, so it needs none of those beside it.
+fn tested_column(condition: &Expr) -> Option<usize> {
+    if !matches!(condition, Expr::Compare { .. } | Expr::InList { .. } | Expr::IsNull { .. }) {
+        return None;
+    }
+    let operands = condition.children();
+    let [Expr::Column { position, .. }, others @ ..] = operands.as_slice() else { return None };
+    others.iter().all(|other| is_constant(other)).then_some(*position)
+}
