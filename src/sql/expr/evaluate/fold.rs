@@ -70,6 +70,10 @@ fn cast_volatility(from: DataType, to: DataType) -> Volatility {
             from.kind,
             TypeKind::Interval | TypeKind::Bytea | TypeKind::Float4 | TypeKind::Float8 | TypeKind::Record
         );
+    let is_local_time = |kind| matches!(kind, TypeKind::Date | TypeKind::Timestamp | TypeKind::Time);
+    if is_local_time(from.kind) && is_local_time(to.kind) {
+        return Volatility::Immutable;
+    }
     let changes_type = from.kind != to.kind || from.array != to.array;
     if changes_type && (depends(from.kind) || depends(to.kind) || read_in_style || written_in_style) {
         Volatility::Stable
