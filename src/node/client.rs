@@ -169,7 +169,10 @@ async fn run_statement(session: &mut Session, text: &str, parameters: Vec<Value>
     let (prepared, style) = (session.statement("").await?, session.style());
     let mut values = parameters;
     for (value, data_type) in values.iter_mut().zip(prepared.parameters()) {
-        if let Value::Text(text) = value {
+        // The session looks up the names of objects.
+        if let Value::Text(text) = value
+            && !data_type.kind.is_object_name()
+        {
             *value = text::parse_with(text, *data_type, &style)?;
         }
     }

@@ -149,7 +149,7 @@ impl DataType {
     #[inline]
     pub fn collation(&self) -> Option<Collation> {
         let is_collated = self.modifier >= COLLATED_BIT && self.kind.is_collatable();
-        is_collated.then(|| Collation(((self.modifier & !COLLATED_BIT) >> LENGTH_BITS) as u16))
+        is_collated.then_some(Collation(((self.modifier & !COLLATED_BIT) >> LENGTH_BITS) as u16))
     }
 
     /// `attcollation` and `typcollation`.

@@ -6,7 +6,7 @@
 use super::{DataType, TypeKind};
 use crate::{
     base::{
-        json, row,
+        fiber, json, row,
         sqlstate::SqlState,
         text::{self, Style},
         value::Value,
@@ -204,8 +204,9 @@ impl Types {
     /// A row value from the value of each field that is not dropped.
     pub fn build_row(&self, data_type: DataType, mut value: impl FnMut(&RowField) -> Result<Value>) -> Result<Value> {
         let fields = self.fields(data_type).ok_or_else(|| missing(data_type))?;
-        let values = fields.iter().map(|field| if field.dropped { Ok(Value::Null) } else { value(field) });
-        values.collect::<Result<_>>().map(Value::Record)
+        let values =
+            fields.iter().map(|field| if field.dropped { Ok(Value::Null) } else { fiber::recurse(|| value(field)) });
+        Value::record(&values.collect::<Result<Vec<_>>>()?)
     }
 
     /// Whether an oid that a client sent names this type, or a domain over it.

@@ -2,11 +2,23 @@
 
 use super::Value;
 use crate::{
-    base::{fiber, limits::NESTED_VALUE_BYTES_MAX, sqlstate::SqlState},
+    base::{
+        fiber,
+        limits::{NESTED_VALUE_BYTES_MAX, ROW_BYTES_MAX, VALUE_DEPTH_MAX},
+        sqlstate::SqlState,
+    },
     error::{Error, Result},
 };
 
 impl Value {
+    /// A row of values. Writing a value as text cannot fail, so one whose text would be too long is refused here.
+    pub(crate) fn record(fields: &[Value]) -> Result<Value> {
+        if fields.iter().any(|field| matches!(field, Value::Record(_) | Value::Array(_))) {
+            add_quoting(fields, 1, &mut 0)?;
+        }
+        Ok(Value::Record(fields.into()))
+    }
+
     /// The bytes that the value holds besides itself. Shared parts count each time, as they are stored and sent each time.
     pub(crate) fn heap_bytes(&self) -> usize {
         let of_all = |values: &[Value]| values.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum();
@@ -19,6 +31,34 @@ impl Value {
             _ => 0,
         }
     }
+}
+
+/// Adds up the bytes that quoting adds to the text of `values`, which `depth` rows or arrays enclose. Each of those doubles the
+/// quotes and backslashes within it.
+fn add_quoting(values: &[Value], depth: usize, added_bytes: &mut usize) -> Result<()> {
+    if depth > VALUE_DEPTH_MAX {
+        let message = format!("rows and arrays are nested more than {VALUE_DEPTH_MAX} levels deep");
+        return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).with_hint("Put the fields into one flat row."));
+    }
+    for value in values {
+        fiber::charge(30);
+        let escaped = match value {
+            Value::Null | Value::Bool(_) | Value::Int2(_) | Value::Int4(_) | Value::Int8(_) => continue,
+            Value::Text(text) => text.bytes().filter(|byte| matches!(byte, b'"' | b'\\')).count(),
+            Value::Bytea(_) => 1,
+            Value::Record(fields) => add_quoting(fields, depth + 1, added_bytes).map(|()| 0)?,
+            Value::Array(array) => add_quoting(&array.values, depth + 1, added_bytes).map(|()| 0)?,
+            _ => 0,
+        };
+        // The quotes around the value itself count as one more.
+        *added_bytes = added_bytes.saturating_add((escaped + 1).saturating_mul(1 << depth));
+        if *added_bytes > ROW_BYTES_MAX {
+            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "nested row value is too large")
+                .with_detail(format!("The quotes in its text form would take more than {ROW_BYTES_MAX} bytes."))
+                .with_hint("Put the fields into one flat row."));
+        }
+    }
+    Ok(())
 }
 
 /// Collects the elements of an array, and fails before they take too much memory.

@@ -75,7 +75,7 @@ fn with_row_field(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let mut fields = if let Some(Value::Record(fields)) = arguments.first() { fields.to_vec() } else { Vec::new() };
     fields.resize(width.max(position + 1), Value::Null);
     fields[position] = arguments.get(3).cloned().unwrap_or(Value::Null);
-    Ok(Value::Record(fields.into()))
+    Value::record(&fields)
 }
 
 /// Arguments: a value, whether it passes, the name of the domain, and that of the constraint or NULL for NOT NULL.
