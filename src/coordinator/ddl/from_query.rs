@@ -66,8 +66,17 @@ async fn open(execution: &mut Execution<'_>, query: &str) -> Result<Cursor> {
     nested::open(execution, &plan, Vec::new()).await
 }
 
-/// Writes the rows into a new storage. Readers go on with the old one until the transaction commits.
+/// The functions of the query and of the indexes run as the view's owner, not as an administrator who refreshes it.
 async fn refresh(execution: &mut Execution<'_>, id: TableId) -> Result<Option<u64>> {
+    let owner = execution.connection.catalog().owner(Object::Table(id));
+    let definer = execution.connection.set_definer(Some(owner));
+    let rows = replace_rows(execution, id).await;
+    execution.connection.set_definer(definer);
+    rows
+}
+
+/// Writes the rows into a new storage. Readers go on with the old one until the transaction commits.
+async fn replace_rows(execution: &mut Execution<'_>, id: TableId) -> Result<Option<u64>> {
     let (catalog, table) = (execution.connection.catalog(), current_table(execution, id)?);
     let rows = match catalog.materialized_view(id).filter(|view| view.is_populated) {
         Some(view) => Some(open_definition(execution, view).await?),

@@ -45,17 +45,19 @@ use schema::{create_database, create_schema, drop_database};
 use std::sync::Arc;
 use table::{create_table, truncate};
 
-/// Carries out a DDL statement; gives the command tag.
-pub async fn run_define(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<String> {
-    run_define_with(execution, plan, &[]).await
-}
-
-/// The same with the values of its parameters.
+/// Carries out a DDL statement with the values of its parameters; gives the command tag.
 pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
     if execution.connection.temporary.has_abandoned() {
         Box::pin(temporary::drop_abandoned(execution)).await?;
     }
     let statement = plan.statement(execution.connection).await?;
+    if let Define::CreateTable(create) = as_define(&statement)?
+        && temporary::is_skipped(execution, create)
+    {
+        let message = format!("relation \"{}\" already exists, skipping", create.name);
+        skipping(execution, SqlState::DUPLICATE_TABLE, message);
+        return Ok("CREATE TABLE".into());
+    }
     if let Define::CreateTable(create) = as_define(&statement)?
         && temporary::is_created_apart(execution, create)
         && let Some(tag) = Box::pin(temporary::create_table_apart(execution, plan)).await?

@@ -16,6 +16,14 @@ use crate::{
     },
 };
 
+/// Whether IF NOT EXISTS finds a temporary relation. No other session changes those, so that needs no lock.
+pub(super) fn is_skipped(execution: &Execution<'_>, create: &CreateTable) -> bool {
+    let catalog = execution.connection.catalog();
+    create.if_not_exists
+        && catalog.is_temporary(create.schema)
+        && catalog.relation(create.schema, &create.name).is_some()
+}
+
 /// Whether a table is created in a transaction of its own, so that a longer one does not hold the lock of the catalog for it.
 pub(super) fn is_created_apart(execution: &Execution<'_>, create: &CreateTable) -> bool {
     let connection = &*execution.connection;

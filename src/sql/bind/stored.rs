@@ -13,7 +13,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Column, StoredSql, Table},
+    catalog::{Column, Object, Privileges, StoredSql, Table},
     error::{Error, Result},
     sql::{
         deparse::Trace,
@@ -163,7 +163,13 @@ pub fn store_query(text: &str, context: &BindContext<'_>) -> Result<(StoredSql, 
             Binder { lookup: Lookup::recording(), style: Some(context.style), ..Binder::new(context, source) };
         let fields = binder.query(tree)?.fields;
         binder.refuse_parameters()?;
-        Ok((StoredSql::new(text, binder.lookup.take_meanings()), fields))
+        let meanings = binder.lookup.take_meanings();
+        // Reading the view checks the privileges on its relations, but no longer looks up their names.
+        let qualified = meanings.relations.iter().filter_map(|it| context.catalog.schema_and_name(it.oid));
+        for (schema, _) in qualified {
+            context.catalog.require(context.actor.role, Object::Schema(schema), Privileges::USAGE)?;
+        }
+        Ok((StoredSql::new(text, meanings), fields))
     });
     stored.map_err(Error::without_position)
 }

@@ -198,6 +198,7 @@ const OTHER_MODES: &str = "
 const OTHER_OBJECTS: &str = "
 -r-d SELECT * FROM shown
 ---d SELECT * FROM as_user
+---d CREATE TEMP VIEW made AS SELECT * FROM closed.inside
 -r-d CREATE TEMP VIEW made AS SELECT * FROM raft; SELECT * FROM made
 --wd DELETE FROM shown
 ---d DELETE FROM shown WHERE a = 1
@@ -222,6 +223,7 @@ const OTHER_OBJECTS: &str = "
 
 const OBJECTS: &str = "CREATE TABLE hidden (a int); CREATE VIEW shown AS SELECT a FROM hidden;
     CREATE VIEW as_user WITH (security_invoker) AS SELECT a FROM hidden; CREATE MATERIALIZED VIEW stored AS SELECT 1 AS a;
+    CREATE SCHEMA closed; CREATE TABLE closed.inside (a int); GRANT SELECT ON closed.inside TO reader;
     CREATE SEQUENCE counter; CREATE TYPE mood AS ENUM ('sad'); CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1';
     CREATE FUNCTION fired() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
     CREATE TRIGGER fires AFTER INSERT ON hidden EXECUTE FUNCTION fired();
