@@ -15,8 +15,7 @@ use crate::{
 };
 use std::{rc::Rc, sync::Arc, time::Duration};
 
-pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Notice, Started, Startup};
-pub use crate::kv::Inbox;
+pub use crate::coordinator::{CopyFormat, Fetch, Field, IdleLimit, Inbox, Notice, Started, Startup};
 
 /// A prepared statement, as far as the door must know it.
 pub(super) trait Description {
