@@ -14,7 +14,7 @@ use crate::{
         types::{DataType, TypeKind},
         value::Value,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Object, Privileges, Table},
     coordinator::state::{
         connection::Connection,
         replicas::{ReplicaAccess, for_client},
@@ -23,6 +23,7 @@ use crate::{
     error::{Error, Result},
     shard::Shard,
     sql::{
+        access::Need,
         execute::{Executor, Step},
         expr::Context,
         plan::{Bound, Gather, Node, Scan, Statement, Targets},
@@ -36,9 +37,16 @@ use std::{cell::RefCell, collections::VecDeque, sync::Arc};
 /// Replicas know only committed definitions. So an implicit transaction that has changed one of the tables, and written no rows,
 /// commits here; then the result is true, and the statement must be planned again.
 pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Result<bool> {
+    let is_nested = execution.state.depth > 0;
     let connection = &mut *execution.connection;
     let Some(open) = &connection.transaction else { return Ok(false) };
     let catalog = connection.catalog();
+    if is_nested && let Some(table) = written_multi_table(statement, &catalog) {
+        let message = format!("multi-leader table \"{}\" cannot be changed by a function or trigger", table.name);
+        return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message)
+            .with_detail("Its writes would stay if the enclosing statement failed, and repeat if that ran again.")
+            .with_hint("Change it with a statement of its own."));
+    }
     let tables = statement.dependencies.iter().filter_map(|(id, _)| catalog.table(*id));
     let mut tables = tables.filter(|table| table.is_multi());
     if open.explicit
@@ -51,11 +59,26 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
             .with_hint("Use autocommit, or SET distdb.mixed_transactions = on to send its writes after the commit."));
     }
     let Some(changed) = tables.find(|table| !is_committed(connection, table)) else { return Ok(false) };
-    if open.explicit || !open.kv.participants().is_empty() {
+    if open.explicit || is_nested || !open.kv.participants().is_empty() {
         let message = format!("multi-leader table \"{}\" was changed in this transaction", changed.name);
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, message).with_hint("COMMIT before you use its rows."));
     }
     connection.commit().await.map(|()| true)
+}
+
+fn written_multi_table<'c>(statement: &Statement, catalog: &'c Catalog) -> Option<&'c Arc<Table>> {
+    let writes = |held: Privileges| {
+        [Privileges::INSERT, Privileges::UPDATE, Privileges::DELETE].into_iter().any(|it| held.contains(it))
+    };
+    let written = statement.needs.iter().filter_map(|need| match *need {
+        Need::Table(table, privileges) | Need::ThroughView(_, Object::Table(table), privileges)
+            if writes(privileges) =>
+        {
+            Some(table)
+        }
+        _ => None,
+    });
+    written.filter_map(|table| catalog.table(table)).find(|table| table.is_multi())
 }
 
 fn is_committed(connection: &Connection, table: &Arc<Table>) -> bool {

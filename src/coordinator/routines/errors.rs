@@ -18,8 +18,6 @@ use crate::{
 /// Messages of one statement, which all wait until it ends, and the bytes of each.
 const NOTICES_MAX: usize = 10_000;
 const NOTICE_BYTES_MAX: usize = 8 << 10;
-/// Marks the errors that a body has raised itself, whatever their state.
-const RAISED: &str = "at RAISE";
 
 /// Runs the body of a block in a subtransaction, and a handler if that fails.
 pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
@@ -64,10 +62,15 @@ fn release(connection: &mut Connection, savepoint: usize) {
 
 /// Conflicts and lost leaders are for the session, which runs the whole statement again. They say nothing about the data.
 fn may_be_caught(error: &Error) -> bool {
-    let is_raised =
-        error.context().and_then(|context| context.lines().next()).is_some_and(|line| line.ends_with(RAISED));
     let is_transient = error.is_retryable() || error.has_lost_leader() || error.is_damaged_replica();
-    !error.is_stale_catalog() && error.effect() == Effect::NotDone && (is_raised || !is_transient)
+    !error.is_stale_catalog() && error.effect() == Effect::NotDone && (is_raised(error) || !is_transient)
+}
+
+/// Whether a body has raised an error itself. Its state then says nothing about the server.
+pub fn is_raised(error: &Error) -> bool {
+    error.context().and_then(|context| context.lines().next()).is_some_and(|line| line.ends_with(" at RAISE"))
+        && !error.is_stale_snapshot()
+        && error.not_owner().is_none()
 }
 
 /// RAISE without anything.
@@ -100,6 +103,9 @@ pub async fn raise(frame: &mut Frame<'_>, raise: &Raise) -> Result<()> {
         let null = || Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null");
         options.push((*option, frame.text_of(value).await?.ok_or_else(null)?));
     }
+    for (_, text) in options.iter_mut().filter(|_| raise.severity.is_some()) {
+        *text = text[..text.floor_char_boundary(NOTICE_BYTES_MAX)].to_owned();
+    }
     let error = error_of(raise.severity, options)?;
     let Some(severity) = raise.severity else { return Err(error) };
     tell(frame.execution.connection, severity, error);
@@ -116,8 +122,7 @@ fn error_of(severity: Option<&str>, options: Vec<(Diagnostic, String)>) -> Resul
         (None, Some(_)) => SqlState::SUCCESSFUL_COMPLETION,
     };
     let message = given(Diagnostic::Message).or(given(Diagnostic::State)).unwrap_or(state.as_str());
-    let bytes = if severity.is_some() { message.floor_char_boundary(NOTICE_BYTES_MAX) } else { message.len() };
-    let mut error = Error::new(state, &message[..bytes]);
+    let mut error = Error::new(state, message);
     for (option, text) in &options {
         error = match option {
             Diagnostic::Detail => error.with_detail(text),

@@ -15,6 +15,8 @@ mod steps;
 mod transactions;
 mod values;
 
+pub use errors::is_raised;
+
 use super::{
     dml::run_change,
     execution::{

@@ -30,6 +30,7 @@ use crate::{
             point::point_read,
             subplans::statement_context,
         },
+        routines::is_raised,
         state::{audit::AuditKind, connection::Connection},
     },
     error::{Error, Result},
@@ -89,7 +90,7 @@ impl Session {
             let Err(error) = attempt else { return attempt };
             self.state.take_cursors();
             let error = without_unreadable_values(error, &statement, &self.connection);
-            if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) {
+            if self.state.has_ended_transaction.take().is_some_and(|has_ended| has_ended.get()) || is_raised(&error) {
                 return Err(error);
             }
             let is_stale = error.is_stale_catalog();
