@@ -131,8 +131,10 @@ impl Table {
 
     /// Whether writing a row needs stored SQL or other rows, so that only the coordinator's write pipeline may change the table.
     pub fn needs_pipeline(&self) -> bool {
-        !(self.checks.is_empty() && self.foreign_keys.is_empty())
-            || !(self.referenced_by.is_empty() && self.triggers.is_empty())
+        !self.checks.is_empty()
+            || !self.foreign_keys.is_empty()
+            || !self.referenced_by.is_empty()
+            || !self.triggers.is_empty()
             || self.live_columns().any(|(_, column)| column.generated.is_some() || column.domain.is_some())
             || self.indexes.iter().any(Index::needs_pipeline)
     }

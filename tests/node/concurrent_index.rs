@@ -82,7 +82,8 @@ fn check_held_build(nodes: &[&Node]) {
     run(&mut holder, "SELECT pg_advisory_lock(7)");
     let is_valid = "SELECT indisvalid FROM pg_index WHERE indrelid = 'slow'::regclass AND NOT indisprimary";
     thread::scope(|scope| {
-        let build = scope.spawn(|| builder.batch_execute("CREATE UNIQUE INDEX CONCURRENTLY ON slow (gate(n))"));
+        let build =
+            scope.spawn(|| builder.batch_execute("CREATE UNIQUE INDEX CONCURRENTLY slow_n ON slow (n, gate(n))"));
         while rows(&mut holder, is_valid).is_empty() && !build.is_finished() {
             thread::sleep(Duration::from_millis(20));
         }
@@ -99,7 +100,8 @@ fn check_held_build(nodes: &[&Node]) {
         build.join().unwrap().expect("the build");
     });
     assert_eq!(rows(&mut holder, is_valid), [["t"]]);
-    let lookup = "SELECT id FROM slow WHERE gate(n) IN (99, 100, 101, 500, 501) ORDER BY id";
+    let lookup = "SELECT id FROM slow WHERE n IN (99, 100, 101, 500, 501) ORDER BY id";
+    assert!(rows(&mut holder, &format!("EXPLAIN {lookup}")).concat().concat().contains("slow_n"));
     // The older snapshot has no entry for row 100.
     for client in [&mut holder, &mut old] {
         assert_eq!(rows(client, lookup), [["100"], ["101"], ["500"]]);

@@ -2,7 +2,7 @@
 
 use super::{
     catalog_edit::edit_catalog,
-    edit::{bound, change_table, current_table, position_of, skip_or_fail},
+    edit::{bound, change_table, check_writers_cope, current_table, position_of, skip_or_fail},
     fill::{self, contains_nulls, follow_lost_key, is_empty, rewrite},
     sequence,
 };
@@ -161,6 +161,8 @@ pub async fn remove(
     }
     let node = Node::Column(table.id.0, table.columns[position].id);
     edit_catalog(execution, |edit| edit.drop_objects(&[node], cascade)).await?;
+    // Without the column it may have the shape of a key-value table.
+    check_writers_cope(&execution.connection.catalog(), &*current_table(execution, table.id)?)?;
     follow_lost_key(execution, table).await
 }
 

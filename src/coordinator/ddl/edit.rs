@@ -49,7 +49,7 @@ pub fn has_other_writers(catalog: &Catalog, table: &Table) -> bool {
 }
 
 /// Those writers evaluate no stored SQL, and know only indexes on columns and fields.
-fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
+pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
     if !has_other_writers(catalog, table) {
         return Ok(());
     }
