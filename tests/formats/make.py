@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -108,13 +108,21 @@ def fill(node, format):
     return queries
 
 
+def fill_application(node):
+    """The same with the objects that only the feature application_sql stores."""
+    with open(os.path.join(HERE, "application.sql")) as file:
+        statements, queries = file.read().split("\n-- Queries\n")
+    node.sql(statements)
+    return queries.splitlines()
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
 
 
 def start(binary, folder, kind):
-    if kind == "single":
+    if kind != "cluster":
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -141,13 +149,14 @@ def make(binary, kind):
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
-            queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in fill(nodes[0], format)]
+            texts = fill_application(nodes[0]) if kind == "application" else fill(nodes[0], format)
+            queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
             for node in nodes:
                 node.process.kill()
             for node in nodes:
                 node.process.wait()
-        records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1]
+        records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1 and kind != "application"]
         with open(os.path.join(folder, "expected.json"), "w") as file:
             json.dump(
                 {"nodes": [node.description for node in nodes], "queries": queries, "records": records}, file, indent=1
@@ -157,7 +166,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster", "application"}:
         sys.exit(__doc__)
-    for kind in sys.argv[2:] or ["single", "cluster"]:
+    for kind in sys.argv[2:] or ["single", "cluster", "application"]:
         make(os.path.abspath(sys.argv[1]), kind)
