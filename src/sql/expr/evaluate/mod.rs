@@ -218,7 +218,7 @@ impl<'a, 'm> Evaluator<'a, 'm> {
             Expr::Array { elements, data_type } => {
                 self.by_row(elements, *data_type, |values| Ok(Value::Array(Arc::new(stack(values)?))))
             }
-            Expr::Row(fields) => self.by_row(fields, expr.data_type(), rows::record),
+            Expr::Row(fields) => self.by_row(fields, expr.data_type(), Value::record),
         }?;
         // What was made on the way is gone.
         self.meter.keep(before, &made)?;

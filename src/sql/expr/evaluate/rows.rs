@@ -1,18 +1,11 @@
-//! Row values: building them within bounds, and comparing them field by field.
+//! Comparing row values field by field.
 
-use super::{Evaluator, VALUE_UNITS, logic::Truth, meter::reading_units, operand::Operand};
+use super::{Evaluator, logic::Truth, meter::reading_units, operand::Operand};
 use crate::{
-    base::{
-        batch::ColumnData,
-        fiber,
-        limits::{ROW_BYTES_MAX, VALUE_DEPTH_MAX},
-        sqlstate::SqlState,
-        value::Value,
-    },
-    error::{Error, Result},
+    base::{batch::ColumnData, fiber, value::Value},
+    error::Result,
     sql::expr::{Comparison, Expr, functions::arrays::rows_equal},
 };
-use std::sync::Arc;
 
 impl Evaluator<'_, '_> {
     /// An ordering of two rows. A pair is evaluated only over the rows whose earlier pairs are equal.
@@ -88,41 +81,4 @@ fn compare_fields(comparison: Comparison, left: &Value, right: &Value) -> Option
         }
     }
     Some(comparison.holds(std::cmp::Ordering::Equal))
-}
-
-/// A row of values. Writing a value as text cannot fail, so one whose text would be too long is refused here.
-pub(super) fn record(fields: &[Value]) -> Result<Value> {
-    if fields.iter().any(|field| matches!(field, Value::Record(_) | Value::Array(_))) {
-        let mut added_bytes = 0;
-        add_quoting(fields, 1, &mut added_bytes)?;
-    }
-    Ok(Value::Record(Arc::from(fields)))
-}
-
-/// Adds up the bytes that quoting adds to the text of `values`, which `depth` rows or arrays enclose. Each of those doubles the
-/// quotes and backslashes within it.
-fn add_quoting(values: &[Value], depth: usize, added_bytes: &mut usize) -> Result<()> {
-    if depth > VALUE_DEPTH_MAX {
-        let message = format!("rows and arrays are nested more than {VALUE_DEPTH_MAX} levels deep");
-        return Err(Error::new(SqlState::STATEMENT_TOO_COMPLEX, message).with_hint("Put the fields into one flat row."));
-    }
-    for value in values {
-        fiber::charge(VALUE_UNITS);
-        let escaped = match value {
-            Value::Null | Value::Bool(_) | Value::Int2(_) | Value::Int4(_) | Value::Int8(_) => continue,
-            Value::Text(text) => text.bytes().filter(|byte| matches!(byte, b'"' | b'\\')).count(),
-            Value::Bytea(_) => 1,
-            Value::Record(fields) => add_quoting(fields, depth + 1, added_bytes).map(|()| 0)?,
-            Value::Array(array) => add_quoting(&array.values, depth + 1, added_bytes).map(|()| 0)?,
-            _ => 0,
-        };
-        // The quotes around the value itself count as one more.
-        *added_bytes = added_bytes.saturating_add((escaped + 1).saturating_mul(1 << depth));
-        if *added_bytes > ROW_BYTES_MAX {
-            return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "nested row value is too large")
-                .with_detail(format!("The quotes in its text form would take more than {ROW_BYTES_MAX} bytes."))
-                .with_hint("Put the fields into one flat row."));
-        }
-    }
-    Ok(())
 }
