@@ -92,7 +92,8 @@ impl StoredAt {
                 default(viewer, &class, class.attributes().get(number.checked_sub(1)?)?, pretty)
             }
             StoredAt::DomainDefault(oid) => {
-                let TypeDefinition::Domain(domain) = &viewer.catalog.user_type(oid)?.definition else { return None };
+                let found = viewer.catalog.user_type(oid).filter(|found| viewer.has_schema(found.schema))?;
+                let TypeDefinition::Domain(domain) = &found.definition else { return None };
                 Some(expression(viewer, domain.default.as_ref()?, Row::None, Some(domain.base.data_type), pretty))
             }
             StoredAt::Check(oid) => check(viewer, &constraints::find(viewer, oid)?, pretty),

@@ -265,7 +265,11 @@ pub fn comment<'a>(viewer: &Viewer<'a>, on: Address) -> Option<&'a str> {
     if [PLPGSQL_EXTENSION_OID, PLPGSQL_LANGUAGE_OID].contains(&on.oid) {
         return EXTENSIONS.iter().find(|extension| extension.0 == "plpgsql").map(|extension| extension.2);
     }
-    viewer.catalog.comment(on).or_else(|| is_public().then_some(PUBLIC_SCHEMA_COMMENT))
+    let text = viewer.catalog.comment(on).or_else(|| is_public().then_some(PUBLIC_SCHEMA_COMMENT))?;
+    // The objects of other databases are hidden, but databases and roles belong to all.
+    let is_shared = matches!(viewer.catalog.object(on.oid), Some(Object::Database(_)))
+        || viewer.catalog.roles().get(RoleId(on.oid)).is_some();
+    (is_shared || place(viewer, on).is_some()).then_some(text)
 }
 
 fn descriptions(viewer: &Viewer<'_>) -> Vec<Row> {

@@ -104,7 +104,7 @@ pub(crate) fn format_type(viewer: &Viewer<'_>, oid: u32, modifier: Option<i32>) 
 /// `None` if there is no such object.
 pub fn object_name(context: &Context, oid: u32, kind: TypeKind) -> Option<String> {
     let viewer = Viewer::of(context);
-    let function = || match viewer.catalog.routine(oid) {
+    let function = || match viewer.catalog.routine(oid).filter(|routine| viewer.has_schema(routine.schema)) {
         Some(routine) => Some((routines::name(&viewer, routine), routine.signature())),
         None => functions::signature_of(oid),
     };
