@@ -19,6 +19,7 @@ use crate::{
         optimize,
         plan::{
             Field, Generator, OnConflict, SubplanKind, SubplanRuns,
+            expressions::walk,
             logical::{BoundSubplan, Logical},
             write::{Change, ChangeSource, Conflict, ConflictPrograms, RowProgram},
         },
@@ -163,8 +164,22 @@ impl Binder<'_> {
     /// Expressions of the statement, which may have subqueries, as a program.
     pub(super) fn row_program(&mut self, expressions: Vec<Expr>) -> RowProgram {
         let mut program = program(expressions);
+        let mut subplans = Vec::new();
+        for expression in &program.expressions {
+            walk(expression, &mut |part| {
+                if let Expr::Subplan { number, data_type } | Expr::Correlated { number, data_type, .. } = part {
+                    subplans.push(Expr::Subplan { number: *number, data_type: *data_type });
+                }
+            });
+        }
+        if subplans.is_empty() {
+            return program;
+        }
+        // The optimizer drops a subquery that it has joined unless a plan still names it, and a view's condition is both in
+        // the statement's plan and in its checks. So the slot's plan, which never runs, names them.
+        let types = subplans.iter().map(Expr::data_type).collect();
+        let slot = self.slot(Logical::Values { rows: vec![subplans], types });
         if program.expressions.iter().any(optimize::holds_subquery) {
-            let slot = self.slot(Logical::one_row());
             let rows = rows_of_slot(slot, program.inputs.iter().map(|(_, data_type)| *data_type).collect());
             program.query = Some((slot, plan_query(rows.projected(program.expressions.clone()), self.context)));
         }
