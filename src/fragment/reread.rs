@@ -25,7 +25,7 @@ impl TabletContext {
                     // Of a table that was emptied, dropped or written anew nothing is left to compare.
                     let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
                     if !self
-                        .owned_throughout(keyspace.id, from, to)
+                        .owned_throughout(keyspace.id, [before, after])
                         .await?
                         .is_some_and(|owned| owned.contains(&position))
                     {
@@ -43,7 +43,7 @@ impl TabletContext {
                         if catalog.table_of_storage(scan.table.storage).is_none() {
                             return Ok(false);
                         }
-                        let Some(positions) = self.owned_throughout(scan.table.keyspace, from, to).await? else {
+                        let Some(positions) = self.owned_throughout(scan.table.keyspace, [before, after]).await? else {
                             return Ok(false);
                         };
                         let open = |view| Source::new(self.clone(), scan.clone(), &positions, context, view);
@@ -65,10 +65,10 @@ impl TabletContext {
     pub(super) async fn owned_throughout(
         &self,
         keyspace: KeyspaceId,
-        from: Timestamp,
-        to: Timestamp,
+        [before, after]: [ReadView; 2],
     ) -> Result<Option<Intervals>> {
-        let ownership = self.transactions.ownership(&ReadView::at(Timestamp::MAX)).await;
+        let (from, to) = (before.snapshot, after.snapshot);
+        let ownership = self.transactions.ownership(&ReadView { snapshot: Timestamp::MAX, ..after }).await;
         let ownership = ownership.map_err(|failure| self.error(failure))?;
         let periods = |at| ownership.as_ref()?.since(keyspace, at);
         Ok(match periods(from).zip(periods(to)) {

@@ -62,7 +62,7 @@ async fn is_same_value(tablet: &TabletContext, key: &[u8], [before, after]: View
         return Ok(true);
     }
     let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
-    let owned = tablet.owned_throughout(keyspace.id, before.snapshot, after.snapshot).await?;
+    let owned = tablet.owned_throughout(keyspace.id, [before, after]).await?;
     Ok(owned.is_some_and(|owned| owned.contains(&position))
         && tablet.value_at(&before, key).await? == tablet.value_at(&after, key).await?)
 }
@@ -72,7 +72,7 @@ async fn is_same_scan(tablet: &TabletContext, scan: &Scan, context: &Arc<Context
     if catalog.table_of_storage(scan.table.storage).is_none() {
         return Ok(scan.table.storage >= catalog.storages_end());
     }
-    let owned = tablet.owned_throughout(scan.table.keyspace, views[0].snapshot, views[1].snapshot).await?;
+    let owned = tablet.owned_throughout(scan.table.keyspace, views).await?;
     let Some(positions) = owned else { return Ok(false) };
     let mut digests = [0; 2];
     for (view, digest) in views.into_iter().zip(&mut digests) {
@@ -100,7 +100,7 @@ async fn is_same_storage(tablet: &TabletContext, storage: StorageId, [before, af
     let Some(keyspace) = tablet.fragments.catalog().table_of_storage(storage).map(|table| table.keyspace) else {
         return Ok(false);
     };
-    if tablet.owned_throughout(keyspace, before.snapshot, after.snapshot).await?.is_none() {
+    if tablet.owned_throughout(keyspace, [before, after]).await?.is_none() {
         return Ok(false);
     }
     let first = |index| key::prefix(storage, index, PartitionId(0)).to_vec();

@@ -47,9 +47,6 @@ impl Transactions {
         request: LockRequest,
         tables: &[TableUse],
     ) -> Result<Vec<KeyState>, Failure> {
-        if !request.waits && self.check_tables(Some(writer.transaction), tables)?.is_some() {
-            return Ok(vec![KeyState::Skipped; keys.len()]);
-        }
         self.admit(writer, tables).await?;
         let mut states = Vec::with_capacity(keys.len());
         for key in keys {

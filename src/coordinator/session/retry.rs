@@ -25,6 +25,8 @@ const CONFLICT_TRIES_MAX: u32 = 100;
 /// After so many conflicts under READ COMMITTED a statement locks its tables. Row locks alone do not help one that changes many
 /// rows: its attempts would keep meeting new ones.
 const CONFLICTS_BEFORE_TABLE_LOCK: u32 = 20;
+/// A bound for conflicts that no lock ends.
+const FREE_CONFLICTS_MAX: u32 = 1000;
 /// For how long a statement is tried again because a partition's leader was lost, and how soon.
 const LEADERLESS_MAX: Duration = Duration::from_secs(10);
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(20);
@@ -79,8 +81,10 @@ impl Retry {
         let is_conflict =
             !self.is_read && error.is_stale_snapshot() && !error.is_stale_catalog() && !is_interrupted(&error);
         // Each attempt keeps its locks, so conflicts end. A duplicate key is found to be one by the next attempt.
-        let is_free = is_conflict && connection.settings.level() == Level::ReadCommitted;
+        let is_free =
+            is_conflict && self.conflicts < FREE_CONFLICTS_MAX && connection.settings.level() == Level::ReadCommitted;
         self.tries_left -= u32::from(!error.is_damaged_replica() && !is_free);
+        self.conflicts += u32::from(is_free);
         connection.cancel.check()?;
         connection.undo_attempt(self.mark).await;
         // A damaged leader interrupts every try until it has handed over.
@@ -105,7 +109,7 @@ impl Retry {
             false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
         if keeps_transaction {
-            return if is_free { self.count_conflict(connection).await } else { Ok(()) };
+            return if is_free { self.escalate(connection).await } else { Ok(()) };
         }
         if !self.is_autocommit {
             return Err(error);
@@ -120,8 +124,7 @@ impl Retry {
         Ok(())
     }
 
-    async fn count_conflict(&mut self, connection: &mut Connection) -> Result<()> {
-        self.conflicts = self.conflicts.saturating_add(1);
+    async fn escalate(&self, connection: &mut Connection) -> Result<()> {
         if self.conflicts == CONFLICTS_BEFORE_TABLE_LOCK - 1 {
             connection.contended = Some(Default::default());
         } else if self.conflicts == CONFLICTS_BEFORE_TABLE_LOCK {

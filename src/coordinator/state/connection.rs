@@ -204,7 +204,11 @@ impl Connection {
                 self.core.shard.router().require_feature(Feature::ApplicationSql)?;
             }
         }
-        self.settings.set(name, value, local, has_queried)
+        self.settings.set(name, value, local, has_queried)?;
+        if let Some(open) = &mut self.transaction {
+            open.kv.set_level(self.settings.level());
+        }
+        Ok(())
     }
 
     /// Brings the setting `is_superuser` up to date.

@@ -7,13 +7,15 @@ use super::{Binder, Query, clauses::Factor, scope::Namespace};
 use crate::{
     base::{
         fiber,
+        ids::RoleId,
         lock_mode::{LockMode, LockWait, RowLockMode},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::{Object, Privileges, Relation, Table},
+    catalog::{Catalog, Object, Privileges, Relation, Table},
     error::{Error, Result},
     sql::{
+        access::Need,
         expr::{Expr, functions::locks::row_lock},
         names,
         parse::locking::WEAKER_LOCK,
@@ -178,34 +180,44 @@ impl Binder<'_> {
         let mut tables = Vec::new();
         for tree in trees {
             let (name, known) = (self.name(tree)?, self.dependencies.len());
-            let object = match self.relation(&name) {
+            let (object, locked) = match self.relation(&name) {
                 Some(Relation::View(oid)) => {
                     self.stored_source(&name)?;
-                    tables.extend(self.dependencies[known..].iter().map(|(table, _)| *table));
-                    Object::View(oid)
+                    (Object::View(oid), self.dependencies[known..].iter().map(|(table, _)| *table).collect())
                 }
                 _ => {
-                    let table = self.table(&name, Privileges::NONE)?;
-                    if mode != LockMode::AccessShare {
-                        refuse_multi(&table)?;
-                    }
-                    tables.push(table.id);
-                    Object::Table(table.id)
+                    let table = self.table(&name, Privileges::NONE)?.id;
+                    (Object::Table(table), vec![table])
                 }
             };
-            let weak = match mode {
-                LockMode::AccessShare => Some(Privileges::SELECT),
-                LockMode::RowExclusive => Some(Privileges::INSERT),
-                _ => None,
-            };
-            // Any of these will do. A plan is made for one role and one catalog.
-            let mut enough = weak.into_iter().chain([Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE]);
-            let held =
-                enough.find(|privilege| self.context.catalog.allows(self.context.actor.role, object, *privilege));
-            self.need_on(object, held.unwrap_or(Privileges::UPDATE));
+            let (catalog, role) = (self.context.catalog, self.context.actor.role);
+            self.need_on(object, lock_privilege(catalog, role, object, mode));
+            for table in locked.into_iter().filter_map(|table| catalog.table(table)) {
+                if mode != LockMode::AccessShare {
+                    refuse_multi(table)?;
+                }
+                if let Object::View(oid) = object {
+                    let is_invoked = catalog.view(oid).is_some_and(|view| view.security_invoker);
+                    let (role, below) =
+                        (if is_invoked { role } else { catalog.owner(object) }, Object::Table(table.id));
+                    self.needs.push(Need::ThroughView(Some(role), below, lock_privilege(catalog, role, below, mode)));
+                }
+                tables.push(table.id);
+            }
         }
         Ok(Utility::Lock { tables, mode, no_wait })
     }
+}
+
+/// One of the privileges that allow a mode: one that the role has, if any. A plan is made for one role and one catalog.
+fn lock_privilege(catalog: &Catalog, role: RoleId, object: Object, mode: LockMode) -> Privileges {
+    let weak = match mode {
+        LockMode::AccessShare => Some(Privileges::SELECT),
+        LockMode::RowExclusive => Some(Privileges::INSERT),
+        _ => None,
+    };
+    let mut enough = weak.into_iter().chain([Privileges::UPDATE, Privileges::DELETE, Privileges::TRUNCATE]);
+    enough.find(|privilege| catalog.allows(role, object, *privilege)).unwrap_or(Privileges::UPDATE)
 }
 
 fn refuse_multi(table: &Table) -> Result<()> {
@@ -245,10 +257,17 @@ fn key_column(position: usize) -> Expr {
 /// The same plan with the keys to lock behind its columns.
 fn with_keys(mut plan: Logical, mut wanted: Wanted<'_>) -> Result<(Logical, Vec<Key>)> {
     let width = plan.width();
-    let is_join = matches!(plan, Logical::Join { .. } | Logical::Nested { .. } | Logical::Sequential { .. });
+    if let (Wanted::Above(items), Logical::Sequential { .. }) = (wanted, &plan) {
+        // A function in FROM adds its columns to the items before it without a join.
+        wanted = Wanted::Among(items, 0);
+    }
+    let is_join = matches!(
+        plan,
+        Logical::Join { .. } | Logical::Nested { .. } | Logical::Sequential { .. } | Logical::Filter { .. }
+    );
     if let (Wanted::Among(items, start), false) = (wanted, is_join) {
-        let item = items.iter().find(|(position, _)| (start..start + width).contains(position));
-        wanted = Wanted::All(item.map(|(_, strength)| *strength));
+        let own = items.iter().filter(|(position, _)| (start..start + width).contains(position));
+        wanted = Wanted::All(own.map(|(_, strength)| *strength).max());
     }
     let mut has_scan = false;
     plan.each_operator(&mut |operator| has_scan |= matches!(operator, Logical::Scan { .. }));
