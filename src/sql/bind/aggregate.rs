@@ -18,7 +18,7 @@ use crate::{
         names,
         parse::query_syntax::DISTINCT_SETS,
         plan::{
-            expressions::{column, data_type, of_aggregate},
+            expressions::{column, data_type, of_aggregate, walk},
             logical::Logical,
         },
     },
@@ -191,7 +191,7 @@ impl Binder<'_> {
 
     /// The groups of a plan with their aggregates, which `expressions` read from then on.
     pub(super) fn grouped(
-        &self,
+        &mut self,
         input: Logical,
         (mut grouping, aggregates): (Grouping, Vec<Aggregate>),
         namespace: &Namespace,
@@ -207,6 +207,14 @@ impl Binder<'_> {
         self.add_dependents(&mut grouping, namespace, &expressions)?;
         let (sets, set_number) =
             (grouping.sets.as_deref().unwrap_or_default(), column(grouping.groups.len(), SET_NUMBER));
+        // Each group and each use of GROUPING lists sets.
+        let mut lists = grouping.groups.len() + calls.len();
+        for expr in expressions.iter().filter(|_| !calls.is_empty()) {
+            walk(expr, &mut |part| {
+                lists += usize::from(matches!(part, Expr::Column { position, .. } if *position >= GROUPING_BASE))
+            });
+        }
+        self.count_implied(lists * sets.len())?;
         grouping.groupings =
             calls.iter().map(|groups| grouping_sets::grouping_value(groups, sets, &set_number)).collect();
         expressions.into_iter().for_each(|expr| grouping.place(expr));

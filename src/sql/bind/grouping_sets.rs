@@ -56,6 +56,7 @@ impl SetBinding<'_, '_> {
         for tree in trees {
             let more = self.item(tree)?;
             if let [only] = &more[..] {
+                self.binder.count_implied((sets.len() - 1) * only.len())?;
                 sets.iter_mut().for_each(|set| set.extend(only));
                 continue;
             }

@@ -3,7 +3,7 @@
 
 use super::{descend, map_inputs};
 use crate::{
-    base::value::Value,
+    base::{limits::PLAN_DEPTH_MAX, value::Value},
     sql::{
         expr::Expr,
         plan::{
@@ -15,12 +15,17 @@ use crate::{
     },
 };
 
+/// Columns that the projections of one inner plan may gain together.
+const REPEATED_COLUMNS_MAX: usize = 2000;
+
 /// Unnests from the inside out.
 pub fn rule(plan: Logical) -> Logical {
     match map_inputs(plan, &mut rule) {
         Logical::Nested { outer, inner, nesting } => match &*nesting {
             // A correlated subquery may read the slots without naming them here.
-            Nesting::Lateral(lateral) if !inner.any_expression(&super::holds_subquery) => {
+            Nesting::Lateral(lateral)
+                if !inner.any_expression(&super::holds_subquery) && stays_small(&outer, &inner) =>
+            {
                 let unnesting = Unnesting { lateral, width: outer.width() };
                 if unnesting.can_attach(&inner) && (!lateral.is_left || is_one_row(&inner)) {
                     unnesting.attached(*outer, *inner)
@@ -34,6 +39,12 @@ pub fn rule(plan: Logical) -> Logical {
         },
         plan => plan,
     }
+}
+
+/// Unnesting puts the inner operators on top of the outer ones, and repeats the outer columns in each projection.
+fn stays_small(outer: &Logical, inner: &Logical) -> bool {
+    let depth = inner.depth();
+    outer.depth() + depth <= PLAN_DEPTH_MAX && outer.width() * depth <= REPEATED_COLUMNS_MAX
 }
 
 /// Whether it is a SELECT without FROM and WHERE.

@@ -166,6 +166,9 @@ pub fn in_order(
     match (plan, &expected.inputs[..]) {
         (Logical::Project { input, expressions }, [below]) => {
             keys.iter_mut().for_each(|key| substitute(&mut key.expression, expressions));
+            if !keys.iter().all(|key| matches!(key.expression, Expr::Column { .. })) {
+                return None;
+            }
             Some(project(descend(|| in_order(input, below, &keys, wanted, known))?, expressions.clone()))
         }
         (Logical::Join { left, right, kind, condition }, [of_left, of_right]) => {
