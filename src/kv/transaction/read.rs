@@ -32,6 +32,11 @@ impl Transaction {
         (self.snapshot, self.reads) = (None, ReadSet::default());
     }
 
+    /// Exchanges the snapshot, and what was read at it, for a schema change that checks the newest rows by a query.
+    pub fn replace_snapshot(&mut self, with: (Option<Rc<Snapshot>>, ReadSet)) -> (Option<Rc<Snapshot>>, ReadSet) {
+        (std::mem::replace(&mut self.snapshot, with.0), std::mem::replace(&mut self.reads, with.1))
+    }
+
     /// A view of everything that was committed before this call, on any node, and of the writes so far. The transaction's own
     /// snapshot stays.
     pub async fn latest_view(&mut self) -> Result<(ReadView, Rc<Snapshot>)> {
