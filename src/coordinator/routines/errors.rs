@@ -46,6 +46,8 @@ pub async fn run_guarded(frame: &mut Frame<'_>, block: &Block) -> Result<Flow> {
     connection.release_advisory_since_savepoint().await;
     release(connection, savepoint);
     undone?;
+    // An enclosing statement goes on writing, which it must not do under a number that was rolled back.
+    connection.begin_statement();
     let error = connection.facts().style.types.resolve_error(located);
     frame.provide(block.error_slot, Typed::text(error.state().as_str()));
     frame.provide(block.error_slot + 1, Typed::text(error.message()));
