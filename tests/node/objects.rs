@@ -92,6 +92,14 @@ fn objects_outlast_a_crash_and_a_backup_but_temporary_ones_do_not() {
     clients[0].execute("CREATE TABLE chosen AS SELECT id FROM diary WHERE id = $1", &[&2]).unwrap();
     assert_eq!(value(&mut clients[1], "SELECT id FROM chosen"), "2");
 
+    // A new constraint of a domain is checked against rows that the transaction's snapshot lacks.
+    assert_eq!(value(&mut clients[0], "CREATE DOMAIN amount AS int; CREATE TABLE amounts (n amount)"), "");
+    assert_eq!(value(&mut clients[0], "BEGIN; SELECT count(*) FROM amounts"), "0");
+    assert_eq!(value(&mut clients[1], "INSERT INTO amounts VALUES (-1)"), "");
+    assert_eq!(value(&mut clients[0], "ALTER DOMAIN amount SET NOT NULL; SELECT count(*) FROM chosen"), "1");
+    assert_eq!(value(&mut clients[0], "ALTER DOMAIN amount ADD CHECK (VALUE > 0)"), "23514");
+    assert_eq!(value(&mut clients[0], "ROLLBACK"), "");
+
     assert_eq!(value(&mut clients[0], TEMPORARY_TABLES), "3");
     drop(clients.remove(1));
     wait_for(&mut clients[0], TEMPORARY_TABLES, "2");

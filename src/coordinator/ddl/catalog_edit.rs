@@ -152,10 +152,15 @@ pub(super) async fn install(
 }
 
 async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Parameters<'_>) -> Result<Option<u64>> {
-    for (query, error) in effects.checks {
-        if Box::pin(nested::run_sql(execution, &query, &[], Vec::new())).await?.rows > 0 {
-            return Err(error);
-        }
+    if !effects.checks.is_empty() {
+        // The tables are locked, so a new snapshot has all their rows. The transaction's own may lack some.
+        let open = execution.connection.open_transaction();
+        let (own, made) = (open.kv.replace_snapshot(Default::default()), open.made);
+        let checked = Box::pin(run_checks(execution, effects.checks)).await;
+        let open = execution.connection.open_transaction();
+        open.kv.replace_snapshot(own);
+        open.made = made;
+        checked?;
     }
     effects.notices.into_iter().for_each(|notice| execution.connection.notice(notice));
     effects.warnings.into_iter().for_each(|warning| execution.connection.warning(warning));
@@ -166,4 +171,13 @@ async fn finish(execution: &mut Execution<'_>, effects: Effects, parameters: Par
         Some(fill) => Box::pin(super::from_query::run(execution, fill, parameters)).await,
         None => Ok(None),
     }
+}
+
+async fn run_checks(execution: &mut Execution<'_>, checks: Vec<(String, Error)>) -> Result<()> {
+    for (query, error) in checks {
+        if nested::run_sql(execution, &query, &[], Vec::new()).await?.rows > 0 {
+            return Err(error);
+        }
+    }
+    Ok(())
 }
