@@ -2,7 +2,7 @@
 
 use super::{Catalog, Dependency, StoredSql};
 use crate::base::{
-    ids::{SchemaId, TableId},
+    ids::{DatabaseId, SchemaId, TableId},
     limits::VALUE_DEPTH_MAX,
     types::{DataType, DeclaredType, EnumLabel, RowField, TypeCatalog, TypeKind, Types, user_element_oid},
 };
@@ -185,6 +185,11 @@ impl TypeCatalog for Catalog {
             TypeDefinition::Composite(fields) => Some(fields.as_slice().into()),
             _ => None,
         }
+    }
+
+    fn database_of_type(&self, oid: u32) -> Option<DatabaseId> {
+        let (schema, _) = self.type_identity(user_element_oid(oid))?;
+        self.schema(schema).map(|schema| schema.database)
     }
 
     fn base_type(&self, oid: u32) -> Option<DataType> {

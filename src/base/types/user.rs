@@ -6,7 +6,9 @@
 use super::{DataType, TypeKind};
 use crate::{
     base::{
-        fiber, json, row,
+        fiber,
+        ids::DatabaseId,
+        json, row,
         sqlstate::SqlState,
         text::{self, Style},
         value::Value,
@@ -118,13 +120,20 @@ pub trait TypeCatalog: Send + Sync {
     /// The fields of a composite type, table or view.
     fn composite_fields(&self, oid: u32) -> Option<Arc<[RowField]>>;
 
+    /// The database that a user-defined type belongs to.
+    fn database_of_type(&self, oid: u32) -> Option<DatabaseId>;
+
     /// The type of the values of any type.
     fn base_type(&self, oid: u32) -> Option<DataType>;
 }
 
 /// The user-defined types that a session sees. The default has none.
 #[derive(Clone, Default)]
-pub struct Types(Option<Arc<dyn TypeCatalog>>);
+pub struct Types {
+    catalog: Option<Arc<dyn TypeCatalog>>,
+    /// If there is one, placeholders of the types of other databases stay as they are.
+    database: Option<DatabaseId>,
+}
 
 impl fmt::Debug for Types {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -154,12 +163,17 @@ pub(crate) fn write_placeholder(value: &Value, data_type: DataType, out: &mut Ve
 impl Types {
     /// The types of a catalog.
     pub fn new(catalog: Arc<dyn TypeCatalog>) -> Types {
-        Types(Some(catalog))
+        Types { catalog: Some(catalog), database: None }
+    }
+
+    /// The same for a session, whose own texts can look like placeholders.
+    pub fn within(self, database: DatabaseId) -> Types {
+        Types { database: Some(database), ..self }
     }
 
     /// Whether there is no catalog behind it.
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_none()
+        self.catalog.is_none()
     }
 
     /// The name of a type, for a client.
@@ -169,7 +183,7 @@ impl Types {
 
     /// The labels of an enum type, or of the elements of an array of it.
     pub fn labels(&self, data_type: DataType) -> Result<&[EnumLabel]> {
-        let labels = self.0.as_ref().and_then(|catalog| catalog.labels(data_type.kind.oid()));
+        let labels = self.catalog.as_ref().and_then(|catalog| catalog.labels(data_type.kind.oid()));
         labels.ok_or_else(|| missing(data_type))
     }
 
@@ -185,7 +199,7 @@ impl Types {
     /// The fields of a row type, or of the elements of an array of it, dropped ones included.
     pub fn fields(&self, data_type: DataType) -> Option<Arc<[RowField]>> {
         match data_type.kind {
-            TypeKind::Composite(oid) => self.0.as_ref()?.composite_fields(oid),
+            TypeKind::Composite(oid) => self.catalog.as_ref()?.composite_fields(oid),
             _ => data_type.shape(),
         }
     }
@@ -211,7 +225,7 @@ impl Types {
 
     /// Whether an oid that a client sent names this type, or a domain over it.
     pub(crate) fn is_oid_of(&self, oid: u32, data_type: DataType) -> bool {
-        let base = || self.0.as_ref()?.base_type(oid);
+        let base = || self.catalog.as_ref()?.base_type(oid);
         oid == data_type.oid() || base().is_some_and(|base| base.oid() == data_type.oid())
     }
 
@@ -249,12 +263,17 @@ impl Types {
     }
 
     fn meaning(&self, placeholder: &str) -> Option<String> {
-        let catalog = self.0.as_ref()?;
+        let catalog = self.catalog.as_ref()?;
+        let visible = |oid: &str| {
+            let oid = oid.parse().ok()?;
+            let owner = catalog.database_of_type(oid)?;
+            self.database.is_none_or(|database| database == owner).then_some(oid)
+        };
         if let Some(oid) = placeholder.strip_prefix(&TYPE_PLACEHOLDER[1..]) {
-            return catalog.type_name(oid.parse().ok()?);
+            return catalog.type_name(visible(oid)?);
         }
         let (oid, digits) = placeholder.strip_prefix(&VALUE_PLACEHOLDER[1..])?.split_once(':')?;
-        let data_type = catalog.base_type(oid.parse().ok()?).filter(|found| found.kind.user_oid().is_some())?;
+        let data_type = catalog.base_type(visible(oid)?).filter(|found| found.kind.user_oid().is_some())?;
         let value = row::RowReader::new(&text::parse_hexadecimal(digits).ok()?).ok()?.get(0, data_type).ok()??;
         let mut shown = Vec::new();
         text::write_with(&value, data_type, &Style { types: self.clone(), ..Style::default() }, &mut shown);

@@ -2,11 +2,15 @@
 
 use super::{WrittenType, owned_type, stored_columns};
 use crate::{
-    base::{sqlstate::SqlState, types::DataType},
+    base::{
+        sqlstate::SqlState,
+        types::{DataType, TypeKind},
+    },
     catalog::{Catalog, Domain, DomainCheck, StoredSql, TypeDefinition, UserType},
     error::{Error, Result},
     sql::{
         bind::stored::{Purpose, Row, store_default, store_expression},
+        deparse,
         edit::{CatalogEdit, Editor, QualifiedName},
         names,
     },
@@ -108,7 +112,11 @@ impl CatalogEdit for AlterDomain {
             }
             DomainChange::Validate(name) => {
                 let position = position_of(&domain, name)?;
-                check_stored_values(edit, &found, Some(domain.checks[position].expression.text()))?;
+                // What its names meant may have been renamed since.
+                let (stored, row) = (&domain.checks[position].expression, Row::Value(domain.base.data_type));
+                let condition =
+                    deparse::expression(stored, row, Some(DataType::of(TypeKind::Bool)), edit.names(), false)?;
+                check_stored_values(edit, &found, Some(&condition))?;
                 domain.checks[position].validated = true;
             }
         }

@@ -6,7 +6,7 @@ use crate::{
         limits::IDENTIFIER_BYTES_MAX,
         sqlstate::SqlState,
         text::char_text,
-        types::{Collation, Order, TypeKind},
+        types::{Collation, DataType, Order, TypeKind},
         value::{Array, Value},
     },
     error::{Error, Result},
@@ -61,12 +61,32 @@ fn range(call: &Call<'_>, bounds: &[Value]) -> Result<Value> {
 }
 
 /// Arguments: a row and a position in it.
-fn row_field(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+fn row_field(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let position = integer(arguments, 1)? as usize;
-    Ok(match arguments.first() {
-        Some(Value::Record(fields)) => fields.get(position).cloned().unwrap_or(Value::Null),
-        _ => Value::Null,
-    })
+    let field = if let Some(Value::Record(fields)) = arguments.first() { fields.get(position) } else { None };
+    match field {
+        None => Ok(Value::Null),
+        Some(field) if is_of_type(field, call.result) => Ok(field.clone()),
+        // Anonymous rows of different fields can meet in one array.
+        Some(field) => {
+            let (found, wanted) = (field.natural_type(), call.result.bare());
+            let message = format!("attribute {} has type {found}, but the query expects {wanted}", position + 1);
+            Err(Error::new(SqlState::DATATYPE_MISMATCH, message))
+        }
+    }
+}
+
+fn is_of_type(value: &Value, data_type: DataType) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Array(array) => data_type.array && array.values.iter().all(|it| is_of_type(it, data_type.element())),
+        _ if data_type.array => false,
+        Value::Text(_) => data_type.kind.is_textual() || data_type.kind == TypeKind::Void,
+        Value::Bytea(_) => data_type.kind.is_bytes(),
+        Value::Oid(_) => data_type.kind.is_oid(),
+        Value::Record(_) => data_type.kind.is_row(),
+        _ => value.natural_type().kind == data_type.kind,
+    }
 }
 
 /// Arguments: a row or NULL, a position, the number of fields, and the new value of the field.
