@@ -105,6 +105,7 @@ async fn run_nestable(session: &mut Session, utility: &Utility) -> Result<()> {
         Utility::Set { local: true, .. } => warn_outside_block(session, "SET LOCAL"),
         Utility::Lock { .. } if !is_in_block(session) => session.connection.in_block("LOCK TABLE")?,
         Utility::SetConstraints { names, deferred } => {
+            warn_outside_block(session, "SET CONSTRAINTS");
             return crate::coordinator::dml::set_constraints(&mut session.execution(), names, *deferred).await;
         }
         _ => {}

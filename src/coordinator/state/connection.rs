@@ -409,7 +409,7 @@ impl Connection {
         let exists = |schema: &&String| catalog.resolve_schema(self.database, schema).is_some();
         let actor = self.actor(&catalog);
         let facts = Arc::new(SessionFacts {
-            style: Style { types: catalog.types(), ..self.settings.style().clone() },
+            style: Style { types: catalog.types().within(self.database), ..self.settings.style().clone() },
             user: actor.name.into(),
             role: Some(actor.role),
             database: self.database_name.clone(),
@@ -430,7 +430,7 @@ impl Connection {
         let now = started.unwrap_or_else(|| self.core.shard.env().wall_micros());
         Style {
             now_micros: now - UNIX_TO_2000_MICROS,
-            types: crate::base::types::Types::new(self.catalog()),
+            types: crate::base::types::Types::new(self.catalog()).within(self.database),
             ..self.settings.style().clone()
         }
     }
