@@ -9,7 +9,7 @@ use crate::{
         ids::RoleId,
         sqlstate::SqlState,
         text::Style,
-        types::{DataType, TypeKind},
+        types::{DataType, TypeCatalog, TypeKind},
     },
     catalog::{Catalog, Index, Table, TableStatistics},
     coordinator::state::{connection::Connection, live::Live, visibility::Newer},
@@ -207,7 +207,10 @@ pub fn check_types(fields: &[Field], told: &[Field]) -> Result<()> {
 }
 
 fn declared_type(connection: &Connection, oid: u32) -> Option<DataType> {
-    let found = DataType::from_oid(oid).or_else(|| Some(connection.catalog().type_of_oid(oid)?.data_type));
+    let found = DataType::from_oid(oid).or_else(|| {
+        let catalog = connection.catalog();
+        (catalog.database_of_type(oid) == Some(connection.database)).then_some(catalog.type_of_oid(oid)?.data_type)
+    });
     found.filter(|data_type| data_type.kind != TypeKind::Unknown)
 }
 

@@ -95,8 +95,10 @@ impl SessionSequences {
 /// A sequence on which the session has one of these privileges, if any are given.
 fn find(connection: &Connection, oid: u32, any_of: &[Privileges]) -> Result<Arc<Sequence>> {
     let catalog = connection.catalog();
-    let Some(sequence) = catalog.sequence(oid) else {
-        return Err(match catalog.relation_by_oid(oid).and_then(|relation| catalog.relation_name(relation)) {
+    let is_here = |schema| catalog.schema(schema).is_some_and(|schema| schema.database == connection.database);
+    let Some(sequence) = catalog.sequence(oid).filter(|sequence| is_here(sequence.schema)) else {
+        let other = catalog.relation_by_oid(oid).and_then(|relation| catalog.relation_name(relation));
+        return Err(match other.filter(|(schema, _)| is_here(*schema)) {
             Some((_, name)) => Error::new(SqlState::WRONG_OBJECT_TYPE, format!("\"{name}\" is not a sequence")),
             None => Error::new(SqlState::UNDEFINED_TABLE, format!("relation with OID {oid} does not exist")),
         });
