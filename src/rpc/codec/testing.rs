@@ -44,7 +44,14 @@ pub(super) fn through<T: Message>(message: &T, catalog: &Arc<Catalog>) -> Result
 }
 
 pub(super) fn shown(value: &impl std::fmt::Debug) -> String {
-    format!("{value:?}")
+    // The number of an anonymous row's shape is not sent.
+    let text = format!("{value:?}");
+    let mut parts = text.split("kind: Record, ");
+    let first = parts.next().unwrap_or_default().to_owned();
+    parts.fold(first, |shown, part| {
+        let (array, rest) = part.split_once("modifier: ").unwrap();
+        shown + "kind: Record, " + array + rest.trim_start_matches(|c: char| c == '-' || c.is_ascii_digit())
+    })
 }
 
 pub(super) fn fragment(plan: Arc<Node>, modify: Option<Modify>) -> FragmentRequest {
