@@ -102,7 +102,7 @@ impl Binder<'_> {
     /// `name(fixed…, VARIADIC array)`, whose array is the last argument.
     pub(super) fn variadic_call(&mut self, name: &str, bound: Vec<(Expr, &ast::Expr)>, span: Span) -> Result<Expr> {
         let mut types: Vec<DataType> = bound.iter().map(|(argument, _)| argument.data_type()).collect();
-        if !function::candidates(name).any(|signature| signature.variadic) {
+        if !function::candidates(name).any(|signature| signature.variadic && signature.arguments.len() == types.len()) {
             return Err(self.at(function::unresolved(name, &types, Failure::None), span));
         }
         match types.last_mut() {

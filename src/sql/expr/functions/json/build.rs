@@ -132,7 +132,7 @@ fn to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
     let ([value, options @ ..], [data_type, ..]) = (arguments, call.types) else { return Ok(Value::Null) };
     let mut writer = Writer::new(call.context);
     writer.value(value, *data_type, if matches!(options, [Value::Bool(true)]) { ",\n " } else { "," })?;
-    of_type(&writer.out, call.result)
+    finish(&writer.out, call.result)
 }
 
 fn row_to_json(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
