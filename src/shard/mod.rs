@@ -295,10 +295,17 @@ impl Shard {
     /// The current statistics.
     pub fn status(&self) -> Status {
         let Parts { tablets, fragments, dispatch, .. } = &*self.0;
+        // The counters are the core's, but each replicated tablet has its own locks.
+        let mut transactions = tablets.own().statistics();
+        for led in tablets.raft().into_iter().flat_map(|raft| raft.all()).filter_map(|it| it.transactions()) {
+            let figures = led.statistics();
+            transactions.locks += figures.locks;
+            transactions.lock_waiters += figures.lock_waiters;
+        }
         Status {
             shard: self.id(),
             catalog_version: self.catalog().version(),
-            transactions: tablets.own().statistics(),
+            transactions,
             requests: dispatch.requests.get(),
             requests_running: dispatch.running.get(),
             fragments: fragments.started(),

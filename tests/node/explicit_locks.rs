@@ -10,7 +10,7 @@ use postgres::{Client, Error, fallible_iterator::FallibleIterator};
 use std::{
     panic::{AssertUnwindSafe, catch_unwind},
     thread::{JoinHandle, scope, spawn},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 /// Two sessions, on different nodes if there are several.
@@ -31,9 +31,10 @@ impl Pair<'_> {
     /// Runs a text in a new session of the second node, and comes back when it waits for a lock.
     fn blocked(&self, text: &'static str) -> JoinHandle<Result<(), Error>> {
         let mut client = self.nodes[1 % self.nodes.len()].connect();
-        let running = spawn(move || client.batch_execute(text));
+        let (running, began) = (spawn(move || client.batch_execute(text)), Instant::now());
         while self.nodes.iter().map(waiters).sum::<u64>() == 0 {
             assert!(!running.is_finished(), "it did not wait: {text}");
+            assert!(began.elapsed().as_secs() < 60, "no wait is reported: {text}");
         }
         running
     }

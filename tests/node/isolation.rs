@@ -8,7 +8,10 @@ use crate::{
     sql::{rows, state},
 };
 use postgres::{Client, Error, SimpleQueryMessage};
-use std::thread::{JoinHandle, scope, spawn};
+use std::{
+    thread::{JoinHandle, scope, spawn},
+    time::Instant,
+};
 
 /// A statement's rows as `a,b;c,d`, or its SQLSTATE.
 fn outcome(result: &Result<Vec<SimpleQueryMessage>, Error>) -> String {
@@ -180,7 +183,10 @@ fn play(nodes: &[Node], case: &Case, level: &str) -> Option<bool> {
         let mut client = clients[number].take().unwrap();
         if step.as_bytes()[1] == b'~' {
             let running = spawn(move || (client.simple_query(text), client));
-            while !running.is_finished() && nodes.iter().map(waiters).sum::<u64>() == 0 {}
+            let began = Instant::now();
+            while !running.is_finished() && nodes.iter().map(waiters).sum::<u64>() == 0 {
+                assert!(began.elapsed().as_secs() < 60, "no wait is reported: {text}");
+            }
             waiting[number] = Some((position, running));
         } else {
             results[position] = client.simple_query(text);
