@@ -24,11 +24,9 @@ impl TabletContext {
                     rows_left = rows_left.saturating_sub(1);
                     // Of a table that was emptied, dropped or written anew nothing is left to compare.
                     let Some((keyspace, position)) = catalog.position_of_key(key) else { return Ok(false) };
-                    if !self
-                        .owned_throughout(keyspace.id, [before, after])
-                        .await?
-                        .is_some_and(|owned| owned.contains(&position))
-                    {
+                    // It does not matter whether other keys have come or gone.
+                    let owned = self.owned_at(keyspace.id, [before, after]).await?;
+                    if !owned.is_some_and(|both| both.iter().all(|owned| owned.contains(&position))) {
                         return Ok(false);
                     }
                     let (before, after) = (self.value_at(&before, key).await?, self.value_at(&after, key).await?);
@@ -65,17 +63,22 @@ impl TabletContext {
     pub(super) async fn owned_throughout(
         &self,
         keyspace: KeyspaceId,
-        [before, after]: [ReadView; 2],
+        views: [ReadView; 2],
     ) -> Result<Option<Intervals>> {
+        Ok(self.owned_at(keyspace, views).await?.and_then(|[before, after]| (before == after).then_some(after)))
+    }
+
+    /// The tablet's positions in a keyspace at each of two times.
+    async fn owned_at(&self, keyspace: KeyspaceId, [before, after]: [ReadView; 2]) -> Result<Option<[Intervals; 2]>> {
         let (from, to) = (before.snapshot, after.snapshot);
         let ownership = self.transactions.ownership(&ReadView { snapshot: Timestamp::MAX, ..after }).await;
         let ownership = ownership.map_err(|failure| self.error(failure))?;
         let periods = |at| ownership.as_ref()?.since(keyspace, at);
         Ok(match periods(from).zip(periods(to)) {
-            Some(([before, ..], [after, ..])) if before.owned == after.owned => Some(after.owned.clone()),
+            Some(([before, ..], [after, ..])) => Some([before.owned.clone(), after.owned.clone()]),
             Some(_) => None,
             // They have never changed, so any catalog knows them.
-            None => self.fragments.catalog().keyspace(keyspace).map(|keyspace| keyspace.owned_by(self.id)),
+            None => self.fragments.catalog().keyspace(keyspace).map(|it| [it.owned_by(self.id), it.owned_by(self.id)]),
         })
     }
 
