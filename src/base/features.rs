@@ -45,6 +45,8 @@ features! {
     ClusterBackup = 3, "cluster_backup";
     /// Catalog objects, column types, constraints, plan operators and lock modes beyond those of the first build of format 2.
     ApplicationSql = 4, "application_sql";
+    /// Calls and log records that batch reads and commits, and the streams of a hash exchange.
+    BatchedCalls = 5, "batched_calls";
 }
 
 /// A set of features. It keeps the bits of features that only a newer build knows.
