@@ -134,7 +134,7 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
             None => return Ok(()),
         }
     }
-    let coordinator = Coordinator::new(shard.clone(), Metrics::new(&registry.shard(id.0)));
+    let coordinator = Coordinator::new(shard.clone(), register_metrics(&shard, &registry));
     coordinator.share_transactions(start.transactions);
     coordinator.share_access(start.access);
     stage.replace(Stage::Waiting(shard.clone()));
@@ -169,6 +169,13 @@ pub async fn run(env: Env, start: Start, options: shard::Options) -> Result<()> 
     drop(reports);
     or(drain_before_removal(core.coordinator.clone(), pg.as_ref()), core.serve(&mut orders, answers)).await;
     core.close(pg, drivers, at_work).await
+}
+
+/// Registers the metrics of a core's router, and returns those of its coordinator.
+fn register_metrics(shard: &Shard, registry: &Registry) -> Metrics {
+    let registry = registry.shard(shard.id().0);
+    shard.router().traffic().expose(&registry);
+    Metrics::new(&registry)
 }
 
 /// What a shard is made of: its folders, and its part of the node's memory. Of that part the trees get

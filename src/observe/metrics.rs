@@ -196,6 +196,11 @@ impl ShardRegistry {
         self.counting(name, help, labels, Series::Counter(Arc::default()))
     }
 
+    /// Shows a counter that was made before the registry was at hand.
+    pub fn expose(&self, name: &str, help: &str, counter: &Counter) {
+        self.counting(name, help, &[], Series::Counter(counter.cell.clone()));
+    }
+
     /// Time that only grows: takes microseconds, and shows seconds.
     pub fn duration_counter(&self, name: &str, help: &str, labels: &[(&str, &str)]) -> Counter {
         self.counting(name, help, labels, Series::Duration(Arc::default()))
@@ -256,7 +261,7 @@ impl ShardRegistry {
 }
 
 /// A number that only grows.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub struct Counter {
     cell: Arc<AtomicU64>,
     one_thread: OneThread,
@@ -264,11 +269,13 @@ pub struct Counter {
 
 impl Counter {
     /// Adds one.
+    #[inline]
     pub fn increment(&self) {
         self.add(1);
     }
 
     /// Adds.
+    #[inline]
     pub fn add(&self, count: u64) {
         self.cell.store(self.cell.load(Relaxed).wrapping_add(count), Relaxed);
     }

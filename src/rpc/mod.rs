@@ -29,6 +29,7 @@ pub(crate) mod slots;
 mod status;
 mod stream;
 mod topology;
+pub(crate) mod traffic;
 
 pub use calls::{Heartbeat, Stop};
 pub use mailbox::{Mailbox, connect};

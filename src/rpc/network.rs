@@ -11,7 +11,7 @@ use crate::{
     replication::raft::ReplicaId,
     rpc::{Response, codec},
     tablet::raft::{Kind, Link},
-    transport::{Affiliation, Class, ClientHandler, LinkState, LinkStatus, Peer, PeerAddress, Transport},
+    transport::{Affiliation, Class, ClientHandler, LinkState, LinkStatus, Peer, PeerAddress, Received, Transport},
 };
 use bytes::Bytes;
 use std::{
@@ -196,6 +196,11 @@ impl Network {
     /// The state of this core's connections to a node.
     pub fn links(&self, node: NodeId) -> Vec<LinkStatus> {
         self.transport.status(node)
+    }
+
+    /// What this core has received from other nodes in one class of traffic.
+    pub fn received(&self, class: Class) -> Received {
+        self.transport.received(class)
     }
 
     /// Whether this core is connected to a node.

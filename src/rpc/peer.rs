@@ -3,6 +3,7 @@
 use super::{
     mailbox::{Answer, Ask},
     slots::Slots,
+    traffic::Traffic,
 };
 use crate::{
     base::{ids::TabletId, limits, sqlstate::SqlState},
@@ -25,6 +26,7 @@ pub(crate) struct Peer {
     calls: Slots<PendingCall>,
     /// Everything is sent encoded, as if the core were another node.
     encode_all: bool,
+    traffic: Traffic,
 }
 
 /// A call in flight.
@@ -37,12 +39,14 @@ struct PendingCall {
 }
 
 impl Peer {
-    pub(super) fn new(requests: Sender<Ask>, answers: Sender<Answer>, encode_all: bool) -> Peer {
-        Peer { requests, answers, calls: Slots::new(limits::CALLS_PER_PEER_MAX), encode_all }
+    pub(super) fn new(requests: Sender<Ask>, answers: Sender<Answer>, encode_all: bool, traffic: Traffic) -> Peer {
+        Peer { requests, answers, calls: Slots::new(limits::CALLS_PER_PEER_MAX), encode_all, traffic }
     }
 
-    /// A request as it travels.
+    /// Counts a request, and returns it as it travels.
     pub fn packed(&self, ask: Ask, catalog: impl FnOnce() -> Arc<Catalog>) -> Result<Ask> {
+        self.traffic.core_messages.increment();
+        self.traffic.core_requests.add(u64::from(!matches!(ask, Ask::Cancel { .. })));
         if !self.encode_all || matches!(&ask, Ask::Call { request, .. } if request.is_node_local()) {
             return Ok(ask);
         }
@@ -53,6 +57,7 @@ impl Peer {
 
     /// Puts an answer into the peer's queue, which has room for all there can be.
     pub fn answer(&self, mut answer: Answer) {
+        self.traffic.core_messages.increment();
         if self.encode_all {
             let mut bytes = Vec::new();
             match codec::encode_answer(&answer, &mut bytes) {

@@ -2,12 +2,13 @@
 
 use super::{
     NodeOptions, Routed, ToTablet,
-    calls::{self, CoreRequest, MultiReply, MultiRequest},
+    calls::{self, ControlRequest, CoreRequest, MultiReply, MultiRequest},
     mailbox::{Answer, Ask},
     multi,
     peer::Peer,
     search::{self, Location, is_elsewhere},
     topology::TopologyCache,
+    traffic::Traffic,
 };
 use crate::{
     base::{
@@ -90,6 +91,7 @@ struct Inner {
     /// Set once the node has met its cluster.
     network: OnceCell<Network>,
     dispatcher: Weak<dyn Dispatcher>,
+    traffic: Traffic,
 }
 
 impl Router {
@@ -101,9 +103,11 @@ impl Router {
         topology: Topology,
         dispatcher: Weak<dyn Dispatcher>,
     ) -> Router {
-        let peers = queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all)).collect();
+        let traffic = Traffic::default();
+        let peers =
+            queues.map(|(requests, answers)| Peer::new(requests, answers, encode_all, traffic.clone())).collect();
         let topology = Rc::new(TopologyCache::new(topology));
-        let router = Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher }));
+        let router = Router(Rc::new(Inner { tablets, peers, topology, network: OnceCell::new(), dispatcher, traffic }));
         router.tablets().multi().connect(Box::new(WeakRouter(Rc::downgrade(&router.0))));
         router
     }
@@ -146,6 +150,10 @@ impl Router {
 
     /// Delivers a request to the core that serves a tablet.
     pub(crate) async fn send(&self, tablet: TabletId, origin: Origin, mut request: Request) -> Result<Response> {
+        self.0.traffic.tablet_calls.increment();
+        if matches!(request, Request::Control(ControlRequest::AllocateEpoch(_))) {
+            self.0.traffic.oracle_calls.increment();
+        }
         if let Request::Multi(request) = request {
             return Box::pin(multi::send(self, tablet, request)).await;
         }
@@ -278,6 +286,7 @@ impl Router {
                 replicas.receive(messages);
             }
         } else if let Ok(peer) = self.peer(core) {
+            self.0.traffic.core_messages.increment();
             let _ = peer.requests.try_send(Ask::Deliver(messages));
         }
     }
@@ -401,6 +410,11 @@ impl Router {
     /// The tablets of this core.
     pub fn tablets(&self) -> &TabletSet {
         &self.0.tablets
+    }
+
+    /// The counts of this core's calls and messages.
+    pub(crate) fn traffic(&self) -> &Traffic {
+        &self.0.traffic
     }
 
     /// The core's environment.

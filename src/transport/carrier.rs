@@ -124,6 +124,9 @@ impl Conversation {
             metrics.unknown_frames.increment();
             return Ok(());
         };
+        let counted = &metrics.classes[class.index()];
+        counted.frames.increment();
+        counted.requests.add(u64::from(matches!(body, Body::Request(_))));
         let caller = &self.caller;
         match (self.answerer.get(), body) {
             (Some(answerer), Body::Request(request)) => answerer.receive_request(class, request)?,

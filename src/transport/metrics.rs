@@ -1,7 +1,36 @@
 //! What is counted, for each peer.
 
+use super::Class;
 use crate::observe::metrics::{Counter, Gauge, Histogram, ShardRegistry};
 use std::rc::Rc;
+
+/// What a core has received in one class of traffic, from all peers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Received {
+    /// Requests, replies, chunks, credit and one-way messages.
+    pub frames: u64,
+    pub requests: u64,
+}
+
+/// Counts [`Received`]. All peers of a core share the counters of a class.
+pub(super) struct ClassMetrics {
+    pub frames: Counter,
+    pub requests: Counter,
+}
+
+impl ClassMetrics {
+    pub fn new(registry: &ShardRegistry, class: Class) -> ClassMetrics {
+        let labels: &[(&str, &str)] = &[("class", class.name())];
+        ClassMetrics {
+            frames: registry.counter("transport_received_frames", "Frames of any kind from nodes and drivers", labels),
+            requests: registry.counter("transport_received_requests", "Requests from nodes and drivers", labels),
+        }
+    }
+
+    pub fn read(&self) -> Received {
+        Received { frames: self.frames.get(), requests: self.requests.get() }
+    }
+}
 
 /// Of one peer, by name.
 pub(super) struct Metrics {
@@ -18,6 +47,8 @@ pub(super) struct Metrics {
     pub links: Gauge,
     pub unknown_frames: Counter,
     pub violations: Counter,
+    /// By [`Class::index`].
+    pub classes: [ClassMetrics; Class::ALL.len()],
 }
 
 impl Metrics {
@@ -42,6 +73,7 @@ impl Metrics {
             links: registry.gauge("transport_links", "Connections with a node that are open, both ways", labels),
             unknown_frames: counter("unknown_frames", "Frames of a kind that this version does not know"),
             violations: counter("violations", "Connections closed because a node broke the protocol"),
+            classes: Class::ALL.map(|class| ClassMetrics::new(registry, class)),
         })
     }
 }

@@ -46,6 +46,7 @@ pub use class::Class;
 pub use clients::{Admission, Admitted, ClientHandler};
 pub use credentials::Credentials;
 pub use link::LinkState;
+pub use metrics::Received;
 pub use options::{Options, Role, VERSIONS};
 pub use reloadable::Reloadable;
 
@@ -256,6 +257,11 @@ impl Transport {
     /// Whether a core of a node was lost and not met again since: who has others to ask asks them first.
     pub fn has_lost(&self, node: NodeId, core: ShardId) -> bool {
         self.0.has_lost(node, core)
+    }
+
+    /// What this core has received in one class of traffic.
+    pub fn received(&self, class: Class) -> Received {
+        metrics::ClassMetrics::new(&self.0.options.metrics, class).read()
     }
 
     /// What is known of the ways to a node that were asked for.

@@ -15,6 +15,7 @@ mod backup_tests;
 mod boot;
 mod client;
 mod connection;
+pub(crate) mod cost;
 #[cfg(test)]
 mod deposed_tests;
 mod faults;
