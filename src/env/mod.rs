@@ -39,6 +39,7 @@ pub(crate) mod terminal;
 #[cfg(test)]
 pub(crate) mod tests;
 pub mod threads;
+pub(crate) mod wait;
 
 pub use self::glommio::{LocalPart, parts as local_parts, path_is_free};
 pub use backend::IoBackend;

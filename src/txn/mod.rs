@@ -51,6 +51,7 @@ mod guard;
 mod handover;
 mod image;
 mod journal;
+pub(crate) mod latest;
 mod load;
 mod lock_keys;
 mod lock_names;
