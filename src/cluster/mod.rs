@@ -19,6 +19,7 @@ pub mod detector;
 pub mod failover;
 mod founding;
 mod jobs;
+pub(crate) mod mesh;
 mod plan;
 mod pool;
 pub mod proto;

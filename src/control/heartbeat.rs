@@ -11,17 +11,31 @@ use crate::{
     cluster::Topology,
     error::Result,
     rpc::{Heartbeat, Network, NodeOptions, Router, calls},
+    tablet::Tablet,
 };
-use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc, time::Duration};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    rc::Rc,
+    sync::Arc,
+    time::Duration,
+};
 
 /// How often a node sends a heartbeat.
 pub(super) const INTERVAL: Duration = Duration::from_secs(1);
 /// A node that has been silent for so long gets no replicas.
 pub(super) const SILENT: Duration = Duration::from_secs(4);
+/// In a large cluster, one confirmation of the leadership serves the heartbeats of this long. A deposed leader may take as many
+/// from its successor, which is far from making a node [`SILENT`].
+const CONFIRMED_FOR: Duration = Duration::from_millis(250);
 
 /// What the system tablet's leader has heard of each node.
 #[derive(Default)]
-pub(super) struct Heartbeats(RefCell<HashMap<NodeId, LastHeartbeat>>);
+pub(super) struct Heartbeats {
+    last: RefCell<HashMap<NodeId, LastHeartbeat>>,
+    /// The term in which the leadership was last confirmed for a heartbeat, and when that began.
+    confirmed: Cell<Option<(u64, Duration)>>,
+}
 
 #[derive(Clone, Copy)]
 struct LastHeartbeat {
@@ -32,8 +46,19 @@ struct LastHeartbeat {
 }
 
 impl Heartbeats {
+    /// Fails if another replica leads the system tablet, so that the sender of a heartbeat turns to that one.
+    pub async fn confirm_leadership(&self, router: &Router, system: &Tablet) -> Result<()> {
+        let (term, now) = (system.term(), router.env().now());
+        let is_fresh = self.confirmed.get().is_some_and(|(known, at)| known == term && now < at + CONFIRMED_FOR);
+        if !is_fresh || !router.topology().is_sparse() {
+            system.read_barrier().await?;
+            self.confirmed.set(Some((term, now)));
+        }
+        Ok(())
+    }
+
     pub fn record(&self, node: NodeId, now: Duration, features: Features) {
-        self.0.borrow_mut().insert(node, LastHeartbeat { at: now, features: Some(features) });
+        self.last.borrow_mut().insert(node, LastHeartbeat { at: now, features: Some(features) });
     }
 
     /// Records another sign of life, which says nothing of the node's features.
@@ -43,13 +68,13 @@ impl Heartbeats {
 
     /// How long a node has been silent, counted from the start of this leadership at the earliest.
     pub fn silence_of(&self, node: NodeId, now: Duration) -> Duration {
-        now.saturating_sub(self.0.borrow_mut().entry(node).or_insert(LastHeartbeat { at: now, features: None }).at)
+        now.saturating_sub(self.last.borrow_mut().entry(node).or_insert(LastHeartbeat { at: now, features: None }).at)
     }
 
     /// The features of a node that is known to be alive.
     fn features_of(&self, node: NodeId, now: Duration) -> Option<Features> {
         let is_recent = self.silence_of(node, now) < SILENT;
-        self.0.borrow().get(&node)?.features.filter(|_| is_recent)
+        self.last.borrow().get(&node)?.features.filter(|_| is_recent)
     }
 
     /// The other nodes that are not known to be alive. The previous leader may have known one to be dead.
@@ -69,7 +94,7 @@ impl Heartbeats {
     }
 
     pub fn clear(&self) {
-        self.0.borrow_mut().clear();
+        self.last.borrow_mut().clear();
     }
 }
 

@@ -1,8 +1,9 @@
 //! The MVCC horizon of a cluster: the oldest snapshot of any live node.
 //!
-//! Once a second the first core of each node exchanges reports with the first core of every other node. A report is a lower bound of
-//! a node's open and future snapshots, so it stays true however late it arrives. The exchange also carries the clock, which lets
-//! the bound of an idle node advance, and the reports of third nodes, which covers a broken link between two of them.
+//! Once a second the first core of each node exchanges reports with the first cores of its neighbours (`cluster/mesh.rs`). A report
+//! is a lower bound of a node's open and future snapshots, so it stays true however late it arrives. The exchange also carries the
+//! clock, which lets the bound of an idle node advance, and the reports of all third nodes. A node whose reports stop arriving that
+//! way is asked directly in every round. So it is given up only if no route at all leads to it, and its failure is noticed by all.
 //!
 //! A node that has been silent for [`SILENT_ROUNDS`] no longer holds the horizon, and its readers get 72000. Silence is counted in
 //! rounds and only while a majority is heard, so a node that was paused or cut off does not take the others for dead.
@@ -22,7 +23,7 @@ use std::{cell::RefCell, collections::BTreeMap, rc::Rc, time::Duration};
 
 const ROUND: Duration = Duration::from_secs(1);
 const SILENT_ROUNDS: u32 = 30;
-/// A node that was heard within so many rounds counts towards the majority.
+/// A node that was heard within so many rounds counts towards the majority. Any other is asked directly.
 const RECENT_ROUNDS: u32 = 3;
 /// How long a client may be held up by a node that has just failed.
 const BRIEF_WAIT: Duration = Duration::from_millis(500);
@@ -50,6 +51,10 @@ impl Peers {
 
     fn live(&self) -> impl Iterator<Item = (NodeId, Peer)> {
         self.0.iter().filter(|(_, peer)| peer.silent_rounds < SILENT_ROUNDS).map(|(node, peer)| (*node, *peer))
+    }
+
+    fn is_overdue(&self, node: NodeId) -> bool {
+        self.0.get(&node).is_none_or(|peer| peer.silent_rounds >= RECENT_ROUNDS)
     }
 
     /// Ends a round, and returns the least bound of the live nodes. A member that has never reported holds it at the beginning.
@@ -84,7 +89,9 @@ impl Horizon {
         loop {
             let others = self.others();
             let bound = self.peers.borrow_mut().end_round(&others).min(sequencer.oldest_snapshot());
-            for node in others {
+            let neighbours = self.router.topology().neighbours(self.router.node());
+            let is_asked = |node: &NodeId| neighbours.contains(node) || self.peers.borrow().is_overdue(*node);
+            for node in others.into_iter().filter(is_asked) {
                 let horizon = self.clone();
                 env.spawn(TaskClass::Replication, async move { horizon.exchange(node).await }).detach();
             }

@@ -1,8 +1,8 @@
-//! Pings between all pairs of nodes, whether they share replicas or not.
+//! Pings between neighbours (`cluster/mesh.rs`), whether they share replicas or not.
 //!
-//! The first core of each node pings every core of every other node. The receivers learn that its transactions are alive
-//! (`kv/liveness.rs`), and the sender feeds its failure detector. The reply carries a newer topology if there is one, so topologies
-//! also spread without the system tablet.
+//! The first core of each node sends them and feeds its failure detector. The reply carries a newer topology if there is one, so
+//! topologies also spread without the system tablet. In a small cluster of small nodes every core is pinged, and so learns that the
+//! sender's transactions are alive. Elsewhere a core asks when it needs to know (`kv/liveness.rs`).
 
 use super::topology::TopologyStore;
 use crate::{
@@ -10,7 +10,10 @@ use crate::{
         hash::HashMap,
         ids::{NodeId, Seat, ShardId},
     },
-    cluster::detector::{self, Detector},
+    cluster::{
+        Feature, Topology,
+        detector::{self, Detector},
+    },
     env::TaskClass,
     error::Result,
     rpc::{Network, calls},
@@ -22,6 +25,21 @@ const PINGING: detector::Options = detector::Options {
     silence_min: Duration::from_millis(1500),
     silence_max: Duration::from_secs(5),
 };
+/// A node that has started pings every core of the cluster so many times. That ends its old transactions there, and their
+/// back-off towards it.
+const FIRST_ROUNDS: u32 = 4;
+
+/// The cores that a node pings in one round.
+fn targets(topology: &Topology, own: NodeId, is_starting: bool) -> Vec<Seat> {
+    let neighbours = topology.neighbours(own);
+    let is_upgraded = topology.is_enabled(Feature::BatchedCalls);
+    let seats = topology.members.iter().filter(|(node, _)| **node != own).flat_map(|(&node, member)| {
+        let is_whole = is_starting || !is_upgraded || topology.is_pinged_by_all(node);
+        let cores = if is_whole { member.cores } else { u16::from(neighbours.contains(&node)) };
+        (0..cores).map(move |core| Seat { node, core: ShardId(core) })
+    });
+    seats.collect()
+}
 
 /// The results of the pings to the first cores of other nodes.
 pub(super) struct Pings {
@@ -49,18 +67,19 @@ impl Pings {
     /// Pings as long as this node is a member.
     pub async fn run(self: Rc<Self>, store: Rc<TopologyStore>, network: Network) {
         let env = store.router.env();
+        let mut rounds = 0;
         while !network.has_left() {
             let topology = network.topology();
-            for (&node, member) in topology.members.iter().filter(|(node, _)| **node != network.own()) {
-                for core in (0..member.cores).map(ShardId) {
-                    // No ping waits for another. A failed one shows as silence.
-                    env.spawn(TaskClass::Replication, self.clone().ping(store.clone(), Seat { node, core })).detach();
-                }
+            for seat in targets(&topology, network.own(), rounds < FIRST_ROUNDS) {
+                // No ping waits for another. A failed one shows as silence.
+                env.spawn(TaskClass::Replication, self.clone().ping(store.clone(), seat)).detach();
             }
+            rounds = rounds.saturating_add(1);
             env.sleep(PINGING.every).await;
-            self.round_trips.borrow_mut().retain(|node, _| topology.members.contains_key(node));
+            let neighbours = network.topology().neighbours(network.own());
+            self.round_trips.borrow_mut().retain(|node, _| neighbours.contains(node));
             let mut detector = self.detector.borrow_mut();
-            detector.keep(&topology.members.keys().copied().collect());
+            detector.keep(&neighbours);
             detector.check(env.now());
         }
     }

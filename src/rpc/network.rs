@@ -7,6 +7,7 @@ use crate::{
         ids::{NodeId, Seat, ShardId, TabletId},
     },
     cluster::{Member, Topology},
+    env::Env,
     error::Result,
     replication::raft::ReplicaId,
     rpc::{Response, codec},
@@ -30,6 +31,8 @@ use std::{
 const PART_MAX: Duration = Duration::from_secs(60);
 /// How long a call to one particular core may take.
 const DIRECT_CALL_MAX: Duration = Duration::from_secs(2);
+/// See [`Transport::close_unused`].
+const UNUSED_PERIOD: Duration = Duration::from_secs(5);
 
 /// This node as a member of its cluster.
 #[derive(Clone, Debug)]
@@ -203,15 +206,32 @@ impl Network {
         self.transport.received(class)
     }
 
-    /// Whether this core is connected to a node.
+    /// Whether this core is connected to a node. A large cluster keeps no unused connections, so there a node counts as reached
+    /// until connecting to it fails.
     pub fn reaches(&self, node: NodeId) -> bool {
-        node == self.own() || self.links(node).iter().any(|link| link.state == LinkState::Connected)
+        if node == self.own() {
+            return true;
+        }
+        let links = self.links(node);
+        let has_failed = || self.has_lost(node) || links.iter().any(|link| link.state == LinkState::BackingOff);
+        links.iter().any(|link| link.state == LinkState::Connected)
+            || (self.topology.with(Topology::is_sparse) && !has_failed())
     }
 
     /// Whether this core tries to reach a node and fails. False for a node that it has nothing to send to.
     pub fn misses(&self, node: NodeId) -> bool {
         let is_lost = self.topology.with(|topology| topology.members.get(&node).is_some_and(|member| member.is_lost));
         is_lost || (!self.reaches(node) && self.links(node).iter().any(|link| link.state != LinkState::Idle))
+    }
+
+    /// Closes this core's unused connections while the cluster is large, until it is cancelled.
+    pub async fn close_unused(self, env: Env) {
+        loop {
+            env.sleep(UNUSED_PERIOD).await;
+            if self.topology.with(Topology::is_sparse) {
+                self.transport.close_unused();
+            }
+        }
     }
 
     /// Whether the connection to a node's first core is known to be broken.

@@ -142,6 +142,11 @@ impl Network {
         last.filter(|route| matches!(route, Route::To(seat) if self.may_ask(tablet, *seat)))
     }
 
+    /// The core that led a tablet when it was last called, unless the link to it has broken since.
+    pub fn usual_leader(&self, tablet: TabletId) -> Option<Seat> {
+        if let Some(Route::To(seat)) = self.usual_route(tablet) { Some(seat) } else { None }
+    }
+
     /// The routes to a tablet, in the order to try them; with forwarding nodes if that is allowed, or was used last.
     pub(super) fn routes(&self, tablet: TabletId, origin: Origin, may_forward: bool) -> Vec<Route> {
         let (topology, transport) = (self.topology(), &self.transport);

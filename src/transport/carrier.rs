@@ -128,6 +128,7 @@ impl Conversation {
         counted.frames.increment();
         counted.requests.add(u64::from(matches!(body, Body::Request(_))));
         let caller = &self.caller;
+        caller.out.touch();
         match (self.answerer.get(), body) {
             (Some(answerer), Body::Request(request)) => answerer.receive_request(class, request)?,
             (Some(answerer), Body::Message(message)) => answerer.receive_message(class, message.core, message.body)?,

@@ -34,6 +34,10 @@ use std::{
 
 /// How long the last frames may take to leave.
 const FLUSH_TIME: Duration = Duration::from_secs(2);
+/// A connection is closed by the side that made it after so many calls of [`Local::close_unused`] without use.
+const UNUSED_UNTIL_CLOSED: u32 = 6;
+/// The other side stops asking on it well before that, so that no request meets the close and gets an unknown outcome.
+const UNUSED_UNTIL_AVOIDED: u32 = 3;
 
 pub(super) struct Local {
     pub env: Env,
@@ -162,8 +166,40 @@ impl Local {
         });
         let own = link.caller()?;
         let received = self.received.borrow().get(&(node, at)).and_then(Weak::upgrade);
-        let caller = received.filter(|caller| !caller.out.is_closed()).unwrap_or(own);
+        own.out.touch();
+        let is_usable = |caller: &Rc<Caller>| !caller.out.is_closed() && caller.out.unused() < UNUSED_UNTIL_AVOIDED;
+        let caller = received.filter(is_usable).unwrap_or(own);
+        caller.out.touch();
         Ok((caller, entry.metrics.clone()))
+    }
+
+    /// Ends a period: closes the connections of this core that have long been unused, and tries those again that have broken.
+    pub fn close_unused(&self) {
+        let answerers: Vec<Rc<Answerer>> = self.answerers.borrow().iter().filter_map(Weak::upgrade).collect();
+        answerers.iter().filter(|answerer| answerer.under_way() > 0).for_each(|answerer| answerer.out.touch());
+        let age = |caller: &Caller| {
+            if caller.under_way() > 0 {
+                caller.out.touch();
+            }
+            caller.out.age()
+        };
+        for caller in self.received.borrow().values().filter_map(Weak::upgrade) {
+            age(&caller);
+        }
+        let mut unused = Vec::new();
+        for entry in self.book.borrow_mut().values_mut().filter(|_| !self.closing.get()) {
+            entry.links.retain(|_, link| {
+                if link.is_lost() {
+                    // Nothing else may ever ask, and the peer would count as unreachable for good.
+                    drop(link.caller());
+                    return true;
+                }
+                let is_unused = link.live_caller().is_some_and(|caller| age(&caller) >= UNUSED_UNTIL_CLOSED);
+                unused.extend(is_unused.then(|| link.clone()));
+                !is_unused
+            });
+        }
+        unused.iter().for_each(|link| link.close(&failure::lost(&link.target.name, "it was not used any more")));
     }
 
     /// Whether the last connection over which a core of a peer was reached broke or could not be made.
@@ -259,6 +295,9 @@ impl Local {
         };
         received.remove(&from);
         drop(received);
+        if conversation.out().unused() >= UNUSED_UNTIL_AVOIDED {
+            return;
+        }
         let (node, core) = from;
         let link = self.book.borrow().get(&node).and_then(|entry| entry.links.get(&core).cloned());
         if let Some(caller) = link.and_then(|link| link.live_caller()) {

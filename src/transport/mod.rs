@@ -259,6 +259,12 @@ impl Transport {
         self.0.has_lost(node, core)
     }
 
+    /// Called at regular times, it closes the connections that were not used for six of these periods, since each costs
+    /// keep-alive packets. They are made again on demand. The peers must call it at the same rate.
+    pub fn close_unused(&self) {
+        self.0.close_unused();
+    }
+
     /// What this core has received in one class of traffic.
     pub fn received(&self, class: Class) -> Received {
         metrics::ClassMetrics::new(&self.0.options.metrics, class).read()

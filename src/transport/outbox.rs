@@ -80,6 +80,8 @@ pub(super) struct Outboxes {
     closed: RefCell<Option<Error>>,
     /// Writers that have not ended.
     writers: Cell<usize>,
+    /// The calls of [`Outboxes::age`] since the connection was last used, in either direction.
+    unused: Cell<u32>,
     ended: Event,
 }
 
@@ -96,6 +98,24 @@ impl Drop for Writer {
 impl Outboxes {
     pub fn of(&self, class: Class) -> &Outbox {
         &self.boxes[class.index()]
+    }
+
+    /// Notes that the connection is in use.
+    #[inline]
+    pub fn touch(&self) {
+        self.unused.set(0);
+    }
+
+    /// Counts one more period without use, and returns their number.
+    pub fn age(&self) -> u32 {
+        self.unused.update(|periods| periods.saturating_add(1));
+        self.unused.get()
+    }
+
+    /// The periods without use.
+    #[inline]
+    pub fn unused(&self) -> u32 {
+        self.unused.get()
     }
 
     /// Before a writer begins.
