@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! batch   rows u32 | columns u32 | column*
-//! column  kind u8 | has NULLs u8 | is NULL u8 for each row, if any is | data
+//! column  kind u8 | has NULLs u8 | a bit for each row, if it has | data
 //! data    numbers: each row's, of fixed width
 //!         text:    end of each string u32 | the strings
+//!         decimal: scale u8 | is wide u8 | digits of each row | has display scales u8 | u8 for each row, if it has
 //!         values:  value*
 //! value   kind u8 | content
 //! ```
@@ -13,11 +14,11 @@
 //! them checks them. Bytes that are cut or broken all the same are an error, never a panic. A batch comes back exactly as
 //! it was, also one whose column has become a column of values.
 
-use super::{Batch, Column, ColumnData, Strings};
+use super::{Batch, Bitmap, Column, ColumnData, Decimals, Digits, Strings};
 use crate::{
     base::{
         limits::STATEMENT_DEPTH_MAX,
-        numeric::Numeric,
+        numeric::{Decimal, Numeric},
         value::{Array, Interval, Value},
     },
     error::{Error, Result},
@@ -40,6 +41,7 @@ mod kind {
     pub const TIMESTAMP: u8 = 7;
     pub const TIMESTAMPTZ: u8 = 8;
     pub const VALUES: u8 = 9;
+    pub const DECIMAL: u8 = 10;
 }
 
 /// Kinds of values.
@@ -93,7 +95,7 @@ macro_rules! fixed {
     )*};
 }
 
-fixed!(u8, i16, i32, i64, u32, f32, f64);
+fixed!(u8, i16, i32, i64, i128, u32, f32, f64);
 
 impl Fixed for bool {
     const WIDTH: usize = 1;
@@ -140,12 +142,13 @@ fn encode_column(column: &Column, out: &mut Vec<u8>) {
         ColumnData::Date(_) => kind::DATE,
         ColumnData::Timestamp(_) => kind::TIMESTAMP,
         ColumnData::Timestamptz(_) => kind::TIMESTAMPTZ,
+        ColumnData::Decimal(_) => kind::DECIMAL,
         ColumnData::Values(_) => kind::VALUES,
     };
     out.push(kind);
     column.nulls.is_some().put(out);
     if let Some(nulls) = &column.nulls {
-        put_all(nulls, out);
+        out.extend(nulls.bytes());
     }
     match &column.data {
         ColumnData::Bool(values) => put_all(values, out),
@@ -159,8 +162,20 @@ fn encode_column(column: &Column, out: &mut Vec<u8>) {
             put_all(&strings.ends, out);
             out.extend_from_slice(&strings.bytes);
         }
+        ColumnData::Decimal(decimals) => encode_decimals(decimals, out),
         ColumnData::Values(values) => values.iter().for_each(|value| encode_value(value, out)),
     }
+}
+
+fn encode_decimals(decimals: &Decimals, out: &mut Vec<u8>) {
+    out.push(decimals.scale);
+    matches!(decimals.digits, Digits::Wide(_)).put(out);
+    match &decimals.digits {
+        Digits::Narrow(digits) => put_all(digits, out),
+        Digits::Wide(digits) => put_all(digits, out),
+    }
+    decimals.scales.is_some().put(out);
+    out.extend_from_slice(decimals.scales.as_deref().unwrap_or_default());
 }
 
 fn put_all<T: Fixed>(values: &[T], out: &mut Vec<u8>) {
@@ -290,7 +305,8 @@ impl<'a> Reader<'a> {
 
     fn column(&mut self, rows: usize) -> Option<Column> {
         let kind = self.get::<u8>()?;
-        let nulls = if self.get::<bool>()? { Some(self.get_all(rows)?) } else { None };
+        let nulls =
+            if self.get::<bool>()? { Some(Bitmap::from_bytes(self.take(rows.div_ceil(8))?, rows)) } else { None };
         let data = match kind {
             kind::BOOL => ColumnData::Bool(self.get_all(rows)?),
             kind::INT2 => ColumnData::Int2(self.get_all(rows)?),
@@ -301,6 +317,7 @@ impl<'a> Reader<'a> {
             kind::DATE => ColumnData::Date(self.get_all(rows)?),
             kind::TIMESTAMP => ColumnData::Timestamp(self.get_all(rows)?),
             kind::TIMESTAMPTZ => ColumnData::Timestamptz(self.get_all(rows)?),
+            kind::DECIMAL => ColumnData::Decimal(self.decimals(rows)?),
             kind::VALUES => {
                 let mut values = Vec::with_capacity(rows.min(self.bytes.len()));
                 for _ in 0..rows {
@@ -311,6 +328,15 @@ impl<'a> Reader<'a> {
             _ => return None,
         };
         Some(Column { data, nulls })
+    }
+
+    fn decimals(&mut self, rows: usize) -> Option<Decimals> {
+        let scale = self.get::<u8>().filter(|scale| *scale <= Decimal::SCALE_MAX)?;
+        let digits =
+            if self.get::<bool>()? { Digits::Wide(self.get_all(rows)?) } else { Digits::Narrow(self.get_all(rows)?) };
+        let scales = if self.get::<bool>()? { Some(self.take(rows)?.to_vec()) } else { None };
+        let is_valid = scales.iter().flatten().all(|shown| *shown <= scale);
+        is_valid.then_some(Decimals { digits, scale, scales })
     }
 
     fn strings(&mut self, rows: usize) -> Option<Strings> {

@@ -1,13 +1,14 @@
 //! One column: pushing, reading, taking apart and putting together.
 
-use super::{Column, ColumnData, Strings};
+use super::{Bitmap, Column, ColumnData, Decimals, Strings};
+use crate::base::numeric::Decimal;
 use crate::base::types::{DataType, TypeKind};
 use crate::base::value::Value;
 use std::sync::Arc;
 
 /// Runs the same expression over whichever typed vector a column has.
 macro_rules! each {
-    ($data:expr, $vector:ident => $plain:expr, $strings:ident => $text:expr) => {
+    ($data:expr, $vector:ident => $plain:expr, $strings:ident => $text:expr, $decimals:ident => $numbers:expr) => {
         match $data {
             ColumnData::Bool($vector) => $plain,
             ColumnData::Int2($vector) => $plain,
@@ -19,13 +20,14 @@ macro_rules! each {
             ColumnData::Timestamptz($vector) => $plain,
             ColumnData::Values($vector) => $plain,
             ColumnData::Text($strings) => $text,
+            ColumnData::Decimal($decimals) => $numbers,
         }
     };
 }
 
 /// The same, keeping the kind of vector.
 macro_rules! map_data {
-    ($data:expr, $vector:ident => $plain:expr, $strings:ident => $text:expr) => {
+    ($data:expr, $vector:ident => $plain:expr, $strings:ident => $text:expr, $decimals:ident => $numbers:expr) => {
         match $data {
             ColumnData::Bool($vector) => ColumnData::Bool($plain),
             ColumnData::Int2($vector) => ColumnData::Int2($plain),
@@ -37,6 +39,7 @@ macro_rules! map_data {
             ColumnData::Timestamptz($vector) => ColumnData::Timestamptz($plain),
             ColumnData::Values($vector) => ColumnData::Values($plain),
             ColumnData::Text($strings) => $text,
+            ColumnData::Decimal($decimals) => $numbers,
         }
     };
 }
@@ -59,6 +62,11 @@ impl Column {
             TypeKind::Date => ColumnData::Date(Vec::with_capacity(rows)),
             TypeKind::Timestamp => ColumnData::Timestamp(Vec::with_capacity(rows)),
             TypeKind::Timestamptz => ColumnData::Timestamptz(Vec::with_capacity(rows)),
+            TypeKind::Numeric => {
+                let declared = data_type.precision_and_scale().and_then(|(_, scale)| u8::try_from(scale).ok());
+                let scale = declared.unwrap_or(0).min(Decimal::SCALE_MAX);
+                ColumnData::Decimal(Decimals::narrow(Vec::with_capacity(rows), scale))
+            }
             kind if kind.is_textual() => ColumnData::Text(Strings::with_capacity(rows, 0)),
             _ => ColumnData::Values(Vec::with_capacity(rows)),
         };
@@ -67,16 +75,17 @@ impl Column {
 
     /// A column of the same value in every row.
     pub fn constant(data_type: DataType, value: &Value, rows: usize) -> Column {
-        let mut column = Column::with_capacity(data_type, rows);
-        for _ in 0..rows {
+        let mut column = Column::with_capacity(data_type, rows.min(1));
+        if rows > 0 {
             column.push(value.clone());
         }
-        column
+        if rows > 1 { column.take(&vec![0; rows]) } else { column }
     }
 
     /// Number of rows.
+    #[inline]
     pub fn len(&self) -> usize {
-        each!(&self.data, vector => vector.len(), strings => strings.len())
+        each!(&self.data, vector => vector.len(), strings => strings.len(), decimals => decimals.len())
     }
 
     pub fn is_empty(&self) -> bool {
@@ -85,12 +94,12 @@ impl Column {
 
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
-        self.nulls.as_ref().is_some_and(|nulls| nulls[row])
+        self.nulls.as_ref().is_some_and(|nulls| nulls.get(row))
     }
 
     /// Whether any row is NULL.
     pub fn has_nulls(&self) -> bool {
-        self.nulls.as_ref().is_some_and(|nulls| nulls.contains(&true))
+        self.nulls.as_ref().is_some_and(Bitmap::any)
     }
 
     /// About how many bytes the column holds.
@@ -104,9 +113,10 @@ impl Column {
             }
             ColumnData::Float8(vector) => vector.len() * 8,
             ColumnData::Text(strings) => strings.bytes.len() + strings.ends.len() * 4,
+            ColumnData::Decimal(decimals) => decimals.len() * decimals.row_bytes(),
             ColumnData::Values(values) => values.iter().map(value_bytes).sum(),
         };
-        data + self.nulls.as_ref().map_or(0, Vec::len)
+        data + self.nulls.as_ref().map_or(0, |nulls| nulls.len().div_ceil(8))
     }
 
     /// The memory of its vectors, with the room that is kept for more; what single values hold elsewhere is not in it.
@@ -120,9 +130,10 @@ impl Column {
             }
             ColumnData::Float8(vector) => vector.capacity() * 8,
             ColumnData::Text(strings) => strings.bytes.capacity() + strings.ends.capacity() * 4,
+            ColumnData::Decimal(decimals) => decimals.held_bytes(),
             ColumnData::Values(values) => values.capacity() * size_of::<Value>(),
         };
-        data + self.nulls.as_ref().map_or(0, Vec::capacity)
+        data + self.nulls.as_ref().map_or(0, Bitmap::held_bytes)
     }
 
     /// What single values hold outside of the column's vector.
@@ -136,7 +147,7 @@ impl Column {
     /// Adds a NULL row.
     pub fn push_null(&mut self) {
         let rows = self.len();
-        self.nulls.get_or_insert_with(|| vec![false; rows]).push(true);
+        self.nulls.get_or_insert_with(|| Bitmap::filled(false, rows)).push(true);
         self.push_default();
     }
 
@@ -150,6 +161,7 @@ impl Column {
             }
             ColumnData::Float8(vector) => vector.push(0.0),
             ColumnData::Text(strings) => strings.push(""),
+            ColumnData::Decimal(decimals) => decimals.resize(decimals.len() + 1),
             ColumnData::Values(values) => values.push(Value::Null),
         }
     }
@@ -176,6 +188,13 @@ impl Column {
             (ColumnData::Timestamptz(vector), Value::Timestamptz(micros)) => vector.push(micros),
             (_, Value::Null) => return self.push_null(),
             (ColumnData::Text(_), Value::Text(text)) => return self.push_text(&text),
+            (ColumnData::Decimal(_), value) => {
+                let short = if let Value::Numeric(number) = &value { Decimal::from_numeric(number) } else { None };
+                match short {
+                    Some(short) => return self.push_decimal(short),
+                    None => self.generalize().push(value),
+                }
+            }
             (ColumnData::Values(values), value) => values.push(value),
             (data, value) => {
                 debug_assert!(false, "{value:?} pushed to {:?}", std::mem::discriminant(data));
@@ -196,7 +215,8 @@ impl Column {
     }
 
     /// Turns the typed vector into one of values.
-    fn generalize(&mut self) -> &mut Vec<Value> {
+    #[cold]
+    pub(super) fn generalize(&mut self) -> &mut Vec<Value> {
         if !matches!(self.data, ColumnData::Values(_)) {
             self.data = ColumnData::Values((0..self.len()).map(|row| self.value(row)).collect());
         }
@@ -221,6 +241,7 @@ impl Column {
             ColumnData::Date(vector) => Value::Date(vector[row]),
             ColumnData::Timestamp(vector) => Value::Timestamp(vector[row]),
             ColumnData::Timestamptz(vector) => Value::Timestamptz(vector[row]),
+            ColumnData::Decimal(decimals) => Value::Numeric(decimals.get(row).to_numeric()),
             ColumnData::Values(values) => values[row].clone(),
         }
     }
@@ -247,7 +268,7 @@ impl Column {
                 to.append(from);
                 true
             }
-            _ => false,
+            _ => self.append_decimals(other).is_some(),
         };
         if !appended {
             let values = self.generalize();
@@ -255,11 +276,11 @@ impl Column {
         }
         match (&mut self.nulls, &other.nulls) {
             (None, None) => {}
-            (Some(to), Some(from)) => to.extend_from_slice(from),
+            (Some(to), Some(from)) => to.append(from),
             (Some(to), None) => to.resize(before + more, false),
             (to @ None, Some(from)) => {
-                let mut nulls = vec![false; before];
-                nulls.extend_from_slice(from);
+                let mut nulls = Bitmap::filled(false, before);
+                nulls.append(from);
                 *to = Some(nulls);
             }
         }
@@ -284,10 +305,10 @@ impl Column {
             strings => match strings.take(rows) {
                 Some(taken) => ColumnData::Text(taken),
                 None => ColumnData::Values(rows.iter().map(|&row| self.value(row as usize)).collect()),
-            }
+            },
+            decimals => ColumnData::Decimal(decimals.take(rows))
         );
-        let nulls = self.nulls.as_ref().map(|nulls| rows.iter().map(|&row| nulls[row as usize]).collect());
-        Column { data, nulls }
+        Column { data, nulls: self.nulls.as_ref().map(|nulls| nulls.take(rows)) }
     }
 
     /// The rows for which `mask` is true.
@@ -301,9 +322,10 @@ impl Column {
         let start = start.min(end);
         let data = map_data!(&self.data,
             vector => vector[start..end].to_vec(),
-            strings => ColumnData::Text(strings.slice(start, end))
+            strings => ColumnData::Text(strings.slice(start, end)),
+            decimals => ColumnData::Decimal(decimals.slice(start, end))
         );
-        Column { data, nulls: self.nulls.as_ref().map(|nulls| nulls[start..end].to_vec()) }
+        Column { data, nulls: self.nulls.as_ref().map(|nulls| (start..end).map(|row| nulls.get(row)).collect()) }
     }
 
     /// Empties the column, keeping its memory.
@@ -312,7 +334,7 @@ impl Column {
         each!(&mut self.data, vector => vector.clear(), strings => {
             strings.ends.clear();
             strings.bytes.clear();
-        });
+        }, decimals => decimals.resize(0));
     }
 
     /// Cuts the column to its first `rows` rows.
@@ -323,22 +345,24 @@ impl Column {
         each!(&mut self.data, vector => vector.truncate(rows), strings => {
             strings.ends.truncate(rows);
             strings.bytes.truncate(strings.ends.last().map_or(0, |end| *end as usize));
-        });
+        }, decimals => decimals.resize(rows.min(decimals.len())));
     }
 }
 
 /// The numbers of the rows for which `mask` is true.
 pub fn selected(mask: &[bool]) -> Vec<u32> {
-    let mut rows = Vec::with_capacity(mask.len());
+    // Every row is written and only the count depends on the mask: no branch is mispredicted.
+    let mut rows = vec![0; mask.len()];
+    let mut count = 0;
     for (row, &keep) in mask.iter().enumerate() {
-        if keep {
-            rows.push(row as u32);
-        }
+        rows[count] = row as u32;
+        count += usize::from(keep);
     }
+    rows.truncate(count);
     rows
 }
 
-fn pick<T: Clone>(from: &[T], rows: &[u32]) -> Vec<T> {
+pub(super) fn pick<T: Clone>(from: &[T], rows: &[u32]) -> Vec<T> {
     rows.iter().map(|&row| from[row as usize].clone()).collect()
 }
 

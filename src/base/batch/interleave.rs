@@ -1,6 +1,6 @@
 //! Rows picked from several batches.
 
-use super::{Batch, Column, ColumnData, Strings};
+use super::{Batch, Column, ColumnData, Decimals, Digits, Strings};
 
 /// A row of one of several batches: the batch's number, and the row in it.
 pub type Pick = (u32, u32);
@@ -31,12 +31,16 @@ macro_rules! from_vectors {
                 $picks.iter().map(pick).collect::<Option<Vec<_>>>().map(ColumnData::$kind)
             })*
             ColumnData::Text(_) => texts($columns, $picks).map(ColumnData::Text),
+            ColumnData::Decimal(first) => narrow_decimals($columns, $picks, first.scale).map(ColumnData::Decimal),
         }
     };
 }
 
 fn interleave_columns(columns: &[&Column], picks: &[Pick]) -> Column {
     let data = from_vectors!(columns, picks, Bool, Int2, Int4, Int8, Float8, Date, Timestamp, Timestamptz, Values);
+    if data.is_none() && columns.iter().any(|column| matches!(column.data, ColumnData::Decimal(_))) {
+        return mixed_decimals(columns, picks);
+    }
     let data = data.unwrap_or_else(|| {
         let values = picks.iter().map(|&(source, row)| columns[source as usize].value(row as usize));
         ColumnData::Values(values.collect())
@@ -44,6 +48,32 @@ fn interleave_columns(columns: &[&Column], picks: &[Pick]) -> Column {
     let has_nulls = columns.iter().any(|column| column.nulls.is_some());
     let is_null = |&(source, row): &Pick| columns[source as usize].is_null(row as usize);
     Column { data, nulls: has_nulls.then(|| picks.iter().map(is_null).collect()) }
+}
+
+/// `None` unless all columns have 64-bit digits of the given scale.
+fn narrow_decimals(columns: &[&Column], picks: &[Pick], scale: u8) -> Option<Decimals> {
+    let digits = columns.iter().map(|column| match &column.data {
+        ColumnData::Decimal(Decimals { digits: Digits::Narrow(digits), scale: own, scales: None }) if *own == scale => {
+            Some(digits.as_slice())
+        }
+        _ => None,
+    });
+    let digits: Vec<&[i64]> = digits.collect::<Option<_>>()?;
+    Some(Decimals::narrow(picks.iter().map(|&(source, row)| digits[source as usize][row as usize]).collect(), scale))
+}
+
+/// Picks from NUMERIC columns that differ in scale or width.
+fn mixed_decimals(columns: &[&Column], picks: &[Pick]) -> Column {
+    let data = ColumnData::Decimal(Decimals::narrow(Vec::with_capacity(picks.len()), 0));
+    let mut picked = Column { data, nulls: None };
+    for &(source, row) in picks {
+        let column = columns[source as usize];
+        match column.decimal(row as usize) {
+            Some(number) => picked.push_decimal(number),
+            None => picked.push(column.value(row as usize)),
+        }
+    }
+    picked
 }
 
 /// `None` if not all columns are text, or what is picked is too long for one column of strings.

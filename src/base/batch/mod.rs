@@ -1,16 +1,20 @@
 //! Column batches: what operators, shards and doors hand to each other.
 //!
-//! A batch holds up to [`limits::BATCH_ROWS`](super::limits::BATCH_ROWS) rows as typed vectors with validity. The types
+//! A batch holds up to [`limits::BATCH_ROWS`](super::limits::BATCH_ROWS) rows as typed vectors with a bitmap of NULLs. The types
 //! that queries compute with most have a vector of their own; everything else is a vector of [`Value`].
 
+mod bitmap;
 mod codec;
 mod column;
+mod decimals;
 mod interleave;
 mod size;
 mod strings;
 
+pub use bitmap::Bitmap;
 pub use column::selected;
 pub(crate) use column::value_bytes;
+pub use decimals::{Decimals, Digits};
 pub use interleave::Pick;
 pub(crate) use size::rows_within;
 
@@ -29,8 +33,8 @@ pub struct Batch {
 #[derive(Clone, Debug)]
 pub struct Column {
     pub data: ColumnData,
-    /// Which rows are NULL; `None` when none is. The data of a NULL row is a default and means nothing.
-    pub nulls: Option<Vec<bool>>,
+    /// Which rows are NULL; `None` when none is. The data of a NULL row means nothing.
+    pub nulls: Option<Bitmap>,
 }
 
 /// Typed vectors, one element per row.
@@ -46,7 +50,9 @@ pub enum ColumnData {
     Date(Vec<i32>),
     Timestamp(Vec<i64>),
     Timestamptz(Vec<i64>),
-    /// Every other type.
+    /// numeric.
+    Decimal(Decimals),
+    /// Every other type, and numbers that do not fit a vector of decimals.
     Values(Vec<Value>),
 }
 

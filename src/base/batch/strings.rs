@@ -2,6 +2,9 @@
 
 use super::Strings;
 
+/// Strings up to this long are copied with one move of a fixed size.
+const SHORT_BYTES: usize = 32;
+
 impl Strings {
     /// Room for `rows` strings of `bytes` bytes together.
     pub fn with_capacity(rows: usize, bytes: usize) -> Strings {
@@ -22,14 +25,30 @@ impl Strings {
     }
 
     /// Adds a string. The caller knows that it fits ([`has_room`](Self::has_room)).
+    #[inline]
     pub fn push(&mut self, text: &str) {
+        self.push_bytes(text.as_bytes());
+    }
+
+    /// The same for bytes that the caller knows to be UTF-8.
+    #[inline]
+    pub fn push_bytes(&mut self, text: &[u8]) {
         debug_assert!(self.has_room(text.len()));
-        self.bytes.extend_from_slice(text.as_bytes());
+        self.bytes.extend_from_slice(text);
         self.ends.push(self.bytes.len() as u32);
     }
 
-    fn start(&self, row: usize) -> usize {
+    /// Where a string starts in `bytes`.
+    #[inline]
+    pub fn start(&self, row: usize) -> usize {
         if row == 0 { 0 } else { self.ends[row - 1] as usize }
+    }
+
+    /// The bytes of all strings, in order.
+    #[inline]
+    pub fn iter_bytes(&self) -> impl ExactSizeIterator<Item = &[u8]> {
+        let mut start = 0;
+        self.ends.iter().map(move |&end| &self.bytes[std::mem::replace(&mut start, end as usize)..end as usize])
     }
 
     /// The bytes of a string.
@@ -67,13 +86,24 @@ impl Strings {
 
     /// The strings of some rows; `None` when together they are too long.
     pub(super) fn take(&self, rows: &[u32]) -> Option<Strings> {
-        let bytes = rows.iter().map(|&row| self.get_bytes(row as usize).len()).sum();
-        u32::try_from(bytes).ok()?;
-        let mut taken = Strings::with_capacity(rows.len(), bytes);
-        for &row in rows {
-            taken.bytes.extend_from_slice(self.get_bytes(row as usize));
-            taken.ends.push(taken.bytes.len() as u32);
+        let mut total = 0;
+        let end = |&row: &u32| {
+            total += self.ends[row as usize] as usize - self.start(row as usize);
+            total as u32
+        };
+        let ends: Vec<u32> = rows.iter().map(end).collect();
+        u32::try_from(total).ok()?;
+        let mut bytes = vec![0; total];
+        let mut at = 0;
+        for (&row, &end) in rows.iter().zip(&ends) {
+            let (from, to, length) = (&self.bytes[self.start(row as usize)..], &mut bytes[at..], end as usize - at);
+            match (from.first_chunk::<SHORT_BYTES>(), to.first_chunk_mut::<SHORT_BYTES>()) {
+                // The strings that follow overwrite the excess.
+                (Some(from), Some(to)) if length <= SHORT_BYTES => *to = *from,
+                _ => to[..length].copy_from_slice(&from[..length]),
+            }
+            at = end as usize;
         }
-        Some(taken)
+        Some(Strings { ends, bytes })
     }
 }

@@ -1,6 +1,6 @@
 //! Binary form straight from typed columns: the inner loop of every answer in binary format.
 
-use super::encode_with;
+use super::{encode_with, numeric::encode_decimal};
 use crate::base::batch::{Column, ColumnData};
 use crate::base::text::Style;
 use crate::base::types::{DataType, TypeKind};
@@ -22,6 +22,7 @@ pub fn write_column_value(column: &Column, row: usize, data_type: DataType, styl
             encode_with(&column.value(row), data_type, style, out);
         }
         ColumnData::Text(strings) => out.extend_from_slice(strings.get_bytes(row)),
+        ColumnData::Decimal(decimals) => encode_decimal(decimals.get(row), out),
         ColumnData::Values(values) => encode_with(&values[row], data_type, style, out),
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! The first digit counts `10000^weight`. The sign is 0 or 0x4000 (minus), or one of the special kinds.
 
-use crate::base::numeric::Numeric;
+use crate::base::numeric::{Decimal, Numeric};
 use crate::base::sqlstate::SqlState;
 use crate::error::{Error, Result};
 use num_bigint::{BigInt, BigUint, Sign};
@@ -38,27 +38,29 @@ fn encode_finite(number: &Numeric, out: &mut Vec<u8>) {
     let Some((digits, scale)) = number.parts() else {
         return;
     };
-    if digits.is_zero() {
+    encode_digits(digits.sign() == Sign::Minus, &digits.magnitude().to_str_radix(10), scale, out);
+}
+
+/// The same bytes as [`encode`] gives, without an allocation.
+pub(super) fn encode_decimal(number: Decimal, out: &mut Vec<u8>) {
+    encode_digits(number.digits < 0, number.magnitude(&mut itoa::Buffer::new()), i64::from(number.scale), out);
+}
+
+/// `magnitude` has no zeros in front, unless it is zero.
+fn encode_digits(negative: bool, magnitude: &str, scale: i64, out: &mut Vec<u8>) {
+    let significant = magnitude.trim_end_matches('0').as_bytes();
+    if significant.is_empty() {
         return put(out, &[0, 0, 0, scale as u16]);
     }
-    let text = digits.magnitude().to_str_radix(10);
-    // Zeros in front and behind bring the point to a border between groups of four.
-    let behind = (4 - scale.rem_euclid(4)) as usize % 4;
-    let in_front = (4 - (text.len() + behind) % 4) % 4;
-    let mut padded = Vec::with_capacity(text.len() + 8);
-    padded.resize(in_front, b'0');
-    padded.extend_from_slice(text.as_bytes());
-    padded.resize(padded.len() + behind, b'0');
-    let group = |four: &[u8]| four.iter().fold(0, |value, digit| value * 10 + u16::from(digit - b'0'));
-    let groups: Vec<u16> = padded.chunks(4).map(group).collect();
-    let last = groups.iter().rposition(|group| *group != 0).map_or(0, |last| last + 1);
-    let groups_behind = (scale + behind as i64) / 4;
-    let weight = groups.len() as i64 - groups_behind - 1;
-    let leading = groups.iter().take_while(|group| **group == 0).count();
-    let kept = &groups[leading.min(last)..last];
-    let sign = if digits.sign() == Sign::Minus { NEGATIVE } else { 0 };
-    put(out, &[kept.len() as u16, (weight - leading as i64) as u16, sign, scale as u16]);
-    put(out, kept);
+    // Zeros in front bring the point to a border between groups of four.
+    let exponent = magnitude.len() as i64 - scale - 1;
+    let in_front = 3 - exponent.rem_euclid(4) as usize;
+    let groups = (in_front + significant.len()).div_ceil(4);
+    put(out, &[groups as u16, exponent.div_euclid(4) as u16, if negative { NEGATIVE } else { 0 }, scale as u16]);
+    let digit = |at: usize| at.checked_sub(in_front).and_then(|at| significant.get(at)).map_or(0, |digit| digit - b'0');
+    for group in 0..groups {
+        put(out, &[(group * 4..group * 4 + 4).fold(0, |value, at| value * 10 + u16::from(digit(at)))]);
+    }
 }
 
 fn invalid(what: &str) -> Error {

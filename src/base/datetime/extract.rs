@@ -10,12 +10,11 @@ use super::{
     DATE_INFINITY, DATE_NEGATIVE_INFINITY, MICROS_PER_DAY, MICROS_PER_HOUR, MICROS_PER_MINUTE, MICROS_PER_SECOND,
     TIMESTAMP_INFINITY, TIMESTAMP_NEGATIVE_INFINITY, UNIX_EPOCH_MICROS, timestamp_is_infinite,
 };
-use crate::base::numeric::Numeric;
+use crate::base::numeric::{Decimal, Numeric};
 use crate::base::sqlstate::SqlState;
 use crate::base::types::TypeKind;
 use crate::base::value::{Interval, Value};
 use crate::error::{Error, Result};
-use num_bigint::BigInt;
 
 /// What may be extracted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,26 +86,42 @@ pub fn extract(name: &str, value: &Value, zone: &Zone) -> Result<Option<Numeric>
             _ => from_time(field, *micros),
         }),
         Value::Timestamp(micros) => from_timestamp(field, *micros),
-        Value::Timestamptz(micros) => {
-            let east = zone.offset_at(*micros);
-            let local = micros.saturating_add(i64::from(east) * MICROS_PER_SECOND);
-            zone_field(field, east).or_else(|| match field {
-                Field::Epoch => from_timestamp(field, *micros),
-                _ => from_timestamp(field, local),
-            })
-        }
+        Value::Timestamptz(micros) => from_timestamptz(field, *micros, zone),
         Value::Interval(interval) => from_interval(field, interval),
         _ => None,
     };
-    found.map(Some).ok_or_else(|| not_supported(&lower, kind))
+    found.map(|number| Some(number.to_numeric())).ok_or_else(|| not_supported(&lower, kind))
 }
 
-fn whole(number: impl Into<i64>) -> Numeric {
-    Numeric::from(number.into())
+/// A field whose name is looked up once for many values. `None` stands for the cases that only [`extract`] handles: the
+/// infinities, and a field that the type does not have.
+#[derive(Clone, Copy, Debug)]
+pub struct Extraction(Field);
+
+impl Extraction {
+    pub fn named(name: &str) -> Option<Extraction> {
+        field(&name.to_ascii_lowercase()).map(Extraction)
+    }
+
+    pub fn of_date(self, days: i32) -> Option<Decimal> {
+        if super::date_is_infinite(days) { None } else { from_date(self.0, days) }
+    }
+
+    pub fn of_timestamp(self, micros: i64) -> Option<Decimal> {
+        if timestamp_is_infinite(micros) { None } else { from_timestamp(self.0, micros) }
+    }
+
+    pub fn of_timestamptz(self, micros: i64, zone: &Zone) -> Option<Decimal> {
+        if timestamp_is_infinite(micros) { None } else { from_timestamptz(self.0, micros, zone) }
+    }
 }
 
-fn scaled(number: i64, scale: i64) -> Numeric {
-    Numeric::new(BigInt::from(number), scale)
+fn whole(number: impl Into<i64>) -> Decimal {
+    Decimal::whole(number.into())
+}
+
+fn scaled(number: impl Into<i128>, scale: u8) -> Decimal {
+    Decimal { digits: number.into(), scale }
 }
 
 fn infinite(value: &Value) -> Option<i32> {
@@ -137,7 +152,7 @@ fn from_infinity(field: Field, sign: i32, kind: TypeKind, name: &str) -> Result<
     Ok(grows.then_some(if sign > 0 { Numeric::Infinity } else { Numeric::NegativeInfinity }))
 }
 
-fn zone_field(field: Field, seconds_east: i32) -> Option<Numeric> {
+fn zone_field(field: Field, seconds_east: i32) -> Option<Decimal> {
     Some(whole(match field {
         Field::Zone => seconds_east,
         Field::ZoneHour => seconds_east / 3600,
@@ -151,7 +166,7 @@ fn shown_year(year: i32) -> i32 {
     if year > 0 { year } else { year - 1 }
 }
 
-fn from_calendar(field: Field, days: i32) -> Option<Numeric> {
+fn from_calendar(field: Field, days: i32) -> Option<Decimal> {
     let Date { year, month, day } = date_from_days(days);
     let group = |size: i32| if year > 0 { (year + size - 1) / size } else { -((size - 1 - (year - 1)) / size) };
     Some(whole(match field {
@@ -171,7 +186,7 @@ fn from_calendar(field: Field, days: i32) -> Option<Numeric> {
     }))
 }
 
-fn from_date(field: Field, days: i32) -> Option<Numeric> {
+fn from_date(field: Field, days: i32) -> Option<Decimal> {
     match field {
         Field::Julian => Some(whole(i64::from(days) + i64::from(EPOCH_JULIAN))),
         Field::Epoch => Some(whole((i64::from(days) + i64::from(super::calendar::UNIX_EPOCH_DAYS)) * 86_400)),
@@ -179,7 +194,7 @@ fn from_date(field: Field, days: i32) -> Option<Numeric> {
     }
 }
 
-fn from_time(field: Field, micros: i64) -> Option<Numeric> {
+fn from_time(field: Field, micros: i64) -> Option<Decimal> {
     let within_minute = micros % MICROS_PER_MINUTE;
     Some(match field {
         Field::Unit(Unit::Microsecond) => whole(within_minute),
@@ -192,23 +207,27 @@ fn from_time(field: Field, micros: i64) -> Option<Numeric> {
     })
 }
 
-fn from_timestamp(field: Field, micros: i64) -> Option<Numeric> {
+fn from_timestamp(field: Field, micros: i64) -> Option<Decimal> {
     let days = micros.div_euclid(MICROS_PER_DAY) as i32;
     let time = micros.rem_euclid(MICROS_PER_DAY);
     match field {
-        Field::Epoch => {
-            let digits = BigInt::from(micros) + BigInt::from(UNIX_EPOCH_MICROS);
-            Some(Numeric::new(digits, 6))
-        }
+        Field::Epoch => Some(scaled(i128::from(micros) + i128::from(UNIX_EPOCH_MICROS), 6)),
         Field::Julian => {
-            let part = whole(time).divide(&whole(MICROS_PER_DAY)).ok()?;
-            whole(i64::from(days) + i64::from(EPOCH_JULIAN)).add(&part).ok()
+            // At most 9 digits before the point and 28 after it.
+            let part = whole(time).checked_div(whole(MICROS_PER_DAY))?;
+            whole(i64::from(days) + i64::from(EPOCH_JULIAN)).checked_add(part)
         }
         _ => from_calendar(field, days).or_else(|| from_time(field, time)),
     }
 }
 
-fn from_interval(field: Field, interval: &Interval) -> Option<Numeric> {
+fn from_timestamptz(field: Field, micros: i64, zone: &Zone) -> Option<Decimal> {
+    let east = zone.offset_at(micros);
+    let local = micros.saturating_add(i64::from(east) * MICROS_PER_SECOND);
+    zone_field(field, east).or_else(|| from_timestamp(field, if field == Field::Epoch { micros } else { local }))
+}
+
+fn from_interval(field: Field, interval: &Interval) -> Option<Decimal> {
     let (years, months) = (interval.months / 12, interval.months % 12);
     Some(match field {
         Field::Unit(Unit::Day) => whole(interval.days),
@@ -222,8 +241,7 @@ fn from_interval(field: Field, interval: &Interval) -> Option<Numeric> {
             // Years of 365.25 days.
             let days = i64::from(years) * 1461 * 6 * 3600 + i64::from(months) * 30 * 86_400;
             let seconds = days + i64::from(interval.days) * 86_400;
-            let digits = BigInt::from(seconds) * MICROS_PER_SECOND + interval.micros;
-            Numeric::new(digits, 6)
+            scaled(i128::from(seconds) * i128::from(MICROS_PER_SECOND) + i128::from(interval.micros), 6)
         }
         _ => return from_time(field, interval.micros),
     })

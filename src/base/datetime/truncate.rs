@@ -34,7 +34,29 @@ pub fn timestamptz(name: &str, micros: i64, zone: &Zone) -> Result<i64> {
     if fields(micros).is_none() {
         return Ok(micros);
     }
-    let unit = unit(name, TypeKind::Timestamptz)?;
+    cut_in_zone(unit(name, TypeKind::Timestamptz)?, micros, zone)
+}
+
+/// A unit whose name is looked up once for many values.
+#[derive(Clone, Copy, Debug)]
+pub struct Truncation(Unit);
+
+impl Truncation {
+    pub fn named(name: &str) -> Option<Truncation> {
+        unit(name, TypeKind::Timestamp).ok().map(Truncation)
+    }
+
+    pub fn timestamp(self, micros: i64) -> Result<i64> {
+        cut(self.0, micros)
+    }
+
+    pub fn timestamptz(self, micros: i64, zone: &Zone) -> Result<i64> {
+        if super::timestamp_is_infinite(micros) { Ok(micros) } else { cut_in_zone(self.0, micros, zone) }
+    }
+}
+
+/// Of a finite instant.
+fn cut_in_zone(unit: Unit, micros: i64, zone: &Zone) -> Result<i64> {
     if cut_time(TimeOfDay::default(), unit).is_some() {
         // Within a day the offset stays, so that an hour that comes twice is not moved.
         let east = i64::from(zone.offset_at(micros)) * MICROS_PER_SECOND;

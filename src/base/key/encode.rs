@@ -88,13 +88,19 @@ pub fn encode_column_value(
     nulls_first: bool,
     out: &mut Vec<u8>,
 ) {
-    let text = match &column.data {
-        ColumnData::Text(strings) if !column.is_null(row) && !has_jsonb_keys(data_type) => strings.get_bytes(row),
+    let start = out.len() + 1;
+    match &column.data {
+        ColumnData::Text(strings) if !column.is_null(row) && !has_jsonb_keys(data_type) => {
+            out.push(PRESENT);
+            text_payload(strings.get_bytes(row), data_type.kind, out);
+        }
+        ColumnData::Decimal(decimals) if !column.is_null(row) => {
+            let number = decimals.get(row);
+            out.push(PRESENT);
+            finite_digits(number.digits < 0, number.magnitude(&mut itoa::Buffer::new()), i64::from(number.scale), out);
+        }
         _ => return encode_value(&column.value(row), data_type, descending, nulls_first, out),
-    };
-    out.push(PRESENT);
-    let start = out.len();
-    text_payload(text, data_type.kind, out);
+    }
     if descending {
         invert(&mut out[start..]);
     }
@@ -225,19 +231,22 @@ pub(super) fn numeric(number: &Numeric, out: &mut Vec<u8>) {
 /// them. A negative number has all this inverted.
 fn finite(number: &BigDecimal, out: &mut Vec<u8>) {
     let (digits, scale) = number.as_bigint_and_scale();
-    if digits.sign() == Sign::NoSign {
+    finite_digits(digits.sign() == Sign::Minus, &digits.magnitude().to_str_radix(10), scale, out);
+}
+
+/// The same from the decimal digits of the number.
+fn finite_digits(negative: bool, magnitude: &str, scale: i64, out: &mut Vec<u8>) {
+    let significant = magnitude.trim_end_matches('0').as_bytes();
+    if significant.is_empty() {
         out.push(NUMERIC_ZERO);
         return;
     }
-    let negative = digits.sign() == Sign::Minus;
-    let digits = digits.magnitude().to_radix_be(10);
-    let exponent = (digits.len() as i64 - scale).clamp(i64::from(i32::MIN) / 2, i64::from(i32::MAX) / 2) as i32;
-    let kept = digits.iter().rposition(|digit| *digit != 0).map_or(0, |last| last + 1);
+    let exponent = (magnitude.len() as i64 - scale).clamp(i64::from(i32::MIN) / 2, i64::from(i32::MAX) / 2) as i32;
     out.push(if negative { NUMERIC_NEGATIVE } else { NUMERIC_POSITIVE });
     let start = out.len();
     exponent_bytes(exponent, out);
-    for pair in digits[..kept].chunks(2) {
-        out.push(pair[0] * 10 + pair.get(1).copied().unwrap_or(0) + 1);
+    for pair in significant.chunks(2) {
+        out.push((pair[0] - b'0') * 10 + pair.get(1).map_or(0, |digit| digit - b'0') + 1);
     }
     out.push(0);
     if negative {

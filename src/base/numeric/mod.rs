@@ -6,13 +6,16 @@
 //! Invariants of the finite kind: the scale is between 0 and [`SCALE_MAX`], and there are at most [`WHOLE_DIGITS_MAX`]
 //! digits before the point; whatever could break them goes through [`Numeric::checked`].
 //!
-//! Start at [`arithmetic`]; roots, powers and logarithms are in [`functions`], text in [`text`].
+//! Start at [`arithmetic`]; roots, powers and logarithms are in [`functions`], text in [`text`]. Columns hold short
+//! numbers as [`Decimal`]s.
 
 pub mod arithmetic;
+pub mod decimal;
 pub mod functions;
 pub mod pattern;
 mod text;
 
+pub use decimal::Decimal;
 pub use text::parse;
 
 use crate::base::fiber;

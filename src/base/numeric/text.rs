@@ -96,24 +96,28 @@ impl Numeric {
                 &long
             }
         };
-        if digits.sign() == Sign::Minus {
-            out.push(b'-');
+        write_digits(digits.sign() == Sign::Minus, magnitude, scale.max(0) as usize, out);
+    }
+}
+
+/// Adds decimal digits with the point before the last `scale` of them.
+pub(super) fn write_digits(negative: bool, magnitude: &str, scale: usize, out: &mut Vec<u8>) {
+    if negative {
+        out.push(b'-');
+    }
+    if scale == 0 {
+        return out.extend_from_slice(magnitude.as_bytes());
+    }
+    match magnitude.len().checked_sub(scale).filter(|whole| *whole > 0) {
+        Some(whole) => {
+            out.extend_from_slice(&magnitude.as_bytes()[..whole]);
+            out.push(b'.');
+            out.extend_from_slice(&magnitude.as_bytes()[whole..]);
         }
-        let scale = scale.max(0) as usize;
-        if scale == 0 {
-            return out.extend_from_slice(magnitude.as_bytes());
-        }
-        match magnitude.len().checked_sub(scale).filter(|whole| *whole > 0) {
-            Some(whole) => {
-                out.extend_from_slice(&magnitude.as_bytes()[..whole]);
-                out.push(b'.');
-                out.extend_from_slice(&magnitude.as_bytes()[whole..]);
-            }
-            None => {
-                out.extend_from_slice(b"0.");
-                out.resize(out.len() + scale - magnitude.len(), b'0');
-                out.extend_from_slice(magnitude.as_bytes());
-            }
+        None => {
+            out.extend_from_slice(b"0.");
+            out.resize(out.len() + scale - magnitude.len(), b'0');
+            out.extend_from_slice(magnitude.as_bytes());
         }
     }
 }

@@ -8,6 +8,8 @@
 //!            Text: rows * 4 bytes, the end of each string · length · bytes
 //!            Values: each by itself
 //! ```
+//!
+//! A vector of decimals travels as a column of values, which every release reads. Neither end builds a [`Value`] for it.
 
 use super::{
     form::Form,
@@ -16,8 +18,9 @@ use super::{
 };
 use crate::{
     base::{
-        batch::{Batch, Column, ColumnData, Strings},
+        batch::{Batch, Bitmap, Column, ColumnData, Decimals, Strings},
         limits,
+        numeric::Decimal,
         value::Value,
     },
     error::{Error, Result},
@@ -37,6 +40,10 @@ const DATE: u8 = 7;
 const TIMESTAMP: u8 = 8;
 const TIMESTAMPTZ: u8 = 9;
 const VALUES: u8 = 10;
+
+/// How the form of a [`Value`] begins for NULL, and for a finite number.
+const NULL_VALUE: u8 = 0;
+const FINITE_NUMBER: [u8; 2] = [7, 0];
 
 impl Form for Batch {
     const BYTES_MIN: usize = 2;
@@ -78,11 +85,11 @@ fn write_column(column: &Column, to: &mut Writer<'_>) {
         ColumnData::Date(_) => DATE,
         ColumnData::Timestamp(_) => TIMESTAMP,
         ColumnData::Timestamptz(_) => TIMESTAMPTZ,
-        ColumnData::Values(_) => VALUES,
+        ColumnData::Decimal(_) | ColumnData::Values(_) => VALUES,
     });
     to.byte(u8::from(column.nulls.is_some()));
     if let Some(nulls) = &column.nulls {
-        write_bits(nulls, to);
+        to.extend(nulls.bytes());
     }
     match &column.data {
         ColumnData::Bool(vector) => write_bits(vector, to),
@@ -97,13 +104,36 @@ fn write_column(column: &Column, to: &mut Writer<'_>) {
             to.raw(strings.ends.as_bytes());
             to.bytes(strings.bytes.get(..end).unwrap_or_default());
         }
+        ColumnData::Decimal(decimals) => (0..decimals.len()).for_each(|row| write_decimal(column.decimal(row), to)),
         ColumnData::Values(values) => values.iter().for_each(|value| value.write(to)),
     }
 }
 
+/// The form of the equal [`Value`]: its scale, and its digits in the fewest bytes of two's complement.
+fn write_decimal(number: Option<Decimal>, to: &mut Writer<'_>) {
+    let Some(Decimal { digits, scale }) = number else { return to.byte(NULL_VALUE) };
+    to.raw(&FINITE_NUMBER);
+    i64::from(scale).write(to);
+    let bits = i128::BITS - (digits ^ (digits >> 127)).leading_zeros() + 1;
+    to.bytes(&digits.to_le_bytes()[..bits.div_ceil(8) as usize]);
+}
+
+/// The number that some bytes begin with, and how many they are, if it is one that [`write_decimal`] can write.
+fn peek_decimal(bytes: &[u8]) -> Option<(Decimal, usize)> {
+    // Both the scale, which is doubled as a signed number, and the length take one byte.
+    let [zigzag, length, rest @ ..] = bytes.strip_prefix(&FINITE_NUMBER)? else { return None };
+    let digits = rest.get(..usize::from(*length)).filter(|digits| digits.len() <= size_of::<i128>())?;
+    let sign = i128::from(*digits.last()? as i8) >> 8;
+    let number = Decimal {
+        digits: digits.iter().rev().fold(sign, |high, byte| high << 8 | i128::from(*byte)),
+        scale: zigzag / 2,
+    };
+    (zigzag & 1 == 0 && number.scale <= Decimal::SCALE_MAX).then_some((number, FINITE_NUMBER.len() + 2 + digits.len()))
+}
+
 fn read_column(from: &mut Reader<'_>, rows: usize) -> Result<Column> {
     let kind = from.byte()?;
-    let nulls = if bool::read(from)? { Some(read_bits(from, rows)?) } else { None };
+    let nulls = if bool::read(from)? { Some(Bitmap::from_bytes(from.raw(rows.div_ceil(8))?, rows)) } else { None };
     let data = match kind {
         BOOL => ColumnData::Bool(read_bits(from, rows)?),
         INT2 => ColumnData::Int2(read_fixed(from, rows)?),
@@ -114,7 +144,10 @@ fn read_column(from: &mut Reader<'_>, rows: usize) -> Result<Column> {
         DATE => ColumnData::Date(read_fixed(from, rows)?),
         TIMESTAMP => ColumnData::Timestamp(read_fixed(from, rows)?),
         TIMESTAMPTZ => ColumnData::Timestamptz(read_fixed(from, rows)?),
-        VALUES => ColumnData::Values(read_values(from, rows)?),
+        VALUES => match peek_decimals(from.rest(), rows, nulls.as_ref()) {
+            Some((data, length)) => from.raw(length).map(|_| data)?,
+            None => ColumnData::Values(read_values(from, rows)?),
+        },
         tag => return Err(unknown_tag("column", tag)),
     };
     Ok(Column { data, nulls })
@@ -144,6 +177,27 @@ fn read_strings(from: &mut Reader<'_>, rows: usize) -> Result<Strings> {
     }
 }
 
+/// The column of numbers that some bytes begin with, and how many they are; `None` for values of any other kind.
+fn peek_decimals(bytes: &[u8], rows: usize, nulls: Option<&Bitmap>) -> Option<(ColumnData, usize)> {
+    // Each NULL before the first value is one byte.
+    let first = nulls.map_or(Some(0), |nulls| nulls.iter().position(|null| !null)).filter(|first| *first < rows)?;
+    let (number, _) = peek_decimal(bytes.get(first..)?)?;
+    let data = ColumnData::Decimal(Decimals::narrow(Vec::with_capacity(rows.min(bytes.len())), number.scale));
+    let (mut column, mut at) = (Column { data, nulls: None }, 0);
+    for row in 0..rows {
+        if nulls.is_some_and(|nulls| nulls.get(row)) {
+            bytes.get(at).filter(|tag| **tag == NULL_VALUE)?;
+            column.push_null();
+            at += 1;
+        } else {
+            let (number, length) = peek_decimal(bytes.get(at..)?)?;
+            column.push_decimal(number);
+            at += length;
+        }
+    }
+    Some((column.data, at))
+}
+
 fn read_values(from: &mut Reader<'_>, rows: usize) -> Result<Vec<Value>> {
     let mut values = Vec::with_capacity(from.at_most(rows));
     for _ in 0..rows {
@@ -170,4 +224,38 @@ fn read_bits(from: &mut Reader<'_>, rows: usize) -> Result<Vec<bool>> {
     }
     bits.truncate(rows);
     Ok(bits)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::base::{
+        generate::Generator,
+        numeric::decimal::tests::any_decimal,
+        types::{DataType, TypeKind},
+    };
+
+    fn bytes_of(column: &Column) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        write_column(column, &mut Writer::new(&mut bytes, None));
+        bytes
+    }
+
+    #[test]
+    fn decimals_have_the_bytes_of_a_column_of_values() {
+        let mut random = Generator::new(7);
+        for rows in (1..6).cycle().take(2_000) {
+            let mut column = Column::new(DataType::of(TypeKind::Numeric));
+            column.push_decimal(any_decimal(&mut random));
+            for _ in 1..rows {
+                if random.below(3) == 0 { column.push_null() } else { column.push_decimal(any_decimal(&mut random)) }
+            }
+            let values = Column { data: ColumnData::Values(column.values().collect()), nulls: column.nulls.clone() };
+            let bytes = bytes_of(&column);
+            assert_eq!(bytes, bytes_of(&values));
+            let mut reader = Reader::new(&bytes, None);
+            assert_eq!(format!("{:?}", read_column(&mut reader, rows).unwrap()), format!("{column:?}"));
+            reader.finish().unwrap();
+        }
+    }
 }

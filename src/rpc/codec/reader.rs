@@ -54,6 +54,12 @@ impl<'a> Reader<'a> {
         Ok(bytes)
     }
 
+    /// What was not read yet.
+    #[inline]
+    pub(super) fn rest(&self) -> &'a [u8] {
+        self.rest
+    }
+
     #[inline]
     pub(super) fn byte(&mut self) -> Result<u8> {
         let (&byte, rest) = self.rest.split_first().ok_or_else(cut)?;

@@ -114,7 +114,18 @@ fn batches_of_all_types_come_back() {
         let random = &mut Generator::new(seed);
         let rows = [0, 1, 7, 8, 9, 100][random.below(6)];
         let sent = batch(random, rows);
-        assert_eq!(shown(&through(&sent, &Arc::default()).unwrap()), shown(&sent), "seed {seed}");
+        let arrived = through(&sent, &Arc::default()).unwrap();
+        assert_eq!((arrived.rows, arrived.columns.len()), (sent.rows, sent.columns.len()));
+        for (arrived, sent) in arrived.columns.iter().zip(&sent.columns) {
+            // The bytes of a NUMERIC column with nothing but NULLs do not tell its type.
+            if matches!(sent.data, crate::base::batch::ColumnData::Decimal(_))
+                && sent.values().all(|value| value.is_null())
+            {
+                assert_eq!((arrived.len(), &arrived.nulls), (sent.len(), &sent.nulls), "seed {seed}");
+            } else {
+                assert_eq!(shown(arrived), shown(sent), "seed {seed}");
+            }
+        }
     }
     let counted = Batch { rows: 1024, columns: Vec::new() };
     assert_eq!(through(&counted, &Arc::default()).unwrap().rows, 1024);

@@ -27,7 +27,8 @@ mod tests;
 
 pub use context::{Context, SessionFacts, SettingChange};
 pub use evaluate::{
-    constant, evaluate, evaluate_borrowed, fold, predicate, predicate_at_once, project, project_at_once, volatility,
+    constant, evaluate, evaluate_borrowed, fold, narrow, predicate, predicate_at_once, project, project_at_once,
+    select, select_at_once, volatility,
 };
 pub(crate) use evaluate::{float_overflow, is_too_much, out_of_range};
 

@@ -1,11 +1,14 @@
-//! `+ - * / %` and unary minus over typed vectors.
+//! Arithmetic on integers and floats over typed vectors.
 //!
-//! Each loop computes with wrapping and notes whether any row overflowed; only then does a second look decide whether
-//! one of those rows counts (is not NULL) and so is an error.
+//! Sums and products wrap and note whether any row overflowed, so that their loops have no branch.
 
-use super::operand::{Float8Kind, Int2Kind, Int4Kind, Int8Kind, Kind, Operand, Side, either_null, zip};
+use super::{
+    kernel::{Rows, Vectors},
+    operand::{Float8Kind, Int4Kind, Side, zip},
+};
 use crate::{
     base::{
+        batch::ColumnData,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
@@ -25,206 +28,115 @@ pub(crate) fn division_by_zero() -> Error {
     Error::new(SqlState::DIVISION_BY_ZERO, "division by zero")
 }
 
-/// An integer that the loops compute with.
-pub(crate) trait Whole: Copy + PartialEq {
-    const ZERO: Self;
-    fn add(self, other: Self) -> (Self, bool);
-    fn subtract(self, other: Self) -> (Self, bool);
-    fn multiply(self, other: Self) -> (Self, bool);
-    /// The other is not 0.
-    fn divide(self, other: Self) -> (Self, bool);
-    /// The other is not 0; MIN % -1 is 0.
-    fn remainder(self, other: Self) -> Self;
-    fn negate(self) -> (Self, bool);
-}
-
-macro_rules! whole {
-    ($($native:ty),*) => {
-        $(impl Whole for $native {
-            const ZERO: Self = 0;
-            fn add(self, other: Self) -> (Self, bool) {
-                self.overflowing_add(other)
-            }
-            fn subtract(self, other: Self) -> (Self, bool) {
-                self.overflowing_sub(other)
-            }
-            fn multiply(self, other: Self) -> (Self, bool) {
-                self.overflowing_mul(other)
-            }
-            fn divide(self, other: Self) -> (Self, bool) {
-                self.overflowing_div(other)
-            }
-            fn remainder(self, other: Self) -> Self {
-                self.wrapping_rem(other)
-            }
-            fn negate(self) -> (Self, bool) {
-                self.overflowing_neg()
-            }
-        })*
+/// Defines the binary operators over vectors of one integer type.
+macro_rules! operators {
+    ($name:ident, $native:ty) => {
+        fn $name(
+            function: Function,
+            left: Side<'_, $native>,
+            right: Side<'_, $native>,
+            rows: Rows<'_>,
+        ) -> Option<Vec<$native>> {
+            // The sign bit is set by an overflow. Unlike the processor's flag, this vectorises.
+            let mut overflow: $native = 0;
+            let values = match function {
+                Function::Add => zip(left, right, rows.count, |a, b| {
+                    let sum = a.wrapping_add(b);
+                    overflow |= (a ^ sum) & (b ^ sum);
+                    sum
+                }),
+                Function::Subtract => zip(left, right, rows.count, |a, b| {
+                    let difference = a.wrapping_sub(b);
+                    overflow |= (a ^ b) & (a ^ difference);
+                    difference
+                }),
+                Function::Multiply => zip(left, right, rows.count, |a, b| {
+                    let (product, overflowed) = a.overflowing_mul(b);
+                    overflow |= -<$native>::from(overflowed);
+                    product
+                }),
+                Function::Divide => rows.each(|row| left.at(row).checked_div(right.at(row)))?,
+                Function::Remainder | Function::Modulo => rows.each(|row| left.at(row).checked_rem(right.at(row)))?,
+                Function::BitAnd => zip(left, right, rows.count, |a, b| a & b),
+                Function::BitOr => zip(left, right, rows.count, |a, b| a | b),
+                _ => return None,
+            };
+            (overflow >= 0).then_some(values)
+        }
     };
 }
 
-whole!(i16, i32, i64);
+operators!(operator_32, i32);
+operators!(operator_64, i64);
 
-/// Computes over typed vectors if the function is arithmetic and the operands are of a fitting type.
-pub(super) fn typed<'a>(
-    function: Function,
-    operands: &[Operand<'_>],
-    data_type: DataType,
-    rows: usize,
-) -> Option<Result<Operand<'a>>> {
-    if data_type.array {
-        return None;
-    }
-    match (operands, data_type.kind) {
-        ([left, right], TypeKind::Int4) => binary::<Int4Kind>(function, left, right, data_type, rows),
-        ([left, right], TypeKind::Int8) => match binary::<Int8Kind>(function, left, right, data_type, rows) {
-            None => mixed(function, left, right, data_type, rows),
-            done => done,
+/// The kernel of the functions that give an integer from integers. Mixed and 16-bit ones are computed in 64 bits.
+pub(super) fn integers(call: &Vectors<'_>) -> Option<ColumnData> {
+    let &Vectors { function, rows, .. } = call;
+    let wide = match (function, call.operands) {
+        (Function::Negate, [operand]) => rows.map(operand.integers()?.side(), i64::checked_neg)?,
+        (Function::Absolute, [operand]) => rows.map(operand.integers()?.side(), i64::checked_abs)?,
+        (_, [left, right]) => match (left.side::<Int4Kind>(), right.side::<Int4Kind>()) {
+            (Some(left), Some(right)) if call.result.kind == TypeKind::Int4 => {
+                return operator_32(function, left, right, rows).map(ColumnData::Int4);
+            }
+            _ => operator_64(function, left.integers()?.side(), right.integers()?.side(), rows)?,
         },
-        ([left, right], TypeKind::Int2) => binary::<Int2Kind>(function, left, right, data_type, rows),
-        ([left, right], TypeKind::Float8) => floats(function, left, right, rows),
-        ([operand], TypeKind::Int4) => negated::<Int4Kind>(function, operand, data_type),
-        ([operand], TypeKind::Int8) => negated::<Int8Kind>(function, operand, data_type),
-        ([operand], TypeKind::Float8) => negated_float(function, operand),
+        _ => return None,
+    };
+    narrowed(wide, call.result.kind, rows)
+}
+
+/// Integers as a vector of an integer type, if they fit.
+pub(super) fn narrowed(wide: Vec<i64>, kind: TypeKind, rows: Rows<'_>) -> Option<ColumnData> {
+    match kind {
+        TypeKind::Int2 => rows.each(|row| i16::try_from(wide[row]).ok()).map(ColumnData::Int2),
+        TypeKind::Int4 => rows.each(|row| i32::try_from(wide[row]).ok()).map(ColumnData::Int4),
+        TypeKind::Int8 => Some(ColumnData::Int8(wide)),
         _ => None,
     }
 }
 
-/// Integers of different widths, computed in 64 bits.
-fn mixed<'a>(
-    function: Function,
-    left: &Operand<'_>,
-    right: &Operand<'_>,
-    data_type: DataType,
-    rows: usize,
-) -> Option<Result<Operand<'a>>> {
-    let (left_values, right_values) = (left.integers()?, right.integers()?);
-    let nulls = either_null(left.nulls(), right.nulls());
-    whole_loop::<Int8Kind>(function, left_values.side(), right_values.side(), nulls, data_type, rows)
-}
-
-fn binary<'a, K: Kind>(
-    function: Function,
-    left: &Operand<'_>,
-    right: &Operand<'_>,
-    data_type: DataType,
-    rows: usize,
-) -> Option<Result<Operand<'a>>>
-where
-    K::Native: Whole,
-{
-    let (left_side, right_side) = (left.side::<K>()?, right.side::<K>()?);
-    let nulls = either_null(left.nulls(), right.nulls());
-    whole_loop::<K>(function, left_side, right_side, nulls, data_type, rows)
-}
-
-fn whole_loop<'a, K: Kind>(
-    function: Function,
-    left: Side<'_, K::Native>,
-    right: Side<'_, K::Native>,
-    nulls: Option<Vec<bool>>,
-    data_type: DataType,
-    rows: usize,
-) -> Option<Result<Operand<'a>>>
-where
-    K::Native: Whole,
-{
-    let zero = K::Native::ZERO;
-    let pairs = match function {
-        Function::Add => zip(left, right, rows, |a, b| a.add(b)),
-        Function::Subtract => zip(left, right, rows, |a, b| a.subtract(b)),
-        Function::Multiply => zip(left, right, rows, |a, b| a.multiply(b)),
-        Function::Divide | Function::Remainder | Function::Modulo => {
-            let bad = zip(left, right, rows, |_, b| b == zero);
-            if counts(&bad, nulls.as_deref()) {
-                return Some(Err(division_by_zero()));
-            }
-            match function {
-                Function::Divide => zip(left, right, rows, |a, b| if b == zero { (zero, false) } else { a.divide(b) }),
-                _ => zip(left, right, rows, |a, b| (if b == zero { zero } else { a.remainder(b) }, false)),
-            }
+/// The kernel of the functions that give `double precision` from the same.
+pub(super) fn floats(call: &Vectors<'_>) -> Option<ColumnData> {
+    let values = match call.operands {
+        [operand] => float_function(call.function, operand.side::<Float8Kind>()?, call.rows),
+        [left, right] => {
+            float_operator(call.function, left.side::<Float8Kind>()?, right.side::<Float8Kind>()?, call.rows)
         }
+        _ => None,
+    };
+    values.map(ColumnData::Float8)
+}
+
+fn float_function(function: Function, values: Side<'_, f64>, rows: Rows<'_>) -> Option<Vec<f64>> {
+    let compute: fn(f64) -> Option<f64> = match function {
+        Function::Negate => |x| Some(-x),
+        Function::Absolute => |x| Some(x.abs()),
+        Function::Round => |x| Some(x.round_ties_even()),
+        Function::Truncate => |x| Some(x.trunc()),
+        Function::Floor => |x| Some(x.floor()),
+        Function::Ceiling => |x| Some(x.ceil()),
+        Function::SquareRoot => |x| (x >= 0.0).then(|| x.sqrt()),
         _ => return None,
     };
-    Some(finish::<K>(pairs, nulls, data_type))
+    rows.map(values, compute)
 }
 
-/// Whether a flagged row counts, that is, is not NULL.
-fn counts(flags: &[bool], nulls: Option<&[bool]>) -> bool {
-    match nulls {
-        None => flags.contains(&true),
-        Some(nulls) => flags.iter().zip(nulls).any(|(flag, null)| *flag && !null),
-    }
-}
-
-fn finish<'a, K: Kind>(
-    pairs: Vec<(K::Native, bool)>,
-    nulls: Option<Vec<bool>>,
-    data_type: DataType,
-) -> Result<Operand<'a>> {
-    let overflowed = pairs.iter().fold(false, |any, pair| any | pair.1);
-    if overflowed {
-        let flags: Vec<bool> = pairs.iter().map(|pair| pair.1).collect();
-        if counts(&flags, nulls.as_deref()) {
-            return Err(out_of_range(data_type));
-        }
-    }
-    Ok(Operand::owned(K::wrap(pairs.into_iter().map(|pair| pair.0).collect()), nulls))
-}
-
-fn negated<'a, K: Kind>(function: Function, operand: &Operand<'_>, data_type: DataType) -> Option<Result<Operand<'a>>>
-where
-    K::Native: Whole,
-{
-    let Operand::Column(column) = operand else { return None };
-    let values = K::slice(&column.data)?;
-    if function != Function::Negate {
-        return None;
-    }
-    let pairs = values.iter().map(|value| value.negate()).collect();
-    Some(finish::<K>(pairs, column.nulls.clone(), data_type))
-}
-
-fn negated_float<'a>(function: Function, operand: &Operand<'_>) -> Option<Result<Operand<'a>>> {
-    let Operand::Column(column) = operand else { return None };
-    let values = Float8Kind::slice(&column.data)?;
-    if function != Function::Negate {
-        return None;
-    }
-    Some(Ok(Operand::owned(Float8Kind::wrap(values.iter().map(|value| -value).collect()), column.nulls.clone())))
-}
-
-fn floats<'a>(function: Function, left: &Operand<'_>, right: &Operand<'_>, rows: usize) -> Option<Result<Operand<'a>>> {
-    let (left_side, right_side) = (left.side::<Float8Kind>()?, right.side::<Float8Kind>()?);
-    let nulls = either_null(left.nulls(), right.nulls());
+fn float_operator(function: Function, left: Side<'_, f64>, right: Side<'_, f64>, rows: Rows<'_>) -> Option<Vec<f64>> {
     let values = match function {
-        Function::Add => zip(left_side, right_side, rows, |a, b| a + b),
-        Function::Subtract => zip(left_side, right_side, rows, |a, b| a - b),
-        Function::Multiply => zip(left_side, right_side, rows, |a, b| a * b),
-        Function::Divide => zip(left_side, right_side, rows, |a, b| a / b),
+        Function::Add => zip(left, right, rows.count, |a, b| a + b),
+        Function::Subtract => zip(left, right, rows.count, |a, b| a - b),
+        Function::Multiply => zip(left, right, rows.count, |a, b| a * b),
+        Function::Divide => zip(left, right, rows.count, |a, b| a / b),
         _ => return None,
     };
-    let suspicious = values.iter().any(|value| !value.is_finite() || *value == 0.0);
-    if suspicious || function == Function::Divide {
-        for (row, _) in values.iter().enumerate() {
-            if nulls.as_ref().is_some_and(|nulls| nulls[row]) {
-                continue;
-            }
-            let (a, b) = (pick(left_side, row), pick(right_side, row));
-            if let Err(error) = check_float(function, a, b, values[row]) {
-                return Some(Err(error));
-            }
-        }
-    }
-    Some(Ok(Operand::owned(Float8Kind::wrap(values), nulls)))
-}
-
-fn pick(side: Side<'_, f64>, row: usize) -> f64 {
-    match side {
-        Side::Same(value) => value,
-        Side::Rows(values) => values[row],
-    }
+    // Every error leaves a result that is zero or not finite.
+    let fails = |(row, &value): (usize, &f64)| {
+        (value == 0.0 || !value.is_finite())
+            && !rows.is_null(row)
+            && check_float(function, left.at(row), right.at(row), value).is_err()
+    };
+    if values.iter().enumerate().any(fails) { None } else { Some(values) }
 }
 
 /// PostgreSQL's rules for float results: infinite only from infinite operands, 0 only where mathematics says so.
@@ -253,19 +165,29 @@ pub(crate) fn float_underflow() -> Error {
     Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow")
 }
 
-/// The same on two single integers of one width.
+/// `+ - * / %` on two single integers of one width.
 pub(crate) fn whole_values(function: Function, left: &Value, right: &Value) -> Option<Result<Value>> {
     macro_rules! attempt {
-        ($($variant:ident, $kind:ident);*) => {
+        ($($variant:ident),*) => {
             match (left, right) {
                 $((Value::$variant(a), Value::$variant(b)) => {
-                    let data_type = DataType::of(TypeKind::$variant);
-                    let result = whole_loop::<$kind>(function, Side::Same(*a), Side::Same(*b), None, data_type, 1)?;
-                    Some(result.map(|operand| operand.value(0)))
+                    let result = match function {
+                        Function::Add => a.checked_add(*b),
+                        Function::Subtract => a.checked_sub(*b),
+                        Function::Multiply => a.checked_mul(*b),
+                        Function::Divide | Function::Remainder | Function::Modulo if *b == 0 => {
+                            return Some(Err(division_by_zero()));
+                        }
+                        Function::Divide => a.checked_div(*b),
+                        // The least number modulo -1 is 0.
+                        Function::Remainder | Function::Modulo => Some(a.wrapping_rem(*b)),
+                        _ => return None,
+                    };
+                    Some(result.map(Value::$variant).ok_or_else(|| out_of_range(DataType::of(TypeKind::$variant))))
                 })*
                 _ => None,
             }
         };
     }
-    attempt!(Int2, Int2Kind; Int4, Int4Kind; Int8, Int8Kind)
+    attempt!(Int2, Int4, Int8)
 }

@@ -1,7 +1,7 @@
 //! Calls of functions and operators: typed loops where there are some, else row by row.
 
 use super::{
-    Evaluator, NODE_UNITS, arithmetic, in_list, like,
+    Evaluator, KERNEL_UNITS, NODE_UNITS, in_list, kernel,
     meter::{Meter, outside_bytes, reading_units},
     operand::{Operand, TextSide, either_null, gather},
     rows,
@@ -72,8 +72,8 @@ impl<'a> Evaluator<'a, '_> {
             return Ok(Operand::Column(Cow::Owned(Column::new(data_type))));
         }
         let constant = operands.iter().all(Operand::is_constant);
-        if !constant && let Some(done) = typed(function, operands, types, data_type, (rows, self.meter)) {
-            fiber::charge(operands.iter().map(Operand::text_bytes).sum());
+        if !constant && let Some(done) = self.typed(function, operands, types, data_type) {
+            fiber::charge(KERNEL_UNITS * rows + operands.iter().map(Operand::text_bytes).sum::<usize>());
             return done;
         }
         let scratch = Scratch::default();
@@ -102,88 +102,42 @@ impl<'a> Evaluator<'a, '_> {
         }
         Ok(Operand::Column(Cow::Owned(column)))
     }
+
+    /// The result of a call, if a loop over whole columns computes it.
+    fn typed(
+        &self,
+        function: Function,
+        operands: &[Operand<'_>],
+        types: &[DataType],
+        data_type: DataType,
+    ) -> Option<Result<Operand<'a>>> {
+        let rows = self.batch.rows;
+        let truth = match (function, operands) {
+            (Function::Quantified { comparison, all }, [operand, Operand::Constant(Value::Array(array))])
+                if comparison == (if all { Comparison::NotEqual } else { Comparison::Equal }) =>
+            {
+                in_list::member_of(operand, &array.values, rows, all, Order::uncollated(types[0]))
+            }
+            (Function::AmongRows { negated }, [operand, Operand::Constant(Value::Array(array))]) => {
+                in_list::row_among(operand, array, rows, negated)
+            }
+            (Function::Concatenate, [left, right]) if data_type.kind == TypeKind::Text => {
+                return concatenate(left, right, rows, self.meter);
+            }
+            _ if is_strict(function) => {
+                let column = kernel::run(function, operands, types, data_type, rows, self.context.zone())?;
+                return Some(Ok(Operand::Column(Cow::Owned(column))));
+            }
+            _ => return None,
+        };
+        Some(Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls)))
+    }
 }
 
 /// Functions that must be called for each row even if their arguments are the same.
 pub(super) fn changes_by_row(function: Function) -> bool {
     matches!(function, Function::Random | Function::GenUuid | Function::ClockTimestamp | Function::SetConfig)
         || function.entry().is_some_and(|entry| entry.signature.volatility == Volatility::Volatile)
-}
-
-fn typed<'a>(
-    function: Function,
-    operands: &[Operand<'_>],
-    types: &[DataType],
-    data_type: DataType,
-    (rows, meter): (usize, &Meter),
-) -> Option<Result<Operand<'a>>> {
-    let first = types.first().map_or(TypeKind::Void, |data_type| data_type.kind);
-    match (function, operands) {
-        (
-            Function::Add
-            | Function::Subtract
-            | Function::Multiply
-            | Function::Divide
-            | Function::Remainder
-            | Function::Modulo
-            | Function::Negate,
-            _,
-        ) => arithmetic::typed(function, operands, data_type, rows),
-        (
-            Function::Like | Function::NotLike | Function::InsensitiveLike | Function::NotInsensitiveLike,
-            [text, pattern],
-        ) => like_column(function, text, pattern, rows),
-        (Function::Quantified { comparison, all }, [operand, Operand::Constant(Value::Array(array))])
-            if comparison == (if all { Comparison::NotEqual } else { Comparison::Equal }) =>
-        {
-            let truth = in_list::member_of(operand, &array.values, rows, all, Order::uncollated(types[0]));
-            Some(Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls)))
-        }
-        (Function::AmongRows { negated }, [operand, Operand::Constant(Value::Array(array))]) => {
-            let truth = in_list::row_among(operand, array, rows, negated);
-            Some(Ok(Operand::owned(ColumnData::Bool(truth.values), truth.nulls)))
-        }
-        (Function::Length, [Operand::Column(column)]) if first != TypeKind::Bpchar => text_length(column),
-        (Function::Lower | Function::Upper, _) if functions::strings::has_locale(data_type) => None,
-        (Function::Lower, [Operand::Column(column)]) => map_bytes(column, |byte| byte.to_ascii_lowercase()),
-        (Function::Upper, [Operand::Column(column)]) => map_bytes(column, |byte| byte.to_ascii_uppercase()),
-        (Function::Concatenate, [left, right]) if data_type.kind == TypeKind::Text => {
-            concatenate(left, right, rows, meter)
-        }
-        _ => None,
-    }
-}
-
-fn like_column<'a>(
-    function: Function,
-    text: &Operand<'_>,
-    pattern: &Operand<'_>,
-    rows: usize,
-) -> Option<Result<Operand<'a>>> {
-    let (Operand::Column(column), Operand::Constant(Value::Text(pattern))) = (text, pattern) else { return None };
-    let ColumnData::Text(strings) = &column.data else { return None };
-    let insensitive = matches!(function, Function::InsensitiveLike | Function::NotInsensitiveLike);
-    let negated = matches!(function, Function::NotLike | Function::NotInsensitiveLike);
-    // A faulty pattern is left to the path for single rows, where only a row that reaches the fault fails.
-    let pattern = like::Pattern::new(pattern, Some('\\'), insensitive).ok()?;
-    let values = (0..rows).map(|row| pattern.matches(strings.get_bytes(row)) != negated).collect();
-    Some(Ok(Operand::owned(ColumnData::Bool(values), column.nulls.clone())))
-}
-
-/// Characters of each string. `char(n)` does not come here: its blanks do not count.
-fn text_length<'a>(column: &Column) -> Option<Result<Operand<'a>>> {
-    let ColumnData::Text(strings) = &column.data else { return None };
-    let count = |bytes: &[u8]| bytes.iter().filter(|&&byte| byte & 0xC0 != 0x80).count() as i32;
-    let values = (0..strings.len()).map(|row| count(strings.get_bytes(row))).collect();
-    Some(Ok(Operand::owned(ColumnData::Int4(values), column.nulls.clone())))
-}
-
-/// Case changes of ASCII letters only, as the C collation has it: lengths stay.
-fn map_bytes<'a>(column: &Column, map: impl Fn(u8) -> u8) -> Option<Result<Operand<'a>>> {
-    let ColumnData::Text(strings) = &column.data else { return None };
-    let bytes = strings.bytes.iter().map(|&byte| map(byte)).collect();
-    let mapped = Strings { ends: strings.ends.clone(), bytes };
-    Some(Ok(Operand::owned(ColumnData::Text(mapped), column.nulls.clone())))
 }
 
 fn concatenate<'a>(left: &Operand<'_>, right: &Operand<'_>, rows: usize, meter: &Meter) -> Option<Result<Operand<'a>>> {

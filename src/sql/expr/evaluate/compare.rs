@@ -1,20 +1,22 @@
 //! Comparisons: typed loops for the types with vectors of their own, values for the rest.
 
 use super::{
-    Evaluator,
+    Evaluator, KERNEL_UNITS, cast,
+    decimal::Numbers,
     logic::Truth,
     meter::reading_units,
     operand::{
-        BoolKind, DateKind, Float8Kind, Int2Kind, Int4Kind, Int8Kind, Kind, Operand, Side, TextSide, TimestampKind,
+        BoolKind, DateKind, Float8Kind, Int2Kind, Int4Kind, Int8Kind, Operand, Side, TextSide, TimestampKind,
         TimestamptzKind, either_null, zip,
     },
 };
 use crate::{
     base::{
         batch::{Column, ColumnData},
+        datetime::{MICROS_PER_DAY, range::timestamp_to_date},
         fiber,
         types::{DataType, Order, TypeKind},
-        value::{Value, compare_floats},
+        value::Value,
     },
     error::Result,
     sql::expr::{Comparison, Expr, convert::convert},
@@ -93,31 +95,42 @@ impl<'a> Evaluator<'a, '_> {
 
     pub(super) fn sides(&self, left: &Expr, right: &Expr) -> Result<Sides<'a>> {
         let order = Order::uncollated(left.data_type());
-        Ok(Sides { left: self.side(left)?, right: self.side(right)?, rows: self.batch.rows, order })
+        let ((left, left_to), (right, right_to)) = (under_date_cast(left), under_date_cast(right));
+        let (mut left, mut right) = (self.operand(left)?, self.operand(right)?);
+        match (left_to.map(|to| to.kind), right_to, &right) {
+            (None, None, _) => {}
+            // Dates compare with a midnight as they do with its date, and need no conversion then.
+            (Some(TypeKind::Timestamp), None, &Operand::Constant(Value::Timestamp(micros)))
+                if micros % MICROS_PER_DAY == 0 =>
+            {
+                right = Operand::Constant(Value::Date(timestamp_to_date(micros)));
+            }
+            _ => (left, right) = (self.as_timestamps(left, left_to), self.as_timestamps(right, right_to)),
+        }
+        Ok(Sides { left, right, rows: self.batch.rows, order })
     }
 
-    /// A date may lie beyond the range of timestamps, and still compares with them.
-    fn side(&self, expr: &Expr) -> Result<Operand<'a>> {
+    /// Converts dates if a type is given. A date may lie beyond the range of timestamps, and still compares with them.
+    fn as_timestamps(&self, operand: Operand<'a>, to: Option<DataType>) -> Operand<'a> {
+        let Some(to) = to else { return operand };
         let date = DataType::of(TypeKind::Date);
-        let Expr::Cast { operand, to, explicit: false } = expr else { return self.operand(expr) };
-        if !matches!(to.kind, TypeKind::Timestamp | TypeKind::Timestamptz) || operand.data_type() != date {
-            return self.operand(expr);
-        }
         let widened = |value: Value| {
-            convert(&value, date, *to, false, self.context).unwrap_or_else(|_| {
+            convert(&value, date, to, false, self.context).unwrap_or_else(|_| {
                 // Between the finite timestamps and infinity.
                 let micros = if matches!(value, Value::Date(..0)) { i64::MIN + 1 } else { i64::MAX - 1 };
                 if to.kind == TypeKind::Timestamp { Value::Timestamp(micros) } else { Value::Timestamptz(micros) }
             })
         };
-        Ok(match self.operand(operand)? {
-            Operand::Constant(value) => Operand::Constant(widened(value)),
-            Operand::Column(dates) => {
-                let mut column = Column::with_capacity(*to, dates.len());
-                dates.values().for_each(|value| column.push(widened(value)));
-                Operand::Column(Cow::Owned(column))
-            }
-        })
+        let dates = match operand {
+            Operand::Constant(value) => return Operand::Constant(widened(value)),
+            Operand::Column(dates) => dates,
+        };
+        if let Some(data) = cast::typed(&dates, date, to, self.context) {
+            return Operand::owned(data, dates.nulls.clone());
+        }
+        let mut column = Column::with_capacity(to, dates.len());
+        dates.values().for_each(|value| column.push(widened(value)));
+        Operand::Column(Cow::Owned(column))
     }
 
     /// Whether an expression is NULL for the whole statement. A strict operator then does not evaluate its other operands.
@@ -127,6 +140,19 @@ impl<'a> Evaluator<'a, '_> {
             Expr::Parameter { number, .. } => self.context.parameters.get(*number).is_some_and(Value::is_null),
             _ => false,
         }
+    }
+}
+
+/// The date under an implicit cast to a timestamp, with the type of the cast; any other expression as it is.
+pub(super) fn under_date_cast(expr: &Expr) -> (&Expr, Option<DataType>) {
+    match expr {
+        Expr::Cast { operand, to, explicit: false }
+            if matches!(to.kind, TypeKind::Timestamp | TypeKind::Timestamptz)
+                && operand.data_type() == DataType::of(TypeKind::Date) =>
+        {
+            (operand.as_ref(), Some(*to))
+        }
+        _ => (expr, None),
     }
 }
 
@@ -179,7 +205,12 @@ fn typed(operator: Comparison, left: &Operand, right: &Operand, rows: usize) -> 
     }
     attempt!(Int4Kind, Int8Kind, Int2Kind, DateKind, TimestampKind, TimestamptzKind, BoolKind);
     if let (Some(left), Some(right)) = (left.side::<Float8Kind>(), right.side::<Float8Kind>()) {
-        return Some(floats(operator, left, right, rows));
+        // NaN equals itself and is greater than every number.
+        let equal = |a: f64, b: f64| (a == b) | (a.is_nan() & b.is_nan());
+        return Some(relate(operator, left, right, rows, equal, |a, b| (a < b) | (!a.is_nan() & b.is_nan())));
+    }
+    if let (Some(left), Some(right)) = (Numbers::of(left), Numbers::of(right)) {
+        return Some(decimals(operator, left, right, rows));
     }
     if let (Some(left), Some(right)) = (left.integers(), right.integers()) {
         return Some(ordered(operator, left.side(), right.side(), rows));
@@ -187,25 +218,35 @@ fn typed(operator: Comparison, left: &Operand, right: &Operand, rows: usize) -> 
     None
 }
 
-/// One loop per operator, so that each vectorises.
-fn ordered<T: Copy + Ord>(operator: Comparison, left: Side<'_, T>, right: Side<'_, T>, rows: usize) -> Vec<bool> {
-    match operator {
-        Comparison::Equal | Comparison::NotDistinctFrom => zip(left, right, rows, |a, b| a == b),
-        Comparison::NotEqual | Comparison::DistinctFrom => zip(left, right, rows, |a, b| a != b),
-        Comparison::Less => zip(left, right, rows, |a, b| a < b),
-        Comparison::LessOrEqual => zip(left, right, rows, |a, b| a <= b),
-        Comparison::Greater => zip(left, right, rows, |a, b| a > b),
-        Comparison::GreaterOrEqual => zip(left, right, rows, |a, b| a >= b),
+fn decimals(operator: Comparison, left: Numbers<'_>, right: Numbers<'_>, rows: usize) -> Vec<bool> {
+    let scale = left.scale().max(right.scale());
+    if let (Some(left), Some(right)) = (left.narrow(scale), right.narrow(scale)) {
+        return ordered(operator, left.side(), right.side(), rows);
     }
+    fiber::charge(KERNEL_UNITS * rows);
+    (0..rows).map(|row| operator.holds(left.at(row).compare(right.at(row)))).collect()
 }
 
-fn floats(
+fn ordered<T: Copy + Ord>(operator: Comparison, left: Side<'_, T>, right: Side<'_, T>, rows: usize) -> Vec<bool> {
+    relate(operator, left, right, rows, |a, b| a == b, |a, b| a < b)
+}
+
+/// Every operator is one of two tests, mirrored or negated: two loops without a branch, which vectorise.
+fn relate<T: Copy>(
     operator: Comparison,
-    left: Side<'_, <Float8Kind as Kind>::Native>,
-    right: Side<'_, f64>,
+    left: Side<'_, T>,
+    right: Side<'_, T>,
     rows: usize,
+    equal: impl Fn(T, T) -> bool,
+    less: impl Fn(T, T) -> bool,
 ) -> Vec<bool> {
-    zip(left, right, rows, |a, b| operator.holds(compare_floats(a, b)))
+    let if_equal = operator.holds(Ordering::Equal);
+    let (low, high) = match operator {
+        Comparison::Less | Comparison::GreaterOrEqual => (left, right),
+        Comparison::Greater | Comparison::LessOrEqual => (right, left),
+        _ => return zip(left, right, rows, move |a, b| equal(a, b) == if_equal),
+    };
+    zip(low, high, rows, move |a, b| less(a, b) != if_equal)
 }
 
 fn text(operator: Comparison, left: &Operand, right: &Operand, rows: usize, order: Order) -> Option<Vec<bool>> {
@@ -216,11 +257,17 @@ fn text(operator: Comparison, left: &Operand, right: &Operand, rows: usize, orde
         _ => None,
     };
     Some(match (equality, order) {
-        (Some(equal), Order::Natural) => each_text(left, right, rows, |a, b| (a == b) == equal),
+        (Some(equal), Order::Natural) => each_text(left, right, rows, |a, b| is_same_text(a, b) == equal),
         (None, Order::Natural) => each_text(left, right, rows, |a, b| operator.holds(a.cmp(b))),
         (Some(equal), Order::Jsonb) => each_text(left, right, rows, |a, b| is_same_jsonb(a, b) == equal),
         _ => each_text(left, right, rows, |a, b| operator.holds(order.compare(a, b))),
     })
+}
+
+/// Most texts that differ do so in their length or their first byte, which spares a call of `memcmp`.
+#[inline]
+fn is_same_text(a: &[u8], b: &[u8]) -> bool {
+    a.len() == b.len() && a.first() == b.first() && (a.len() <= 1 || a == b)
 }
 
 fn each_text(left: TextSide, right: TextSide, rows: usize, apply: impl Fn(&[u8], &[u8]) -> bool) -> Vec<bool> {
@@ -229,7 +276,10 @@ fn each_text(left: TextSide, right: TextSide, rows: usize, apply: impl Fn(&[u8],
         TextSide::Rows(strings) => strings.bytes.len(),
     };
     fiber::charge(total(left).min(total(right)) / 8);
-    (0..rows).map(|row| apply(left.bytes(row), right.bytes(row))).collect()
+    match (left, right) {
+        (TextSide::Rows(left), TextSide::Same(right)) => left.iter_bytes().map(|left| apply(left, right)).collect(),
+        _ => (0..rows).map(|row| apply(left.bytes(row), right.bytes(row))).collect(),
+    }
 }
 
 fn by_value(operator: Comparison, left: &Operand, right: &Operand, rows: usize, order: Order) -> Vec<bool> {

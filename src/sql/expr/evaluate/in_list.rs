@@ -3,14 +3,17 @@
 use super::{
     Evaluator, VALUE_UNITS,
     compare::compare_columns,
-    logic::Truth,
+    decimal::Numbers,
+    logic::{Decision, Truth},
     meter::reading_units,
-    operand::{Operand, Side, either_null},
+    operand::{Operand, either_null},
 };
 use crate::{
     base::{
+        batch::Bitmap,
         fiber,
         hash::{HashMap, HashSet},
+        numeric::Decimal,
         types::Order,
         value::{Array, Value},
     },
@@ -20,7 +23,7 @@ use crate::{
 use std::hash::Hash;
 
 /// Lists up to this long are compared one by one.
-const LINEAR_MAX: usize = 6;
+const LINEAR_MAX: usize = 8;
 
 impl Evaluator<'_, '_> {
     pub(super) fn in_list(&self, operand: &Expr, list: &[Expr], negated: bool) -> Result<Truth> {
@@ -54,30 +57,23 @@ impl Evaluator<'_, '_> {
             let found = known.binary_search_by(|member| order.compare_values(member, &value)).is_ok();
             (found != negated, value.is_null() || (!found && known.len() < members.len()))
         };
-        let (values, nulls) = (0..self.batch.rows).map(of_row).unzip();
-        Ok(Truth { values, nulls: Some(nulls) })
+        let (values, nulls): (_, Vec<bool>) = (0..self.batch.rows).map(of_row).unzip();
+        Ok(Truth { values, nulls: Some(nulls.into()) })
     }
 }
 
 fn one_by_one(operand: &Operand, members: &[Operand], rows: usize, negated: bool, order: Order) -> Truth {
-    let mut found = vec![false; rows];
-    let mut unknown = operand.nulls().map(<[bool]>::to_vec);
+    let mut decision = Decision::new(true, rows);
     for member in members {
-        if member.is_always_null() {
-            unknown = Some(vec![true; rows]);
-            continue;
-        }
-        let equal = compare_columns(Comparison::Equal, operand, member, rows, order);
-        let nulls = either_null(operand.nulls(), member.nulls());
-        for row in 0..rows {
-            match &nulls {
-                Some(nulls) if nulls[row] => unknown.get_or_insert_with(|| vec![false; rows])[row] = true,
-                _ => found[row] |= equal[row],
-            }
-        }
+        decision.add(match member.is_always_null() {
+            true => Truth::unknown(rows),
+            false => Truth {
+                values: compare_columns(Comparison::Equal, operand, member, rows, order),
+                nulls: either_null(operand.nulls(), member.nulls()),
+            },
+        });
     }
-    let nulls = unknown.map(|unknown| unknown.iter().zip(&found).map(|(u, f)| *u && !*f).collect());
-    Truth { values: found.into_iter().map(|found| found != negated).collect(), nulls }
+    if negated { decision.finish().negated() } else { decision.finish() }
 }
 
 /// `operand = ANY (array)`, or `<> ALL` if negated, of members that are the same for all rows.
@@ -87,8 +83,8 @@ pub(super) fn member_of(operand: &Operand, members: &[Value], rows: usize, negat
     }
     let found = by_hash(operand, members, rows, order);
     let has_null = members.iter().any(Value::is_null);
-    let unknown = has_null.then(|| found.iter().map(|found| !found).collect::<Vec<bool>>());
-    let nulls = either_null(operand.nulls(), unknown.as_deref());
+    let unknown = has_null.then(|| found.iter().map(|found| !found).collect::<Bitmap>());
+    let nulls = either_null(operand.nulls(), unknown.as_ref());
     Truth { values: found.into_iter().map(|found| found != negated).collect(), nulls }
 }
 
@@ -119,11 +115,19 @@ fn by_hash(operand: &Operand, members: &[Value], rows: usize, order: Order) -> V
     if let Some(integers) = operand.integers()
         && members.clone().all(|member| member.as_integer().is_some())
     {
-        let of_row = |row: usize| match integers.side() {
-            Side::Same(number) => number,
-            Side::Rows(numbers) => numbers[row],
-        };
-        return matched(rows, of_row, members.filter_map(Value::as_integer));
+        let side = integers.side();
+        return matched(rows, |row| side.at(row), members.filter_map(Value::as_integer));
+    }
+    if let Some(numbers) = Numbers::of(operand)
+        && members.clone().all(|member| matches!(member, Value::Numeric(_)))
+    {
+        let key = |number: Decimal| (number.digits, number.scale);
+        // A member that is no decimal equals no row.
+        let members = members.filter_map(|member| match member {
+            Value::Numeric(number) => Decimal::normalized_from(number).map(key),
+            _ => None,
+        });
+        return matched(rows, |row| key(numbers.at(row).normalized()), members);
     }
     if let Some(text) = operand.text()
         && members.clone().all(|member| member.as_text().is_some())

@@ -5,7 +5,7 @@
 //! piece. Letters without regard to case are ASCII ones, as the C collation has it.
 
 use crate::{
-    base::{fiber, limits::LIKE_WILDCARDS_MAX, sqlstate::SqlState},
+    base::{batch::Strings, fiber, limits::LIKE_WILDCARDS_MAX, sqlstate::SqlState},
     error::{Error, Result},
 };
 
@@ -28,6 +28,9 @@ struct Piece {
 
 /// Stands for one whole character.
 const ANY: u16 = 256;
+
+/// Preparing a search of a whole column pays from this many rows on.
+const SEARCHED_ROWS_MIN: usize = 8;
 
 /// Matches one text. As in PostgreSQL, an escape character that ends the pattern is an error only if the match gets that far.
 pub(crate) fn matches(text: &[u8], pattern: &str, escape: Option<char>, insensitive: bool) -> Result<bool> {
@@ -116,6 +119,41 @@ impl Pattern {
             }
         }
         self.ends_with(last, text, at)
+    }
+
+    /// Whether each of some strings matches.
+    pub fn matches_each(&self, strings: &Strings) -> Vec<bool> {
+        if let (Some(start), Some(end), 2) =
+            (self.literal(self.pieces.first()), self.literal(self.pieces.last()), self.pieces.len())
+        {
+            let fits = |text: &[u8]| {
+                text.len() >= start.len() + end.len()
+                    && (start.is_empty() || text.starts_with(start))
+                    && (end.is_empty() || text.ends_with(end))
+            };
+            return strings.iter_bytes().map(fits).collect();
+        }
+        let longest =
+            self.pieces.iter().filter_map(|piece| self.literal(Some(piece))).max_by_key(|literal| literal.len());
+        let Some(needle) = longest.filter(|literal| !literal.is_empty() && strings.len() >= SEARCHED_ROWS_MIN) else {
+            return strings.iter_bytes().map(|text| self.matches(text)).collect();
+        };
+        // One search through the bytes of all strings finds the few that can match.
+        let finder = memchr::memmem::Finder::new(needle);
+        let mut matches = vec![false; strings.len()];
+        let (mut row, mut from): (usize, usize) = (0, 0);
+        while let Some(found) = finder.find(&strings.bytes[from..]) {
+            let Some(skipped) = strings.ends[row..].iter().position(|end| *end as usize > from + found) else { break };
+            row += skipped;
+            matches[row] = self.matches(strings.get_bytes(row));
+            from = strings.ends[row] as usize;
+        }
+        matches
+    }
+
+    /// The bytes that match a piece, if no others do.
+    fn literal<'a>(&self, piece: Option<&'a Piece>) -> Option<&'a [u8]> {
+        piece?.literal.as_deref().filter(|_| !self.insensitive)
     }
 
     #[inline]

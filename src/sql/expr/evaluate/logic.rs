@@ -1,15 +1,18 @@
 //! Three-valued logic, and the expressions that choose what is evaluated: AND, OR, CASE, COALESCE.
 
-use super::{Evaluator, NODE_UNITS, VALUE_UNITS, meter::outside_bytes, operand::Operand};
+use super::{
+    Evaluator, NODE_UNITS, VALUE_UNITS, compare::under_date_cast, meter::outside_bytes, operand::Operand,
+    select::retain,
+};
 use crate::{
     base::{
-        batch::{Batch, Column, ColumnData},
+        batch::{Batch, Bitmap, Column, ColumnData},
         fiber,
         types::{DataType, TypeKind},
         value::Value,
     },
     error::{Error, Result},
-    sql::expr::Expr,
+    sql::expr::{Expr, cast::is_relabel},
 };
 use std::borrow::Cow;
 
@@ -17,12 +20,12 @@ use std::borrow::Cow;
 #[derive(Debug)]
 pub(super) struct Truth {
     pub values: Vec<bool>,
-    pub nulls: Option<Vec<bool>>,
+    pub nulls: Option<Bitmap>,
 }
 
 impl Truth {
     pub fn unknown(rows: usize) -> Truth {
-        Truth { values: vec![false; rows], nulls: Some(vec![true; rows]) }
+        Truth { values: vec![false; rows], nulls: Some(Bitmap::filled(true, rows)) }
     }
 
     pub fn same(value: bool, rows: usize) -> Truth {
@@ -30,7 +33,60 @@ impl Truth {
     }
 
     pub fn is_null(&self, row: usize) -> bool {
-        self.nulls.as_ref().is_some_and(|nulls| nulls[row])
+        self.nulls.as_ref().is_some_and(|nulls| nulls.get(row))
+    }
+
+    pub fn negated(mut self) -> Truth {
+        self.values.iter_mut().for_each(|value| *value = !*value);
+        self
+    }
+}
+
+/// AND (`decisive` false) or OR (`decisive` true) of the conditions so far: one with the decisive value decides a row.
+pub(super) struct Decision {
+    decisive: bool,
+    decided: Vec<bool>,
+    /// The rows for which some condition was unknown.
+    unknown: Option<Bitmap>,
+}
+
+impl Decision {
+    pub fn new(decisive: bool, rows: usize) -> Decision {
+        Decision { decisive, decided: vec![false; rows], unknown: None }
+    }
+
+    pub fn add(&mut self, Truth { mut values, nulls }: Truth) {
+        let decisive = self.decisive;
+        if let Some(nulls) = nulls {
+            nulls.ones().for_each(|row| values[row] = !decisive);
+            self.unknown = Some(self.unknown.as_ref().map(|unknown| unknown.union(&nulls)).unwrap_or(nulls));
+        }
+        self.decided.iter_mut().zip(values).for_each(|(decided, value)| *decided |= value == decisive);
+    }
+
+    /// Adds a condition that was evaluated only for some rows.
+    fn add_for(&mut self, rows: &[u32], truth: &Truth) {
+        let count = self.decided.len();
+        for (at, &row) in rows.iter().enumerate() {
+            if truth.is_null(at) {
+                self.unknown.get_or_insert_with(|| Bitmap::filled(false, count)).set(row as usize, true);
+            } else {
+                self.decided[row as usize] = truth.values[at] == self.decisive;
+            }
+        }
+    }
+
+    /// The rows that are not decided yet.
+    fn open(&self) -> Vec<u32> {
+        let mut rows = (0..self.decided.len() as u32).collect();
+        retain(&mut rows, |_, row| !self.decided[row]);
+        rows
+    }
+
+    pub fn finish(self) -> Truth {
+        let nulls = self.unknown.map(|unknown| unknown.without(&Bitmap::from_bools(&self.decided)));
+        let truth = Truth { values: self.decided, nulls };
+        if self.decisive { truth } else { truth.negated() }
     }
 }
 
@@ -50,10 +106,7 @@ impl<'a> Evaluator<'a, '_> {
         match expr {
             Expr::And(list) => self.junction(list, false),
             Expr::Or(list) => self.junction(list, true),
-            Expr::Not(operand) => {
-                let truth = self.truth(operand)?;
-                Ok(Truth { values: truth.values.iter().map(|value| !value).collect(), nulls: truth.nulls })
-            }
+            Expr::Not(operand) => Ok(self.truth(operand)?.negated()),
             Expr::IsNull { operand, negated } => {
                 let rows = self.batch.rows;
                 let values = match self.operand(operand)? {
@@ -91,37 +144,24 @@ impl<'a> Evaluator<'a, '_> {
         }
     }
 
-    /// AND (`decisive` false) and OR (`decisive` true): an operand with the decisive value decides a row.
-    ///
-    /// An operand that may fail is evaluated only over rows that no earlier one decided.
+    /// AND or OR, see [`Decision`]. An operand that may fail is evaluated only over rows that no earlier one decided.
     fn junction(&self, list: &[Expr], decisive: bool) -> Result<Truth> {
-        let rows = self.batch.rows;
-        let mut decided = vec![false; rows];
-        let mut unknown: Option<Vec<bool>> = None;
-        let mut any_decided = false;
-        for (number, expr) in list.iter().enumerate() {
-            let open: Option<Vec<u32>> = (any_decided && number > 0 && !self.is_infallible(expr))
-                .then(|| (0..rows as u32).filter(|&row| !decided[row as usize]).collect());
+        let mut decision = Decision::new(decisive, self.batch.rows);
+        for expr in list {
             let before = self.meter.made();
-            let truth = match &open {
-                Some(open) if open.is_empty() => break,
-                Some(open) => self.on_rows(&[expr], open, |inner| inner.truth(expr))?,
-                None => self.truth(expr)?,
-            };
-            self.meter.drop_since(before);
-            for at in 0..truth.values.len() {
-                let row = open.as_ref().map_or(at, |open| open[at] as usize);
-                if truth.is_null(at) {
-                    unknown.get_or_insert_with(|| vec![false; rows])[row] = true;
-                } else {
-                    decided[row] |= truth.values[at] == decisive;
-                }
+            if !decision.decided.contains(&true) {
+                decision.add(self.truth(expr)?);
+            } else if !decision.decided.contains(&false) {
+                break;
+            } else if self.is_infallible(expr) {
+                decision.add(self.truth(expr)?);
+            } else {
+                let open = decision.open();
+                decision.add_for(&open, &self.on_rows(&[expr], &open, |inner| inner.truth(expr))?);
             }
-            any_decided = any_decided || decided.contains(&true);
+            self.meter.drop_since(before);
         }
-        let nulls = unknown.map(|unknown| unknown.iter().zip(&decided).map(|(u, d)| *u && !*d).collect());
-        let values = decided.into_iter().map(|decided| decided == decisive).collect();
-        Ok(Truth { values, nulls })
+        Ok(decision.finish())
     }
 
     /// Evaluates `exprs` over some rows of the batch only. Columns and locals that they do not read are left empty.
@@ -165,11 +205,13 @@ impl<'a> Evaluator<'a, '_> {
     }
 
     /// Whether evaluating can raise no error, whatever the rows hold: then it may run over rows that do not need it.
-    fn is_infallible(&self, expr: &Expr) -> bool {
+    pub(super) fn is_infallible(&self, expr: &Expr) -> bool {
         let mut open = vec![expr];
         while let Some(expr) = open.pop() {
             fiber::charge(NODE_UNITS);
             match expr {
+                Expr::Compare { left, right, .. } => open.extend([under_date_cast(left).0, under_date_cast(right).0]),
+                Expr::Cast { operand, to, .. } if is_relabel(operand.data_type(), *to) => open.push(operand.as_ref()),
                 Expr::Call { .. } | Expr::Chain { .. } | Expr::Cast { .. } | Expr::Array { .. } | Expr::Row(_) => {
                     return false;
                 }
@@ -194,18 +236,19 @@ impl<'a> Evaluator<'a, '_> {
             if open.is_empty() {
                 break;
             }
-            let before = self.meter.made();
-            let truth = self.on_rows(&[condition], &open, |inner| inner.truth(condition))?;
-            self.meter.drop_since(before);
-            let (mut taken, mut left) = (Vec::new(), Vec::new());
-            for (at, &row) in open.iter().enumerate() {
-                if truth.values[at] && !truth.is_null(at) { taken.push(row) } else { left.push(row) }
+            let mask = self.on_rows(&[condition], &open, |inner| inner.mask(condition))?;
+            let mut taken = open.clone();
+            retain(&mut taken, |at, _| mask[at]);
+            if taken.len() == rows {
+                return self.operand(result);
             }
+            retain(&mut open, |at, _| !mask[at]);
             self.choose(&mut choice, result, &taken)?;
-            open = left;
         }
-        if let Some(otherwise) = otherwise {
-            self.choose(&mut choice, otherwise, &open)?;
+        match otherwise {
+            Some(otherwise) if rows > 0 && open.len() == rows => return self.operand(otherwise),
+            Some(otherwise) => self.choose(&mut choice, otherwise, &open)?,
+            None => {}
         }
         Ok(choice.finish())
     }
@@ -271,7 +314,11 @@ fn is_null_column(column: &Column, negated: bool) -> Vec<bool> {
         ColumnData::Values(values) => (0..values.len())
             .map(|row| (column.is_null(row) || is_null_value(&values[row], negated)) != negated)
             .collect(),
-        _ => (0..column.len()).map(|row| column.is_null(row) != negated).collect(),
+        _ => {
+            let mut values = vec![negated; column.len()];
+            column.nulls.iter().flat_map(Bitmap::ones).for_each(|row| values[row] = !negated);
+            values
+        }
     }
 }
 

@@ -1,8 +1,8 @@
 //! Evaluating expressions over column batches.
 //!
-//! [`evaluate`] gives a column, [`predicate`] the rows for which a condition is true, [`constant`] a single value and
-//! [`fold()`] simplifies an expression ahead of time. Common types have loops over typed vectors; everything else goes row
-//! by row through [`super::functions::call`].
+//! [`evaluate`] gives a column, [`select()`] the rows for which a condition is true, [`constant`] a single value and
+//! [`fold()`] simplifies an expression ahead of time. Common types have loops over typed vectors ([`kernel`]); everything else
+//! goes row by row through [`super::functions::call`].
 //!
 //! Invariants: an operand that SQL does not evaluate for a row (later parts of AND and OR, branches of CASE, operands of
 //! COALESCE) raises no error for that row: it is computed only over the rows that still need it, unless it cannot fail.
@@ -15,14 +15,21 @@ mod arithmetic;
 mod call;
 mod cast;
 mod compare;
+mod datetime;
+mod decimal;
 pub(crate) mod elements;
 mod fold;
 mod in_list;
+mod kernel;
 pub mod like;
 mod logic;
 mod meter;
 mod operand;
 mod rows;
+mod select;
+#[cfg(test)]
+mod tests;
+mod text;
 
 pub(crate) use arithmetic::{check_float, float_overflow, float_underflow, out_of_range, whole_values};
 pub use fold::{constant, fold, volatility};
@@ -46,6 +53,8 @@ use std::{borrow::Cow, sync::Arc};
 /// Work of visiting one node, and of computing one value outside a typed loop, in the units of [`fiber::charge`].
 const NODE_UNITS: usize = 100;
 const VALUE_UNITS: usize = 30;
+/// Work of computing one value in a typed loop.
+const KERNEL_UNITS: usize = 5;
 
 /// The value of an expression for each row of a batch.
 pub fn evaluate(expr: &Expr, batch: &Batch, context: &Context) -> Result<Column> {
@@ -135,11 +144,57 @@ pub fn predicate(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<bo
 
 /// The same if it does not take too much memory for all rows together; else it may for fewer ([`is_too_much`]).
 pub fn predicate_at_once(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<bool>> {
-    let truth = Evaluator::new(batch, context, &Meter::new(batch.rows)).truth(expr)?;
-    Ok(match truth.nulls {
-        None => truth.values,
-        Some(nulls) => truth.values.iter().zip(&nulls).map(|(value, null)| *value && !null).collect(),
-    })
+    if !matches!(expr, Expr::And(_) | Expr::Or(_)) {
+        return Evaluator::new(batch, context, &Meter::new(batch.rows)).mask(expr);
+    }
+    let mut mask = vec![false; batch.rows];
+    select_at_once(expr, batch, context)?.into_iter().for_each(|row| mask[row as usize] = true);
+    Ok(mask)
+}
+
+/// The rows for which the condition is true, in ascending order.
+pub fn select(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<u32>> {
+    match select_at_once(expr, batch, context) {
+        Err(error) if batch.rows > 1 && is_too_much(&error) => {
+            let mut rows = (0..batch.rows as u32).collect();
+            narrow_in_halves(expr, batch, &mut rows, context)?;
+            Ok(rows)
+        }
+        done => done,
+    }
+}
+
+/// The same if it does not take too much memory for all rows together; else it may for fewer ([`is_too_much`]).
+pub fn select_at_once(expr: &Expr, batch: &Batch, context: &Context) -> Result<Vec<u32>> {
+    Evaluator::new(batch, context, &Meter::new(batch.rows)).select(expr)
+}
+
+/// Keeps those of the ascending `rows` for which the condition is true. The other rows raise no error, and the columns
+/// that the condition does not name may be empty.
+pub fn narrow(expr: &Expr, batch: &Batch, rows: &mut Vec<u32>, context: &Context) -> Result<()> {
+    if rows.is_empty() {
+        return Ok(());
+    }
+    let meter = Meter::new(rows.len());
+    let evaluator = Evaluator::new(batch, context, &meter);
+    let kept = if rows.len() == batch.rows {
+        evaluator.select(expr)
+    } else {
+        let mut kept = rows.clone();
+        evaluator.narrow(expr, &mut kept).map(|()| kept)
+    };
+    match kept {
+        Err(error) if rows.len() > 1 && is_too_much(&error) => narrow_in_halves(expr, batch, rows, context),
+        kept => kept.map(|kept| *rows = kept),
+    }
+}
+
+fn narrow_in_halves(expr: &Expr, batch: &Batch, rows: &mut Vec<u32>, context: &Context) -> Result<()> {
+    let mut second = rows.split_off(rows.len() / 2);
+    narrow(expr, batch, rows, context)?;
+    narrow(expr, batch, &mut second, context)?;
+    rows.append(&mut second);
+    Ok(())
 }
 
 /// One expression over one batch.

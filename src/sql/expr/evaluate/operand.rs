@@ -1,7 +1,7 @@
 //! What an expression evaluates to before anybody needs a whole column of it.
 
 use crate::base::{
-    batch::{Column, ColumnData, Strings},
+    batch::{Bitmap, Column, ColumnData, Strings},
     types::DataType,
     value::Value,
 };
@@ -15,7 +15,7 @@ pub(crate) enum Operand<'a> {
 }
 
 impl<'a> Operand<'a> {
-    pub(crate) fn owned(data: ColumnData, nulls: Option<Vec<bool>>) -> Operand<'a> {
+    pub(crate) fn owned(data: ColumnData, nulls: Option<Bitmap>) -> Operand<'a> {
         Operand::Column(Cow::Owned(Column { data, nulls }))
     }
 
@@ -45,10 +45,10 @@ impl<'a> Operand<'a> {
     }
 
     /// Which rows are NULL; `None` when none is. Not for constants that are NULL.
-    pub(crate) fn nulls(&self) -> Option<&[bool]> {
+    pub(crate) fn nulls(&self) -> Option<&Bitmap> {
         match self {
             Operand::Constant(_) => None,
-            Operand::Column(column) => column.nulls.as_deref(),
+            Operand::Column(column) => column.nulls.as_ref(),
         }
     }
 
@@ -86,13 +86,18 @@ impl<'a> Operand<'a> {
             Operand::Constant(Value::Int4(number)) => Integers::Same(i64::from(*number)),
             Operand::Constant(Value::Int8(number)) => Integers::Same(*number),
             Operand::Constant(_) => return None,
-            Operand::Column(column) => match &column.data {
-                ColumnData::Int2(numbers) => Integers::Rows(numbers.iter().map(|&n| i64::from(n)).collect()),
-                ColumnData::Int4(numbers) => Integers::Rows(numbers.iter().map(|&n| i64::from(n)).collect()),
-                ColumnData::Int8(numbers) => Integers::Rows(Cow::Borrowed(numbers)),
-                _ => return None,
-            },
+            Operand::Column(column) => Integers::Rows(widened(&column.data)?),
         })
+    }
+}
+
+/// A vector of integers of any width as 64 bits.
+pub(crate) fn widened(data: &ColumnData) -> Option<Cow<'_, [i64]>> {
+    match data {
+        ColumnData::Int2(numbers) => Some(numbers.iter().map(|&number| i64::from(number)).collect()),
+        ColumnData::Int4(numbers) => Some(numbers.iter().map(|&number| i64::from(number)).collect()),
+        ColumnData::Int8(numbers) => Some(Cow::Borrowed(numbers.as_slice())),
+        _ => None,
     }
 }
 
@@ -123,11 +128,10 @@ pub(crate) fn gather(operands: &[Operand<'_>], row: usize, values: &mut [Value])
 }
 
 /// Rows that are NULL in either.
-pub(crate) fn either_null(left: Option<&[bool]>, right: Option<&[bool]>) -> Option<Vec<bool>> {
+pub(crate) fn either_null(left: Option<&Bitmap>, right: Option<&Bitmap>) -> Option<Bitmap> {
     match (left, right) {
-        (None, None) => None,
-        (Some(nulls), None) | (None, Some(nulls)) => Some(nulls.to_vec()),
-        (Some(left), Some(right)) => Some(left.iter().zip(right).map(|(a, b)| a | b).collect()),
+        (Some(left), Some(right)) => Some(left.union(right)),
+        _ => left.or(right).cloned(),
     }
 }
 
@@ -138,13 +142,23 @@ pub(crate) enum Side<'a, T> {
     Rows(&'a [T]),
 }
 
+impl<T: Copy> Side<'_, T> {
+    #[inline]
+    pub(crate) fn at(self, row: usize) -> T {
+        match self {
+            Side::Same(value) => value,
+            Side::Rows(values) => values[row],
+        }
+    }
+}
+
 /// Applies a function to each row's pair.
 #[inline]
 pub(crate) fn zip<T: Copy, U: Copy, R>(
     left: Side<'_, T>,
     right: Side<'_, U>,
     rows: usize,
-    apply: impl Fn(T, U) -> R,
+    mut apply: impl FnMut(T, U) -> R,
 ) -> Vec<R> {
     match (left, right) {
         (Side::Rows(left), Side::Rows(right)) => left.iter().zip(right).map(|(&a, &b)| apply(a, b)).collect(),
@@ -176,7 +190,6 @@ pub(crate) trait Kind {
     type Native: Copy;
     fn slice(data: &ColumnData) -> Option<&[Self::Native]>;
     fn scalar(value: &Value) -> Option<Self::Native>;
-    fn wrap(vector: Vec<Self::Native>) -> ColumnData;
 }
 
 macro_rules! kind {
@@ -199,10 +212,6 @@ macro_rules! kind {
                     Value::$variant(native) => Some(*native),
                     _ => None,
                 }
-            }
-
-            fn wrap(vector: Vec<$native>) -> ColumnData {
-                ColumnData::$variant(vector)
             }
         }
     };

@@ -36,7 +36,7 @@ impl Evaluator<'_, '_> {
             }
             open = undecided;
         }
-        Ok(Truth { values, nulls: nulls.contains(&true).then_some(nulls) })
+        Ok(Truth { values, nulls: nulls.contains(&true).then(|| nulls.into()) })
     }
 }
 
@@ -61,8 +61,9 @@ pub(super) fn quantified<'a>(
         }
         result
     };
-    let (values, nulls) = (0..rows).map(of_row).map(|truth| (truth == Some(true), truth.is_none())).unzip();
-    Operand::owned(ColumnData::Bool(values), Some(nulls))
+    let (values, nulls): (_, Vec<bool>) =
+        (0..rows).map(of_row).map(|truth| (truth == Some(true), truth.is_none())).unzip();
+    Operand::owned(ColumnData::Bool(values), Some(nulls.into()))
 }
 
 /// `None` where a NULL decides.
