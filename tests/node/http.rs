@@ -184,13 +184,13 @@ fn check_console(api: &mut Api) {
     assert_eq!(api.send("GET", "/assets/..%2fCargo.toml", &[], b"").status, 404);
 }
 
-/// Opens connections until two of them have reached different cores. The high bits of a process id are the core.
+/// Opens connections until two of them have reached different cores. A process id modulo the number of cores is the core.
 fn connect_to_both_cores(node: &Node) -> [Api; 2] {
     let mut by_core = [None, None];
     eventually("both cores take connections", || {
         let mut api = Api::new(node.http_port);
         let process_id = rows(&mut api, "SELECT pg_backend_pid()", json!([]))[0][0].as_u64().unwrap();
-        by_core[(process_id >> 20) as usize] = Some(api);
+        by_core[process_id as usize % 2] = Some(api);
         by_core.iter().all(Option::is_some)
     });
     by_core.map(Option::unwrap)

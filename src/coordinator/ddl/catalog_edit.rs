@@ -61,7 +61,7 @@ async fn edit_and_fill<T>(
             }
         }
         let value = outcome?;
-        effects.outside_block.map_or(Ok(()), |name| execution.connection.not_in_a_block(name))?;
+        effects.outside_block.map_or(Ok(()), |name| super::concurrent::check_alone(execution, name))?;
         if let Some(database) = effects.ends_sessions_of {
             Box::pin(super::schema::end_sessions(execution, database)).await?;
         }

@@ -6,6 +6,7 @@
 use super::edit::{bound, change_table, current_table, new_storage};
 use crate::{
     base::{
+        RoleId,
         batch::{Batch, Column},
         ids::IndexId,
         sqlstate::SqlState,
@@ -13,7 +14,7 @@ use crate::{
         value::Value,
         write::Write,
     },
-    catalog::{Catalog, Table},
+    catalog::{Catalog, Object, Table},
     coordinator::execution::{
         Execution,
         gather::{Place, Query},
@@ -45,6 +46,8 @@ pub struct RowMaker {
     assignments: Vec<(usize, Expr)>,
     index_values: Vec<Expr>,
     context: Arc<Context>,
+    /// The table's owner. It chose the expressions, so they must not get the privileges of an administrator who rebuilds an index.
+    owner: RoleId,
 }
 
 impl RowMaker {
@@ -60,7 +63,8 @@ impl RowMaker {
             sources[position] = Ok(place);
         }
         let index_values = bound(execution, |bind| index_values(into, bind)).await?;
-        Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()) })
+        let owner = execution.connection.catalog().owner(Object::Table(into.id));
+        Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()), owner })
     }
 
     /// The values by stored position, and behind them those that the indexes need.
@@ -83,7 +87,10 @@ impl RowMaker {
             batch.columns.extend(computed);
             Ok(batch)
         };
-        execution.evaluate(compute).await
+        let caller = execution.connection.set_definer(Some(self.owner));
+        let rows = execution.evaluate(compute).await;
+        execution.connection.set_definer(caller);
+        rows
     }
 }
 

@@ -17,7 +17,7 @@ use crate::{
 };
 
 pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId) -> Result<()> {
-    execution.connection.not_in_a_block("CREATE DATABASE")?;
+    super::concurrent::check_alone(execution, "CREATE DATABASE")?;
     if execution.connection.catalog().database(name).is_some() {
         let message = format!("database \"{name}\" already exists");
         return Err(Error::new(SqlState::DUPLICATE_DATABASE, message));
@@ -34,7 +34,7 @@ pub fn create_database(execution: &mut Execution<'_>, name: &str, owner: RoleId)
 }
 
 pub async fn drop_database(execution: &mut Execution<'_>, name: &str, if_exists: bool) -> Result<()> {
-    execution.connection.not_in_a_block("DROP DATABASE")?;
+    super::concurrent::check_alone(execution, "DROP DATABASE")?;
     let Some(database) = execution.connection.catalog().database(name).map(|database| database.id) else {
         let message = format!("database \"{name}\" does not exist");
         if if_exists {

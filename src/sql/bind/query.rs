@@ -49,6 +49,10 @@ impl Binder<'_> {
             }
             (with, body) = (with.or(inner.with), inner.body);
         }
+        if !tail.locks.is_empty() && matches!(body, SetExpr::Values(_)) {
+            let message = "a locking clause cannot be applied to VALUES";
+            return Err(self.error(SqlState::FEATURE_NOT_SUPPORTED, message, body.span()));
+        }
         let bound = self.apart(|binder| {
             binder.with_clause(with, |binder| match body {
                 SetExpr::Select(select) => binder.select(select, tail),

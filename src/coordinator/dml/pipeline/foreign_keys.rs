@@ -18,7 +18,7 @@ use crate::{
         value::Value,
     },
     catalog::{
-        Catalog, Table,
+        Catalog, Object, Table,
         constraint::{Deferral, ForeignKey, ReferentialAction},
         show_value,
         trigger::TriggerEvent,
@@ -346,7 +346,12 @@ pub async fn run_actions(execution: &mut Execution<'_>, pipeline: &mut Pipeline,
     let action = action_of(&reference.key, is_update);
     for batch in batches(&reference, events, &pipeline.context) {
         if !matches!(action, ReferentialAction::NoAction | ReferentialAction::Restrict) {
-            change_children(execution, pipeline, &reference, &batch, is_update).await?;
+            // The child's owner chose its triggers and defaults, so they must not get the privileges of the parent's writer.
+            let owner = reference.catalog.owner(Object::Table(reference.child.id));
+            let caller = execution.connection.set_definer(Some(owner));
+            let changed = change_children(execution, pipeline, &reference, &batch, is_update).await;
+            execution.connection.set_definer(caller);
+            changed?;
         }
         // The default may be the very key that is gone.
         if !matches!(action, ReferentialAction::Cascade | ReferentialAction::SetNull) {

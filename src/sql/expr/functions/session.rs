@@ -163,12 +163,13 @@ fn format_type(arguments: &[Value]) -> Result<Value> {
     }))
 }
 
+pub(super) const SIZE_UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
+
 fn size_pretty(size: &Value) -> Result<Value> {
     let mut bytes = match size {
         Value::Numeric(number) => i128::from(super::arithmetic::small_whole(number)?),
         other => i128::from(other.as_integer().unwrap_or(0)),
     };
-    const UNITS: [&str; 6] = ["bytes", "kB", "MB", "GB", "TB", "PB"];
     const STEP_AT: i128 = 10 * 1024;
     let mut unit = 0;
     // PostgreSQL halves last, so that the shown number is rounded.
@@ -177,10 +178,10 @@ fn size_pretty(size: &Value) -> Result<Value> {
     }
     bytes /= 512;
     unit += 1;
-    while bytes.abs() >= 2 * STEP_AT - 1 && unit + 1 < UNITS.len() {
+    while bytes.abs() >= 2 * STEP_AT - 1 && unit + 1 < SIZE_UNITS.len() {
         bytes /= 1024;
         unit += 1;
     }
     let rounded = (bytes + bytes.signum()) / 2;
-    Ok(Value::text(format!("{rounded} {}", UNITS[unit])))
+    Ok(Value::text(format!("{rounded} {}", SIZE_UNITS[unit])))
 }
