@@ -24,7 +24,7 @@ use crate::{
         value::{Value, trim_blanks},
     },
     error::Result,
-    sql::expr::{Context, Expr, cast::is_relabel, convert::convert},
+    sql::expr::{Context, Expr, cast::is_relabel, convert::convert, functions::arithmetic::float},
 };
 use std::borrow::Cow;
 
@@ -67,6 +67,9 @@ pub(super) fn typed(column: &Column, from: DataType, to: DataType, context: &Con
     fiber::charge(KERNEL_UNITS * rows.count);
     match (&column.data, to.kind) {
         _ if to.array => None,
+        (ColumnData::Values(values), TypeKind::Float8) if from.kind == TypeKind::Float4 => {
+            rows.each(|row| float(&values[row])).map(ColumnData::Float8)
+        }
         (ColumnData::Values(_) | ColumnData::Bool(_), _) => None,
         (ColumnData::Text(strings), _) => between_strings(strings, from, to),
         (data, TypeKind::Numeric) => to_decimals(data, to, rows),

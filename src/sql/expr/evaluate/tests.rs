@@ -407,6 +407,7 @@ fn common_calls_and_casts_have_kernels() {
         "text 'abc' ~~ text '%b%'",
         "int4 '1'::numeric(5,2)",
         "numeric '1.5'::float8",
+        "float4 '1.5'::float8",
         "date '2020-01-31'::timestamptz",
     ] {
         let expr = testing::parse(text).unwrap();
