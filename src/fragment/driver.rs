@@ -1,6 +1,6 @@
 //! Runs one fragment: feeds the operators with what the scans read, and hands on, or changes, what they put out.
 
-use super::{brought::Brought, modify::Modifier, owner::TabletContext, source::Source};
+use super::{brought::Brought, exchange::Inbox, modify::Modifier, owner::TabletContext, source::Source};
 use crate::{
     base::{batch::Batch, time::Timestamp},
     error::{Error, Result},
@@ -20,6 +20,8 @@ enum Feed {
     Own(Box<Source>),
     /// Rows of all cores, which each of them reads for itself.
     Brought(Box<Brought>),
+    /// Rows that another stage broadcasts.
+    Received(Box<Inbox>),
 }
 
 /// A fragment that runs on this core.
@@ -48,7 +50,7 @@ pub struct Driver {
 impl Driver {
     /// Makes the transaction it writes for known; nothing is read yet. The tablet was confirmed to be led here.
     pub fn new(tablet: TabletContext, request: FragmentRequest) -> Result<Driver> {
-        let FragmentRequest { plan, context, view, positions, modify, watched, .. } = request;
+        let FragmentRequest { plan, context, view, positions, modify, watched, in_background, .. } = request;
         let clock = watched.then(|| {
             let env = tablet.fragments.env().clone();
             Rc::new(move || env.now()) as execute::Clock
@@ -64,6 +66,9 @@ impl Driver {
                 }
                 execute::Source::Gather(gather) => {
                     Feed::Brought(Box::new(Brought::new(tablet.clone(), gather, context.clone(), view, watched)?))
+                }
+                execute::Source::Receive(receive) => {
+                    Feed::Received(Box::new(Inbox::new(tablet.fragments.clone(), receive, in_background)))
                 }
                 execute::Source::Virtual { .. } | execute::Source::Subquery { .. } | execute::Source::Inner { .. } => {
                     return Err(Error::internal("a fragment holds something that is not on a core"));
@@ -99,6 +104,16 @@ impl Driver {
             brought: Vec::new(),
             context,
         })
+    }
+
+    /// Opens the streams from the producers of its exchanges.
+    pub async fn connect(&mut self) -> Result<()> {
+        for source in &mut self.sources {
+            if let Some(Feed::Received(inbox)) = source {
+                Box::pin(inbox.connect()).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Locks the only row there is to change, so that what is read of it is what will be changed.
@@ -140,6 +155,7 @@ impl Driver {
             if let Some(modifier) = &self.modifier {
                 modifier.confirm_leader().await?;
             }
+            self.connect().await?;
             self.lock_first().await?;
         }
         loop {
@@ -154,6 +170,7 @@ impl Driver {
                     let batch = match self.sources.get_mut(number).and_then(Option::as_mut) {
                         Some(Feed::Own(source)) => source.next().await?,
                         Some(Feed::Brought(brought)) => brought.next().await?,
+                        Some(Feed::Received(inbox)) => inbox.next().await?,
                         None => None,
                     };
                     if batch.is_none()

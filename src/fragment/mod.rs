@@ -6,6 +6,7 @@
 mod brought;
 mod covered;
 mod driver;
+pub(crate) mod exchange;
 mod modify;
 mod owner;
 mod position;
@@ -13,13 +14,14 @@ mod producer;
 mod ranges;
 mod reread;
 mod row;
+mod runner;
 mod scans;
 pub mod scratch;
 mod source;
 mod stream;
-pub(crate) mod validate;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod validate;
 
 pub use owner::Fragments;
 pub use stream::FragmentStream;

@@ -1,6 +1,6 @@
 //! The state that all fragments of a core share.
 
-use super::{producer::Producers, scratch::Scratch, stream::Stream};
+use super::{exchange::Exchanges, producer::Producers, scratch::Scratch, stream::Stream};
 use crate::{
     base::{
         batch::Batch,
@@ -39,6 +39,7 @@ pub(super) struct Inner {
     /// Names the next fragment on another core.
     pub next_serial: Cell<u64>,
     pub started: Cell<u64>,
+    exchanges: Exchanges,
 }
 
 /// A tablet, with the core's resources that a fragment on it needs.
@@ -67,8 +68,8 @@ impl Fragments {
     /// No fragments yet.
     pub fn new(router: Router, scratch: Scratch) -> Fragments {
         let streams = router.cores().map(|_| Slots::new(limits::FRAGMENTS_PER_PEER_MAX)).collect();
-        let (producers, next_serial, started) = Default::default();
-        Fragments(Rc::new(Inner { router, scratch, streams, producers, next_serial, started }))
+        let (producers, next_serial, started, exchanges) = Default::default();
+        Fragments(Rc::new(Inner { router, scratch, streams, producers, next_serial, started, exchanges }))
     }
 
     /// Starts a fragment call at a tablet that is led here.
@@ -148,6 +149,10 @@ impl Fragments {
     pub(super) fn peer(&self, core: ShardId) -> Result<StreamPeer<'_>> {
         // The router has checked the number, and both have one entry per core.
         self.router().peer(core).map(|mailbox| StreamPeer { mailbox, streams: &self.0.streams[usize::from(core.0)] })
+    }
+
+    pub(super) fn exchanges(&self) -> &Exchanges {
+        &self.0.exchanges
     }
 
     pub(super) fn router(&self) -> &Router {

@@ -7,6 +7,7 @@
 
 mod coordinated;
 mod describe;
+mod exchange;
 mod render;
 mod shown;
 mod words;

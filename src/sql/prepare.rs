@@ -77,6 +77,14 @@ impl Statistics for WithCatalog<'_> {
         self.0.statistics.cores()
     }
 
+    fn parallelism(&self) -> super::plan::statistics::Parallelism {
+        self.0.statistics.parallelism()
+    }
+
+    fn has_application_sql(&self) -> bool {
+        self.0.statistics.has_application_sql()
+    }
+
     fn is_filled(&self, index: &Index) -> bool {
         self.0.statistics.is_filled(index)
     }

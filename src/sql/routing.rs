@@ -41,6 +41,7 @@ pub struct Target {
 pub fn targets(gather: &Gather, keyspace: &Keyspace, context: &Context) -> Result<Vec<Target>> {
     let selected = match &gather.targets {
         Targets::All => Selection::all(keyspace),
+        Targets::Workers => return Err(Error::internal("a fragment without a table has no tablets")),
         Targets::Matching(pruning) | Targets::InOrder { pruning, .. } => Selection::of(pruning, keyspace, context),
         Targets::PartitionOf(key) => {
             let table = table_of(&gather.input).ok_or_else(|| Error::internal("a fragment without a table"))?;

@@ -20,6 +20,7 @@ pub mod plan;
 pub mod point;
 pub mod sample;
 pub(crate) mod sequences;
+pub(crate) mod stages;
 pub mod stamp;
 pub(crate) mod statistics_views;
 pub mod subplans;

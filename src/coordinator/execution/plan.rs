@@ -6,6 +6,7 @@
 use super::stamp::CatalogStamp;
 use crate::{
     base::{
+        features::Feature,
         ids::RoleId,
         sqlstate::SqlState,
         text::Style,
@@ -17,11 +18,14 @@ use crate::{
     sql::{
         self,
         parse::Parsed,
-        plan::{Field, Statement, statistics::Statistics},
+        plan::{
+            Field, Statement,
+            statistics::{ExchangeMode, Parallelism, Statistics},
+        },
     },
 };
 use std::{
-    cell::{Ref, RefCell},
+    cell::{Cell, Ref, RefCell},
     rc::Rc,
     sync::Arc,
 };
@@ -51,6 +55,9 @@ struct Plan {
     allowed_for: Option<(u64, Option<RoleId>)>,
     /// Indexes that it leaves aside.
     newer: Newer,
+    exchange_mode: ExchangeMode,
+    /// The version of the session's settings at which that mode was last seen.
+    settings_version: Cell<u64>,
 }
 
 impl CachedPlan {
@@ -116,6 +123,7 @@ impl CachedPlan {
         let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
             && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
             && plan.newer == connection.newer()
+            && plan.has_exchange_mode_of(connection)
             && plan.search_path == *connection.settings.search_path();
         is_valid.then(|| plan.statement.clone())
     }
@@ -145,6 +153,14 @@ impl CachedPlan {
 }
 
 impl Plan {
+    fn has_exchange_mode_of(&self, connection: &Connection) -> bool {
+        let version = connection.settings.version();
+        if self.settings_version.get() != version && self.exchange_mode == exchange_mode(connection) {
+            self.settings_version.set(version);
+        }
+        self.settings_version.get() == version
+    }
+
     /// Binds and plans. A name or a type that does not fit may be right in a catalog that this node has not received yet.
     async fn new(
         connection: &Connection,
@@ -187,6 +203,8 @@ impl Plan {
             search_path: connection.settings.search_path().clone(),
             catalog: CatalogStamp::of(&catalog, connection.catalog_change()),
             newer,
+            exchange_mode: exchange_mode(connection),
+            settings_version: Cell::new(connection.settings.version()),
         })
     }
 }
@@ -214,8 +232,18 @@ fn declared_type(connection: &Connection, oid: u32) -> Option<DataType> {
     found.filter(|data_type| data_type.kind != TypeKind::Unknown)
 }
 
+fn exchange_mode(connection: &Connection) -> ExchangeMode {
+    match connection.settings.get("distdb.exchange").as_deref() {
+        Some("off") => ExchangeMode::Off,
+        Some("repartition") => ExchangeMode::Repartition,
+        Some("broadcast") => ExchangeMode::Broadcast,
+        _ => ExchangeMode::Auto,
+    }
+}
+
 /// What the optimizer may know of the tables of a catalog.
 struct Known<'a> {
+    connection: &'a Connection,
     catalog: &'a Catalog,
     live: &'a Live,
     cores: usize,
@@ -235,6 +263,18 @@ impl Statistics for Known<'_> {
         self.cores
     }
 
+    fn parallelism(&self) -> Parallelism {
+        let shard = &self.connection.core.shard;
+        let is_enabled = shard.router().is_enabled(Feature::BatchedCalls);
+        let workers = shard.fragments().workers().len();
+        let mode = if is_enabled { exchange_mode(self.connection) } else { ExchangeMode::Off };
+        Parallelism { mode, workers, has_network: workers > self.cores }
+    }
+
+    fn has_application_sql(&self) -> bool {
+        self.connection.core.shard.router().is_enabled(Feature::ApplicationSql)
+    }
+
     fn is_filled(&self, index: &Index) -> bool {
         !self.newer.has_index(index)
     }
@@ -248,7 +288,7 @@ pub fn with_bind_context<T>(
 ) -> Result<T> {
     let settings = |name: &str| connection.settings.get(name);
     let (live, cores) = (&*connection.core.live, usize::from(connection.core.shard.count()));
-    let statistics = Known { catalog, live, cores, newer: connection.newer() };
+    let statistics = Known { connection, catalog, live, cores, newer: connection.newer() };
     connection.with_scope(catalog, |scope| {
         body(&sql::BindContext {
             catalog,

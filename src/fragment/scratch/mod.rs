@@ -158,7 +158,8 @@ impl ScratchFile {
         Ok(())
     }
 
-    async fn write(&mut self, id: BlockId, bytes: &[u8]) -> Result<()> {
+    /// Stores a block.
+    pub(super) async fn write(&mut self, id: BlockId, bytes: &[u8]) -> Result<()> {
         let scratch = self.scratch.clone();
         let Open { file, path } = self.opened().await?;
         let (file, path) = (file.clone(), path.clone());
@@ -178,7 +179,8 @@ impl ScratchFile {
         Ok(())
     }
 
-    async fn read(&mut self, id: BlockId) -> Result<Vec<u8>> {
+    /// Reads a block, and frees its space.
+    pub(super) async fn read(&mut self, id: BlockId) -> Result<Vec<u8>> {
         let lost = || Error::internal(format!("rows that were put aside are lost: {id:?}"));
         let block = self.blocks.remove(&id).ok_or_else(lost)?;
         let Open { file, path } = self.open.as_ref().ok_or_else(lost)?;

@@ -39,6 +39,7 @@ mod reader;
 mod requests;
 mod tables;
 mod value;
+pub(crate) mod window;
 mod words;
 mod writer;
 

@@ -9,7 +9,8 @@ use crate::{
     error::Result,
     sql::plan::{
         AggregateMode, Bound, Gather, Generator, JoinKind, Node, Pruning, Scan, Targets,
-        coordinated::{Nesting, Operation},
+        coordinated::{Nesting, Operation, SetFunctions, TableSample},
+        exchange::{Distribution, Exchange, OutboxId, Port, Receive},
     },
 };
 use std::sync::Arc;
@@ -33,6 +34,25 @@ choice!(nested Node, "plan node":
     16 Sample { input, seed },
     17 Sequential { input, operation },
     18 Nested { outer, inner, nesting },
+    19 MergeJoin { left, right, kind, keys, order, residual },
+    20 Exchange(exchange),
+    21 Receive(receive),
+    22 Port(port),
+);
+
+record!(Receive { producers, consumer, types });
+record!(OutboxId { seat, number });
+record!(Distribution { keys, consumers, built_words, applied });
+
+choice!(Port, "end of an exchange":
+    1 Send { input, distribution },
+    2 Fetch { outbox, consumer },
+);
+
+choice!(Operation, "operation":
+    1 Window(window),
+    2 SetFunctions(functions),
+    3 TableSample(sample),
 );
 
 impl Form for Arc<Node> {
@@ -66,6 +86,7 @@ choice!(Targets, "target":
     2 PartitionOf(key),
     3 Matching(pruning),
     4 InOrder { pruning, reverse },
+    5 Workers,
 );
 
 record!(Pruning { table, index, bounds });
@@ -108,4 +129,4 @@ macro_rules! never_sent {
     };
 }
 
-never_sent!(Operation Nesting);
+never_sent!(SetFunctions TableSample Nesting Exchange);

@@ -36,6 +36,7 @@ mod measure;
 pub mod memory;
 pub mod merge;
 mod operator;
+pub mod partition;
 mod parts;
 mod portions;
 mod project;
@@ -66,11 +67,11 @@ pub use types::output_types;
 pub use values::values;
 
 use crate::{
-    base::{batch::Batch, sqlstate::SqlState, types::DataType},
+    base::{batch::Batch, ids::TabletId, sqlstate::SqlState, types::DataType},
     error::{Error, Result},
     sql::{
         expr::Context,
-        plan::{Gather, Node, Scan},
+        plan::{Gather, Node, Scan, exchange::Receive},
     },
 };
 use append::Append;
@@ -79,11 +80,15 @@ use operator::{Environment, Leaves, Operator};
 use spill::{BlockId, Spill, Work};
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
+/// Stands for the tablet of a fragment that reads none, in its request and its measurements.
+pub const NO_TABLET: TabletId = TabletId(u32::MAX >> 1);
+
 /// A leaf of the plan that the driver feeds.
 #[derive(Clone, Debug)]
 pub enum Source {
     Scan(Scan),
     Gather(Gather),
+    Receive(Receive),
     /// A catalog relation: its name, the columns wanted, and their types.
     Virtual {
         relation: String,
@@ -215,6 +220,13 @@ impl Executor {
         Ok(())
     }
 
+    /// Tells whether the scan's filter has been applied to the batch that is fed next.
+    pub fn set_filtered(&mut self, source: usize, is_filtered: bool) {
+        if let Some(input) = self.environment.inputs.get_mut(source) {
+            input.is_filtered = is_filtered;
+        }
+    }
+
     /// The keys that a subquery is to be run with before its source is fed, a row each.
     pub fn asked(&mut self, source: usize) -> Option<Batch> {
         self.environment.inputs.get_mut(source)?.asked.take()
@@ -258,6 +270,8 @@ pub(crate) fn can_aggregate(aggregate: &crate::sql::expr::Aggregate) -> bool {
 pub(crate) struct Input {
     pub queue: VecDeque<Batch>,
     pub ended: bool,
+    /// The driver has applied the scan's filter to the batch in the queue.
+    pub is_filtered: bool,
     /// Of a subquery or an inner plan.
     pub asked: Option<Batch>,
 }

@@ -3,6 +3,7 @@
 use super::{
     Options, coordinated,
     describe::{expression, items, list},
+    exchange::{exchange, gather},
     words::{bounds_text, column_name, column_names, join_name, needed, shown_calls, sort_keys},
 };
 use crate::{
@@ -13,10 +14,10 @@ use crate::{
     },
     catalog::Table,
     sql::{
-        execute::{Measured, Measurements, Sent, output_types},
+        execute::{Measured, Measurements, NO_TABLET, Sent, output_types},
         expr::{Aggregate, Expr},
         plan::{
-            AggregateMode, Body, Gather, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Targets,
+            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement,
             coordinated::Nesting, estimate::Estimate, write::Change,
         },
     },
@@ -61,13 +62,13 @@ pub struct Shown {
     pub tablets: Vec<(TabletId, Sent)>,
     pub inputs: Vec<Shown>,
     /// Names of the columns that come out.
-    names: Vec<String>,
+    pub names: Vec<String>,
 }
 
 /// What was measured of the operators of one executor, taken in preorder.
 #[derive(Default)]
 pub struct Cursor<'m> {
-    measured: Option<&'m Measurements>,
+    pub measured: Option<&'m Measurements>,
     operator: usize,
     source: usize,
 }
@@ -77,7 +78,7 @@ impl<'m> Cursor<'m> {
         Cursor { measured, operator: 0, source: 0 }
     }
 
-    fn next_operator(&mut self) -> Option<Measured> {
+    pub fn next_operator(&mut self) -> Option<Measured> {
         let measured = self.measured?.operators.get(self.operator).copied();
         self.operator += 1;
         measured
@@ -86,7 +87,7 @@ impl<'m> Cursor<'m> {
     /// What the next operator did in each tablet.
     fn by_tablet(&self) -> Vec<(TabletId, Sent)> {
         let tablets = self.measured.into_iter().flat_map(|measured| &measured.tablets);
-        let each = tablets.filter_map(|it| {
+        let each = tablets.filter(|it| it.tablet != NO_TABLET).filter_map(|it| {
             let Measured { rows, busy_nanos, .. } = *it.operators.get(self.operator)?;
             Some((it.tablet, Sent { rows, busy_nanos, bytes: 0, ..it.sent }))
         });
@@ -94,7 +95,7 @@ impl<'m> Cursor<'m> {
     }
 
     /// What was measured below the next source.
-    fn next_source(&mut self) -> Cursor<'m> {
+    pub fn next_source(&mut self) -> Cursor<'m> {
         let below = self.measured.and_then(|measured| measured.sources.get(self.source));
         self.source += 1;
         Cursor::new(below)
@@ -201,15 +202,18 @@ fn point_read(read: &PointRead) -> Shown {
     Shown { title: format!("Point Read using {key} on {}", read.table.name), details, ..Shown::default() }
 }
 
-fn width(types: &[DataType]) -> usize {
+/// The bytes of a row, about.
+pub fn width(types: &[DataType]) -> usize {
     let each = types.iter().map(|data_type| usize::try_from(data_type.length_bytes()).ok().filter(|&bytes| bytes > 0));
     each.map(|bytes| bytes.unwrap_or(WIDTH_GUESS)).sum()
 }
 
 /// A plan's operators; the cursor stands before the first of them.
 pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -> Shown {
-    if let Node::Gather(gather) = node {
-        return self::gather(gather, estimate, cursor);
+    match node {
+        Node::Gather(it) => return gather(it, estimate, cursor),
+        Node::Exchange(it) => return exchange(it, estimate, cursor),
+        _ => {}
     }
     let (tablets, actual) = (cursor.by_tablet(), cursor.next_operator());
     if matches!(node, Node::Scan(_) | Node::Virtual { .. }) {
@@ -228,43 +232,6 @@ pub fn node(node: &Node, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -
         .details
         .extend(actual.and_then(|actual| needed(node, actual.usage)).map(|(label, text)| (label, Detail::Text(text))));
     Shown { expected, actual, tablets, ..shown }
-}
-
-fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -> Shown {
-    let kind = if gather.merge.is_some() { "Gather Merge" } else { "Gather" };
-    let targets = match &gather.targets {
-        Targets::All => "all shards".to_owned(),
-        Targets::PartitionOf(key) => format!("shard of key ({})", list(key, &[])),
-        Targets::Matching(_) => "matching partitions".to_owned(),
-        Targets::InOrder { .. } => "partitions in order".to_owned(),
-    };
-    let actual = cursor.next_operator();
-    let mut below = cursor.next_source();
-    let mut input = node(&gather.input, estimate.and_then(|estimate| estimate.inputs.first()), &mut below);
-    let names = std::mem::take(&mut input.names);
-    let sent = below.measured.map(Measurements::sent_by_core).unwrap_or_default();
-    let tablets = below.measured.into_iter().flat_map(|measured| &measured.tablets);
-    let mut details: Vec<_> =
-        gather.merge.iter().map(|keys| ("Merge Key", Detail::List(sort_keys(keys, &names)))).collect();
-    if let Targets::Matching(pruning) | Targets::InOrder { pruning, .. } = &gather.targets {
-        details.extend(
-            bounds_text(&pruning.table, pruning.index, &pruning.bounds)
-                .map(|text| ("Partition Cond", Detail::Text(text))),
-        );
-    }
-    if below.measured.is_some() {
-        details.push(("Fragments", Detail::Count(sent.iter().map(|sent| u64::from(sent.fragments)).sum())));
-    }
-    Shown {
-        title: format!("{kind} from {targets}"),
-        details,
-        sent,
-        tablets: tablets.map(|it| (it.tablet, it.sent)).collect(),
-        expected: estimate.map(|estimate| (estimate.cost, estimate.rows, width(&gather.types))),
-        actual,
-        inputs: vec![input],
-        names,
-    }
 }
 
 /// Builds what is shown of one operator, with its inputs.
@@ -297,7 +264,7 @@ impl Builder<'_, '_> {
     fn shown(&mut self, node: &Node) -> Shown {
         match node {
             Node::Scan(scan) => self::scan(scan),
-            Node::Gather(_) => Shown::default(),
+            Node::Gather(_) | Node::Exchange(_) | Node::Receive(_) | Node::Port(_) => Shown::default(),
             Node::Values { rows, types } => values(rows, types.len()),
             Node::Virtual { relation, columns, .. } => {
                 let names = columns.iter().map(|column| format!("column{}", column + 1)).collect();
@@ -332,7 +299,10 @@ impl Builder<'_, '_> {
             Node::Distinct { input } => self.over("Distinct".to_owned(), input, |_| Vec::new()),
             Node::Sample { input, .. } => self.over("Sample".to_owned(), input, |_| Vec::new()),
             Node::HashJoin { left, right, kind, keys, residual } => {
-                self.hash_join((left, right), *kind, keys, residual)
+                self.equi_join(("Hash", "Hash Cond"), (left, right), *kind, keys, residual)
+            }
+            Node::MergeJoin { left, right, kind, keys, residual, .. } => {
+                self.equi_join(("Merge", "Merge Cond"), (left, right), *kind, keys, residual)
             }
             Node::LoopJoin { left, right, kind, condition } => {
                 let title = format!("Nested Loop {}", join_name(*kind)).replace(" Join", "");
@@ -401,19 +371,20 @@ impl Builder<'_, '_> {
         (Shown { title, inputs: vec![left, right], names, ..Shown::default() }, all, of_left)
     }
 
-    fn hash_join(
+    fn equi_join(
         &mut self,
+        (method, label): (&str, &'static str),
         (left, right): (&Node, &Node),
         kind: JoinKind,
         keys: &[(Expr, Expr)],
         residual: &Option<Expr>,
     ) -> Shown {
-        let (mut shown, all, of_left) = self.sides(format!("Hash {}", join_name(kind)), left, right, kind);
+        let (mut shown, all, of_left) = self.sides(format!("{method} {}", join_name(kind)), left, right, kind);
         let (left_names, right_names) = all.split_at(of_left);
         let conditions = keys
             .iter()
             .map(|(left, right)| format!("({} = {})", expression(left, left_names), expression(right, right_names)));
-        shown.details.push(("Hash Cond", Detail::Text(conditions.collect::<Vec<_>>().join(" AND "))));
+        shown.details.push((label, Detail::Text(conditions.collect::<Vec<_>>().join(" AND "))));
         shown.details.extend(residual.iter().map(|residual| ("Join Filter", Detail::Text(expression(residual, &all)))));
         shown
     }

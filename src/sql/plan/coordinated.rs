@@ -1,4 +1,4 @@
-//! Operators that run on the coordinator only. Logical and physical plans share them.
+//! Operators that run on the coordinator, except for partitioned windows. Logical and physical plans share them.
 
 use super::{JoinKind, SortKey, window::Window};
 use crate::{

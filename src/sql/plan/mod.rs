@@ -2,6 +2,7 @@
 
 pub mod coordinated;
 pub mod estimate;
+pub mod exchange;
 pub mod expressions;
 pub mod logical;
 mod statement;
@@ -113,7 +114,7 @@ pub enum Node {
         input: Box<Node>,
         seed: u64,
     },
-    /// An operator of the coordinator over one stream of rows.
+    /// An operator over one stream of rows. Only a window whose partitions are whole there runs in a fragment.
     Sequential {
         input: Box<Node>,
         operation: Box<Operation>,
@@ -124,6 +125,22 @@ pub enum Node {
         inner: Arc<Node>,
         nesting: Box<Nesting>,
     },
+    /// Equi-join of inputs that are both sorted by their keys, as `order` says of the left one. Output as of `HashJoin`; that of an
+    /// inner, left, semi or anti join is sorted by the keys too.
+    MergeJoin {
+        left: Box<Node>,
+        right: Box<Node>,
+        kind: JoinKind,
+        keys: Vec<(Expr, Expr)>,
+        order: Vec<SortKey>,
+        residual: Option<Expr>,
+    },
+    /// This fragment's share of the rows of another stage. Only inside a fragment, and never sent.
+    Exchange(Box<exchange::Exchange>),
+    /// What takes the place of an `Exchange` in a fragment that runs.
+    Receive(exchange::Receive),
+    /// Only as the root of a fragment that runs.
+    Port(Box<exchange::Port>),
 }
 
 /// A set-returning function over values that are the same for the whole statement.
@@ -204,6 +221,8 @@ pub enum Targets {
     Matching(Arc<Pruning>),
     /// The partitions of a range table that bounds allow, one after the other, so that their rows need no merge.
     InOrder { pruning: Arc<Pruning>, reverse: bool },
+    /// Every core of every node. The fragment reads only exchanges.
+    Workers,
 }
 
 /// Bounds on the columns that decide where the rows or index entries of a scan are.
@@ -216,7 +235,7 @@ pub struct Pruning {
     pub bounds: Vec<Bound>,
 }
 
-/// An exchange.
+/// Brings the rows of fragments to one place.
 #[derive(Clone, Debug)]
 pub struct Gather {
     /// The fragment. Shared, because it is sent to every core at every run.
@@ -293,6 +312,8 @@ pub enum SubplanKind {
     Exists,
     /// An array of the first column of all rows.
     Array,
+    /// The records of a materialized WITH query: an array, or a temporary file if they are many.
+    Rows,
     /// The value is a process id: whether there is such a session, after what it runs was cancelled.
     Cancel,
     /// The same, after the session was ended.
@@ -303,7 +324,14 @@ impl Node {
     /// The plans it reads, left to right.
     pub fn inputs(&self) -> Vec<&Node> {
         match self {
-            Node::Scan(_) | Node::Values { .. } | Node::Virtual { .. } | Node::Generate { .. } => Vec::new(),
+            Node::Scan(_) | Node::Values { .. } | Node::Virtual { .. } | Node::Generate { .. } | Node::Receive(_) => {
+                Vec::new()
+            }
+            Node::Exchange(exchange) => vec![&exchange.input],
+            Node::Port(port) => match &**port {
+                exchange::Port::Send { input, .. } => vec![input],
+                exchange::Port::Fetch { .. } => Vec::new(),
+            },
             Node::Gather(gather) => vec![&gather.input],
             Node::Filter { input, .. }
             | Node::Project { input, .. }
@@ -315,8 +343,32 @@ impl Node {
             | Node::Sequential { input, .. }
             | Node::Sample { input, .. } => vec![input],
             Node::Nested { outer, inner, .. } => vec![outer, inner],
-            Node::HashJoin { left, right, .. } | Node::LoopJoin { left, right, .. } => vec![left, right],
+            Node::HashJoin { left, right, .. }
+            | Node::LoopJoin { left, right, .. }
+            | Node::MergeJoin { left, right, .. } => vec![left, right],
             Node::Append { inputs } => inputs.iter().collect(),
+        }
+    }
+
+    /// The inputs that run in the same executor, to be changed.
+    fn owned_inputs_mut(&mut self) -> Vec<&mut Node> {
+        match self {
+            Node::Scan(_) | Node::Values { .. } | Node::Virtual { .. } | Node::Generate { .. } => Vec::new(),
+            Node::Gather(_) | Node::Exchange(_) | Node::Receive(_) | Node::Port(_) => Vec::new(),
+            Node::Filter { input, .. }
+            | Node::Project { input, .. }
+            | Node::Aggregate { input, .. }
+            | Node::Sort { input, .. }
+            | Node::TopN { input, .. }
+            | Node::Limit { input, .. }
+            | Node::Distinct { input }
+            | Node::Sequential { input, .. }
+            | Node::Nested { outer: input, .. }
+            | Node::Sample { input, .. } => vec![&mut **input],
+            Node::HashJoin { left, right, .. }
+            | Node::LoopJoin { left, right, .. }
+            | Node::MergeJoin { left, right, .. } => vec![&mut **left, &mut **right],
+            Node::Append { inputs } => inputs.iter_mut().collect(),
         }
     }
 }

@@ -12,6 +12,14 @@ pub trait Statistics {
     fn cores(&self) -> usize {
         2
     }
+    /// What exchanges may run on.
+    fn parallelism(&self) -> Parallelism {
+        Parallelism { mode: ExchangeMode::Off, workers: 1, has_network: false }
+    }
+    /// Whether all nodes run the operators of the feature `application_sql` in fragments.
+    fn has_application_sql(&self) -> bool {
+        true
+    }
     /// Whether an index has entries for all rows that the statement is to see.
     fn is_filled(&self, _: &Index) -> bool {
         true
@@ -25,6 +33,28 @@ pub trait Statistics {
     fn is_range_partitioned(&self, _: &Table) -> bool {
         false
     }
+}
+
+/// The cores that the stages of a plan can run on.
+#[derive(Clone, Copy, Debug)]
+pub struct Parallelism {
+    pub mode: ExchangeMode,
+    /// The cores of all nodes.
+    pub workers: usize,
+    /// Whether some of them are on other nodes.
+    pub has_network: bool,
+}
+
+/// The setting `distdb.exchange`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ExchangeMode {
+    Off,
+    /// By cost.
+    Auto,
+    /// Wherever possible. Joins by keys repartition their sides.
+    Repartition,
+    /// Wherever possible. Joins broadcast their build side if they can.
+    Broadcast,
 }
 
 /// Nothing is known: guesses are made.

@@ -108,7 +108,14 @@ fn read_values(table: &Table, batch: &Batch, row: usize) -> Vec<Value> {
 /// Whether a plan can put out a row of its table twice.
 fn has_join(node: &Node) -> bool {
     has_node(node, |node| {
-        matches!(node, Node::HashJoin { .. } | Node::LoopJoin { .. } | Node::Nested { .. } | Node::Sequential { .. })
+        matches!(
+            node,
+            Node::HashJoin { .. }
+                | Node::MergeJoin { .. }
+                | Node::LoopJoin { .. }
+                | Node::Nested { .. }
+                | Node::Sequential { .. }
+        )
     })
 }
 

@@ -1,6 +1,12 @@
 //! Aggregates and DISTINCT, in two steps where the rows are spread; and min and max that an index knows.
 
-use super::{Place, Placed, gathered, is_partial, sort};
+use super::{
+    Place, Placed,
+    exchange::{Prices, repartitioned},
+    gathered, is_partial,
+    partitioning::Partitioning,
+    sort,
+};
 use crate::{
     base::types::DataType,
     sql::{
@@ -9,7 +15,7 @@ use crate::{
         plan::{
             AggregateMode, JoinKind, Node, SortKey,
             estimate::Estimate,
-            expressions::{column, data_type, is_volatile, needs_coordinator, of_aggregate},
+            expressions::{columns, data_type, is_volatile, needs_coordinator, of_aggregate},
             logical::Logical,
             statistics::Statistics,
         },
@@ -26,13 +32,22 @@ pub fn placed(
     known: &dyn Statistics,
 ) -> Placed {
     let ends = if groups.is_empty() { ends(&input, &aggregates, known) } else { None };
-    let mut straight = super::placed(input, expected, known);
+    let mut straight = super::placed_in_order(input, expected, known);
+    if let Place::Fragment(part) = &mut straight.place
+        && !part.order.is_empty()
+    {
+        match aggregates.iter().all(Aggregate::is_splittable) {
+            true => part.order.clear(),
+            false => straight = gathered(straight, None),
+        }
+    }
     if groups.iter().chain(aggregates.iter().flat_map(of_aggregate)).any(needs_coordinator) {
         straight = gathered(straight, None);
     }
     match ends {
         Some(ends) if ends.estimate.cost < straight.estimate.cost => ends,
-        _ => of_rows(straight, groups, aggregates, rows),
+        _ if groups.is_empty() => ungrouped(straight, aggregates, rows, known),
+        _ => grouped(straight, groups, aggregates, rows, known),
     }
 }
 
@@ -75,63 +90,132 @@ fn first_in_order(input: &Logical, aggregate: &Aggregate, known: &dyn Statistics
     sort::first_by_index(input, &[key], 1, known)
 }
 
+/// An aggregate without groups. The different values of a lone `count(DISTINCT x)` are found on all cores, if they are many.
+fn ungrouped(below: Placed, mut aggregates: Vec<Aggregate>, rows: f64, known: &dyn Statistics) -> Placed {
+    if let [count] = &mut aggregates[..]
+        && matches!(count.function, AggregateFunction::Count)
+        && count.distinct
+        && count.filter.is_none()
+        && count.order_by.is_empty()
+        && count.arguments.len() == 1
+        && Prices::of(&[&below], below.rows(), known).is_some()
+    {
+        let counted = columns(count.arguments.iter().map(data_type));
+        let values = super::project(below, std::mem::replace(&mut count.arguments, counted));
+        count.distinct = false;
+        // How many differ is not known. Dropping duplicates in each fragment first costs little if there are none.
+        let (keys, all) = (columns(values.types.iter().copied()), values.rows());
+        let different = deduplicated(repartitioned(deduplicated(values, all), keys), all);
+        return of_rows(different, Vec::new(), aggregates, rows);
+    }
+    of_rows(below, Vec::new(), aggregates, rows)
+}
+
+/// How the rows of each group come together in one fragment.
+enum Grouping {
+    /// They are together already.
+    InPlace,
+    /// The rows are repartitioned.
+    Rows,
+    /// Each fragment reduces its rows to so many, and these are repartitioned.
+    Partial(f64),
+}
+
+/// `None` if the groups are better completed on the coordinator. `row_work` is the cost of adding one row to its group.
+fn grouping(
+    below: &Placed,
+    groups: &[Expr],
+    (rows, row_work): (f64, f64),
+    splits: bool,
+    known: &dyn Statistics,
+) -> Option<Grouping> {
+    let prices = Prices::of(&[below], below.rows(), known).filter(|_| !groups.is_empty())?;
+    if matches!(&below.place, Place::Fragment(part) if part.hashed.keeps_groups_of(groups)) {
+        return Some(Grouping::InPlace);
+    }
+    let partial_rows = (rows * prices.workers()).min(below.rows()).max(1.0);
+    // The exchange would evaluate a volatile key once more, with another result.
+    let has_fixed_keys = !groups.iter().any(is_volatile);
+    if !splits {
+        let pays = prices.pays(below.rows(), below.rows() * row_work, rows) && (rows >= 2.0 || prices.is_forced());
+        return (has_fixed_keys && pays).then_some(Grouping::Rows);
+    }
+    let reduces = partial_rows < below.rows() / 2.0;
+    let grouping = if reduces || !has_fixed_keys { Grouping::Partial(partial_rows) } else { Grouping::Rows };
+    prices.pays(partial_rows, partial_rows * row_work, rows).then_some(grouping)
+}
+
+fn row_work(aggregates: &[Aggregate]) -> f64 {
+    cost::PROBED + aggregates.len() as f64 * cost::PASSED
+}
+
+/// An aggregate with groups.
+fn grouped(below: Placed, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f64, known: &dyn Statistics) -> Placed {
+    let splits = aggregates.iter().all(Aggregate::is_splittable);
+    // Aggregates that do not split collect or sort their values.
+    let work = row_work(&aggregates) + if splits { 0.0 } else { cost::HASHED };
+    match grouping(&below, &groups, (rows, work), splits, known) {
+        None => of_rows(below, groups, aggregates, rows),
+        Some(Grouping::InPlace) => step(below, AggregateMode::Single, groups, aggregates, rows),
+        Some(Grouping::Rows) => {
+            step(repartitioned(below, groups.clone()), AggregateMode::Single, groups, aggregates, rows)
+        }
+        Some(Grouping::Partial(partial_rows)) => {
+            let keys = columns(groups.iter().map(data_type));
+            let partial = step(below, AggregateMode::Partial, groups, aggregates.clone(), partial_rows);
+            step(repartitioned(partial, keys.clone()), AggregateMode::Final, keys, aggregates, rows)
+        }
+    }
+}
+
+/// An aggregate that ends in one place.
 fn of_rows(below: Placed, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f64) -> Placed {
-    let types: Vec<DataType> =
-        groups.iter().map(data_type).chain(aggregates.iter().map(|call| call.data_type)).collect();
-    let work = |rows: f64| rows * (cost::PROBED + aggregates.len() as f64 * cost::PASSED);
-    let splittable = aggregates.iter().all(Aggregate::is_splittable);
-    if !is_partial(&below.place) || !splittable {
+    if !is_partial(&below.place) || !aggregates.iter().all(Aggregate::is_splittable) {
         // One fragment over one partition may find no partition (a NULL key): a result without groups must come all
         // the same, so it is made above.
         let below = if groups.is_empty() || is_partial(&below.place) { gathered(below, None) } else { below };
-        let own_cost = work(below.rows());
-        let mode = AggregateMode::Single;
-        let placed = below.over(rows, own_cost, |input| Node::Aggregate { input, mode, groups, aggregates });
-        return nowhere_hashed(Placed { types, ..placed });
+        return step(below, AggregateMode::Single, groups, aggregates, rows);
     }
-    let states = groups.iter().map(data_type).chain(aggregates.iter().map(Aggregate::state_type)).collect();
-    let over_groups = groups.iter().enumerate().map(|(place, group)| column(place, data_type(group)));
-    let over_groups: Vec<Expr> = over_groups.collect();
-    // The final step takes the states by their place; the calls themselves say what they are states of.
-    let over_states = aggregates.clone();
-    let own_cost = work(below.rows());
+    let keys = columns(groups.iter().map(data_type));
     let partial_rows = (rows * CORES_GUESS).min(below.rows()).max(1.0);
-    let mode = AggregateMode::Partial;
-    let partial = below.over(partial_rows, own_cost, |input| Node::Aggregate { input, mode, groups, aggregates });
-    let gathered = gathered(Placed { types: states, ..partial }, None);
-    let own_cost = gathered.rows() * cost::PROBED;
-    let mode = AggregateMode::Final;
-    let whole = gathered.over(rows, own_cost, |input| Node::Aggregate {
-        input,
-        mode,
-        groups: over_groups,
-        aggregates: over_states,
-    });
-    Placed { types, ..whole }
+    // The final step takes the states by their place; the calls themselves say what they are states of.
+    let partial = step(below, AggregateMode::Partial, groups, aggregates.clone(), partial_rows);
+    step(gathered(partial, None), AggregateMode::Final, keys, aggregates, rows)
+}
+
+/// One aggregate operator, where its input is.
+fn step(mut below: Placed, mode: AggregateMode, groups: Vec<Expr>, aggregates: Vec<Aggregate>, rows: f64) -> Placed {
+    let result = |call: &Aggregate| if mode == AggregateMode::Partial { call.state_type() } else { call.data_type };
+    let types: Vec<DataType> = groups.iter().map(data_type).chain(aggregates.iter().map(result)).collect();
+    if let Place::Fragment(part) = &mut below.place {
+        part.hashed =
+            if mode == AggregateMode::Partial { Partitioning::default() } else { part.hashed.projected(&groups) };
+    }
+    let own_cost = below.rows() * if mode == AggregateMode::Final { cost::PROBED } else { row_work(&aggregates) };
+    Placed { types, ..below.over(rows, own_cost, |input| Node::Aggregate { input, mode, groups, aggregates }) }
 }
 
 /// Every core may have rows of each group.
 const CORES_GUESS: f64 = 2.0;
 
 /// Without duplicates.
-pub fn distinct(below: Placed, rows: f64) -> Placed {
-    let partial = is_partial(&below.place);
-    let own_cost = below.rows() * cost::PROBED;
-    let partial_rows = if partial { (rows * CORES_GUESS).min(below.rows()) } else { rows };
-    let once = below.over(partial_rows, own_cost, |input| Node::Distinct { input });
-    if !partial {
-        return once;
-    }
-    let all = gathered(once, None);
-    let own_cost = all.rows() * cost::PROBED;
-    all.over(rows, own_cost, |input| Node::Distinct { input })
+pub fn distinct(below: Placed, rows: f64, known: &dyn Statistics) -> Placed {
+    let keys = columns(below.types.iter().copied());
+    let together = match grouping(&below, &keys, (rows, cost::PROBED), true, known) {
+        Some(Grouping::InPlace) => below,
+        Some(Grouping::Rows) => repartitioned(below, keys),
+        Some(Grouping::Partial(partial_rows)) => repartitioned(deduplicated(below, partial_rows), keys),
+        None if is_partial(&below.place) => {
+            let partial_rows = (rows * CORES_GUESS).min(below.rows());
+            gathered(deduplicated(below, partial_rows), None)
+        }
+        None => below,
+    };
+    deduplicated(together, rows)
 }
 
-fn nowhere_hashed(placed: Placed) -> Placed {
-    let place = match placed.place {
-        Place::Here => Place::Here,
-        Place::Fragment(part) => Place::Fragment(super::Part { hashed: None, ..part }),
-    };
-    let Estimate { rows, cost, inputs } = placed.estimate;
-    Placed { place, estimate: Estimate { rows, cost, inputs }, ..placed }
+/// One DISTINCT operator, where its input is.
+fn deduplicated(below: Placed, rows: f64) -> Placed {
+    let own_cost = below.rows() * cost::PROBED;
+    below.over(rows, own_cost, |input| Node::Distinct { input })
 }

@@ -2,10 +2,15 @@
 //!
 //! A join runs in the fragments of its left side when the right side's rows are where the left ones are (both are spread by
 //! partition keys that the join compares), or when the right side is small enough to be brought to every core. Otherwise
-//! both sides are gathered.
+//! both sides are gathered, unless an exchange is faster.
 
-use super::runtime_filter;
-use super::{Part, Place, Placed, gathered, is_partial};
+use super::{
+    Part, Place, Placed,
+    exchange::{self, Alternative},
+    gathered, is_partial,
+    partitioning::{hash_alike, is_same_kind},
+    runtime_filter,
+};
 use crate::sql::{
     expr::{Comparison, Expr},
     optimize::{cost, descend},
@@ -56,11 +61,29 @@ fn joined(
     let is_local = condition.iter().any(needs_coordinator);
     let (left, right) = if is_local { (gathered(left, None), gathered(right, None)) } else { (left, right) };
     let (keys, rest) = equi_keys(condition, left.types.len());
-    if let Some(filter) = slot.and_then(|slot| runtime_filter::filter_for((&left, &right), kind, (&keys, &rest), slot))
-    {
-        return runtime_filter::placed(left, right, filter, rows);
-    }
-    let (left, right) = meet(left, right, kind, &keys, rows, known);
+    let filter = slot.and_then(|slot| runtime_filter::filter_for((&left, &right), kind, (&keys, &rest), slot));
+    let is_together = is_partial(&left.place) && is_partial(&right.place) && are_together(&left, &right, &keys);
+    let bringing = if is_together { None } else { cost_of_bringing(&left, &right, kind, rows, known) };
+    let alternative = match (&filter, bringing) {
+        (Some(_), _) => Alternative::Filtered,
+        (None, Some(_)) => Alternative::Brought,
+        (None, None) => Alternative::Gathered,
+    };
+    let join = exchange::Join { sides: [&left, &right], kind, keys: &keys, rows };
+    let strategy = if is_together { None } else { join.choose(alternative, known) };
+    let (left, right) = match (strategy, filter, bringing) {
+        (Some(strategy), ..) => strategy.apply(left, right, &keys),
+        (None, Some(filter), _) => return runtime_filter::placed(left, right, filter, rows),
+        (None, None, _) if is_together => (left, right),
+        (None, None, None) => (gathered(left, None), gathered(right, None)),
+        (None, None, Some(again)) => {
+            let mut right = gathered(right, None);
+            // Every core does the work below.
+            right.estimate.cost += again;
+            (left, right)
+        }
+    };
+    let place = place_of_keyed_join(left.place, right.place, kind, &keys, left.types.len());
     let mut types = left.types;
     if !matches!(kind, JoinKind::Semi | JoinKind::Anti) {
         types.extend(right.types);
@@ -72,7 +95,6 @@ fn joined(
         right_rows * cost::HASHED + left_rows * cost::PROBED
     };
     let estimate = Estimate::over(vec![left.estimate, right.estimate], rows, own_cost + rows * cost::PASSED);
-    let place = place_of_join(left.place, right.place, kind);
     let (left, right) = (Box::new(left.node), Box::new(right.node));
     let node = if keys.is_empty() {
         Node::LoopJoin { left, right, kind, condition: conjunction(rest) }
@@ -83,47 +105,49 @@ fn joined(
 }
 
 /// A join of co-located sides runs on the tablets that can have rows of a side without which it puts out nothing.
-fn place_of_join(left: Place, right: Place, kind: JoinKind) -> Place {
+pub fn place_of_join(left: Place, right: Place, kind: JoinKind) -> Place {
     match (left, right) {
         (Place::Fragment(left), Place::Fragment(right)) => {
             let targets = match (kind, left.targets) {
+                (_, Targets::Workers) => Targets::Workers,
                 (JoinKind::Full, _) => Targets::All,
                 (JoinKind::Right, _) | (JoinKind::Inner | JoinKind::Semi, Targets::All) => right.targets,
                 (_, of_left) => of_left,
             };
-            Place::Fragment(Part { targets, ..left })
+            Place::Fragment(Part { targets, hashed: left.hashed.of_left(kind), ..left })
         }
         (left, _) => left,
     }
 }
 
-/// Both sides where they are joined: that is the place of the left one then.
-fn meet(
-    left: Placed,
-    right: Placed,
-    kind: JoinKind,
-    keys: &[(Expr, Expr)],
-    rows: f64,
-    known: &dyn Statistics,
-) -> (Placed, Placed) {
-    if is_partial(&left.place) && is_partial(&right.place) {
-        if are_together(&left, &right, keys) {
-            return (left, right);
-        }
-        let cores = known.cores() as f64;
-        let brought = right.estimate.cost + right.rows() * (cost::SENT + cost::HASHED) + cost::FRAGMENT * cores;
-        let again = (cores - 1.0) * brought;
-        // A join that makes more rows than it reads is better done where the rows end.
-        let saved = (left.rows() - rows.min(left.rows() * EXPANDING_MAX)) * cost::SENT + left.rows() * SPREAD_GAIN;
-        let splits = matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
-        if splits && again < saved && right.rows() <= BROUGHT_ROWS_MAX && is_repeatable(&right.node) {
-            let mut right = gathered(right, None);
-            // Every core does the work below.
-            right.estimate.cost += again;
-            return (left, right);
-        }
+/// The same, knowing which of the right side's columns tell where a row is.
+fn place_of_keyed_join(left: Place, right: Place, kind: JoinKind, keys: &[(Expr, Expr)], left_width: usize) -> Place {
+    let of_right = match &right {
+        Place::Fragment(part) if kind == JoinKind::Right => Some(part.hashed.of_right(left_width)),
+        _ => None,
+    };
+    let mut place = place_of_join(left, right, kind);
+    match (&mut place, of_right) {
+        (Place::Fragment(part), Some(of_right)) => part.hashed = of_right,
+        (Place::Fragment(part), None) if kind == JoinKind::Inner => part.hashed.add_equal(keys, left_width),
+        _ => {}
     }
-    (gathered(left, None), gathered(right, None))
+    place
+}
+
+/// What it adds to the cost of the right side that each fragment of the left one reads it for itself, if that beats gathering both.
+fn cost_of_bringing(left: &Placed, right: &Placed, kind: JoinKind, rows: f64, known: &dyn Statistics) -> Option<f64> {
+    let is_on_tablets = matches!(&left.place, Place::Fragment(part) if part.keyspace.is_some());
+    if !is_on_tablets || !is_partial(&left.place) || !is_partial(&right.place) {
+        return None;
+    }
+    let cores = known.cores() as f64;
+    let brought = right.estimate.cost + right.rows() * (cost::SENT + cost::HASHED) + cost::FRAGMENT * cores;
+    let again = (cores - 1.0) * brought;
+    // A join that makes more rows than it reads is better done where the rows end.
+    let saved = (left.rows() - rows.min(left.rows() * EXPANDING_MAX)) * cost::SENT + left.rows() * SPREAD_GAIN;
+    let splits = matches!(kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
+    (splits && again < saved && right.rows() <= BROUGHT_ROWS_MAX && is_repeatable(&right.node)).then_some(again)
 }
 
 /// Whether every core may compute a fragment for itself. A volatile function would give each core other rows, and an exchange
@@ -148,23 +172,12 @@ const EXPANDING_MAX: f64 = 4.0;
 /// What it is worth that all cores probe instead of one, for each row.
 const SPREAD_GAIN: f64 = 0.2;
 
-/// Whether rows that meet are on the same core already: both sides are spread by their partition keys over the same map, and
-/// the join compares these, column by column.
-fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
-    let (Place::Fragment(of_left), Place::Fragment(of_right)) = (&left.place, &right.place) else { return false };
-    let Part { keyspace, hashed: Some(left_key), .. } = of_left else { return false };
-    let Part { keyspace: other, hashed: Some(right_key), .. } = of_right else { return false };
-    let compared = |(&of_left, &of_right): (&usize, &usize)| {
-        let (Some(one), Some(two)) = (left.types.get(of_left), right.types.get(of_right)) else { return false };
-        // Equal values must have equal key bytes.
-        one.kind == two.kind
-            && one.array == two.array
-            && keys.iter().any(|(left, right)| {
-                matches!(left, Expr::Column { position, .. } if *position == of_left)
-                    && matches!(right, Expr::Column { position, .. } if *position == of_right)
-            })
-    };
-    keyspace == other && left_key.len() == right_key.len() && left_key.iter().zip(right_key).all(compared)
+/// Whether rows that meet are on the same core already: both sides are spread by their partition keys over the same map, or by
+/// exchanges over the workers, and the join compares these keys, column by column.
+pub fn are_together(left: &Placed, right: &Placed, keys: &[(Expr, Expr)]) -> bool {
+    let (Place::Fragment(left), Place::Fragment(right)) = (&left.place, &right.place) else { return false };
+    let are_alike = if left.keyspace.is_some() { is_same_kind } else { hash_alike };
+    left.keyspace == right.keyspace && left.hashed.meets(&right.hashed, keys, are_alike)
 }
 
 /// The equalities between the two sides as keys of each, and the rest of a condition.

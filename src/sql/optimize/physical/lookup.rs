@@ -5,7 +5,7 @@
 
 use super::{Place, Placed, gathered, join::equi_keys, project, scan, sort};
 use crate::{
-    base::{limits::BATCH_ROWS, types::DataType},
+    base::{ids::IndexId, limits::BATCH_ROWS, types::DataType},
     sql::{
         expr::{Comparison, Expr, function::Function},
         optimize::{
@@ -78,7 +78,9 @@ impl Join<'_> {
         let scan_cost = access(table, columns, filter.clone(), Wanted::default(), known).cost;
         let cores = known.cores() as f64;
         let fragments = (outer_rows / BATCH_ROWS as f64).ceil() * cores * cost::FRAGMENT;
-        if MARGIN * (fragments + outer_rows * cost::POINT) >= scan_cost {
+        // One row joined to one row by key is read without fragments, for much less than these estimates.
+        let is_one = self.side_rows[outer] <= 1.0 && starts_from_key(self.sides[outer], known);
+        if !is_one && MARGIN * (fragments + outer_rows * cost::POINT) >= scan_cost {
             return None;
         }
 
@@ -94,12 +96,11 @@ impl Join<'_> {
             let way = access(table, columns, filter.clone(), Wanted::default(), known);
             let seeks_elsewhere = if matches!(way.targets, Targets::All) { (cores - 1.0) * cost::SEEK } else { 0.0 };
             let cost = fragments + outer_rows * (way.cost / ARRAY_GUESS + seeks_elsewhere);
-            way.bounds.iter().any(|bound| reads_slot(bound, slot)).then_some((cost, key, filter))
+            let is_point = is_one && way.index == IndexId::PRIMARY && way.bounds.len() == table.key_positions().count();
+            let pays = is_point || MARGIN * cost < scan_cost;
+            (pays && way.bounds.iter().any(|bound| reads_slot(bound, slot))).then_some((cost, key, filter))
         };
         let (cost, key, filter) = keys.iter().filter_map(by_key).min_by(|one, other| one.0.total_cmp(&other.0))?;
-        if MARGIN * cost >= scan_cost {
-            return None;
-        }
         let (table, columns) = (table.clone(), columns.clone());
         let inner = match projection {
             None => scan::placed(table, columns, filter, *with_key, known),
@@ -119,6 +120,18 @@ impl Join<'_> {
             condition.iter_mut().for_each(|part| move_columns(part, &swapped));
         }
         condition
+    }
+}
+
+/// Whether a plan reads one row by its primary key, and perhaps joins others to it.
+fn starts_from_key(plan: &Logical, known: &dyn Statistics) -> bool {
+    match plan {
+        Logical::Scan { table, columns, filter, .. } => {
+            matches!(access(table, columns, filter.clone(), Wanted::default(), known).targets, Targets::PartitionOf(_))
+        }
+        Logical::Project { input, .. } | Logical::Filter { input, .. } => descend(|| starts_from_key(input, known)),
+        Logical::Join { left, right, .. } => descend(|| starts_from_key(left, known) || starts_from_key(right, known)),
+        _ => false,
     }
 }
 

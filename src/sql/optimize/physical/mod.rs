@@ -1,17 +1,21 @@
-//! Logical plans → physical ones: which operators run in fragments where the rows are, and which above the exchange.
+//! Logical plans → physical ones: which operators run in fragments where the rows are, and which on the coordinator.
 //!
 //! A fragment grows from a scan upwards as long as an operator can work on a part of the rows: filters, projections,
 //! partial aggregates, sorts, limits, and joins whose other side is on the same core or is brought to every core. A
-//! fragment that reads one partition only has all the rows, so whole operators stay in it.
+//! fragment that reads one partition only has all the rows, so whole operators stay in it. Where many rows must meet by a
+//! key, an exchange sends them to fragments on all cores instead of to the coordinator (`exchange.rs`).
 //!
 //! Every step notes what it expects, so that steps above can choose and EXPLAIN can show it.
 
 mod aggregate;
+mod exchange;
 mod join;
 mod lookup;
+mod partitioning;
 mod runtime_filter;
 mod scan;
 mod sort;
+mod window;
 
 pub use scan::{fragment_of_rows, narrowed};
 pub use sort::sum_of_limits;
@@ -34,6 +38,7 @@ use crate::{
         },
     },
 };
+use partitioning::Partitioning;
 use std::sync::Arc;
 
 /// A physical plan and where it runs.
@@ -54,9 +59,11 @@ enum Place {
 /// Which rows a fragment has.
 struct Part {
     targets: Targets,
-    keyspace: KeyspaceId,
-    /// The output columns that form the partition key of each row; `None` if something else decides where a row is.
-    hashed: Option<Vec<usize>>,
+    /// `None` on workers.
+    keyspace: Option<KeyspaceId>,
+    hashed: Partitioning,
+    /// The order that the rows must keep when they are gathered. Only [`placed_in_order`] gives fragments that have one.
+    order: Vec<SortKey>,
 }
 
 impl Placed {
@@ -74,6 +81,11 @@ impl Placed {
 /// The plan with its rows on the coordinator, and what is expected of it.
 pub fn here(plan: Logical, known: &dyn Statistics) -> (Node, Estimate) {
     let expected = estimate::tree(&plan, known);
+    planned(plan, expected, known)
+}
+
+/// The same for a plan of whose operators so many rows are expected.
+pub fn planned(plan: Logical, expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
     let placed = gathered(placed(plan, expected, known), None);
     (placed.node, placed.estimate)
 }
@@ -84,6 +96,7 @@ fn gathered(placed: Placed, merge: Option<Vec<SortKey>>) -> Placed {
         Place::Fragment(part) => {
             let Placed { node, types, estimate, .. } = placed;
             let rows = estimate.rows;
+            let merge = merge.or(Some(part.order).filter(|order| !order.is_empty()));
             let merge = merge.filter(|_| !matches!(part.targets, Targets::InOrder { .. }));
             let merging = if merge.is_some() { rows * cost::MERGE } else { 0.0 };
             let estimate = Estimate::over(vec![estimate], rows, cost::FRAGMENT + rows * cost::SENT + merging);
@@ -99,6 +112,16 @@ fn leaf(node: Node, types: Vec<DataType>, rows: f64) -> Placed {
 
 /// Places a plan of whose operators so many rows are expected.
 fn placed(plan: Logical, expected: Rows, known: &dyn Statistics) -> Placed {
+    let placed = placed_in_order(plan, expected, known);
+    if order_of(&placed).is_empty() { placed } else { gathered(placed, None) }
+}
+
+fn order_of(placed: &Placed) -> &[SortKey] {
+    if let Place::Fragment(part) = &placed.place { &part.order } else { &[] }
+}
+
+/// The same for an operator that keeps the order of its rows, or needs none: fragments that have an order are not gathered yet.
+fn placed_in_order(plan: Logical, expected: Rows, known: &dyn Statistics) -> Placed {
     let placed = descend(|| placed_operator(plan, expected, known));
     fiber::charge(10 * placed.types.len());
     placed
@@ -119,7 +142,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         }
         Logical::Generate { generator, types } => leaf(Node::Generate { generator, types: types.clone() }, types, rows),
         Logical::Filter { input, predicate } => {
-            let below = placed(*input, next(), known);
+            let below = placed_in_order(*input, next(), known);
             let below = if predicate.iter().any(needs_coordinator) { gathered(below, None) } else { below };
             let checks = below.rows() * predicate.len() as f64 * cost::CHECK;
             match conjunction(predicate) {
@@ -134,24 +157,18 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
             Logical::Scan { table, columns, filter, with_key: false } => {
                 scan::projected(table, columns, filter, expressions, known)
             }
-            input => project(placed(input, next(), known), expressions),
+            input => project(placed_in_order(input, next(), known), expressions),
         },
         Logical::Aggregate { input, groups, aggregates } => {
             aggregate::placed(*input, next(), groups, aggregates, rows, known)
         }
         Logical::Sort { input, keys } => sort::sorted(*input, next(), keys, known),
         Logical::Limit { input, limit, offset } => sort::limited(*input, next(), limit, offset, rows, known),
-        Logical::Distinct { input } => aggregate::distinct(placed(*input, next(), known), rows),
+        Logical::Distinct { input } => aggregate::distinct(placed(*input, next(), known), rows, known),
         Logical::Join { left, right, kind, condition } => {
             joined([(*left, next()), (*right, next())], kind, condition, rows, known)
         }
-        Logical::Sequential { input, operation } => {
-            let mut below = gathered(placed(*input, next(), known), None);
-            let added = operation.added_types();
-            let own_cost = rows * added.len() as f64 * cost::PROBED;
-            below.types.extend(added);
-            below.over(rows, own_cost, |input| Node::Sequential { input, operation })
-        }
+        Logical::Sequential { input, operation } => window::placed(*input, next(), operation, rows, known),
         Logical::Nested { outer, inner, nesting } => {
             nested(placed(*outer, next(), known), placed(*inner, next(), known), nesting, rows)
         }
@@ -208,10 +225,16 @@ fn nested(outer: Placed, inner: Placed, nesting: Box<Nesting>, rows: f64) -> Pla
 /// A projection; none where it would change nothing, and one where there would be two.
 fn project(below: Placed, mut expressions: Vec<Expr>) -> Placed {
     let types: Vec<DataType> = expressions.iter().map(data_type).collect();
+    let order = moved_order(order_of(&below), &expressions);
+    let below = if order.is_some() { below } else { gathered(below, None) };
     let rows = below.rows();
     let place = match below.place {
         Place::Here => Place::Here,
-        Place::Fragment(part) => Place::Fragment(Part { hashed: moved(part.hashed, &expressions), ..part }),
+        Place::Fragment(part) => Place::Fragment(Part {
+            hashed: part.hashed.projected(&expressions),
+            order: order.unwrap_or_default(),
+            ..part
+        }),
     };
     let (node, mut inputs) = match below.node {
         Node::Project { input, expressions: inner } if inner.iter().all(|expr| matches!(expr, Expr::Column { .. })) => {
@@ -235,12 +258,15 @@ fn project(below: Placed, mut expressions: Vec<Expr>) -> Placed {
     Placed { node: Node::Project { input: Box::new(node), expressions }, types, place, estimate }
 }
 
-/// Where the columns that decide on the core stand after a projection.
-fn moved(hashed: Option<Vec<usize>>, expressions: &[Expr]) -> Option<Vec<usize>> {
-    let place = |column: &usize| {
-        expressions.iter().position(|expr| matches!(expr, Expr::Column { position, .. } if position == column))
+/// An order by columns after a projection; `None` if that drops one of them.
+fn moved_order(order: &[SortKey], expressions: &[Expr]) -> Option<Vec<SortKey>> {
+    let moved = |key: &SortKey| {
+        let Expr::Column { position: wanted, data_type } = key.expression else { return None };
+        let is_wanted = |expr: &Expr| matches!(expr, Expr::Column { position, .. } if *position == wanted);
+        let expression = Expr::Column { position: expressions.iter().position(is_wanted)?, data_type };
+        Some(SortKey { expression, ..*key })
     };
-    hashed?.iter().map(place).collect()
+    order.iter().map(moved).collect()
 }
 
 /// Whether each fragment has only a part of the rows.

@@ -9,7 +9,7 @@ use crate::sql::{
         JoinKind, Node,
         coordinated::{FILTER_ROWS_MAX, Nesting, RuntimeFilter},
         estimate::Estimate,
-        expressions::conjunction,
+        expressions::{conjunction, conjuncts, substitute},
         logical::Logical,
     },
 };
@@ -72,10 +72,32 @@ pub fn placed(left: Placed, right: Placed, (filter, tested): (RuntimeFilter, Exp
     let is_off = among.children().last().map(|&list| Expr::IsNull { operand: Box::new(list.clone()), negated: false });
     let (predicate, checks) = (Expr::Or(is_off.into_iter().chain([among]).collect()), inner.rows() * cost::CHECK);
     let outer = gathered(outer, None);
-    let inner = gathered(inner.over(rows.max(outer.rows()), checks, |input| Node::Filter { input, predicate }), None);
+    let inner = gathered(filtered(inner, predicate, rows.max(outer.rows()), checks), None);
     let own_cost = (outer.rows() + inner.rows()) * cost::HASHED;
     let estimate = Estimate::over(vec![outer.estimate, inner.estimate], rows, own_cost);
     let nesting = Box::new(Nesting::RuntimeFilter(filter));
     let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
     Placed { node, types, place: Place::Here, estimate }
+}
+
+/// A plan with one more condition. A scan takes it into its own filter, which runs before the other columns are decoded.
+fn filtered(mut below: Placed, mut predicate: Expr, rows: f64, checks: f64) -> Placed {
+    let scan = match &mut below.node {
+        Node::Scan(scan) => Some(scan),
+        Node::Project { input, expressions } if expressions.iter().all(|expr| matches!(expr, Expr::Column { .. })) => {
+            match &mut **input {
+                Node::Scan(scan) => {
+                    substitute(&mut predicate, expressions);
+                    Some(scan)
+                }
+                _ => None,
+            }
+        }
+        _ => None,
+    };
+    let Some(scan) = scan else { return below.over(rows, checks, |input| Node::Filter { input, predicate }) };
+    scan.filter = conjunction(scan.filter.take().into_iter().flat_map(conjuncts).chain([predicate]).collect());
+    (below.estimate.rows, below.estimate.cost) = (rows, below.estimate.cost + checks);
+    below.estimate.inputs.iter_mut().for_each(|scan| scan.rows = rows);
+    below
 }

@@ -1,6 +1,6 @@
 //! Scans: the way to the rows, with no more columns than are needed.
 
-use super::{Part, Place, Placed, project};
+use super::{Part, Place, Placed, partitioning::Partitioning, project};
 use crate::{
     catalog::Table,
     sql::{
@@ -69,7 +69,8 @@ pub fn through(table: Arc<Table>, columns: Vec<usize>, with_key: bool, access: A
     // Equal values of `jsonb` with keys of text may lie in different partitions.
     let is_by_value = table.partition_positions().all(|position| table.columns[position].data_type.has_ordered_keys());
     let hashed = hashed.filter(|key| at_home && is_by_value && !key.is_empty());
-    let part = Part { targets, keyspace: table.keyspace, hashed };
+    let hashed = Partitioning::by_columns(hashed.unwrap_or_default());
+    let part = Part { targets, keyspace: Some(table.keyspace), hashed, order: Vec::new() };
     let scan = Scan {
         index,
         bounds,

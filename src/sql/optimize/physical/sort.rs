@@ -33,7 +33,7 @@ pub fn sorted(input: Logical, expected: Rows, keys: Vec<SortKey>, known: &dyn St
     if let Some(in_order) = by_index(&input, &keys, f64::INFINITY, known) {
         return gathered(in_order, Some(keys));
     }
-    let below = super::placed(input, expected, known);
+    let below = super::placed_in_order(input, expected, known);
     let (rows, own_cost) = (below.rows(), cost::sort(below.rows(), f64::INFINITY));
     let sorted = below.over(rows, own_cost, |input| Node::Sort { input, keys: keys.clone() });
     gathered(sorted, Some(keys))
@@ -92,7 +92,7 @@ fn first(
     if let Some(joined) = lookup::in_order(&input, &expected, &keys, count, known) {
         return (joined, false);
     }
-    let below = super::placed(input, expected, known);
+    let below = super::placed_in_order(input, expected, known);
     let was_here = matches!(below.place, Place::Here);
     let (rows, own_cost) = (below.rows().min(count), cost::sort(below.rows(), count));
     let limit = most.clone();
@@ -113,7 +113,7 @@ fn at_most(below: Placed, most: &Expr, count: f64) -> Placed {
 }
 
 /// Tells a scan that few rows are wanted of it.
-fn hint(node: &mut Node, count: f64) {
+pub fn hint(node: &mut Node, count: f64) {
     match node {
         Node::Scan(scan) => scan.first_rows = (count.max(1.0) as usize).min(BATCH_ROWS),
         Node::Limit { input, .. } | Node::Project { input, .. } | Node::Filter { input, .. } => {
@@ -149,7 +149,7 @@ pub fn streamed_by_index(input: &Logical, keys: &[SortKey], count: f64, known: &
 }
 
 /// A scan (with a projection) whose way has the order already; none if sorting is cheaper.
-fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Statistics) -> Option<Placed> {
+pub fn by_index(input: &Logical, keys: &[SortKey], limit: f64, known: &dyn Statistics) -> Option<Placed> {
     let (scan, expressions) = match input {
         Logical::Project { expressions, .. } if expressions.iter().any(needs_coordinator) => {
             return None;

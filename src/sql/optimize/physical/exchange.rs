@@ -1,0 +1,301 @@
+//! Where an exchange pays, and which kind.
+//!
+//! Unlike the costs of plans, which add up the work of all cores, these compare elapsed time: work on the coordinator counts in
+//! full, and work in fragments is divided by the number of cores. Starting a stage has a price, so small inputs stay as they are.
+
+use super::{
+    Part, Place, Placed, gathered, is_partial,
+    partitioning::{Partitioning, hash_alike},
+};
+use crate::{
+    base::fiber,
+    sql::{
+        expr::Expr,
+        optimize::cost,
+        plan::{
+            JoinKind, Node, Targets,
+            estimate::Estimate,
+            exchange::{Exchange, KeyFilter},
+            statistics::{ExchangeMode, Statistics},
+            table_of,
+        },
+    },
+};
+use std::sync::Arc;
+
+/// Rows of an operator below which no exchange is considered.
+const ROWS_MIN: f64 = 20_000.0;
+/// Rows of a side that every core may build a hash table of.
+const BROADCAST_ROWS_MAX: f64 = 2_000_000.0;
+/// Exchanges below one operator. Each keeps streams open between all pairs of cores.
+const EXCHANGES_MAX: usize = 24;
+/// The size of a Bloom filter in 64-bit words. The lower bound helps where the estimate is too low.
+const FILTER_WORDS: std::ops::RangeInclusive<usize> = (1 << 13)..=(1 << 18);
+const FILTER_KEYS_PER_WORD: f64 = 4.0;
+
+/// Hashing a row's key and finding nothing, in a hash table or in a Bloom filter.
+const MISSED: f64 = 0.25;
+/// What the operators above a join or an aggregate are assumed to spend on each of its rows.
+const ABOVE: f64 = 0.4;
+
+/// The prices of moving rows on this node or cluster.
+#[derive(Clone, Copy)]
+pub struct Prices {
+    mode: ExchangeMode,
+    workers: f64,
+    /// A row that goes to another core in the batch that it is in.
+    sent: f64,
+    /// A row that is hashed and copied first.
+    repartitioned: f64,
+    /// Starting a stage.
+    stage: f64,
+}
+
+impl Prices {
+    /// `None` if an operator over these plans, which handles so many rows, gets no exchange.
+    pub fn of(inputs: &[&Placed], rows: f64, known: &dyn Statistics) -> Option<Prices> {
+        if !inputs.iter().any(|input| is_spread(input)) {
+            return None;
+        }
+        let parallelism = known.parallelism();
+        let (mode, workers) = (parallelism.mode, parallelism.workers as f64);
+        let is_wanted = match mode {
+            ExchangeMode::Off => false,
+            ExchangeMode::Auto => workers > 1.0 && rows >= ROWS_MIN,
+            ExchangeMode::Repartition | ExchangeMode::Broadcast => true,
+        };
+        if !is_wanted || inputs.iter().map(|input| exchanges_in(&input.node)).sum::<usize>() + 2 > EXCHANGES_MAX {
+            return None;
+        }
+        Some(match parallelism.has_network {
+            false => Prices { mode, workers, sent: 0.05, repartitioned: 0.3, stage: 1000.0 * workers },
+            true => Prices { mode, workers, sent: 0.6, repartitioned: 0.9, stage: 5000.0 + 1000.0 * workers },
+        })
+    }
+
+    /// Whether the setting asks for exchanges whatever they cost.
+    pub fn is_forced(&self) -> bool {
+        self.mode != ExchangeMode::Auto
+    }
+
+    /// How many cores share the work.
+    pub fn workers(&self) -> f64 {
+        self.workers
+    }
+
+    /// Whether repartitioning rows beats gathering them, for an operator that then has so much `work`.
+    pub fn pays(&self, rows: f64, work: f64, rows_out: f64) -> bool {
+        let work = work + rows_out * ABOVE;
+        self.is_forced() || self.stage + (rows * self.repartitioned + work) / self.workers < rows * self.sent + work
+    }
+}
+
+fn exchanges_in(node: &Node) -> usize {
+    let (mut pending, mut count) = (vec![node], 0);
+    while let Some(node) = pending.pop() {
+        fiber::charge(20);
+        count += usize::from(matches!(node, Node::Exchange(_)));
+        pending.extend(node.inputs());
+    }
+    count
+}
+
+/// Only the coordinator chooses among the replicas of a multi-leader table.
+fn is_multi(placed: &Placed) -> bool {
+    matches!(&placed.place, Place::Fragment(part) if part.keyspace.is_some())
+        && table_of(&placed.node).is_some_and(|table| table.is_multi())
+}
+
+/// Whether a plan runs in several fragments that can take part in exchanges.
+fn is_spread(placed: &Placed) -> bool {
+    is_partial(&placed.place) && !is_multi(placed)
+}
+
+fn exchanged(placed: Placed, keys: Vec<Expr>, filter: Option<KeyFilter>, place: Place, rows: f64) -> Placed {
+    let Placed { node, types, place: from, estimate } = if is_multi(&placed) { gathered(placed, None) } else { placed };
+    let targets = if let Place::Fragment(part) = from { Some(part.targets) } else { None };
+    let exchange = Exchange { input: Arc::new(node), targets, keys, filter, types: types.clone() };
+    let estimate = Estimate::over(vec![estimate], rows, cost::FRAGMENT + rows * cost::SENT);
+    Placed { node: Node::Exchange(Box::new(exchange)), types, place, estimate }
+}
+
+fn on_workers(keys: &[Expr]) -> Place {
+    let hashed = Partitioning::by_keys(keys);
+    Place::Fragment(Part { targets: Targets::Workers, keyspace: None, hashed, order: Vec::new() })
+}
+
+/// The rows of a plan on all workers, by the hash of at least one key.
+pub fn repartitioned(placed: Placed, keys: Vec<Expr>) -> Placed {
+    let (place, rows) = (on_workers(&keys), placed.rows());
+    exchanged(placed, keys, None, place, rows)
+}
+
+/// How a join runs without an exchange.
+#[derive(Clone, Copy)]
+pub enum Alternative {
+    Gathered,
+    /// The same, with the large side's rows filtered by a list of keys first.
+    Filtered,
+    /// Each fragment of the left side reads the right side for itself.
+    Brought,
+}
+
+/// A join whose right side is built. Its sides are not co-located.
+pub struct Join<'a> {
+    pub sides: [&'a Placed; 2],
+    pub kind: JoinKind,
+    pub keys: &'a [(Expr, Expr)],
+    pub rows: f64,
+}
+
+/// How the sides of a join meet.
+pub enum Strategy {
+    /// The right side goes to every fragment of the left one.
+    Broadcast,
+    Repartition {
+        /// The numbers of the join's keys that are hashed.
+        keys: Vec<usize>,
+        /// The side that is partitioned by them already.
+        staying: Option<usize>,
+        /// The side that a Bloom filter is applied to, and its rows that are expected to pass.
+        filtered: Option<(usize, f64)>,
+    },
+}
+
+impl Join<'_> {
+    /// The fastest way with exchanges, if it beats the alternative.
+    pub fn choose(&self, alternative: Alternative, known: &dyn Statistics) -> Option<Strategy> {
+        let [left, right] = self.sides.map(Placed::rows);
+        let pairs = if self.keys.is_empty() { left * right * cost::PAIR } else { 0.0 };
+        let prices = Prices::of(&self.sides, left + right + pairs, known)?;
+        let mut strategies = self.repartitions(&prices);
+        let splits = matches!(self.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
+        if splits && is_spread(self.sides[0]) && right <= BROADCAST_ROWS_MAX {
+            if prices.mode == ExchangeMode::Broadcast || prices.is_forced() && strategies.is_empty() {
+                return Some(Strategy::Broadcast);
+            }
+            strategies.extend((!prices.is_forced()).then_some(Strategy::Broadcast));
+        }
+        if prices.is_forced() {
+            return strategies.pop();
+        }
+        let timed = strategies.into_iter().map(|strategy| (self.time_of(&strategy, &prices), strategy));
+        let (time, best) = timed.min_by(|one, other| one.0.total_cmp(&other.0))?;
+        (time < self.time_without(alternative, &prices)).then_some(best)
+    }
+
+    /// The ways to repartition, the plainest first.
+    fn repartitions(&self, prices: &Prices) -> Vec<Strategy> {
+        let is_alike = |key: &usize| hash_alike(self.keys[*key].0.data_type(), self.keys[*key].1.data_type());
+        let all: Vec<usize> = (0..self.keys.len()).filter(is_alike).collect();
+        // The coordinator sends its rows before the consumers start, so they must be the fewer.
+        let can_send =
+            |side: usize| is_spread(self.sides[side]) || self.sides[side].rows() <= self.sides[1 - side].rows();
+        if all.is_empty() || !prices.is_forced() && !(can_send(0) && can_send(1)) {
+            return Vec::new();
+        }
+        let mut strategies = vec![Strategy::Repartition { keys: all.clone(), staying: None, filtered: None }];
+        if let Some(filtered) = self.filtered() {
+            strategies.push(Strategy::Repartition { keys: all.clone(), staying: None, filtered: Some(filtered) });
+        }
+        for side in 0..2 {
+            let Place::Fragment(Part { keyspace: None, hashed, .. }) = &self.sides[side].place else { continue };
+            if let Some(found) = hashed.find_in(all.iter().map(|&key| key_of(&self.keys[key], side))) {
+                let keys = found.into_iter().map(|place| all[place]).collect();
+                strategies.push(Strategy::Repartition { keys, staying: Some(side), filtered: None });
+            }
+        }
+        strategies
+    }
+
+    /// The larger side, if its rows matter only with a match, and how many are expected to have one.
+    fn filtered(&self) -> Option<(usize, f64)> {
+        let [left, right] = self.sides.map(Placed::rows);
+        let (side, passing) = match self.kind {
+            JoinKind::Inner | JoinKind::Right | JoinKind::Semi if left >= right => (0, self.rows.min(left)),
+            // The join's rows do not tell how many right rows match. A few for each left row is usual.
+            JoinKind::Semi | JoinKind::Anti if left < right => (1, right.min(4.0 * left)),
+            _ => return None,
+        };
+        let fits = left.min(right) <= 2.0 * FILTER_KEYS_PER_WORD * *FILTER_WORDS.end() as f64;
+        fits.then_some((side, passing))
+    }
+
+    /// Probing with so many left rows, and what follows from the matches.
+    fn probing(&self, left: f64) -> f64 {
+        let finding = match self.keys.is_empty() {
+            true => left * self.sides[1].rows() * cost::PAIR,
+            false => left * MISSED + self.rows.min(left) * (cost::PROBED - MISSED),
+        };
+        finding + self.rows * ABOVE
+    }
+
+    fn time_of(&self, strategy: &Strategy, prices: &Prices) -> f64 {
+        let mut rows = self.sides.map(Placed::rows);
+        // A join that expands has more rows to send if it runs far from where they end.
+        let expansion = (self.rows - rows[0] - rows[1]).max(0.0) * prices.sent / 2.0;
+        let Strategy::Repartition { staying, filtered, .. } = strategy else {
+            let building = rows[1] * (prices.sent + cost::HASHED);
+            return prices.stage + building + self.probing(rows[0]) / prices.workers + expansion;
+        };
+        let (mut stages, mut work) = (0.0, 0.0);
+        if let Some((side, passing)) = *filtered {
+            (stages, work, rows[side]) = (1.0, rows[side] * MISSED, passing);
+        }
+        for side in (0..2).filter(|side| Some(*side) != *staying) {
+            stages += 1.0;
+            work += rows[side] * prices.repartitioned;
+        }
+        stages * prices.stage + (work + rows[1] * cost::HASHED + self.probing(rows[0])) / prices.workers + expansion
+    }
+
+    fn time_without(&self, alternative: Alternative, prices: &Prices) -> f64 {
+        let [left, right] = self.sides.map(Placed::rows);
+        match alternative {
+            Alternative::Gathered => {
+                let sent = self.sides.iter().filter(|side| !matches!(side.place, Place::Here)).map(|side| side.rows());
+                sent.sum::<f64>() * prices.sent + right * cost::HASHED + self.probing(left)
+            }
+            Alternative::Filtered => {
+                let joined = self.rows.max(left.min(right)) * (prices.sent + cost::HASHED + ABOVE);
+                left.max(right) * MISSED / prices.workers + joined
+            }
+            Alternative::Brought => {
+                let again = self.sides[1].estimate.cost * (1.0 - 1.0 / prices.workers);
+                again + right * (prices.sent + cost::HASHED) + self.probing(left) / prices.workers
+            }
+        }
+    }
+}
+
+fn key_of((left, right): &(Expr, Expr), side: usize) -> &Expr {
+    if side == 0 { left } else { right }
+}
+
+impl Strategy {
+    /// Both sides where they are joined, which is the place of the left one then.
+    pub fn apply(self, left: Placed, right: Placed, join_keys: &[(Expr, Expr)]) -> (Placed, Placed) {
+        let Strategy::Repartition { keys, staying, filtered } = self else {
+            let rows = right.rows();
+            return (left, exchanged(right, Vec::new(), None, Place::Here, rows));
+        };
+        let moved = |placed: Placed, side: usize| {
+            if staying == Some(side) {
+                return placed;
+            }
+            let keys: Vec<Expr> = keys.iter().map(|&key| key_of(&join_keys[key], side).clone()).collect();
+            let (filter, rows) = match filtered {
+                None => (None, placed.rows()),
+                Some((applied, passing)) if applied == side => (Some(KeyFilter::Apply { is_left: side == 0 }), passing),
+                Some(_) => {
+                    let words = (placed.rows() / FILTER_KEYS_PER_WORD) as usize;
+                    let words = words.clamp(*FILTER_WORDS.start(), *FILTER_WORDS.end()).next_power_of_two();
+                    (Some(KeyFilter::Build { words }), placed.rows())
+                }
+            };
+            let place = on_workers(&keys);
+            exchanged(placed, keys, filter, place, rows)
+        };
+        (moved(left, 0), moved(right, 1))
+    }
+}
