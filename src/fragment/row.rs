@@ -28,9 +28,7 @@ impl TabletContext {
             return Err(Error::internal("a row is to be changed that is not read by its key"));
         };
         let began = watched.then(|| self.fragments.env().now());
-        self.read_barrier().await?;
-        self.note_barrier(writer.transaction);
-        self.read_barrier_for(writer.transaction).await?;
+        self.confirm_change(&writer, view.snapshot).await?;
         let mut modifier = Modifier::new(self.clone(), modify, writer, scan, context.clone(), view)?;
         let view = ReadView { snapshot: modifier.lock(&key).await?, ..view };
         let wanted = source::wanted(scan)?;

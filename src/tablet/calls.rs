@@ -64,6 +64,20 @@ macro_rules! tablet_calls {
         /// Ends a transaction, prepared or not, and replies once the decision is durable. Without `flush` that is with the next
         /// write or tick. Aborting an unknown transaction or repeating a decision is no error.
         10 Decide { transaction: TransactionId, decision: Decision, flush: bool } -> (), repeatable;
+        /// [`Prepare`] for those of `tablets` that the same core leads. Replies with those that have prepared; the others are
+        /// to be asked one by one. If all participants have, the core commits the transaction too, and replies true.
+        60 PrepareMany { transaction: TransactionId, tablets: Vec<TabletId>, participants: Vec<TabletId> }
+            -> (Vec<(TabletId, Timestamp)>, bool), once;
+        /// A [`Decide`] to commit, for those of `tablets` that the same core leads. Replies with those that have it durably.
+        61 CommitMany { transaction: TransactionId, tablets: Vec<TabletId>, at: Timestamp } -> Vec<TabletId>, repeatable;
+        /// [`BufferWrites`] and [`Prepare`] in one, as the only call of a transaction. It fails instead of waiting.
+        62 PrepareWrites {
+            transaction: TransactionId,
+            snapshot: Timestamp,
+            writes: Vec<Write>,
+            tables: Vec<TableUse>,
+            participants: Vec<TabletId>,
+        } -> Timestamp, once;
         /// Drops decisions that are durable on all participants.
         11 Forget { transactions: Vec<TransactionId> } -> (), idempotent;
         /// The state of a transaction here. One that has not prepared yet never will after this call.
@@ -133,6 +147,9 @@ pub type KeyValue = (Vec<u8>, Vec<u8>);
 /// A key and its value, and when that was committed.
 pub type Version = (KeyValue, Timestamp);
 
+/// Tablets that have prepared, each with the commit timestamp that it proposes.
+pub type Proposals = Vec<(TabletId, Timestamp)>;
+
 /// The reply to [`Get`]. `None` means that the key has no value.
 #[derive(Debug)]
 pub enum Lookup {
@@ -158,16 +175,11 @@ pub enum CommitResult {
 }
 
 impl TabletRequest {
-    /// Whether the call leaves no log record, so that only a read barrier proves the leadership.
+    /// Whether the call leaves no log record, so that only a read barrier proves the leadership. Reads of rows overlap theirs.
     pub(super) fn needs_barrier(&self) -> bool {
         matches!(
             self,
-            Self::Get(_)
-                | Self::GetMany(_)
-                | Self::ScanRange(_)
-                | Self::GetVersion(_)
-                | Self::ScanVersions(_)
-                | Self::GetOutcome(_)
+            Self::GetOutcome(_)
                 | Self::GetOwnership(_)
                 | Self::ReadPage(_)
                 | Self::Sweep(_)
@@ -211,6 +223,9 @@ impl TabletRequest {
             Self::ReserveCommit(call) => call.least,
             Self::BufferWrites(BufferWrites { transaction, .. })
             | Self::LockKeys(LockKeys { transaction, .. })
+            | Self::PrepareWrites(PrepareWrites { transaction, .. })
+            | Self::CommitMany(CommitMany { transaction, .. })
+            | Self::GetOutcome(GetOutcome { transaction })
             | Self::Load(Load { transaction, .. }) => Timestamp(transaction.0),
             _ => self.needs_barrier_for().map_or(Timestamp::MIN, |transaction| Timestamp(transaction.0)),
         }

@@ -4,6 +4,7 @@ use super::{
     Family, Tablet,
     calls::{self, CommitResult, Lookup, TabletReply, TabletRequest, Version},
     report::find_median,
+    together,
 };
 use crate::{
     base::{pack::Pack, time::Timestamp, write::Write},
@@ -12,7 +13,7 @@ use crate::{
     txn::{Decision, Failure, KeyState, LoadStep, Look, ReadView, TableUse, Waiting, Whole, Writer},
 };
 use futures_lite::future;
-use std::{ops::Bound, time::Duration};
+use std::{ops::Bound, pin::pin, time::Duration};
 
 /// How often a flush in flight is checked for failure.
 const FAILURE_CHECK: Duration = Duration::from_millis(100);
@@ -23,7 +24,8 @@ const SCAN_REPLY_BYTES: usize = 1 << 20;
 pub enum Started {
     Done(Result<TabletReply>),
     Waiting(TabletRequest),
-    Writing(Writer, Vec<Write>, Vec<TableUse>),
+    /// With the statement's snapshot.
+    Writing((Writer, Timestamp), Vec<Write>, Vec<TableUse>),
     Loading(Writer, Pack, Vec<TableUse>, LoadStep),
     /// With whether the lock is shared.
     LockingTable(Waiting, bool),
@@ -52,18 +54,21 @@ impl Tablet {
         let transactions = &self.transactions;
         let done = |reply| Started::Done(Ok(reply));
         Ok(match request {
-            TabletRequest::Get(ref call)
-                if !self.is_replicated() && matches!(transactions.try_check_read(&call.view, &call.key), Ok(true)) =>
-            {
+            TabletRequest::Get(ref call) if self.may_read_at_once(&call.view, &call.key) => {
                 match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec)? {
                     Look::Value(value) => done(TabletReply::Get(Lookup::Committed(value))),
                     Look::Own(value) => done(TabletReply::Get(Lookup::Own(value))),
                     Look::Wait(_) | Look::Read => Started::Waiting(request),
                 }
             }
-            TabletRequest::GetVersion(ref call)
-                if !self.is_replicated() && matches!(transactions.try_check_read(&call.view, &call.key), Ok(true)) =>
-            {
+            // No other leader can change what the transaction itself has written, so that needs no barrier.
+            TabletRequest::Get(ref call) if self.is_replicated() && call.view.transaction.is_some() => {
+                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec) {
+                    Ok(Look::Own(value)) => done(TabletReply::Get(Lookup::Own(value))),
+                    _ => Started::Waiting(request),
+                }
+            }
+            TabletRequest::GetVersion(ref call) if self.may_read_at_once(&call.view, &call.key) => {
                 match transactions.look_version(&call.view, &call.key)? {
                     Some(version) => done(TabletReply::GetVersion(version.map(copy))),
                     None => Started::Waiting(request),
@@ -71,7 +76,7 @@ impl Tablet {
             }
             TabletRequest::BufferWrites(call) => {
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
-                Started::Writing(writer, call.writes, call.tables)
+                Started::Writing((writer, call.snapshot), call.writes, call.tables)
             }
             TabletRequest::Load(call) => {
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
@@ -126,10 +131,15 @@ impl Tablet {
             Started::Waiting(request) if request.must_survive_failover() && self.appointee().is_some() => {
                 Box::pin(self.execute_in_sync(request)).await
             }
+            Started::Waiting(TabletRequest::PrepareMany(call)) => {
+                return Box::pin(together::prepare(self, call)).await.map(TabletReply::PrepareMany);
+            }
+            Started::Waiting(TabletRequest::CommitMany(call)) => {
+                Ok(TabletReply::CommitMany(Box::pin(together::decide(self, call)).await))
+            }
             Started::Waiting(request) => self.execute(request).await,
             Started::Writing(writer, writes, tables) => {
-                self.read_barrier_for(writer.transaction).await?;
-                self.transactions.write(&writer, writes, &tables).await.map(TabletReply::BufferWrites)
+                self.buffer_writes(writer, writes, &tables).await.map(TabletReply::BufferWrites)
             }
             Started::Loading(writer, pack, tables, step) => {
                 self.read_barrier_for(writer.transaction).await?;
@@ -172,7 +182,7 @@ impl Tablet {
     }
 
     /// Rare calls with large futures are boxed, or every call would pay for their size.
-    async fn execute(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
+    pub(super) async fn execute(&self, request: TabletRequest) -> Result<TabletReply, Failure> {
         let transactions = &self.transactions;
         if request.needs_barrier() {
             self.read_barrier().await?;
@@ -182,19 +192,24 @@ impl Tablet {
         match request {
             TabletRequest::ReadBarrier(_) => transactions.check_accepts().map(TabletReply::ReadBarrier),
             TabletRequest::Rollback(_) => Ok(TabletReply::Rollback(())),
-            TabletRequest::Get(call) => {
-                let value = self.read(&call.view, vec![call.key]).await?.pop().flatten();
-                Ok(TabletReply::Get(Lookup::Committed(value)))
+            TabletRequest::Get(calls::Get { view, key }) => {
+                let read = pin!(self.read(&view, vec![key]));
+                let values = if self.is_confirmed_read(&view) { read.await } else { self.during_barrier(read).await };
+                Ok(TabletReply::Get(Lookup::Committed(values?.pop().flatten())))
             }
-            TabletRequest::GetMany(call) => self.read(&call.view, call.keys).await.map(TabletReply::GetMany),
-            TabletRequest::GetVersion(call) => self.read_version(call).await.map(TabletReply::GetVersion),
+            TabletRequest::GetMany(calls::GetMany { view, keys }) => {
+                self.during_barrier(pin!(self.read(&view, keys))).await.map(TabletReply::GetMany)
+            }
+            TabletRequest::GetVersion(call) => {
+                self.during_barrier(pin!(self.read_version(call))).await.map(TabletReply::GetVersion)
+            }
             TabletRequest::ScanRange(call) => {
-                let versions = Box::pin(self.scan(call)).await?;
+                let versions = self.during_barrier(Box::pin(self.scan(call)).as_mut()).await?;
                 Ok(TabletReply::ScanRange(versions.into_iter().map(|(row, _)| row).collect()))
             }
             TabletRequest::ScanVersions(calls::ScanVersions { view, start, end, limit, owned }) => {
                 let call = calls::ScanRange { view, start, end: Some(end), limit, owned: Some(owned) };
-                let versions = Box::pin(self.scan(call)).await?;
+                let versions = self.during_barrier(Box::pin(self.scan(call)).as_mut()).await?;
                 transactions.check_schema(&view, &[]).await.map(|()| TabletReply::ScanVersions(versions))
             }
             TabletRequest::LatestTimestamp(call) => {
@@ -206,6 +221,16 @@ impl Tablet {
             }
             TabletRequest::Prepare(call) => {
                 transactions.prepare(call.transaction, call.participants).await.map(TabletReply::Prepare)
+            }
+            TabletRequest::PrepareWrites(calls::PrepareWrites {
+                transaction,
+                snapshot,
+                writes,
+                tables,
+                participants,
+            }) => {
+                let preparing = transactions.prepare_writes(transaction, snapshot, (writes, &tables), participants);
+                Box::pin(preparing).await.map(TabletReply::PrepareWrites)
             }
             TabletRequest::Decide(call) => {
                 transactions.decide(call.transaction, call.decision, call.flush).await.map(TabletReply::Decide)

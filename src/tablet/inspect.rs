@@ -88,6 +88,7 @@ fn transaction_record(catalog: &Catalog, bytes: &[u8], entry: LogEntry) -> Resul
         Record::Decided { decision: Decision::Commit(at), .. } => ("committed", Some(at), None, None),
         Record::Decided { decision: Decision::Abort, .. } => ("aborted", None, None, None),
         Record::Forgotten { .. } => ("forgotten", None, None, None),
+        Record::Ingested { at, .. } => ("ingested", Some(at), None, None),
         Record::Loaded { .. } => ("loaded", None, None, None),
     };
     let written = writes.iter().flat_map(|writes| writes.iter()).map(|(key, _)| key);

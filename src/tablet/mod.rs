@@ -17,6 +17,7 @@ pub mod backup;
 pub(crate) mod call;
 pub mod calls;
 mod clock;
+pub(crate) mod confirm;
 mod execute;
 mod gc;
 mod handle;
@@ -30,6 +31,7 @@ mod replication;
 mod report;
 mod scrub;
 mod set;
+pub(crate) mod together;
 mod upkeep;
 
 pub use call::{Call, Family};

@@ -177,7 +177,7 @@ impl Transactions {
 
     /// The gate of a pending transaction on one of the keys. Blind writes wait only for those that are not sure of their
     /// place in time yet.
-    fn busy<'k>(
+    pub(super) fn busy<'k>(
         &self,
         mut keys: impl Iterator<Item = &'k [u8]>,
         except: Option<TransactionId>,
@@ -310,6 +310,9 @@ impl Transactions {
             self.apply_until(ticket.end);
         } else {
             self.0.journal.durable(ticket.end).await?;
+            if ticket.end != LogPosition::default() {
+                self.note_confirmed_at(ticket.at);
+            }
             self.apply_durable();
             if let Some(followers) = self.0.journal.acknowledgement(ticket.end) {
                 followers.await?;

@@ -25,7 +25,7 @@ use crate::{
     error::{Error, Result},
     storage::{
         log::LogPosition,
-        lsm::{self, DeletedRange, Lsm, Resolution},
+        lsm::{self, DeletedRange, Lsm, Resolution, Sstable},
     },
 };
 use std::{
@@ -188,6 +188,13 @@ impl Follower {
                 if !in_tables {
                     self.resolve(&[at], Resolution::Open);
                     self.lsm.apply(writes.iter(), at, end);
+                }
+            }
+            Record::Ingested { transaction, at, sstable } => {
+                self.retained.open.borrow_mut().insert(at, transaction);
+                if !in_tables {
+                    self.resolve(&[at], Resolution::Open);
+                    self.lsm.ingest(Sstable::parse(sstable)?, at, end);
                 }
             }
             Record::Prepare { transaction, proposed, participants, versions, locked, writes } => {

@@ -1,7 +1,7 @@
 //! Carries open transactions over a planned change of leaders.
 //!
 //! The leader pauses: it refuses new statements and commits, which their senders repeat until the successor serves. When it steps
-//! down it keeps its open transactions, unchanged from then on, as a [`LeaderState`]: buffered writes, locks, and what it has
+//! down it keeps its open transactions, unchanged from then on, as a [`LeaderState`]: buffered writes, locks, the rows that a load has not installed yet, and what it has
 //! aborted. The successor fetches that before it serves (`control/handover.rs`) and goes on as if it were the same leader.
 //!
 //! Nothing of this is logged. If either side fails, the successor starts like any other leader: it refuses the transactions that
@@ -15,8 +15,9 @@
 //!   coordinator rolls the statement back.
 
 use super::{
-    Failure, TableUse, Transactions,
+    Broken, Failure, TableUse, Transactions,
     gate::Gate,
+    load::Load,
     locks::Acquired,
     state::{Ender, Open, State},
 };
@@ -150,12 +151,16 @@ impl Transactions {
         let mut left_out = handover.table_lockers.borrow().clone();
         let (mut open, mut bytes) = (Vec::new(), 0);
         for (transaction, former) in state.former.iter().filter(|(_, former)| former.has_session) {
-            if left_out.contains(transaction) || bytes + former.buffer.bytes() > HANDOVER_BYTES_MAX {
+            let own_bytes = former.buffer.bytes() + former.load.bytes();
+            if left_out.contains(transaction) || bytes + own_bytes > HANDOVER_BYTES_MAX {
                 left_out.push(*transaction);
             } else {
-                bytes += former.buffer.bytes();
+                bytes += own_bytes;
                 open.push(export(*transaction, former));
             }
+        }
+        if self.is_broken(Broken::ForgottenLoads) {
+            open.iter_mut().for_each(|open| open.load = None);
         }
         if self.0.options.forget_open_transactions {
             open.clear();
@@ -196,7 +201,7 @@ impl Transactions {
             let kept = std::mem::replace(&mut open.claims, needed.keys().copied().collect());
             spare.extend(kept.into_iter().filter(|key| !needed.contains_key(key)).map(|key| (key, transaction)));
             self.0.retained.open.borrow_mut().extend(open.own.iter().map(|version| (*version, transaction)));
-            state.buffered_bytes += open.buffer.bytes();
+            state.buffered_bytes += open.buffer.bytes() + open.load.bytes();
             state.open.insert(transaction, open);
         }
         for (key, transaction) in spare {
@@ -219,7 +224,9 @@ fn export(transaction: TransactionId, open: &Open) -> OpenTransaction {
         statement,
         mode: Some(mode as u32),
     });
-    let spilled = open.spilled.iter().map(|&(statement, version)| SpilledVersion { statement, version: version.0 });
+    // The successor may lack SSTables of the bulk that is being installed. Its statement fails.
+    let spilled = open.spilled.iter().filter(|(_, version)| Some(*version) != open.installing_version());
+    let spilled = spilled.map(|&(statement, version)| SpilledVersion { statement, version: version.0 });
     let tables = open.tables.iter().zip(&open.table_statements).map(|(used, &(first, last))| WrittenTable {
         table: used.table.0,
         version: used.version,
@@ -240,6 +247,7 @@ fn export(transaction: TransactionId, open: &Open) -> OpenTransaction {
         tables: tables.collect(),
         doomed_key: open.doomed.as_ref().map(|(key, _)| Bytes::copy_from_slice(key)),
         is_doomed_key_live: open.doomed.as_ref().is_some_and(|(_, is_live)| *is_live),
+        load: open.load.export(),
     }
 }
 
@@ -269,6 +277,12 @@ fn import(exported: OpenTransaction, mut open: Open) -> Open {
         open.table_statements.push((first_statement, last_statement));
     }
     open.doomed = exported.doomed_key.map(|key| (key.to_vec(), exported.is_doomed_key_live));
+    match exported.load.as_ref().map(Load::import) {
+        Some(Some(load)) => open.load = load,
+        // It must not commit without these rows.
+        Some(None) => _ = open.doomed.get_or_insert_default(),
+        None => {}
+    }
     open
 }
 

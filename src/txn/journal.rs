@@ -114,6 +114,11 @@ impl Journal {
         if let Journal::Replicated(replicated) = self { replicated.group.check_followers() } else { Ok(()) }
     }
 
+    /// See [`Group::takes_sstables`].
+    pub fn takes_sstables(&self) -> bool {
+        matches!(self, Journal::Replicated(replicated) if replicated.group.takes_sstables())
+    }
+
     /// See [`Group::acknowledgement`].
     #[inline]
     pub fn acknowledgement(&self, position: LogPosition) -> Option<Acknowledgement> {
@@ -135,6 +140,10 @@ pub trait Group {
     /// Fails if it is known that too few followers would confirm a commit.
     fn check_followers(&self) -> Result<()> {
         Ok(())
+    }
+    /// Whether all replicas can read records with SSTables.
+    fn takes_sstables(&self) -> bool {
+        false
     }
     /// What a commit that is already visible still has to wait for before it is acknowledged.
     fn acknowledgement(&self, _index: u64) -> Option<Acknowledgement> {

@@ -14,7 +14,7 @@
 //! Invariants: bulks of a transaction are installed one at a time and in the order of their versions; nothing waits between
 //! the last check of a bulk and its installation; older versions of its keys are behind the tree's mark by then; a transaction
 //! prepares or commits only when its bulks are saved, and a record before says how far the tree's manifests had come then: the
-//! log alone could not tell that a manifest has lost them.
+//! log alone could not tell that a manifest has lost them. A replicated tablet logs the SSTables instead (`ingest.rs`).
 
 use super::{
     Failure, TableUse, Transactions,
@@ -27,10 +27,12 @@ use super::{
 };
 use crate::{
     base::{ids::TransactionId, lock_mode::LockMode, pack::Pack, time::Timestamp},
+    cluster::proto::PendingLoad,
     error::Error,
-    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution},
+    storage::lsm::{Bulk, BulkRow, Look, Newest, Resolution, Sstable},
 };
-use std::{ops::RangeInclusive, rc::Rc};
+use bytes::Bytes;
+use std::{cell::Cell, ops::RangeInclusive, rc::Rc};
 
 /// Keys handled between two chances for others.
 const STEP_KEYS: usize = 64;
@@ -58,16 +60,50 @@ pub struct Load {
     look: Option<Look>,
     /// Bytes of packs and bulk.
     bytes: usize,
+    charge: Option<Charge>,
+}
+
+/// A load's part of the memory that the loads on all tablets of the core take, until it is dropped.
+struct Charge {
+    total: Rc<Cell<usize>>,
+    bytes: usize,
+}
+
+impl Charge {
+    fn new(total: &Rc<Cell<usize>>, bytes: usize) -> Charge {
+        total.update(|total| total + bytes);
+        Charge { total: total.clone(), bytes }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.total.update(|total| total - self.bytes);
+    }
 }
 
 impl Load {
+    /// Its writes, for the next leader.
+    pub(super) fn export(&self) -> Option<PendingLoad> {
+        let packs = self.bulk.iter().map(Bulk::to_pack).chain(self.packs.iter().cloned());
+        let packs: Vec<Bytes> = packs.map(|pack| pack.into_bytes().into()).collect();
+        (!packs.is_empty()).then_some(PendingLoad { statement: self.statement, packs })
+    }
+
+    /// The way back. `None` if a pack cannot be decoded.
+    pub(super) fn import(exported: &PendingLoad) -> Option<Load> {
+        let packs = exported.packs.iter().map(|bytes| Pack::from_bytes(bytes.to_vec())).collect::<Option<Vec<_>>>()?;
+        let bytes = packs.iter().map(Pack::bytes).sum();
+        Some(Load { statement: exported.statement, packs, bytes, ..Load::default() })
+    }
+
     /// Memory in use.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 }
 
-/// Names the bulk that is being checked.
+/// Names the bulk that is being checked, or whose SSTables are being logged.
 pub struct Installing {
     at: Timestamp,
     statement: u32,
@@ -80,6 +116,7 @@ struct Turn {
     at: Timestamp,
     bytes: usize,
     done: Gate,
+    _charge: Option<Charge>,
 }
 
 impl Drop for Turn {
@@ -131,6 +168,11 @@ enum Begun {
 }
 
 impl Open {
+    /// The version of the bulk whose installation has not ended.
+    pub(super) fn installing_version(&self) -> Option<Timestamp> {
+        self.installing.as_ref().map(|installing| installing.at)
+    }
+
     /// Forgets what these statements have loaded and not installed; gives the bytes freed.
     pub fn drop_load(&mut self, statements: &RangeInclusive<u32>) -> usize {
         if self.installing.as_ref().is_some_and(|installing| statements.contains(&installing.statement)) {
@@ -151,30 +193,40 @@ impl Transactions {
             self.check_size(entry.key, entry.value).map_err(|failure| failure.of_row(entry.row))?;
         }
         self.check_resident(pack.iter().map(|entry| (entry.key, entry.value)))?;
-        if self.0.journal.is_replicated() {
-            // What goes past the journal goes past the replicas.
-            self.admit(writer, tables).await?;
-            return self.write_pack(writer, &pack).await;
-        }
-        let transaction = writer.transaction;
+        let (transaction, journal) = (writer.transaction, &self.0.journal);
+        let _counted = self.0.handover.packs.clone();
         self.check_space()?;
         self.admit(writer, tables).await?;
-        let snapshot = self.seen_by(transaction)?.0;
+        let (snapshot, has_begun) = {
+            let mut state = self.0.state.borrow_mut();
+            let open = writer.open(&mut state)?;
+            (open.snapshot, open.load.bytes > 0)
+        };
+        // A load that was begun by the previous leader shows that the feature is enabled, if this core has not heard of that yet.
+        if journal.is_replicated() && !journal.takes_sstables() && !has_begun {
+            return self.write_pack(writer, &pack).await;
+        }
         while let Some(closed) = self.check_places_of(pack.iter().map(|entry| entry.key), snapshot)? {
+            self.check_leads()?;
             closed.wait().await;
         }
         self.0.lsm.throttle().await;
         if self.is_worth_a_table(transaction, pack.bytes()) {
             // What the transaction wrote before comes before it in the tree as well.
-            self.spill(transaction).await?;
+            self.spill(transaction).await.map_err(Failure::interrupted)?;
         }
         self.take_pack(writer, pack)?;
+        // The next leader may inherit the pack from here on, so the call must not be sent again.
+        self.step_load(writer, step).await.map_err(|failure| self.check_leads().err().unwrap_or(failure).interrupted())
+    }
+
+    async fn step_load(&self, writer: &Writer, step: LoadStep) -> Result<(), Failure> {
         match step {
             LoadStep::Keep => return self.end_load(writer).await,
             LoadStep::Ready => return self.make_ready(writer).await,
             LoadStep::More => {}
         }
-        while self.is_full(transaction) {
+        while self.is_full(writer.transaction) {
             self.install(writer).await?;
         }
         Ok(())
@@ -196,14 +248,15 @@ impl Transactions {
         Ok(())
     }
 
-    async fn arrange(&self, bulk: &mut Bulk) -> Result<(), Failure> {
+    /// Sorts a bulk, and returns the SSTables that have to be logged for it.
+    async fn arrange(&self, bulk: &mut Bulk) -> Result<Vec<Sstable>, Failure> {
         let env = &self.0.env;
         if let Some(twice) = bulk.sort(env).await {
             let failure = Failure::Duplicate { key: twice.key.to_vec(), is_newer: false }.of_row(twice.number.into());
             return Err(self.conflicts(failure));
         }
         bulk.arrange(env).await;
-        Ok(())
+        Ok(if self.0.journal.is_replicated() { self.0.lsm.build_sstables(bulk).await } else { Vec::new() })
     }
 
     /// Whether more than a few bytes were loaded with these.
@@ -223,12 +276,11 @@ impl Transactions {
             load.statement = writer.statement;
         }
         let before = load.bytes;
-        if pack.is_empty() {
-            return Ok(());
+        if !pack.is_empty() {
+            load.bytes += pack.bytes();
+            load.packs.push(pack);
         }
-        load.bytes += pack.bytes();
-        load.packs.push(pack);
-        if load.bytes > self.0.options.load_bytes_min && open.buffer.is_empty() {
+        if !load.packs.is_empty() && load.bytes > self.0.options.load_bytes_min && open.buffer.is_empty() {
             let bulk = load.bulk.get_or_insert_with(|| Bulk::new(self.draw()));
             for pack in load.packs.drain(..) {
                 bulk.take(pack)?;
@@ -236,15 +288,17 @@ impl Transactions {
             load.bytes = bulk.bytes();
         }
         let after = load.bytes;
+        load.charge = Some(Charge::new(&self.0.statistics.load_bytes, after));
         state.buffered_bytes = state.buffered_bytes + after - before;
         Ok(())
     }
 
     fn is_full(&self, transaction: TransactionId) -> bool {
         let (state, options) = (self.0.state.borrow(), &self.0.options);
-        let Some(bytes) = state.open.get(&transaction).map(|open| open.load.bytes) else { return false };
-        let enough = options.load_bytes_max;
-        bytes > enough || (state.buffered_bytes > options.buffers_bytes_max && bytes > enough / 16)
+        let load = state.open.get(&transaction).map(|open| &open.load);
+        let Some(bytes) = load.filter(|load| load.bulk.is_some()).map(|load| load.bytes) else { return false };
+        let (enough, of_all) = (options.load_bytes_max, state.buffered_bytes.max(self.0.statistics.load_bytes.get()));
+        bytes > enough || (of_all > options.buffers_bytes_max && bytes > enough / 16)
     }
 
     /// The statement is over: what it loaded is checked and can be seen by later ones.
@@ -256,6 +310,7 @@ impl Transactions {
             let packs = std::mem::take(&mut load.packs);
             let bytes: usize = packs.iter().map(Pack::bytes).sum();
             load.bytes -= bytes;
+            load.charge.take_if(|_| load.bytes == 0);
             state.buffered_bytes -= bytes;
             packs
         };
@@ -276,7 +331,7 @@ impl Transactions {
                 Begun::Bulk(bulk, look, turn) => break (bulk, look, turn),
             }
         };
-        self.arrange(&mut bulk).await?;
+        let sstables = self.arrange(&mut bulk).await?;
         self.0.lsm.room_for_bulk().await?;
         let mut hashes = None;
         self.note_applied().await?;
@@ -296,7 +351,8 @@ impl Transactions {
             }
         }
         debug_assert!(bulk.at() == turn.at, "a bulk is installed under its own name");
-        self.install_now(transaction, bulk)
+        self.install_now(transaction, bulk)?;
+        if self.0.journal.is_replicated() { self.ship(writer, turn.at, sstables).await } else { Ok(()) }
     }
 
     /// Waits for others, who may have written some of the keys before they were out of the way.
@@ -306,8 +362,11 @@ impl Transactions {
     }
 
     /// Waits until the tree's mark stands behind all that was written so far. No record repeats what is loaded: a restart that
-    /// applies records anew which the tree has below it would put them above it.
+    /// applies records anew which the tree has below it would put them above it. A replicated tablet has such records.
     async fn note_applied(&self) -> Result<(), Failure> {
+        if self.0.journal.is_replicated() {
+            return Ok(());
+        }
         self.0.journal.durable(self.0.journal.end()).await?;
         self.apply_durable();
         Ok(())
@@ -323,11 +382,11 @@ impl Transactions {
         let load = std::mem::take(&mut open.load);
         // What came while the transaction's buffer was in use goes into the next one.
         let left: usize = load.packs.iter().map(Pack::bytes).sum();
-        open.load = Load { statement: load.statement, packs: load.packs, bulk: None, look: None, bytes: left };
+        open.load = Load { statement: load.statement, packs: load.packs, bytes: left, ..Load::default() };
         let (at, done) = (bulk.at(), Gate::default());
         open.installing = Some(Installing { at, statement: load.statement, done: done.clone() });
         let bytes = load.bytes - left;
-        Ok(Begun::Bulk(bulk, load.look, Turn { transactions: self.clone(), at, bytes, done }))
+        Ok(Begun::Bulk(bulk, load.look, Turn { transactions: self.clone(), at, bytes, done, _charge: load.charge }))
     }
 
     /// Checks keys against the tree, which may take a while: all of them, or those written since a look before.
@@ -335,7 +394,7 @@ impl Transactions {
         let (snapshot, own) = self.seen_by(transaction)?;
         let mut check = |row: BulkRow<'_>, newest| self.check_row(row, newest, snapshot, &own);
         let looked = self.0.lsm.look(bulk, before, &mut check).await;
-        if matches!(looked, Err(Stop::Failed(_))) && !self.0.journal.is_replicated() {
+        if matches!(looked, Err(Stop::Failed(_))) {
             // What it has met may be on its way to the device still.
             self.note_applied().await.map_err(Stop::Failed)?;
         }
@@ -415,17 +474,26 @@ impl Transactions {
         let state = &mut *state;
         let at = bulk.at();
         let open = state.open.get_mut(&transaction).ok_or_else(gone)?;
-        let Some(installing) = open.installing.take() else { return Err(gone()) };
+        let statement = open.installing.as_ref().ok_or_else(gone)?.statement;
         for storage in bulk.storages() {
             if let Err(place) = open.spilled_storages.binary_search(&storage) {
                 open.spilled_storages.insert(place, storage);
             }
         }
-        open.spilled.push((installing.statement, at));
+        open.spilled.push((statement, at));
+        // When the feature for SSTables is enabled during a load, earlier packs may have been spilled after the version was drawn.
+        open.spilled.sort_unstable();
         open.own = open.spilled.iter().map(|(_, version)| *version).collect();
         open.spills += 1;
         self.0.retained.retention.provisional.borrow_mut().set(at, Resolution::Open);
-        open.installed.push(self.0.lsm.install(bulk));
+        if self.0.journal.is_replicated() {
+            // Before the bulk is sealed, with an attachment that names its owner.
+            self.0.retained.open.borrow_mut().insert(at, transaction);
+            self.0.lsm.install(bulk);
+        } else {
+            open.installing = None;
+            open.installed.push(self.0.lsm.install(bulk));
+        }
         Counters::count(&self.0.statistics.spills);
         Ok(())
     }
@@ -440,7 +508,9 @@ impl Transactions {
     /// rolled back.
     pub(super) async fn save_loads(&self, transaction: TransactionId) -> Result<(), Failure> {
         let installed = match self.0.state.borrow_mut().open.get_mut(&transaction) {
-            Some(open) if open.load.bytes > 0 => Err(Error::internal("a bulk load was not ended")),
+            Some(open) if open.load.bytes > 0 || open.installing.is_some() => {
+                Err(Error::internal("a bulk load was not ended"))
+            }
             Some(open) => Ok(std::mem::take(&mut open.installed)),
             // Whoever goes on finds that out.
             None => Ok(Vec::new()),

@@ -39,6 +39,8 @@ mod blind;
 mod buffer;
 mod changed;
 mod commit;
+mod confirmed;
+mod controls;
 mod delete_range;
 mod drain;
 mod failure;
@@ -50,6 +52,7 @@ mod gate;
 mod guard;
 mod handover;
 mod image;
+mod ingest;
 mod journal;
 pub(crate) mod latest;
 mod load;
@@ -58,6 +61,7 @@ mod lock_names;
 mod locks;
 mod newest_catalog;
 mod obstacle;
+mod one_round;
 mod ownership;
 mod pages;
 mod pending;
@@ -84,6 +88,8 @@ pub use applying::Changes;
 pub use blind::flush_when_durable;
 pub use changed::{Changed, Counts};
 pub use commit::Whole;
+#[doc(hidden)]
+pub use controls::Broken;
 pub use drain::Drain;
 pub use failure::{Failure, interrupted, is_interrupted, stale_snapshot};
 pub use fence::Waiting;
@@ -202,6 +208,11 @@ pub struct Options {
     /// Deliberately broken: a successor takes old transactions, but gets none of their writes. A control.
     #[doc(hidden)]
     pub forget_open_transactions: bool,
+    /// A control.
+    #[doc(hidden)]
+    pub broken: Option<Broken>,
+    #[doc(hidden)]
+    pub read_controls: latest::ReadControls,
     #[doc(hidden)]
     pub multi_controls: crate::replication::multi::Controls,
 }
@@ -223,6 +234,8 @@ impl Default for Options {
             skip_read_validation: false,
             hand_over_without_transactions: false,
             forget_open_transactions: false,
+            broken: None,
+            read_controls: Default::default(),
             multi_controls: Default::default(),
         }
     }
@@ -315,6 +328,12 @@ impl Transactions {
         &self.0.options
     }
 
+    /// Whether a test has left a rule out.
+    #[inline]
+    pub(crate) fn is_broken(&self, rule: Broken) -> bool {
+        self.0.options.broken == Some(rule)
+    }
+
     /// The tree below.
     pub fn lsm(&self) -> &Lsm {
         &self.0.lsm
@@ -376,6 +395,10 @@ impl Transactions {
 
     /// Notes that a reader or writer of this snapshot has come. Fails if what it must see may be gone (72000).
     pub(super) fn admit_snapshot(&self, snapshot: Timestamp) -> Result<(), Failure> {
+        if self.0.is_reader && self.0.lsm.unwritten_commit().is_some_and(|at| at <= snapshot) {
+            let error = Error::new(SqlState::CANNOT_CONNECT_NOW, "the follower is still writing a bulk load");
+            return Err(error.with_hint("Run the statement again.").into());
+        }
         if !self.0.sequencer.follows() {
             return Ok(());
         }
@@ -405,6 +428,10 @@ impl Transactions {
     pub fn tick(&self) {
         // A commit whose caller was dropped while it waited has nobody else to apply it.
         self.apply_durable();
+        if self.check_accepts().is_ok() {
+            let forgettable = std::mem::take(&mut self.0.state.borrow_mut().forgettable);
+            self.forget(&forgettable);
+        }
         // Decisions that nothing came after.
         self.0.journal.write_out();
         self.0.retained.move_horizon();

@@ -13,6 +13,7 @@
 //! 6 Loaded       number of the tree's manifest · its length
 //! 7 DeleteRange  at · start · end · writes
 //! 8 Prepare      transaction · proposed · participants · versions · locked · writes
+//! 9 Ingested     transaction · at · length · an SSTable file
 //!
 //! versions       count, then each timestamp
 //! participants   count, then each tablet as LEB128
@@ -62,6 +63,8 @@ pub enum Record<'a> {
     /// What the next commit or prepare has loaded past the log is in tables, which the tree's manifests name when they come so
     /// far. Ones that do not have lost it.
     Loaded { extent: Extent },
+    /// Like `Provisional`, with the writes as an SSTable file whose entries all have the version `at`.
+    Ingested { transaction: TransactionId, at: Timestamp, sstable: &'a [u8] },
 }
 
 /// The end of a prepared transaction.
@@ -86,6 +89,7 @@ const FORGOTTEN: u8 = 5;
 const LOADED: u8 = 6;
 const DELETE_RANGE: u8 = 7;
 const PREPARE_WITH_LOCKS: u8 = 8;
+const INGESTED: u8 = 9;
 
 /// Writes records into a buffer that is used again and again.
 pub struct Encoder<'a>(&'a mut Vec<u8>);
@@ -174,6 +178,14 @@ impl<'a> Encoder<'a> {
         encoder.integer(extent.bytes);
     }
 
+    /// Writes a whole [`Record::Ingested`].
+    pub fn ingested(buffer: &'a mut Vec<u8>, transaction: TransactionId, at: Timestamp, sstable: &[u8]) {
+        let mut encoder = Encoder::start(buffer, INGESTED);
+        encoder.integer(transaction.0);
+        encoder.integer(at.0);
+        encoder.key(sstable);
+    }
+
     /// Ends the record with its writes: user key and value (`None`: deleted).
     pub fn writes<'w>(mut self, writes: impl ExactSizeIterator<Item = (&'w [u8], Option<&'w [u8]>)>) {
         self.count(writes.len() as u64);
@@ -231,7 +243,9 @@ impl<'a> Record<'a> {
             Record::Prepare { transaction, proposed, .. } => Timestamp(transaction.0).max(*proposed),
             Record::Decided { transaction, decision: Decision::Commit(at) } => Timestamp(transaction.0).max(*at),
             Record::Decided { transaction, decision: Decision::Abort } => Timestamp(transaction.0),
-            Record::Provisional { transaction, at, .. } => Timestamp(transaction.0).max(*at),
+            Record::Provisional { transaction, at, .. } | Record::Ingested { transaction, at, .. } => {
+                Timestamp(transaction.0).max(*at)
+            }
             Record::Forgotten { .. } | Record::Loaded { .. } => Timestamp::MIN,
         }
     }
@@ -274,6 +288,11 @@ fn decode(bytes: &[u8]) -> Option<Record<'_>> {
             start: input.key()?,
             end: input.key()?,
             writes: input.writes()?,
+        },
+        INGESTED => Record::Ingested {
+            transaction: TransactionId(input.integer()?),
+            at: input.timestamp()?,
+            sstable: input.key()?,
         },
         LOADED => Record::Loaded { extent: Extent { manifest: input.integer()?, bytes: input.integer()? } },
         _ => return None,

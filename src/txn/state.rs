@@ -155,7 +155,13 @@ pub struct State {
     pub decided: BTreeMap<TransactionId, (Decision, LogPosition)>,
     /// Of a replicated journal: prepared transactions whose decision is applied, and not there to stay yet, by its position.
     pub deciding: VecDeque<(LogPosition, TransactionId, Decision, Prepared)>,
+    /// Commits that every participant has durably, to be forgotten together with the next tick.
+    pub forgettable: Vec<TransactionId>,
     pub aborted: Aborted,
+    /// Transactions up to this one may have been reported as not prepared here (`one_round.rs`).
+    pub asked_up_to: TransactionId,
+    /// See `confirmed.rs`.
+    pub confirmed_at: Timestamp,
     pub pending: PendingTable,
     pub locks: Locks,
     pub applying: Queue,
@@ -175,7 +181,10 @@ impl State {
             prepared: BTreeMap::new(),
             decided: BTreeMap::new(),
             deciding: VecDeque::new(),
+            forgettable: Vec::new(),
             aborted: Aborted::default(),
+            asked_up_to: TransactionId(sequencer.last().0),
+            confirmed_at: Timestamp::MIN,
             pending: PendingTable::default(),
             locks: Locks::new(sequencer),
             applying: Queue::new(applied),
@@ -359,6 +368,8 @@ pub(super) struct Counters {
     pub waits: Cell<u64>,
     pub lock_waits: Cell<u64>,
     pub deadlocks: Cell<u64>,
+    /// The memory of bulk loads that are not installed yet, right now.
+    pub load_bytes: Rc<Cell<usize>>,
 }
 
 impl Counters {

@@ -79,6 +79,7 @@ impl Transactions {
             self.prepare_now(transaction, participants).inspect_err(|_| self.abort_open(transaction))?;
         if !self.0.options.acknowledge_before_sync {
             self.0.journal.durable(end).await?;
+            self.note_confirmed_at(proposed);
         }
         self.apply_durable();
         Ok(proposed)
@@ -179,7 +180,7 @@ impl Transactions {
     }
 
     /// The same up to where it is visible, but not durable yet: that is at `Some` position of the log.
-    fn decide_now(&self, transaction: TransactionId, decision: Decision) -> Result<Option<LogPosition>, Failure> {
+    pub fn decide_now(&self, transaction: TransactionId, decision: Decision) -> Result<Option<LogPosition>, Failure> {
         self.check_leads()?;
         let prepared = self.0.state.borrow_mut().prepared.remove(&transaction);
         let Some(prepared) = prepared else { return self.decide_unprepared(transaction, decision) };
@@ -265,6 +266,11 @@ impl Transactions {
         }
     }
 
+    /// The same for one transaction, with the next tick.
+    pub fn forget_soon(&self, transaction: TransactionId) {
+        self.0.state.borrow_mut().forgettable.push(transaction);
+    }
+
     /// What became of a transaction here. One that is not prepared is rolled back, so that `Unknown` stays true.
     pub async fn outcome(&self, transaction: TransactionId) -> Result<Outcome, Failure> {
         // Only who leads knows.
@@ -277,6 +283,8 @@ impl Transactions {
                 (None, Some((Decision::Abort, _)) | None) => {
                     drop(state);
                     self.abort(transaction);
+                    let asked_up_to = &mut self.0.state.borrow_mut().asked_up_to;
+                    *asked_up_to = transaction.max(*asked_up_to);
                     return Ok(Outcome::Unknown);
                 }
             }

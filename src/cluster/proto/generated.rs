@@ -411,6 +411,16 @@ pub struct OpenTransaction {
     pub doomed_key: ::core::option::Option<::prost::bytes::Bytes>,
     #[prost(bool, tag = "13")]
     pub is_doomed_key_live: bool,
+    #[prost(message, optional, tag = "14")]
+    pub load: ::core::option::Option<PendingLoad>,
+}
+/// The rows that a running statement has loaded in bulk, and that are in no SSTable yet.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PendingLoad {
+    #[prost(uint32, tag = "1")]
+    pub statement: u32,
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub packs: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct BufferedWrite {

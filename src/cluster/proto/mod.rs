@@ -11,7 +11,7 @@ pub use generated::{
     AbortedStatements, BufferedWrite, CompactionRequest, CopyProgress, CopyRequest, CoreMetrics, CoreReport, Hint,
     HintCount, HintCounts, HotKey, HotKeys, Latency, LeaderState, LeaderStatePart, LeaderStateRequest, LeadershipOffer,
     LoadReport, LockedKey, LogEntry, LogListing, LogReport, LogReportRequest, Median, MedianRequest, MemtableEntry,
-    MemtableListing, Metric, NodeLink, NodeLinks, OpenTransaction, OpsFilter, PartitionLoad, PartitionOps,
+    MemtableListing, Metric, NodeLink, NodeLinks, OpenTransaction, OpsFilter, PartitionLoad, PartitionOps, PendingLoad,
     RepairStatus, ReplicaReport, RowCounts, SampledPosition, SnapshotReport, SnapshotReports, SpilledVersion,
     SstableEntry, SstableListing, StorageRowCounts, WrittenTable,
 };

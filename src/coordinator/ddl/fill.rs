@@ -6,9 +6,8 @@
 use super::edit::{bound, change_table, current_table, new_storage};
 use crate::{
     base::{
-        RoleId,
         batch::{Batch, Column},
-        ids::IndexId,
+        ids::{IndexId, RoleId},
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,

@@ -6,9 +6,10 @@
 //! participants in every prepare record in place of a record of its own. If one participant refuses, none commits. If one fails to
 //! answer, the caller gets 40003, and the participants are asked until the outcome is known ([`Kv::resolve`]).
 //!
+//! `by_core.rs` saves calls when a core leads several participants, and `one_round.rs` sends writes together with their prepare.
 //! `catalog_change.rs` commits the transactions that changed the catalog.
 
-use super::{Transaction, all, table_lock::unlock};
+use super::{Transaction, all, by_core::Groups, table_lock::unlock};
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
@@ -55,10 +56,12 @@ pub(super) async fn commit_writes(transaction: &Transaction) -> Result<Timestamp
         }
         _ => {
             let participants: Vec<TabletId> = transaction.participants.iter().copied().collect();
-            let prepared = prepare(kv, id, &participants).await;
-            match decision(&prepared) {
-                Some(decision) => decide_in_background(kv, id, participants, decision),
-                None => resolve_in_background(kv, id, participants),
+            let (prepared, is_decided) = match Groups::of(kv.router(), &participants) {
+                Some(groups) => Box::pin(groups.prepare(kv, id, &participants)).await,
+                None => (prepare(kv, id, &participants).await, false),
+            };
+            if !is_decided {
+                finish_in_background(kv, id, participants, &prepared);
             }
             prepared.map_err(outcome_unknown)
         }
@@ -86,12 +89,17 @@ async fn check_or_abort(transaction: &Transaction, validates: bool) -> Result<()
     checked
 }
 
-/// What the answers of the participants add up to; `None` if that is not known, as some of them may or may not have prepared.
-fn decision(prepared: &Result<Timestamp>) -> Option<Decision> {
+/// Starts the second phase, by what the answers to the prepares add up to. Some participants may or may not have prepared.
+pub(super) fn finish_in_background(
+    kv: &Kv,
+    id: TransactionId,
+    participants: Vec<TabletId>,
+    prepared: &Result<Timestamp>,
+) {
     match prepared {
-        Ok(at) => Some(Decision::Commit(*at)),
-        Err(error) if error.effect() == Effect::NotDone => Some(Decision::Abort),
-        Err(_) => None,
+        Ok(at) => decide_in_background(kv, id, participants, Decision::Commit(*at)),
+        Err(error) if error.effect() == Effect::NotDone => decide_in_background(kv, id, participants, Decision::Abort),
+        Err(_) => resolve_in_background(kv, id, participants),
     }
 }
 
@@ -146,8 +154,13 @@ pub(super) async fn prepare_some(
 ) -> Result<Timestamp> {
     let request = || calls::Prepare { transaction: id, participants: participants.to_vec() };
     let calls = some.iter().map(|&tablet| Box::pin(kv.router().call(tablet, request()))).collect();
+    combine(join_all(calls).await)
+}
+
+/// What the answers to prepares add up to: the first refusal, or else an unknown outcome, or else the latest proposal.
+pub(super) fn combine(answers: impl IntoIterator<Item = Result<Timestamp>>) -> Result<Timestamp> {
     let (mut latest, mut unknown) = (Timestamp::default(), None);
-    for answer in join_all(calls).await {
+    for answer in answers {
         match answer {
             Ok(at) => latest = latest.max(at),
             Err(refused) if refused.effect() == Effect::NotDone => return Err(refused),
@@ -161,7 +174,14 @@ pub(super) async fn prepare_some(
 fn decide_in_background(kv: &Kv, id: TransactionId, participants: Vec<TabletId>, decision: Decision) {
     let telling = {
         let kv = kv.clone();
-        async move { decide(&kv, id, &participants, decision, false).await }
+        async move {
+            if let Decision::Commit(at) = decision
+                && let Some(groups) = Groups::of(kv.router(), &participants)
+            {
+                return Box::pin(groups.commit(&kv, id, &participants, at)).await;
+            }
+            decide(&kv, id, &participants, decision, false).await;
+        }
     };
     kv.router().env().spawn(TaskClass::Query, telling).detach();
 }
@@ -189,7 +209,7 @@ pub(super) fn log_undelivered(error: &Error, what: fmt::Arguments<'_>) {
 }
 
 /// Has the participants forget a transaction, soon and together with others.
-fn forget(kv: &Kv, id: TransactionId, participants: &[TabletId]) {
+pub(super) fn forget(kv: &Kv, id: TransactionId, participants: &[TabletId]) {
     let begins = {
         let mut over = kv.0.forgettable.0.borrow_mut();
         let begins = over.is_empty();

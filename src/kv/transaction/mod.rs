@@ -8,10 +8,12 @@
 //!   cancelled by dropping its future, after which the caller rolls back, wholly or to a savepoint.
 //! - A transaction that has changed the catalog holds the catalog's lock until it ends.
 
+mod by_core;
 mod catalog_change;
 mod commit;
 mod load;
 mod lock;
+mod one_round;
 mod read;
 mod refresh;
 mod scan;
@@ -110,7 +112,7 @@ impl Transaction {
 
     /// Begins a transaction that sees every commit that was acknowledged before this call, on any node.
     pub async fn begin_current(kv: &Kv) -> Result<Transaction> {
-        if kv.control().clock_may_lag() {
+        if !kv.control().is_clock_current() {
             kv.control().catch_up().await?;
         }
         Ok(Transaction::begin(kv))

@@ -1,16 +1,17 @@
 //! The writes of a transaction.
 //!
 //! Writes are collected by tablet and sent in batches of bounded size; the tablets lock the keys and buffer the writes until the
-//! transaction ends. A transaction whose only writes go to one tablet can instead commit in the same hop.
+//! transaction ends. A transaction whose only writes are one small batch can instead commit in the same hop.
 
 use super::{
     Loader, Transaction, all,
     commit::{dismiss_bystanders, outcome_unknown},
-    route,
+    one_round, route,
 };
 use crate::{
     base::{
         ids::TabletId,
+        sqlstate::SqlState,
         time::Timestamp,
         write::{Write, WriteKind},
     },
@@ -23,6 +24,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 /// Bytes of writes that are collected for one tablet before they are sent.
 const BATCH_BYTES: usize = 256 << 10;
+/// The most writes that are sent optimistically, with a copy for a second attempt.
+const OPTIMISTIC_WRITES_MAX: usize = 256;
 
 /// The unsent writes of one statement, by tablet.
 pub struct WriteBatch {
@@ -33,7 +36,7 @@ pub struct WriteBatch {
     sent: bool,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Pending {
     writes: Vec<Write>,
     bytes: usize,
@@ -66,6 +69,15 @@ impl WriteBatch {
             pending.writes.iter().try_for_each(|write| loader.push_write(write, 0))?;
         }
         Ok(loader)
+    }
+
+    /// Whether nothing was sent, and a few writes go to several tablets.
+    fn is_small_and_spread(&self) -> bool {
+        let sum = |part: fn(&Pending) -> usize| self.pending.values().map(part).sum::<usize>();
+        !self.sent
+            && self.pending.len() > 1
+            && sum(|pending| pending.writes.len()) <= OPTIMISTIC_WRITES_MAX
+            && sum(|pending| pending.bytes) <= BATCH_BYTES
     }
 
     /// The only tablet, if nothing was sent and all writes go to one.
@@ -120,7 +132,7 @@ impl Transaction {
     }
 
     /// Tries to commit with `batch` as the only writes, in one hop. After true the transaction has ended. After false nothing has
-    /// happened, because several tablets are involved or a key is locked: send the batch and commit. Errors are those of
+    /// happened, because the batch is large or a key is locked: send the batch and commit. Errors are those of
     /// [`Transaction::commit`], and this future too must be run to its end.
     pub async fn try_commit_with(&mut self, batch: &mut WriteBatch) -> Result<bool> {
         self.commit_in_one_hop(batch).await.map(|at| at.is_some())
@@ -130,7 +142,10 @@ impl Transaction {
         // After a refresh the statement holds row locks, which a commit in one hop would wait for.
         let is_fresh = self.participants.is_empty() && self.table_locks.is_empty() && self.earlier_attempts.is_none();
         let is_simple = !self.needs_full_commit && !self.reads.recorder.has_reads();
-        let Some(tablet) = batch.only_tablet().filter(|_| is_fresh && is_simple) else { return Ok(None) };
+        if !is_fresh || !is_simple {
+            return Ok(None);
+        }
+        let Some(tablet) = batch.only_tablet() else { return Box::pin(self.commit_in_one_round(batch)).await };
         let writes = batch.pending.remove(&tablet).unwrap_or_default().writes;
         let call = calls::CommitOne { snapshot: self.view().snapshot, writes, tables: batch.tables.clone() };
         let at = match self.kv.router().call(tablet, call).await.map_err(outcome_unknown)? {
@@ -144,6 +159,20 @@ impl Transaction {
         dismiss_bystanders(self);
         self.contacted.clear();
         Ok(Some(at))
+    }
+
+    async fn commit_in_one_round(&mut self, batch: &WriteBatch) -> Result<Option<Timestamp>> {
+        if !batch.is_small_and_spread() {
+            return Ok(None);
+        }
+        let snapshot = self.view().snapshot;
+        let writes = batch.pending.iter().map(|(tablet, pending)| (*tablet, pending.writes.as_slice())).collect();
+        let committed = one_round::commit(&self.kv, snapshot, writes, &batch.tables).await?;
+        if committed.is_some() {
+            dismiss_bystanders(self);
+            self.contacted.clear();
+        }
+        Ok(committed)
     }
 
     /// Locks user keys until the transaction ends, as one statement; they need not have values. Errors are those of
@@ -165,12 +194,28 @@ impl Transaction {
         if let Some(at) = self.commit_in_one_hop(&mut batch).await? {
             return Ok(at);
         }
-        if let Err(error) = self.send_in_order(&mut batch, lock_timeout).await {
+        if let Err(error) = self.send_last(&mut batch, lock_timeout).await {
             self.rollback().await;
             // Whatever became of the call, nothing was committed.
             return Err(error.with_effect(Effect::NotDone));
         }
         self.commit_rows().await
+    }
+
+    /// Sends a small batch to all its tablets at once, without waiting for locks, which cannot deadlock. Only if a lock is taken does
+    /// it start over and wait for one tablet after the other.
+    async fn send_last(&mut self, batch: &mut WriteBatch, lock_timeout: Option<Duration>) -> Result<()> {
+        if batch.is_small_and_spread() {
+            let copy = batch.pending.clone();
+            self.begin_statement();
+            match self.send(batch, None, Some(Duration::ZERO)).await {
+                Err(error) if error.is_stale_snapshot() || error.state() == SqlState::LOCK_NOT_AVAILABLE => {}
+                sent => return sent,
+            }
+            self.undo_statements(self.statement..=self.statement, false).await?;
+            batch.pending = copy;
+        }
+        self.send_in_order(batch, lock_timeout).await
     }
 
     /// Sends a batch as one statement, in the order of tablets and keys, so that two such statements do not deadlock.

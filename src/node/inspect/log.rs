@@ -77,6 +77,12 @@ fn describe(names: &Names, bytes: &[u8]) -> Result<[Value; 6]> {
             let tables = format!("in SSTables, by byte {} of manifest {}", extent.bytes, extent.manifest);
             return Ok(["loaded".into(), none(), none(), none(), tables.into(), none()]);
         }
+        Record::Ingested { transaction, at, sstable } => {
+            let sstable = crate::storage::lsm::Sstable::parse(sstable)?;
+            let (entries, first) = (sstable.entries().into(), sstable.first_key());
+            let transaction = transaction.0.into();
+            return Ok(["ingested".into(), transaction, when(at), entries, names.of(first).into(), stored_key(first)]);
+        }
         Record::Forgotten { transactions } => ("forgotten", transactions.first().copied(), None, None),
     };
     let first = writes.and_then(|writes| writes.iter().next());

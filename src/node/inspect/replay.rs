@@ -6,7 +6,7 @@ use crate::{
     error::Result,
     storage::{
         log::LogPosition,
-        lsm::{DeletedRange, Stored},
+        lsm::{DeletedRange, Sstable, Stored},
     },
     txn::{Decision, Record},
 };
@@ -67,6 +67,7 @@ impl Outcomes {
                 }
                 Record::DeleteRange { .. }
                 | Record::Provisional { .. }
+                | Record::Ingested { .. }
                 | Record::Forgotten { .. }
                 | Record::Loaded { .. } => {}
             }
@@ -112,6 +113,13 @@ pub async fn replay(
                 Some((Decision::Commit(at), decided)) => (writes, *decided, Some((State::Committed, *at))),
                 Some((Decision::Abort, decided)) => (writes, *decided, None),
             },
+            Record::Ingested { at, sstable, .. } => {
+                let outcome = outcomes.versions.get(&at).copied().unwrap_or(Some((State::Open, at)));
+                let Some((state, at)) = outcome.filter(|_| end > flushed) else { return Ok(()) };
+                let state =
+                    if state == State::Committed && !tablet.is_confirmed(end) { State::Unconfirmed } else { state };
+                return Sstable::parse(sstable)?.for_each(|key, value| visit(key, at, value, state));
+            }
             Record::Decided { .. } | Record::Forgotten { .. } | Record::Loaded { .. } => return Ok(()),
         };
         if let Some((state, at)) = outcome.filter(|_| applied > flushed) {

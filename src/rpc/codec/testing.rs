@@ -277,6 +277,15 @@ pub(super) fn requests(random: &mut Generator) -> Vec<Request> {
             tables: Vec::new(),
             lock_timeout: None,
         }),
+        Request::of(calls::PrepareMany { transaction, tablets: vec![TabletId(1)], participants: vec![TabletId(2)] }),
+        Request::of(calls::CommitMany { transaction, tablets: vec![TabletId(1), TabletId(300)], at: snapshot }),
+        Request::of(calls::PrepareWrites {
+            transaction,
+            snapshot,
+            writes: Vec::new(),
+            tables: Vec::new(),
+            participants: vec![TabletId(2)],
+        }),
         Request::of(calls::RenewLocks { transaction }),
         Request::of(calls::ReserveCommit { transaction, least: snapshot }),
         Request::of(calls::ValidateCommit {

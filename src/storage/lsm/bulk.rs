@@ -3,7 +3,7 @@
 //! It is filled with packs, which are kept where they lie; then sorted, put in order, checked against what the tree holds,
 //! and installed: from then on it is a memtable that takes no more writes, and the flush task turns it into tables. Nothing
 //! of it is in the log, so who installed it waits for [`Lsm::saved`] before anybody may rely on it; after a crash before that
-//! it never was, or is a provisional version of a transaction that is gone.
+//! it never was, or is a provisional version of a transaction that is gone. A replicated tree logs its files instead (`ingest.rs`).
 //!
 //! It decides nothing about conflicts: the owner is shown the newest version of each key that the tree knows.
 //!
@@ -44,7 +44,7 @@ const ROW_BYTES: usize = size_of::<Row>() + 8;
 
 /// See the module.
 pub struct Bulk {
-    memtable: Memtable,
+    memtable: Rc<Memtable>,
     at: Timestamp,
     /// By the prefix of the keys: each partition of an index by itself, as sorted loads are sorted within these.
     groups: BTreeMap<u64, Group>,
@@ -115,12 +115,26 @@ impl Look {
 impl Bulk {
     /// An empty bulk, whose versions will stand at `at`.
     pub fn new(at: Timestamp) -> Bulk {
-        Bulk { memtable: Memtable::default(), at, groups: BTreeMap::new(), rows: 0 }
+        Bulk { memtable: Rc::default(), at, groups: BTreeMap::new(), rows: 0 }
     }
 
     /// When its versions stand.
     pub fn at(&self) -> Timestamp {
         self.at
+    }
+
+    pub(super) fn memtable(&self) -> &Rc<Memtable> {
+        &self.memtable
+    }
+
+    /// Its writes as a pack again. Those of one key keep their order.
+    pub fn to_pack(&self) -> Pack {
+        let mut pack = Pack::with_capacity(self.memtable.bytes());
+        for row in self.groups.values().flat_map(|group| &group.rows) {
+            let entry = self.memtable.entry(row.place);
+            pack.push(entry.key, entry.value, row.insert, row.number.into());
+        }
+        pack
     }
 
     /// Number of rows.
@@ -422,7 +436,7 @@ impl Lsm {
 
     /// Puts an arranged bulk into the tree.
     pub fn install(&self, bulk: Bulk) -> Installed {
-        let memtable = Rc::new(bulk.memtable);
+        let memtable = bulk.memtable;
         let installed = Installed(Rc::downgrade(&memtable));
         self.engine().install_bulk(memtable);
         installed

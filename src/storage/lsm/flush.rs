@@ -97,6 +97,11 @@ async fn flush(engine: &Rc<Engine>, sealed: &Sealed) -> Result<()> {
 
 async fn write(engine: &Engine, memtable: &Rc<Memtable>, horizon: Timestamp, output: &mut Output<'_>) -> Result<()> {
     let provisional = engine.provisional_for_flush(memtable);
+    if !memtable.sstables().is_empty() {
+        // A version that is committed by now gets its stamp afterwards, like one that commits later.
+        let is_aborted = memtable.provisionals().iter().all(|at| provisional.get(*at) == Some(Resolution::Aborted));
+        return if is_aborted { Ok(()) } else { output.write_built(memtable.sstables()).await };
+    }
     if let Some(at) = memtable.bulk() {
         // All of it is one version of keys that have no other here, so nothing need be decided key by key.
         return match provisional.get(at) {

@@ -10,12 +10,13 @@
 
 use super::arena::{Arena, Mark, Place};
 use super::deleted::DeletedRange;
+use super::ingest::Sstable;
 use super::retention::{Provisional, View};
 use super::table::filter;
 use super::tree::{Builder, Position, Tree};
 use crate::base::limits::SHORT_BATCH_BYTES;
 use crate::base::time::Timestamp;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
@@ -68,6 +69,8 @@ pub struct Memtable {
     deleted: RefCell<Vec<Rc<DeletedRange>>>,
     /// Set once if it was loaded at once.
     bulk: Cell<Option<Timestamp>>,
+    /// The files that its flush writes, if they are built already (`ingest.rs`).
+    sstables: OnceCell<Vec<Sstable>>,
     /// What its entries of resident storages will take once they are flushed.
     pub resident_bytes: Cell<usize>,
 }
@@ -125,6 +128,16 @@ impl Memtable {
     /// The version that all entries are of, if it was loaded at once: then no key has two.
     pub fn bulk(&self) -> Option<Timestamp> {
         self.bulk.get()
+    }
+
+    /// Sets the files that its flush writes, once.
+    pub fn set_sstables(&self, sstables: Vec<Sstable>) {
+        self.sstables.get_or_init(|| sstables);
+    }
+
+    /// Those files. Empty if the flush builds them.
+    pub fn sstables(&self) -> &[Sstable] {
+        self.sstables.get().map_or(&[], Vec::as_slice)
     }
 
     /// Whether there is any version of a key in `first..=last`.
@@ -196,7 +209,8 @@ impl Memtable {
 
     /// Memory taken from the allocator.
     pub fn bytes(&self) -> usize {
-        self.arena.reserved_bytes() + self.tree.borrow().bytes() + self.filter.borrow().len()
+        let files: usize = self.sstables().iter().map(|sstable| sstable.bytes().len()).sum();
+        self.arena.reserved_bytes() + self.tree.borrow().bytes() + self.filter.borrow().len() + files
     }
 
     /// The entry at a place the tree handed out.

@@ -6,11 +6,12 @@
 
 use super::compaction::keep::{Keeper, Verdict};
 use super::file::Store;
+use super::ingest::Sstable;
 use super::manifest::edit::TableMeta;
 use super::memtable::{MemoryCursor, Memtable};
 use super::merge::Merge;
 use super::run::Walk;
-use super::table::builder::Shape;
+use super::table::builder::{Shape, TableBuilder};
 use super::writer::TableWriter;
 use crate::base::ids::StorageId;
 use crate::base::key::PREFIX_BYTES;
@@ -25,6 +26,19 @@ pub struct Cuts {
     pub table_bytes: u64,
     /// At the next partition of a storage's index after this size: then sorted loads give tables that do not overlap.
     pub prefix_bytes: u64,
+}
+
+impl Cuts {
+    /// Whether a table ends before a key.
+    #[inline]
+    pub fn is_before(&self, builder: &TableBuilder, key: &[u8]) -> bool {
+        let bytes = builder.file_bytes();
+        let differs = |len: usize| builder.last_key().get(..len) != key.get(..len);
+        if bytes < self.prefix_bytes.min(self.table_bytes) {
+            return builder.is_full_of_storages() && differs(size_of::<StorageId>());
+        }
+        builder.last_key() != key && (bytes >= self.table_bytes || differs(PREFIX_BYTES))
+    }
 }
 
 /// See the module.
@@ -124,13 +138,18 @@ impl<'a> Output<'a> {
         Ok(())
     }
 
-    fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
-        let (builder, bytes) = (&writer.builder, writer.builder.file_bytes());
-        let differs = |len: usize| builder.last_key().get(..len) != key.get(..len);
-        if bytes < self.cuts.prefix_bytes.min(self.cuts.table_bytes) {
-            return builder.is_full_of_storages() && differs(size_of::<StorageId>());
+    /// Writes tables that are built already.
+    pub async fn write_built(&mut self, sstables: &[Sstable]) -> Result<()> {
+        for sstable in sstables {
+            let number = (self.next_number)();
+            self.begun.push(number);
+            self.finished.push(sstable.write(self.store, number).await?);
         }
-        builder.last_key() != key && (bytes >= self.cuts.table_bytes || differs(PREFIX_BYTES))
+        Ok(())
+    }
+
+    fn is_cut_before(&self, writer: &TableWriter, key: &[u8]) -> bool {
+        self.cuts.is_before(&writer.builder, key)
     }
 
     async fn begin(&mut self) -> Result<&mut TableWriter> {

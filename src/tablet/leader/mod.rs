@@ -245,7 +245,7 @@ impl Appointee {
     /// Its tree for reading, once all committed entries are applied. `None` while it leads.
     pub fn settled_tree(&self) -> Option<Transactions> {
         let is_applied = self.replica.applied() >= self.replica.group.borrow().committed().index.0;
-        self.replicas.reader(self.tablet()).filter(|_| is_applied)
+        self.replicas.reader(self.tablet()).filter(|tree| is_applied && tree.lsm().unwritten_commit().is_none())
     }
 
     /// Records that the rows of a divergence are saved, unless the fork has moved meanwhile.
@@ -263,6 +263,7 @@ impl Appointee {
         if !is_in_sync
             || self.replica.integrity.is_damaged()
             || !self.replica.has_decided_all()
+            || self.replica.lsm().is_some_and(|lsm| lsm.unwritten_commit().is_some())
             || group.unapplied().any(is_prepare)
         {
             return None;

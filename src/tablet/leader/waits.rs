@@ -176,6 +176,10 @@ impl txn::Group for LeaderJournal {
         self.proposer.hurry();
     }
 
+    fn takes_sstables(&self) -> bool {
+        self.proposer.takes_sstables()
+    }
+
     fn check_followers(&self) -> Result<()> {
         self.proposer.check_followers()?;
         self.appointee().map_or(Ok(()), |appointee| appointee.check_sync_followers())

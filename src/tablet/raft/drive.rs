@@ -125,7 +125,16 @@ impl Replicas {
 
     /// Has a replica that was elected serve, as soon as it may.
     async fn prepare(&self, replica: &Rc<Replica>, term: Term) {
-        let tables = self.get_ready(replica, || replica.may_lead() == Some(term)).await;
+        let is_elected = || replica.may_lead() == Some(term);
+        // All earlier entries are applied, but the rows of their SSTables can be read only once the files are written.
+        while self.0.common.options.broken != Some(crate::txn::Broken::ServesBeforeIngestion)
+            && is_elected()
+            && let Some(lsm) = replica.lsm()
+            && lsm.ingested().await.is_err()
+        {
+            self.0.common.env.sleep(PREPARE_AGAIN).await;
+        }
+        let tables = self.get_ready(replica, is_elected).await;
         let (weak, inner) = (Rc::downgrade(replica), Rc::downgrade(&self.0));
         let pushed = weak.clone();
         let push = move || {

@@ -2,7 +2,7 @@
 
 use super::Replica;
 use crate::{
-    base::sqlstate::SqlState,
+    base::{features::Feature, sqlstate::SqlState},
     error::{Error, Result},
     replication::raft::{self, EntryId, Term},
     txn,
@@ -38,6 +38,11 @@ impl txn::Group for Proposer {
 
     fn hurry(&self) {
         (self.push)();
+    }
+
+    fn takes_sstables(&self) -> bool {
+        let link = self.replicas.upgrade().and_then(|replicas| replicas.0.link.borrow().clone());
+        link.is_some_and(|link| link.is_enabled(Feature::BatchedCalls))
     }
 
     fn check_followers(&self) -> Result<()> {
