@@ -30,6 +30,8 @@ case "${1:-30}" in
       DISTDB_IO_ERRORS=$((minutes * 60)) DISTDB_DAMAGES=$((minutes * 60)) run crash -- --skip cluster || status=1
     DISTDB_CLUSTER_SECONDS=$((minutes * 30)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
+    # Up to 100 nodes and 64 cores. These take a fixed time.
+    DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests || status=1
     ;;
 esac
 exit $status

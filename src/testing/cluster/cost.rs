@@ -5,7 +5,7 @@
 
 use super::{
     Plan, Scenario,
-    machines::Door,
+    machines::{Door, Machine},
     members::unfinished,
     statement_tests::ask,
     tests::{plan, with_machines_of},
@@ -134,6 +134,16 @@ pub(super) fn with_meter_of<F: Future<Output = ()> + 'static>(
     shape: Shape,
     test: impl FnOnce(Meter) -> F + 'static,
 ) {
+    with_meter_on(plan, shape, |_| {}, test);
+}
+
+/// The same on machines that `prepare` changes before they start.
+pub(super) fn with_meter_on<F: Future<Output = ()> + 'static>(
+    plan: Plan,
+    shape: Shape,
+    prepare: fn(&Machine),
+    test: impl FnOnce(Meter) -> F + 'static,
+) {
     let (nodes, cores) = match shape {
         Shape::Single { cores } => (1, cores),
         Shape::Cluster { nodes, cores } => (nodes, cores),
@@ -148,6 +158,7 @@ pub(super) fn with_meter_of<F: Future<Output = ()> + 'static>(
                 2 => |config| config.replication_factor = 2,
                 _ => |_| {},
             });
+            prepare(machine);
         }
         scenario.begin_with_table().await;
         let meter = Meter { scenario };

@@ -17,6 +17,8 @@ mod client;
 mod connection;
 pub(crate) mod cost;
 #[cfg(test)]
+mod cost_tests;
+#[cfg(test)]
 mod deposed_tests;
 mod faults;
 #[cfg(test)]
@@ -45,6 +47,8 @@ mod repartition;
 mod restarts;
 #[cfg(test)]
 mod roles_tests;
+#[cfg(test)]
+mod scale_tests;
 #[cfg(test)]
 mod serializable_tests;
 #[cfg(test)]

@@ -1,0 +1,114 @@
+//! Budgets of hops, messages and syncs for the statements that `benches/throughput` measures. A change that makes one of them
+//! dearer fails here, without any timing. Lower a budget when a change makes room for it.
+
+use super::cost::{Cost, Meter, Shape, with_meter};
+
+const ROWS: u64 = 200;
+const STATEMENTS: u64 = 60;
+const SETUP: [&str; 9] = [
+    "CREATE TABLE branches (bid INT PRIMARY KEY, balance INT)",
+    "CREATE TABLE tellers (tid INT PRIMARY KEY, bid INT, balance INT)",
+    "CREATE TABLE accounts (aid INT PRIMARY KEY, bid INT, balance INT)",
+    "CREATE TABLE history (tid INT, bid INT, aid INT, delta INT)",
+    "CREATE TABLE events (id INT PRIMARY KEY, value TEXT)",
+    "INSERT INTO branches SELECT n, 0 FROM generate_series(0, 9) n",
+    "INSERT INTO tellers SELECT n, n % 10, 0 FROM generate_series(0, 99) n",
+    "INSERT INTO accounts SELECT n, n % 10, 0 FROM generate_series(0, 199) n",
+    "ANALYZE",
+];
+
+type Script = fn(u64) -> String;
+
+/// Each with its name, in the order of the budgets.
+const WORKLOADS: [(&str, Script); 5] = [
+    ("point read", |n| format!("SELECT balance FROM accounts WHERE aid = {}", n % ROWS)),
+    ("ordered read", |n| format!("SELECT aid, balance FROM accounts WHERE aid >= {} ORDER BY aid LIMIT 20", n % ROWS)),
+    ("join", |n| {
+        format!("SELECT a.balance, b.balance FROM accounts a JOIN branches b USING (bid) WHERE aid = {}", n % ROWS)
+    }),
+    ("insert", |n| format!("INSERT INTO events VALUES ({n}, 'x')")),
+    ("TPC-B", tpc_b),
+];
+
+fn tpc_b(n: u64) -> String {
+    let (aid, tid, bid) = (n % ROWS, n * 7 % 100, n % 10);
+    format!(
+        "BEGIN; UPDATE accounts SET balance = balance + 1 WHERE aid = {aid}; SELECT balance FROM accounts WHERE aid = {aid}; \
+         UPDATE tellers SET balance = balance + 1 WHERE tid = {tid}; UPDATE branches SET balance = balance + 1 WHERE bid = {bid}; \
+         INSERT INTO history VALUES ({tid}, {bid}, {aid}, 1); COMMIT"
+    )
+}
+
+/// The most hops, messages, syncs and calls of the oracle, as means over the runs of a script by one client.
+type Budget = [f64; 4];
+
+fn exceeds(cost: &Cost, budget: Budget) -> bool {
+    [cost.hops(), cost.messages(), cost.syncs, cost.oracle_calls]
+        .into_iter()
+        .zip(budget)
+        .any(|(count, most)| count > most)
+}
+
+/// The cost of a script once the leaders are known and their groups are awake.
+async fn warm_cost(meter: &Meter, script: Script) -> Cost {
+    let mut session = meter.session(0, 0);
+    meter.statements(&mut session, STATEMENTS / 2, script).await;
+    meter.statements(&mut session, STATEMENTS, |n| script(STATEMENTS + n)).await
+}
+
+fn assert_budgets(shape: Shape, budgets: [Budget; 5]) {
+    with_meter(shape, move |meter| async move {
+        meter.setup(&SETUP).await;
+        let mut exceeded = Vec::new();
+        for ((name, script), budget) in WORKLOADS.into_iter().zip(budgets) {
+            let cost = warm_cost(&meter, script).await;
+            println!("{shape:?}, {name}: {:.2?}", [cost.hops(), cost.messages(), cost.syncs, cost.oracle_calls]);
+            if exceeds(&cost, budget) {
+                exceeded.push(format!("{name} costs more than {budget:?}: {cost:.2?}"));
+            }
+        }
+        assert!(exceeded.is_empty(), "{exceeded:#?}");
+
+        // The controls: one more read, and one more commit, are each noticed.
+        let two_reads: Script = |n| format!("{}; {}", WORKLOADS[0].1(n), WORKLOADS[0].1(n + 1));
+        assert!(exceeds(&warm_cost(&meter, two_reads).await, budgets[0]));
+        let two_commits: Script = |n| format!("{}; COMMIT; {}", WORKLOADS[3].1(1000 + n), WORKLOADS[3].1(2000 + n));
+        assert!(exceeds(&warm_cost(&meter, two_commits).await, budgets[3]));
+    });
+}
+
+#[test]
+fn statements_on_a_single_node_stay_within_their_budgets() {
+    let budgets = [
+        [0.7, 1.4, 0.05, 0.0],
+        [1.1, 4.2, 0.05, 0.0],
+        [1.4, 2.8, 0.05, 0.0],
+        [0.7, 1.4, 1.05, 0.0],
+        [5.5, 11.0, 2.2, 0.0],
+    ];
+    assert_budgets(Shape::Single { cores: 2 }, budgets);
+}
+
+#[test]
+fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
+    let budgets = [
+        [0.7, 1.4, 0.05, 0.05],
+        [2.1, 6.0, 0.05, 1.05],
+        [2.4, 4.8, 0.05, 1.05],
+        [0.7, 1.4, 1.05, 0.05],
+        [9.0, 18.0, 4.0, 2.0],
+    ];
+    assert_budgets(Shape::Cluster { nodes: 1, cores: 2 }, budgets);
+}
+
+#[test]
+fn statements_on_three_nodes_stay_within_their_budgets() {
+    let budgets = [
+        [0.9, 6.0, 0.05, 0.05],
+        [3.1, 40.0, 0.05, 1.05],
+        [2.6, 20.0, 0.05, 1.05],
+        [0.9, 10.0, 3.2, 0.05],
+        [14.0, 90.0, 12.0, 2.0],
+    ];
+    assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
+}
