@@ -60,4 +60,4 @@ pub mod txn;
 pub use base::value::{FromValue, Value};
 pub use config::NodeConfig as Config;
 pub use error::{Error, Result};
-pub use node::{Client, LockStrategy, Node, Row, Transaction, TransactionOptions};
+pub use node::{Call, Client, LockStrategy, Node, Row, Transaction, TransactionOptions};

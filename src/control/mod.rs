@@ -7,7 +7,7 @@
 //! | `bootstrap.rs`, [`join`] | how a new cluster's nodes meet, and how a node joins a running cluster |
 //! | `promotion.rs` | the system tablet of a single node that grows into a cluster |
 //! | `topology.rs`, [`topology_file`] | changes of the topology, and their distribution |
-//! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between all pairs of nodes |
+//! | `heartbeat.rs`, `ping.rs` | failure detection at the system tablet, and between neighbours |
 //! | `locator.rs` | finds members whose addresses have changed |
 //! | `placement.rs` | moves replicas to where the topology wants them |
 //! | `handover.rs` | planned changes of leaders, which keep the open transactions |
@@ -140,6 +140,7 @@ impl Control {
         takeover.register();
         tasks.spawn(TaskClass::Background, placement::run(topology.clone(), network.clone(), self.0.handovers.clone()));
         tasks.spawn(TaskClass::Background, renewal::run(topology.clone()));
+        tasks.spawn(TaskClass::Replication, network.clone().close_unused(router.env().clone()));
         failover::start(topology, tasks);
         repair::start(topology, tasks);
         if router.topology().settings.reads != Reads::Lease {
@@ -201,6 +202,9 @@ impl Control {
             }
             ControlRequest::GetCatalogVersion(_) => {
                 catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)
+            }
+            ControlRequest::CloseTimestamp(call) => {
+                Box::pin(system.close_timestamp(call.at)).await.map(ControlReply::CloseTimestamp)
             }
             ControlRequest::LoadCatalog(_) => Box::pin(catalog_sync::load(system)).await.map(ControlReply::LoadCatalog),
             ControlRequest::Announce(call) => {
@@ -304,6 +308,11 @@ impl Control {
         self.0.handovers.announce_stop().await;
     }
 
+    /// Handles [`calls::RelayEpoch`].
+    pub async fn relay_epoch(&self) -> Result<Option<u64>> {
+        self.0.epochs.relay().await
+    }
+
     /// Handles [`calls::OfferLeadership`].
     pub fn consider_offer(&self, offer: &LeadershipOffer) -> bool {
         self.0.handovers.consider(offer)
@@ -327,6 +336,12 @@ impl Control {
     /// Whether a snapshot may miss acknowledged writes unless [`Control::catch_up`] precedes it.
     pub fn clock_may_lag(&self) -> bool {
         self.0.epochs.are_needed()
+    }
+
+    /// Whether a snapshot that is taken now sees everything acknowledged, without [`Control::catch_up`]: on a single node, and
+    /// mostly on the only node of a cluster.
+    pub fn is_clock_current(&self) -> bool {
+        self.0.epochs.is_clock_current()
     }
 
     /// The timestamp at which a read of one key sees its latest acknowledged value without [`Control::catch_up`]. `snapshot` is

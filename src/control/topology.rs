@@ -176,7 +176,8 @@ impl TopologyStore {
 
     /// Records that a node is alive, and sends it what it has missed.
     pub async fn take_heartbeat(&self, system: &Tablet, heartbeat: Heartbeat) -> Result<Arc<Topology>> {
-        system.read_barrier().await?;
+        self.heartbeats.confirm_leadership(&self.router, system).await?;
+        let version = heartbeat.topology;
         let Heartbeat { node, host, port, folder, catalog, build, hostname, .. } = heartbeat;
         let topology = self.stored(system, system.transactions.sequencer().last()).await?;
         let known = topology.members.get(&node).filter(|member| member.has(folder) && !member.is_lost);
@@ -194,7 +195,8 @@ impl TopologyStore {
         if (&member.build, &member.hostname) != (&*build, &hostname) {
             return self.apply(system, &Change::Describe { node, build: *build, hostname }).await;
         }
-        Ok(topology)
+        // A node ignores the empty topology, and the real one grows with the cluster.
+        Ok(if version == topology.version { Arc::default() } else { topology })
     }
 
     /// Sends a new topology to its members and to those that have just left, without waiting for them.
@@ -234,6 +236,9 @@ impl TopologyStore {
             // It has passed through a format-2 node, which drops the features.
             let features = topology.features.union(enabled);
             Arc::make_mut(&mut topology).features = features;
+        }
+        if topology.members.keys().any(|node| *node != router.node()) {
+            router.tablets().clock().shared().note_peers(topology.version);
         }
         if router.core() == ShardId(0) {
             if router.network().is_some() {

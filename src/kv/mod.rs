@@ -5,6 +5,7 @@
 //! transactions (`in_doubt.rs`), aborts orphaned ones (`liveness.rs`, `orphans.rs`), and detects deadlocks that span nodes
 //! (`deadlocks.rs`). [`quorum`] coordinates multi-leader tables, and [`records`] has the key-value calls. It does not know SQL.
 
+pub mod closed;
 mod deadlocks;
 pub mod followers;
 mod in_doubt;
@@ -14,6 +15,7 @@ mod notifications;
 mod ops;
 mod orphans;
 pub mod quorum;
+pub mod reads;
 pub mod records;
 mod registry;
 mod transaction;
@@ -48,6 +50,7 @@ use crate::{
     env::{TaskClass, Tasks},
     error::Result,
     rpc::{Network, Router, calls},
+    tablet::reads::BatchView,
     transport::Peer,
     txn::{ReadView, SchemaVersion, TableUse, Transactions, WaitsFor},
 };
@@ -69,6 +72,8 @@ struct Inner {
     records: RecordCache,
     hints: HintStore,
     listeners: Listeners,
+    leader_clocks: reads::LeaderClocks,
+    closed: closed::ClosedReads,
 }
 
 impl Kv {
@@ -87,6 +92,8 @@ impl Kv {
             is_stopping: Cell::new(false),
             records: RecordCache::default(),
             listeners: Listeners::default(),
+            leader_clocks: reads::LeaderClocks::default(),
+            closed: closed::ClosedReads::default(),
         }))
     }
 
@@ -146,8 +153,7 @@ impl Kv {
 
     /// Ends the orphaned and in-doubt transactions of a tablet that is led here. Called periodically.
     pub fn clean_up(&self, transactions: &Transactions) {
-        let now = self.router().env().now();
-        self.0.orphans.abort(transactions, |transaction, used| self.0.liveness.has_left(transaction, used, now));
+        liveness::check(self, transactions);
         in_doubt::resolve_overdue(self.router(), transactions);
     }
 
@@ -187,7 +193,9 @@ impl Kv {
 
     /// Makes new snapshots see everything that was acknowledged before this call, and fetches a catalog that this core has missed.
     pub async fn catch_up(&self) -> Result<()> {
-        self.control().catch_up().await?;
+        if !self.control().is_clock_current() {
+            self.control().catch_up().await?;
+        }
         if self.control().has_missed_catalog() {
             self.control().refresh_catalog().await?;
         }
@@ -236,6 +244,13 @@ impl Kv {
     ) -> Result<Option<Vec<u8>>> {
         // Keeps the version from being collected during the read.
         let snapshot = self.router().tablets().own().begin_snapshot();
+        if let Some(schema) = schema.filter(|_| reads::may_vouch(self, tablet)) {
+            let view = BatchView { snapshot: snapshot.timestamp(), is_latest: true, catalog: schema.catalog };
+            // Boxed: every point read would have to have room for it.
+            if let Some(Some(fetched)) = Box::pin(reads::fetch(self, view, &[(tablet, key.clone())])).await.pop() {
+                return Ok(fetched.value);
+            }
+        }
         let view = ReadView { schema, ..ReadView::at(self.control().read_timestamp_for_latest(snapshot.timestamp())) };
         Ok(self.router().call(tablet, calls::Get { view, key }).await?.into_value())
     }

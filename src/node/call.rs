@@ -3,18 +3,25 @@
 use crate::{
     base::sqlstate::SqlState,
     coordinator::Coordinator,
-    env::queue::{Sender, TrySendError},
+    env::{
+        queue::{Sender, TrySendError},
+        wait::{self, Answer},
+    },
     error::{Effect, Error, Result},
     server::http,
 };
 use std::{
-    future::Future,
+    future::{Future, poll_fn},
     pin::Pin,
     sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering},
-        mpsc,
     },
+    task::{Context, Poll, Waker},
 };
+
+/// Asynchronous calls that may be in flight on one core. The rest of its queue is for blocking calls and commands.
+const IN_FLIGHT_MAX: usize = 512;
 
 /// Work for a core: makes a future there.
 pub type Work = Box<dyn FnOnce(Coordinator) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
@@ -37,12 +44,26 @@ where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
 {
-    let (answer, answered) = mpsc::sync_channel(1);
+    wait::block_on(answer_of(send(commands, None, body)?))
+}
+
+/// Hands `body` to a core. The permit is given back when it has run.
+fn send<T, F>(
+    commands: &Sender<Command>,
+    permit: Option<Permit>,
+    body: impl FnOnce(Coordinator) -> F + Send + 'static,
+) -> Result<Answer<T>>
+where
+    T: Send + 'static,
+    F: Future<Output = T> + 'static,
+{
+    let (promise, answer) = wait::oneshot();
     let work: Work = Box::new(move |coordinator| {
         let future = body(coordinator);
         Box::pin(async move {
-            // The caller may have gone; then nobody wants the answer.
-            let _ = answer.send(future.await);
+            let output = future.await;
+            drop(permit);
+            promise.fulfil(output);
         })
     });
     commands.try_send(Command::Run(work)).map_err(|refused| match refused {
@@ -50,9 +71,100 @@ where
             .with_hint("Try again, or use fewer threads."),
         TrySendError::Closed(_) => Error::new(SqlState::ADMIN_SHUTDOWN, "the node has stopped"),
     })?;
-    answered.recv().map_err(|_| {
-        Error::new(SqlState::ADMIN_SHUTDOWN, "the node stopped during the call").with_effect(Effect::Unknown)
-    })
+    Ok(answer)
+}
+
+async fn answer_of<T>(answer: Answer<T>) -> Result<T> {
+    let stopped = || Error::new(SqlState::ADMIN_SHUTDOWN, "the node stopped during the call");
+    answer.await.ok_or_else(|| stopped().with_effect(Effect::Unknown))
+}
+
+/// An operation that a [`Node`](super::Node) runs while its caller goes on. Await it on any executor, or [wait](Call::wait) for it.
+///
+/// It starts when it is made, unless its core has 512 calls in flight: then it starts when it is polled and there is room. Calls in
+/// flight take effect in any order. Dropping a call does not cancel it once it has started.
+#[must_use = "only the result tells whether the operation has taken effect"]
+pub struct Call<T>(Pin<Box<dyn Future<Output = Result<T>> + Send>>);
+
+impl<T: Send + 'static> Call<T> {
+    /// Starts `body` on a core.
+    pub(super) fn start<F>(
+        commands: &Sender<Command>,
+        in_flight: &Arc<InFlight>,
+        body: impl FnOnce(Coordinator) -> F + Send + 'static,
+    ) -> Call<T>
+    where
+        F: Future<Output = Result<T>> + 'static,
+    {
+        if let Some(permit) = in_flight.admit(None) {
+            let sent = send(commands, Some(permit), body);
+            return Call::of(async move { answer_of(sent?).await? });
+        }
+        let (commands, in_flight) = (commands.clone(), in_flight.clone());
+        Call::of(async move {
+            let admitted =
+                |context: &mut Context<'_>| in_flight.admit(Some(context.waker())).map_or(Poll::Pending, Poll::Ready);
+            let permit = poll_fn(admitted).await;
+            let answer = send(&commands, Some(permit), body)?;
+            answer_of(answer).await?
+        })
+    }
+
+    pub(super) fn of(future: impl Future<Output = Result<T>> + Send + 'static) -> Call<T> {
+        Call(Box::pin(future))
+    }
+}
+
+impl<T> Call<T> {
+    /// Blocks this thread until the result is there. Not to be called from a core.
+    pub fn wait(self) -> Result<T> {
+        wait::block_on(self)
+    }
+}
+
+impl<T> Future for Call<T> {
+    type Output = Result<T>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Result<T>> {
+        self.0.as_mut().poll(context)
+    }
+}
+
+/// The asynchronous calls that are in flight on one core, and the tasks that wait to start one.
+#[derive(Default)]
+pub(super) struct InFlight(Mutex<(usize, Vec<Waker>)>);
+
+/// Counts one call as in flight until it is dropped.
+struct Permit(Arc<InFlight>);
+
+impl InFlight {
+    /// No code under this lock can panic half-way through a change, so a poisoned lock is still good.
+    fn lock(&self) -> MutexGuard<'_, (usize, Vec<Waker>)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A permit if there is room. Otherwise `waker` is woken when there may be.
+    fn admit(self: &Arc<Self>, waker: Option<&Waker>) -> Option<Permit> {
+        let (count, waiting) = &mut *self.lock();
+        if *count < IN_FLIGHT_MAX {
+            *count += 1;
+            return Some(Permit(self.clone()));
+        }
+        let is_new = waker.is_some_and(|waker| !waiting.last().is_some_and(|last| last.will_wake(waker)));
+        waiting.extend(waker.filter(|_| is_new).cloned());
+        None
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.0.lock();
+        state.0 -= 1;
+        // All are woken, since some may be gone. So that happens only when many of them can start.
+        let waiting = if state.0 <= IN_FLIGHT_MAX * 3 / 4 { std::mem::take(&mut state.1) } else { Vec::new() };
+        drop(state);
+        waiting.into_iter().for_each(Waker::wake);
+    }
 }
 
 /// Spreads calls over the cores.

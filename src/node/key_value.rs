@@ -3,8 +3,14 @@
 //! Who wants to save that way runs a closure there ([`Node::run_on`]) with the calls of [`Shard`](crate::shard::Shard) whose
 //! names begin with `local`. Writes are durable when a call returns. None of this may be called from a core itself.
 
-use super::{Node, Transaction, TransactionOptions, call};
-use crate::{base::ids::ShardId, coordinator::Change, error::Result};
+use super::{Call, Node, Transaction, TransactionOptions, call};
+use crate::{
+    base::ids::ShardId,
+    coordinator::{Change, Coordinator},
+    error::Result,
+    kv::records,
+};
+use std::collections::BTreeMap;
 
 impl Node {
     /// The value of a key.
@@ -13,6 +19,12 @@ impl Node {
         self.run_on(self.core_for(&key), |coordinator| async move {
             coordinator.count_kv_request(coordinator.read_key(&key)).await
         })?
+    }
+
+    /// The values of several keys, in their order, with one message to each core. Each is as current as with [`Node::get`], but
+    /// they share no snapshot: a [`Transaction`] does that.
+    pub fn get_many<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Result<Vec<Option<Vec<u8>>>> {
+        self.get_many_async(keys).wait()
     }
 
     /// Writes a value, whatever was there.
@@ -32,9 +44,7 @@ impl Node {
         K: AsRef<[u8]>,
         V: AsRef<[u8]>,
     {
-        let changes = changes.into_iter();
-        let changes = changes.map(|(key, value)| (key.as_ref().to_vec(), value.map(|value| value.as_ref().to_vec())));
-        let changes: Vec<Change> = changes.collect();
+        let changes = owned(changes);
         let Some((first, _)) = changes.first() else { return Ok(()) };
         self.run_on(self.core_for(first), |coordinator| async move {
             coordinator.count_kv_request(coordinator.write_keys(changes)).await
@@ -62,6 +72,70 @@ impl Node {
             .map(Transaction)
     }
 
+    /// Starts [`Node::get`].
+    pub fn get_async(&self, key: impl AsRef<[u8]>) -> Call<Option<Vec<u8>>> {
+        let key = key.as_ref().to_vec();
+        self.start_on(self.core_for(&key), |coordinator| async move {
+            coordinator.count_kv_request(coordinator.read_key(&key)).await
+        })
+    }
+
+    /// Starts [`Node::get_many`].
+    pub fn get_many_async<K: AsRef<[u8]>>(&self, keys: impl IntoIterator<Item = K>) -> Call<Vec<Option<Vec<u8>>>> {
+        let mut by_core: BTreeMap<ShardId, (Vec<usize>, Vec<Vec<u8>>)> = BTreeMap::new();
+        // One core takes all keys of which this node has no replica.
+        let (other, mut count) = (self.any_core(), 0);
+        for key in keys {
+            let (places, keys) = by_core.entry(self.routes.core_of(key.as_ref()).unwrap_or(other)).or_default();
+            places.push(count);
+            keys.push(key.as_ref().to_vec());
+            count += 1;
+        }
+        let start = |(core, (places, keys))| (places, self.start_on(core, |coordinator| read_keys(coordinator, keys)));
+        let calls: Vec<(Vec<usize>, _)> = by_core.into_iter().map(start).collect();
+        Call::of(async move {
+            let mut values = vec![None; count];
+            for (places, call) in calls {
+                let read = call.await?;
+                places.into_iter().zip(read).for_each(|(place, value)| values[place] = value);
+            }
+            Ok(values)
+        })
+    }
+
+    /// Starts [`Node::put`]. Writes that are in flight together share their syncs.
+    pub fn put_async(&self, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) -> Call<()> {
+        self.batch_async([(key, Some(value))])
+    }
+
+    /// Starts [`Node::delete`].
+    pub fn delete_async(&self, key: impl AsRef<[u8]>) -> Call<()> {
+        self.batch_async([(key, None::<&[u8]>)])
+    }
+
+    /// Starts [`Node::batch`].
+    pub fn batch_async<K, V>(&self, changes: impl IntoIterator<Item = (K, Option<V>)>) -> Call<()>
+    where
+        K: AsRef<[u8]>,
+        V: AsRef<[u8]>,
+    {
+        let changes = owned(changes);
+        let Some((first, _)) = changes.first() else { return Call::of(async { Ok(()) }) };
+        self.start_on(self.core_for(first), |coordinator| async move {
+            coordinator.count_kv_request(coordinator.write_keys(changes)).await
+        })
+    }
+
+    fn start_on<T, F>(&self, core: ShardId, body: impl FnOnce(Coordinator) -> F + Send + 'static) -> Call<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = Result<T>> + 'static,
+    {
+        // Any core can run any call, also while a topology still names one that the node no longer has.
+        let core = usize::from(core.0) % self.commands.len();
+        Call::start(&self.commands[core], &self.in_flight[core], body)
+    }
+
     fn core_for(&self, key: &[u8]) -> ShardId {
         self.routes.core_of(key).unwrap_or_else(|| self.any_core())
     }
@@ -69,4 +143,13 @@ impl Node {
     fn any_core(&self) -> ShardId {
         ShardId(call::next_core(self.commands.len()) as u16)
     }
+}
+
+fn owned<K: AsRef<[u8]>, V: AsRef<[u8]>>(changes: impl IntoIterator<Item = (K, Option<V>)>) -> Vec<Change> {
+    let owned = |(key, value): (K, Option<V>)| (key.as_ref().to_vec(), value.map(|value| value.as_ref().to_vec()));
+    changes.into_iter().map(owned).collect()
+}
+
+async fn read_keys(coordinator: Coordinator, keys: Vec<Vec<u8>>) -> Result<Vec<Option<Vec<u8>>>> {
+    coordinator.count_kv_request(records::get_many(coordinator.shard().kv(), &keys)).await
 }

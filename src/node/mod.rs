@@ -32,7 +32,12 @@
 //! node.batch([("greeting", None), ("a", Some("1")), ("b", Some("2"))])?;
 //! assert_eq!(node.scan("", 10)?, [(b"a".to_vec(), b"1".to_vec()), (b"b".to_vec(), b"2".to_vec())]);
 //!
-//! // The same on the core that owns the key: no hop, no copy, no serialisation.
+//! // Many operations at once.
+//! let writes: Vec<_> = (0..100).map(|number| node.put_async(format!("key {number}"), "value")).collect();
+//! writes.into_iter().try_for_each(distdb::Call::wait)?;
+//! assert_eq!(node.get_many(["a", "c"])?, [Some(b"1".to_vec()), None]);
+//!
+//! // A read on the core that owns the key: no hop, no copy, no serialisation.
 //! let length = node.run_on(node.owner_of(b"a"), |coordinator| async move {
 //!     coordinator.shard().local_get_with(b"a", |value| value.len()).await
 //! })??;
@@ -84,6 +89,7 @@ pub use crate::{
     base::modes::{Conflict, CrdtKind},
     catalog::ReplicationMode,
 };
+pub use call::Call;
 pub use client::Client;
 pub(crate) use client::Rows;
 pub use local_cluster::{ClusterMember, ClusterOptions, NodeCluster, PartitionStrategy, ReplicationManager};
@@ -122,6 +128,8 @@ const COMMANDS_MAX: usize = 1024;
 pub struct Node {
     config: NodeConfig,
     commands: Vec<Sender<Command>>,
+    /// By core.
+    in_flight: Vec<Arc<call::InFlight>>,
     threads: Vec<ShardThread<Result<()>>>,
     routes: Arc<routes::Routes>,
     _lock: Arc<FolderLock>,
@@ -198,6 +206,7 @@ impl Node {
         let mut node = Node {
             config: wanted,
             commands,
+            in_flight: (0..shards).map(|_| Arc::default()).collect(),
             threads: Vec::new(),
             routes: Arc::new(routes::Routes::new(sequencer.clone())),
             _lock: lock,

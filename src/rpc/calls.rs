@@ -21,7 +21,7 @@ use crate::{
     base::{
         batch::Batch,
         features::Build,
-        ids::{DatabaseId, NodeId, StorageId, TableId, TransactionId},
+        ids::{DatabaseId, NodeId, StorageId, TableId, TabletId, TransactionId},
         time::Timestamp,
     },
     catalog::Catalog,
@@ -39,7 +39,13 @@ use crate::{
         FragmentRequest, Reread, Status, Summary,
         activity::{ActivityReport, ActivityRequest},
     },
-    tablet::{backup::HoldReport, call::define_calls, calls::tablet_calls, multi::calls::multi_calls},
+    tablet::{
+        backup::HoldReport,
+        call::define_calls,
+        calls::tablet_calls,
+        multi::calls::multi_calls,
+        reads::{BatchView, TabletKeys, TabletValues},
+    },
     txn::{LockInfo, WaitsFor},
 };
 use serde::{Deserialize, Serialize};
@@ -107,6 +113,9 @@ family! {
     28 ChangeTopology { change: Change } -> Arc<Topology>, copied;
     /// The version of the stored catalog.
     39 GetCatalogVersion -> u64, repeatable;
+    /// Promises that the tablet commits nothing more up to a timestamp, and replies with a log index that covers all such commits.
+    /// Sent to any Raft tablet.
+    212 CloseTimestamp { at: Timestamp } -> u64, repeatable;
 }
 
 /// The reply to [`AllocateEpoch`].
@@ -158,6 +167,9 @@ family! {
     35 FindEnded { transactions: Vec<TransactionId> } -> Vec<TransactionId>, idempotent;
     /// A ping from a node with this topology version. The first core replies with its topology if that is newer.
     38 Ping { topology: u64 } -> Option<Arc<Topology>>, idempotent;
+    /// Makes the core get an epoch for the caller, which shares its clock. Replies with the version of the catalog at the oracle,
+    /// or `None` if the core has not joined its cluster yet.
+    249 RelayEpoch -> Option<u64>, idempotent;
     /// Fails these lock waits with 40P01.
     42 AbortWaits { waits: Vec<WaitsFor> } -> (), once;
     /// Delivers the rows that a core has written, for the planner's estimates.
@@ -197,7 +209,11 @@ family! {
     /// Fences a replica of a leader-follower tablet for a vacant epoch, and reports its log.
     200 ReportLog { request: Proto<LogReportRequest> } -> Proto<LogReport>, idempotent;
     /// The snapshot at which the core's follower of a tablet may be read, if it may.
-    202 PinFollower { tablet: crate::base::ids::TabletId } -> Option<Timestamp>, idempotent;
+    202 PinFollower { tablet: TabletId } -> Option<Timestamp>, idempotent;
+    /// Reads keys of tablets that the core leads, with a reply for each of them in the same order.
+    210 ReadKeys { view: BatchView, tablets: Vec<TabletKeys> } -> Vec<Option<TabletValues>>, idempotent;
+    /// Whether the core's replica of a Raft tablet may be read at a timestamp that was closed with this index.
+    211 HasApplied { tablet: TabletId, index: u64, at: Timestamp } -> bool, idempotent;
     /// Has a leader send a damaged follower a copy of its tree. It is repeated until the reply has an index.
     229 RequestCopy { request: Proto<CopyRequest> } -> Proto<CopyProgress>, idempotent;
     /// Says that the disk of a node is full. It is repeated as long as that lasts.

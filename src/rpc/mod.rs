@@ -21,6 +21,7 @@ mod multi_get;
 mod network;
 pub(crate) mod peer;
 mod plan;
+pub(crate) mod reads;
 mod request;
 mod route;
 mod router;

@@ -16,7 +16,7 @@ use crate::{
         codec::{self, Place, Refused},
         mailbox::{Answer, Ask},
     },
-    tablet::{Started, inspect},
+    tablet::{Started, TabletSet, inspect},
     txn::Counts,
 };
 use std::{
@@ -204,7 +204,9 @@ impl Shard {
                 self.kv().ops().reset(call.filter.0);
                 CoreReply::ResetOps(())
             }
-            CoreRequest::PinFollower(call) => CoreReply::PinFollower(self.tablets().pin_follower(call.tablet)),
+            CoreRequest::ReadKeys(_) | CoreRequest::PinFollower(_) | CoreRequest::HasApplied(_) => {
+                return start_read(self.tablets(), request);
+            }
             CoreRequest::OfferLeadership(call) => {
                 CoreReply::OfferLeadership(self.control().consider_offer(&call.offer.0))
             }
@@ -262,6 +264,7 @@ impl Shard {
                 let replicas = self.require_replicas()?;
                 replicas.take_part(call.part.into()).await.map(|answer| CoreReply::InstallSnapshotPart(answer.to_vec()))
             }
+            CoreRequest::RelayEpoch(_) => self.control().relay_epoch().await.map(CoreReply::RelayEpoch),
             CoreRequest::Compact(call) => self.control().poll_compaction(call.request.0).await.map(CoreReply::Compact),
             CoreRequest::SetPaused(call) => {
                 if let Some(replicas) = self.tablets().raft() {
@@ -355,6 +358,23 @@ impl Shard {
         });
         handler(&counts.collect::<Vec<_>>());
     }
+}
+
+/// The core calls that read rows, or find a replica to read them on.
+fn start_read(tablets: &TabletSet, request: CoreRequest) -> Handling<Response> {
+    let reply = match request {
+        CoreRequest::ReadKeys(call) => {
+            let tablets = tablets.clone();
+            let reading = async move { Ok(tablets.read_keys(call.view, &call.tablets).await) };
+            return Handling::pending(reading, |values| Response::Core(CoreReply::ReadKeys(values)));
+        }
+        CoreRequest::PinFollower(call) => CoreReply::PinFollower(tablets.pin_follower(call.tablet)),
+        CoreRequest::HasApplied(calls::HasApplied { tablet, index, at }) => {
+            CoreReply::HasApplied(tablets.raft().is_some_and(|replicas| replicas.has_applied(tablet, index, at)))
+        }
+        _ => return Handling::Done(Err(Error::internal("a core call has no handler"))),
+    };
+    Handling::done(Response::Core(reply))
 }
 
 /// Sends the reply when it is dropped, so that the caller gets one even if the handler panics.

@@ -4,17 +4,20 @@
 //! behind it or follows a [`Tablet::read_barrier`]. One barrier is enough for a writing transaction, because no later leader
 //! accepts it without its writes. A call that only releases something needs neither.
 
-use super::{Replication, leader::Appointee};
+use super::{Replication, leader::Appointee, raft::FollowerTerm};
 use crate::{
     base::{
         ids::{TabletId, TransactionId},
         sqlstate::SqlState,
+        time::Timestamp,
     },
     catalog,
     env::Env,
     error::{Error, Result},
-    txn::{Failure, Transactions},
+    txn::{Failure, ReadView, Transactions},
 };
+use futures_lite::future::try_zip;
+use std::pin::Pin;
 
 /// A tablet that this core served when the handle was made. Cheap to clone.
 #[derive(Clone)]
@@ -44,6 +47,44 @@ impl Tablet {
     /// Succeeds only if this core still led the tablet after the call began.
     pub async fn read_barrier(&self) -> Result<()> {
         self.replication.read_barrier(self.id).await
+    }
+
+    /// Whether a read barrier would pass without a message: this leader is a majority, alone or with the caller's replica.
+    pub(super) fn has_majority(&self, follower: Option<FollowerTerm>) -> bool {
+        matches!(&self.replication, Replication::Raft(replicas) if replicas.has_majority(self.id, follower))
+    }
+
+    /// Whether a key may be read right now, with no check before or after: there is no other voter that could lead, and neither the
+    /// catalog nor the key's owner is in doubt.
+    #[inline]
+    pub fn may_read_at_once(&self, view: &ReadView, key: &[u8]) -> bool {
+        let is_sole_voter = || {
+            view.transaction.is_none()
+                && self.has_majority(None)
+                && view.schema.is_none_or(|schema| self.transactions.accepts_catalog(schema.catalog))
+        };
+        (!self.is_replicated() || is_sole_voter()) && matches!(self.transactions.try_check_read(view, key), Ok(true))
+    }
+
+    /// Runs a read while its read barrier is in flight, and returns its outcome only if the barrier passes.
+    ///
+    /// The barrier shows that no later leader had been elected when the call arrived, and a leader that serves has all that earlier
+    /// ones acknowledged. So what it reads at any time after the arrival is current. The node has seen the read's snapshot before
+    /// the barrier's messages leave, so later leaders commit after it.
+    pub(super) async fn during_barrier<T>(
+        &self,
+        read: Pin<&mut impl Future<Output = Result<T, Failure>>>,
+    ) -> Result<T, Failure> {
+        let ((), outcome) = try_zip(self.read_barrier(), async { Ok::<_, Error>(read.await) }).await?;
+        self.transactions.check_leads().and(outcome)
+    }
+
+    /// Closes a timestamp (`kv/closed.rs`), and returns the log index that a replica must have applied to be read at it.
+    pub async fn close_timestamp(&self, at: Timestamp) -> Result<u64> {
+        let index = self.transactions.close_timestamp(at).await.map_err(|failure| self.error(failure))?;
+        // Its messages carry the timestamp to any later leader, and the commit index to the followers.
+        self.read_barrier().await?;
+        self.transactions.check_leads().map(|()| index).map_err(|failure| self.error(failure))
     }
 
     /// A read barrier, once per transaction: see [`Transactions::is_confirmed`].

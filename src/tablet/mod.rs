@@ -26,6 +26,7 @@ pub mod leader;
 mod local;
 pub mod multi;
 pub mod raft;
+pub(crate) mod reads;
 mod recovery;
 mod replication;
 mod report;

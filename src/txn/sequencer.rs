@@ -41,6 +41,8 @@ pub struct Sequencer {
     floor: AtomicU64,
     /// See [`Sequencer::note_deposed`].
     deposed: AtomicU64,
+    /// See [`Sequencer::note_peers`].
+    peers_version: AtomicU64,
     waits: Waits,
     newest_catalog: super::NewestCatalog,
     sequence_blocks: crate::catalog::sequence_blocks::SequenceBlocks,
@@ -90,6 +92,7 @@ impl Sequencer {
             cluster_horizon: Padded(AtomicU64::new(0)),
             floor: AtomicU64::new(0),
             deposed: AtomicU64::new(0),
+            peers_version: AtomicU64::new(0),
             waits: Waits::default(),
             newest_catalog: Default::default(),
             sequence_blocks: Default::default(),
@@ -145,6 +148,16 @@ impl Sequencer {
     /// The greatest id that was given to [`Sequencer::note_deposed`].
     pub fn deposed(&self) -> Timestamp {
         Timestamp(self.deposed.load(Ordering::SeqCst))
+    }
+
+    /// A core is about to install this version of the topology, which has other members.
+    pub fn note_peers(&self, version: u64) {
+        self.peers_version.fetch_max(version, Ordering::SeqCst);
+    }
+
+    /// Whether no later version of the topology than this was given to [`Sequencer::note_peers`].
+    pub fn is_alone_since(&self, version: u64) -> bool {
+        self.peers_version.load(Ordering::SeqCst) <= version
     }
 
     /// Who waits for whom, on all cores.

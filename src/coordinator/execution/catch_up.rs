@@ -68,6 +68,13 @@ pub async fn current_plan(
 
 /// Makes the statement's snapshot include all that was acknowledged before it.
 async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: &[Value]) -> Result<()> {
+    execution.state.closed = None;
+    if let Some(staleness) = execution.connection.settings.consistency().max_staleness
+        && Box::pin(super::followers::use_closed(execution, statement, staleness)).await?
+    {
+        (execution.state.has_old_clock, execution.connection.lags) = (false, false);
+        return Ok(());
+    }
     let has_snapshot = execution.connection.kv().is_some_and(|open| open.snapshot().is_some());
     let needs_none = match &statement.body {
         _ if statement.multi_use == MultiUse::Only => true,
@@ -80,10 +87,13 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         _ => false,
     };
     execution.state.has_old_clock = needs_none && !has_snapshot && statement.multi_use != MultiUse::Only;
-    if has_snapshot && !execution.connection.lags
-        || needs_none
-        || !execution.connection.core.shard.control().clock_may_lag()
-    {
+    if has_snapshot && !execution.connection.lags || needs_none {
+        return Ok(());
+    }
+    let (control, is_definition) =
+        (execution.connection.core.shard.control(), matches!(statement.body, Body::Define(_)));
+    if !control.clock_may_lag() || !has_snapshot && !is_definition && control.is_clock_current() {
+        execution.connection.lags = false;
         return Ok(());
     }
     let cancel = execution.connection.cancel.clone();
@@ -92,7 +102,6 @@ async fn catch_up(execution: &mut Execution<'_>, statement: &Statement, values: 
         return cancel.race(Box::pin(catch_up_again(execution, statement, values))).await;
     }
     let core = execution.connection.core.clone();
-    let is_definition = matches!(statement.body, Body::Define(_));
     let by_system = async {
         let control = core.shard.control();
         // A schema change cannot do without the system tablet, and would look for its leader twice more.

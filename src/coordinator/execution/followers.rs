@@ -1,36 +1,78 @@
-//! Decides whether a statement may read leader-follower tables on this node's followers (`distdb.read_from`).
+//! Decides whether a statement may read on this node's followers (`distdb.read_from`): leader-follower tables at a follower's
+//! latest commit, or Raft tables at a closed timestamp.
 
-use super::Execution;
+use super::{Execution, nested::locks_rows};
 use crate::{
     base::{fiber, ids::TabletId, session::SessionToken},
-    catalog::{Catalog, Keyspace},
+    catalog::{Catalog, Keyspace, ReplicationMode, TableKind},
     error::Result,
     kv::{
         Kv,
+        closed::{self, ClosedSnapshot},
         followers::{self, FollowerReads, FollowerRoutes},
     },
-    sql::plan::{Body, Node, Statement},
+    sql::{
+        access::Need,
+        plan::{Body, Node, Statement},
+    },
     txn::ReadView,
 };
-use std::{cell::RefCell, rc::Rc, sync::Arc};
+use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
 /// The follower reads of one attempt at a statement.
-pub struct Followers {
-    reads: FollowerReads,
-    token: Rc<RefCell<SessionToken>>,
+pub enum Followers {
+    Latest { reads: FollowerReads, token: Rc<RefCell<SessionToken>> },
+    Closed(Rc<ClosedSnapshot>),
 }
 
 impl Followers {
     /// `None` unless the running statement may read followers.
     pub fn of(execution: &Execution<'_>) -> Option<Rc<Followers>> {
         let token = execution.state.reads_followers.then(|| execution.connection.settings.token().clone())?;
-        Some(Rc::new(Followers { reads: FollowerReads::default(), token }))
+        Some(Rc::new(match &execution.state.closed {
+            Some(closed) => Followers::Closed(closed.clone()),
+            None => Followers::Latest { reads: FollowerReads::default(), token },
+        }))
     }
 
-    /// See [`FollowerRoutes::route`].
+    /// The address and the view for a read of a tablet.
     pub async fn route(&self, kv: &Kv, tablet: TabletId, view: ReadView) -> Result<(TabletId, ReadView)> {
-        FollowerRoutes { kv, reads: &self.reads, session: &self.token }.route(tablet, view).await
+        match self {
+            Followers::Latest { reads, token } => {
+                FollowerRoutes { kv, reads, session: token }.route(tablet, view).await
+            }
+            Followers::Closed(closed) => {
+                Ok((closed.route(kv, tablet).await, ReadView { snapshot: closed.timestamp(), ..view }))
+            }
+        }
     }
+}
+
+/// Gives a statement a closed snapshot if it is a transaction of its own that only reads Raft tables. False if it needs a current
+/// one.
+pub async fn use_closed(execution: &mut Execution<'_>, statement: &Statement, staleness: Duration) -> Result<bool> {
+    let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
+    let catalog = connection.catalog();
+    let is_raft = |(id, _): &(_, u32)| {
+        let table = catalog.table(*id).filter(|table| table.kind != TableKind::Temporary);
+        let keyspace = table.and_then(|table| catalog.keyspace(table.keyspace));
+        keyspace.is_some_and(|keyspace| keyspace.replication.mode == ReplicationMode::Raft)
+    };
+    let is_alone = match &statement.body {
+        Body::PointRead(_) => connection.transaction.is_none(),
+        Body::Query(_) => execution.is_autocommit() && !locks_rows(statement),
+        _ => false,
+    };
+    // A function may write, or read tables of any kind.
+    let calls_routine = statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }));
+    let reads_raft = !statement.dependencies.is_empty() && statement.dependencies.iter().all(is_raft);
+    if !is_alone || calls_routine || !reads_raft || !kv.router().has_other_nodes() {
+        return Ok(false);
+    }
+    let taking = async { Ok(closed::snapshot(kv, staleness, execution.state.planned_with).await) };
+    let closed = connection.cancel.race(taking).await?;
+    execution.state.closed = closed;
+    Ok(execution.state.closed.is_some())
 }
 
 /// Precedes every statement: checks the session's token against its leader-follower tables, and records their use in it.
@@ -41,6 +83,13 @@ pub async fn admit(execution: &mut Execution<'_>, statement: &Statement) -> Resu
         return Ok(());
     }
     let catalog = connection.catalog();
+    if execution.state.closed.is_some() {
+        // Any other plan reads the same snapshot at the leaders.
+        let main = if let Body::Query(node) = &statement.body { Some(node) } else { None };
+        let mut plans = main.into_iter().chain(statement.subplans.iter().map(|subplan| &subplan.plan));
+        execution.state.reads_followers = plans.all(|node| stays_in_tablets(node, &catalog, false));
+        return Ok(());
+    }
     let keyspaces = statement.dependencies.iter().filter_map(|(id, _)| catalog.keyspace(catalog.table(*id)?.keyspace));
     let keyspaces: Vec<&Arc<Keyspace>> = keyspaces.filter(|keyspace| followers::has_followers(kv, keyspace)).collect();
     if keyspaces.is_empty() {

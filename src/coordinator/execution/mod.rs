@@ -11,6 +11,7 @@ pub mod gather;
 pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;
+pub mod keyed;
 
 pub(crate) mod locking;
 pub mod multi;
@@ -18,6 +19,7 @@ mod multi_views;
 pub mod nested;
 pub mod plan;
 pub mod point;
+pub mod read_ahead;
 pub mod sample;
 pub(crate) mod sequences;
 pub(crate) mod stages;
@@ -69,8 +71,12 @@ pub struct StatementState {
     pub last_in_batch: bool,
     pub ops: OpTally,
     pub multi_use: MultiUse,
-    /// It may read leader-follower tables on this node's followers.
+    /// It may read its tables on this node's followers.
     pub reads_followers: bool,
+    /// It reads Raft tables at this snapshot instead of a current one.
+    pub closed: Option<Rc<kv::closed::ClosedSnapshot>>,
+    /// The rows of the point reads that follow it in a pipeline.
+    pub ahead: read_ahead::ReadAhead,
     /// Serves host calls and nested statements.
     pub runtime: Option<Rc<dyn host::Runtime>>,
     /// How many statements and functions it is inside of.
@@ -227,6 +233,10 @@ impl Execution<'_> {
         let open = self.connection.open_transaction();
         if open.kv.snapshot().is_none() {
             open.made = self.state.made;
+            // No later statement may inherit an old snapshot.
+            if let Some(closed) = self.state.closed.as_ref().filter(|_| self.state.last_in_batch) {
+                open.kv.replace_snapshot((Some(closed.snapshot().clone()), kv::ReadSet::default()));
+            }
             open.kv.view();
         }
         &mut open.kv

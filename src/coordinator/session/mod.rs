@@ -28,7 +28,11 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::{Execution, StatementState, kept::Kept},
+        execution::{
+            Execution, StatementState,
+            kept::Kept,
+            read_ahead::{ExpectedRead, plain_read},
+        },
         routines::Routines,
         state::{
             cancel::Timer,
@@ -279,6 +283,31 @@ impl Session {
     /// Tells whether the message after the next `start_portal` ends the batch (Sync), so that it may commit at once.
     pub fn expect_sync(&mut self, yes: bool) {
         self.state.last_in_batch = yes;
+    }
+
+    /// How many reads [`Session::expect_reads`] takes before this portal is started: none unless it is a plain read by key.
+    pub fn reads_expected_max(&self, portal: &str) -> usize {
+        let portal = self.portals.get(portal).filter(|portal| portal.values.is_some() && portal.suspended.is_none());
+        let is_read = portal.is_some_and(|portal| plain_read(&portal.prepared.plan().last()).is_some());
+        if is_read { self.state.ahead.room(&self.connection) } else { 0 }
+    }
+
+    /// The prepared statement of this name, if it is a plain read by key.
+    pub fn plain_read(&self, name: &str) -> Option<Rc<Prepared>> {
+        self.prepared.get(name).filter(|prepared| plain_read(&prepared.plan().last()).is_some()).cloned()
+    }
+
+    /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
+    /// Their rows are then read together with that one's.
+    pub fn expect_reads(&mut self, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+        let mut context = Context::of(self.connection.facts());
+        let expected = reads.into_iter().map_while(|(prepared, values)| {
+            context.parameters = values;
+            let statement = prepared.plan().last();
+            ExpectedRead::of(&self.connection, plain_read(&statement)?, &context)
+        });
+        let expected = expected.collect();
+        self.state.ahead.expect(expected);
     }
 
     /// Prepares a statement; the empty name is replaced, others must be free (42P05).

@@ -9,12 +9,13 @@
 
 use super::Session;
 use crate::{
+    base::sqlstate::SqlState,
     coordinator::{
         execution::{Execution, READ_TRIES_MAX},
         state::connection::Connection,
     },
     error::{Effect, Error, Result},
-    kv::{Level, Mark},
+    kv::{Level, Mark, closed},
     sql::plan::MultiUse,
     txn::is_interrupted,
 };
@@ -75,6 +76,11 @@ impl Retry {
     pub async fn recover(&mut self, session: &mut Session, error: Error) -> Result<()> {
         if !self.is_possible() || !self.may_help(session, &error) {
             return Err(error);
+        }
+        // The replica of a follower read may be gone. The next attempt reads the leaders, at a later snapshot.
+        if session.state.closed.take().is_some() {
+            closed::forget(session.connection.core.shard.kv());
+            session.state.reads_followers = false;
         }
         // Each damaged replica is met once, and a statement may read many. `LEADERLESS_MAX` bounds these tries.
         let connection = &mut session.connection;
@@ -138,6 +144,11 @@ impl Retry {
         let running_for = session.connection.core.shard.env().now().saturating_sub(session.began);
         let awaits_leader = (error.has_lost_leader() || error.is_damaged_replica()) && running_for < LEADERLESS_MAX;
         match self.is_read {
+            true if session.state.closed.is_some()
+                && (awaits_leader || error.state() == SqlState::SNAPSHOT_TOO_OLD) =>
+            {
+                true
+            }
             true => error.is_stale_catalog() || self.is_autocommit && (error.is_retryable() || awaits_leader),
             false => error.is_retryable() || awaits_leader && error.effect() == Effect::NotDone,
         }

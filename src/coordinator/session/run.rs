@@ -26,8 +26,10 @@ use crate::{
             explain::run_explain,
             gather::Query,
             kept::Kept,
+            keyed,
             nested::{locks_rows, may_write, run_call, run_query},
             point::point_read,
+            read_ahead::plain_read,
             subplans::statement_context,
         },
         routines::is_raised,
@@ -67,8 +69,21 @@ impl Session {
         // Those of deferred triggers.
         self.state.take_cursors();
         self.connection.start_statement();
+        let mut is_noted = false;
+        if prepared.is_query() && keyed::may_skip_oracle(&self.execution(), &prepared.plan().last()) {
+            self.state.ahead.clear();
+            if let Some(started) = Box::pin(self.read_without_oracle(&prepared, &values)).await? {
+                return Ok(started);
+            }
+            is_noted = true;
+        }
         let mut statement = current_plan(&mut self.execution(), prepared.plan(), &values).await?;
-        super::activity::note_start(self, &prepared, &statement);
+        if !is_noted {
+            super::activity::note_start(self, &prepared, &statement);
+        }
+        if !self.state.ahead.is_empty() && plain_read(&statement).is_none() {
+            self.state.ahead.clear();
+        }
         let mut retry = match &statement.body {
             // Boxed: every statement would have to have room for what these need, also on the stack.
             Body::Utility(utility) => return Box::pin(run_utility(self, utility, values, &prepared)).await,
@@ -101,6 +116,31 @@ impl Session {
                 statement = Box::pin(current_plan(&mut self.execution(), prepared.plan(), &values)).await?;
             }
         }
+    }
+
+    /// Tries a query by keys with a snapshot from the tablets that it reads. `None` if it has to run the usual way.
+    async fn read_without_oracle(&mut self, prepared: &Prepared, values: &[Value]) -> Result<Option<Started>> {
+        let statement = visible_plan(&mut self.execution(), prepared.plan()).await?;
+        super::activity::note_start(self, prepared, &statement);
+        let mut execution = self.execution();
+        let plan = keyed::plan_of(&statement).filter(|_| keyed::may_skip_oracle(&execution, &statement));
+        let Some(plan) = plan else { return Ok(None) };
+        let context = execution.context(values.to_vec());
+        let Ok(row) = keyed::run_without_oracle(&mut execution, plan, &context).await else {
+            self.state.ops.restart();
+            return self.connection.cancel.check().map(|()| None);
+        };
+        self.run = self.one_row(row)?;
+        Ok(Some(Started::Rows(prepared.fields_of(&statement))))
+    }
+
+    /// The result of a query that has one row at most.
+    fn one_row(&self, row: Option<Batch>) -> Result<Run> {
+        let Some(row) = row.filter(|row| row.rows > 0) else {
+            return Ok(Run::Rows { batches: Kept::default(), tag: "SELECT 0".into() });
+        };
+        let batches = Kept::for_client(row, self.connection.core.shard.scratch().budget())?;
+        Ok(Run::Rows { batches, tag: "SELECT 1".into() })
     }
 
     /// INSERT, UPDATE, DELETE or DDL. All of the change happens here; the rows of RETURNING are kept for `fetch`.
@@ -173,11 +213,15 @@ impl Session {
         self.run = match &statement.body {
             Body::PointRead(read) => {
                 let batch = point_read(&mut self.execution(), read, &context).await?;
-                let tag = if batch.rows == 0 { "SELECT 0" } else { "SELECT 1" };
-                Run::Rows {
-                    batches: Kept::for_client(batch, self.connection.core.shard.scratch().budget())?,
-                    tag: tag.into(),
-                }
+                self.one_row(Some(batch))?
+            }
+            // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
+            Body::Query(node)
+                if keyed::plan_of(statement).is_some()
+                    && (!self.state.reads_followers || self.state.closed.is_some()) =>
+            {
+                let row = keyed::run(&mut self.execution(), node, &context).await?;
+                self.one_row(row)?
             }
             Body::Query(node) => Run::Query(
                 self.connection.preemptible().run(|| self.execution().query(node, context).map(Box::new)).await?,
@@ -282,6 +326,7 @@ impl Session {
             query.note_seen(&self.connection.core).await?;
         }
         let context = self.state.context.clone();
+        self.state.closed = None;
         self.execution().apply_effects().await?;
         let run = std::mem::replace(&mut self.run, Run::None);
         if let Some(name) = self.running_portal.take()
@@ -294,7 +339,7 @@ impl Session {
     }
 
     async fn complete(&mut self, tag: String) -> Result<Fetch> {
-        self.running_portal = None;
+        (self.running_portal, self.state.closed) = (None, None);
         self.finish_command().await?;
         self.count_end(&tag);
         Ok(Fetch::Complete(tag))
@@ -395,7 +440,8 @@ impl Session {
     pub(super) async fn abandon_statement(&mut self) {
         self.state.last_in_batch = false;
         self.run = Run::None;
-        self.state.context = None;
+        (self.state.context, self.state.closed) = (None, None);
+        self.state.ahead.clear();
         self.state.take_cursors();
         let portal = self.running_portal.take();
         match &mut self.connection.transaction {

@@ -16,7 +16,7 @@ mod scan;
 mod write;
 
 pub use layout::{KeyBuffer, RecordLayout};
-pub use read::{get, get_here};
+pub use read::{get, get_here, get_many};
 pub use scan::{first_here, scan_here};
 pub use write::{
     Change, Scope, check_value, replace_range_here, try_write, writable_layout, write_here, write_unsynced_here,

@@ -1,12 +1,15 @@
-//! Reads the latest value of one key.
+//! Reads the latest values of keys.
 
-use super::{KeyBuffer, RecordLayout, Retry, current_layout, layout, layout::decode_record, led_here};
+use super::{KeyBuffer, RecordLayout, Retry, count_op, current_layout, layout, layout::decode_record, led_here};
 use crate::{
-    base::{ids::TabletId, time::Timestamp},
+    base::{join::try_join_all, time::Timestamp},
     error::Result,
-    kv::Kv,
-    rpc::calls,
-    tablet::Tablet,
+    kv::{
+        Kv,
+        followers::has_followers,
+        reads::{self, BATCH_KEYS_MAX},
+    },
+    tablet::{Tablet, reads::BatchView},
     txn::{Look, ReadView, SchemaVersion},
 };
 
@@ -18,6 +21,53 @@ pub async fn get(kv: &Kv, key: &[u8]) -> Result<Option<Vec<u8>>> {
         // If the error does not come from the routing, it comes again.
         Ok(None) | Err(_) => Box::pin(get_waiting(kv, key, false, &mut Some(<[u8]>::to_vec))).await,
     }
+}
+
+/// The values of keys of any tablets, in order. Each is read as by [`get`]; those of other cores take one call to each core.
+pub async fn get_many(kv: &Kv, keys: &[Vec<u8>]) -> Result<Vec<Option<Vec<u8>>>> {
+    let mut values = Vec::with_capacity(keys.len());
+    for chunk in keys.chunks(BATCH_KEYS_MAX) {
+        let mut missing = Vec::new();
+        for key in chunk {
+            count_op(kv, key);
+            let value = try_get_here(kv, key, &mut Some(<[u8]>::to_vec)).ok().flatten();
+            missing.extend(value.is_none().then_some(values.len()));
+            values.push(value.flatten());
+        }
+        if !missing.is_empty() {
+            let fetched = fetch(kv, missing.iter().map(|place| keys[*place].as_slice())).await.unwrap_or_default();
+            let mut fetched = fetched.into_iter();
+            let read = |place: &usize| {
+                let (fetched, key) = (fetched.next().flatten(), &keys[*place]);
+                Box::pin(async move {
+                    match fetched {
+                        Some(row) => row.value.map_or(Ok(None), |row| read_value(&row, &mut Some(<[u8]>::to_vec))),
+                        None => get(kv, key).await,
+                    }
+                })
+            };
+            let read = try_join_all(missing.iter().map(read).collect()).await?;
+            missing.into_iter().zip(read).for_each(|(place, value)| values[place] = value);
+        }
+        kv.router().env().yield_if_needed().await;
+    }
+    Ok(values)
+}
+
+/// The rows of keys as one batch. `None` if they have to be read one by one, which also reports what is wrong with a key.
+async fn fetch<'k>(kv: &Kv, keys: impl Iterator<Item = &'k [u8]>) -> Option<Vec<Option<reads::Fetched>>> {
+    let (layout, mut buffer) = (layout(kv).ok()?, KeyBuffer::default());
+    if layout.is_multi() || has_followers(kv, layout.keyspace()) || !reads::is_available(kv) {
+        return None;
+    }
+    let mut located = Vec::new();
+    for key in keys {
+        let (stored, tablet) = layout.locate(key, &mut buffer).ok()?;
+        located.push((tablet, stored.to_vec()));
+    }
+    let snapshot = kv.router().tablets().own().begin_snapshot();
+    let view = BatchView { snapshot: snapshot.timestamp(), is_latest: true, catalog: layout.catalog_version() };
+    Some(reads::fetch(kv, view, &located).await)
 }
 
 /// Gives the value of a key that this core leads to `read`. Unless the tablet is replicated, the value is not copied.
@@ -36,11 +86,8 @@ fn try_get_here<R>(kv: &Kv, key: &[u8], read: &mut Option<impl FnOnce(&[u8]) -> 
     let (layout, mut buffer) = (layout(kv)?, KeyBuffer::default());
     let (stored, tablet) = layout.locate(key, &mut buffer)?;
     let tablet = led_here(kv, tablet, "key")?;
-    let view = ReadView::at(kv.router().tablets().clock().now());
-    if tablet.is_replicated()
-        || layout.is_multi()
-        || !matches!(tablet.transactions.try_check_read(&view, stored), Ok(true))
-    {
+    let view = view_of(&layout, kv.router().tablets().clock().now());
+    if layout.is_multi() || !tablet.may_read_at_once(&view, stored) {
         return Ok(None);
     }
     match tablet.transactions.look_with(&view, stored, |row| read_value(row, read)) {
@@ -73,9 +120,10 @@ async fn get_waiting<R>(
                 row.and_then(|row| row.map_or(Ok(None), |row| read_value(&row, read)))
             }
             Some(tablet) => get_in_place(&tablet, stored, snapshot.timestamp(), read).await,
-            None => get_copy(kv, &layout, id, stored, snapshot.timestamp())
-                .await
-                .and_then(|row| row.map_or(Ok(None), |row| read_value(&row, read))),
+            None => {
+                let row = kv.get_latest(id, stored.to_vec(), view_of(&layout, Timestamp::MAX).schema).await;
+                row.and_then(|row| row.map_or(Ok(None), |row| read_value(&row, read)))
+            }
         };
         match found {
             Ok(value) => return Ok(value),
@@ -99,19 +147,8 @@ async fn get_in_place<R>(
     value.map_err(|failure| tablet.error(failure))?.unwrap_or(Ok(None))
 }
 
-/// The row, from the tablet's leader and after a read barrier.
-async fn get_copy(
-    kv: &Kv,
-    layout: &RecordLayout,
-    tablet: TabletId,
-    stored: &[u8],
-    snapshot: Timestamp,
-) -> Result<Option<Vec<u8>>> {
-    let view = view_of(layout, kv.control().read_timestamp_for_latest(snapshot));
-    kv.router().call(tablet, calls::Get { view, key: stored.to_vec() }).await.map(calls::Lookup::into_value)
-}
-
 /// A view that a leader rejects if it knows a newer version of the table.
+#[inline]
 pub(super) fn view_of(layout: &RecordLayout, at: Timestamp) -> ReadView {
     let [table] = layout.tables();
     ReadView {

@@ -40,7 +40,7 @@ impl Transaction {
     /// A view of everything that was committed before this call, on any node, and of the writes so far. The transaction's own
     /// snapshot stays.
     pub async fn latest_view(&mut self) -> Result<(ReadView, Rc<Snapshot>)> {
-        if self.kv.control().clock_may_lag() {
+        if !self.kv.control().is_clock_current() {
             self.kv.control().catch_up().await?;
         }
         let (view, latest) = (self.view(), Rc::new(self.kv.router().tablets().own().begin_snapshot()));
@@ -72,6 +72,11 @@ impl Transaction {
                 value
             }
         })
+    }
+
+    /// Records the read of a key whose value at the snapshot was fetched beforehand.
+    pub fn note_read(&mut self, tablet: TabletId, key: Vec<u8>) {
+        self.reads.key(tablet, key);
     }
 
     /// Those of the user keys that have a value in `view`, with their values, in the order given. Long values arrive in several

@@ -3,7 +3,10 @@
 //! One round is under way at a time; reads that come meanwhile share the next. A lost round is sent again with the
 //! heartbeats. A lease, where it is on, makes a round good for the reads of some ticks.
 
-use super::entry::{Index, ReplicaId};
+use super::{
+    entry::{Index, ReplicaId, Term},
+    group::{Group, Role},
+};
 
 /// A read: who asked, and what that replica's driver knows it by.
 pub(super) type Read = (ReplicaId, u64);
@@ -52,6 +55,27 @@ impl Reads {
     /// All reads, to be failed.
     pub fn drain(&mut self) -> impl Iterator<Item = Read> {
         std::mem::take(&mut self.asked).into_iter().chain(std::mem::take(&mut self.waiting))
+    }
+}
+
+impl Group {
+    /// Whether a read needs no round, because this replica leads `term` and is a majority, alone or with one follower that was in
+    /// the same term after the read had begun.
+    ///
+    /// A round proves no more than that: a majority was in this term after the read had begun. A later leader needs the vote of one
+    /// of them, and a replica that has voted never returns to an earlier term. So none had been elected when the read began. A sole
+    /// voter stays a majority until it appends another membership itself.
+    pub fn leads_with(&self, term: Term, follower: Option<(ReplicaId, Term)>) -> bool {
+        let (Role::Leader(leader), core) = (&self.role, &self.core) else { return false };
+        let is_in_term = |id: ReplicaId| id == core.id || follower == Some((id, term));
+        core.term == term
+            && core.log.commit() >= leader.noop.max(core.members.current_index())
+            && core.membership().agreed(|id| is_in_term(id).into()) == 1
+    }
+
+    /// Whether the entries that this replica has applied make it a voter.
+    pub fn is_applied_voter(&self) -> bool {
+        self.core.members.at(self.core.log.applied()).is_voter(self.core.id)
     }
 }
 

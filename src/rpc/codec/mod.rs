@@ -36,6 +36,7 @@ mod failure;
 mod form;
 mod plan;
 mod reader;
+pub(crate) mod reads;
 mod requests;
 mod tables;
 mod value;

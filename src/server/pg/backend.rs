@@ -103,6 +103,16 @@ pub(super) trait Backend {
     /// Starts a portal or continues a suspended one. `sync_follows`: the client has already sent the Sync that ends the
     /// batch right behind, so nothing else can join this statement's implicit transaction.
     async fn start_portal(&mut self, portal: &str, sync_follows: bool) -> Result<Started>;
+    /// How many reads [`Backend::expect_reads`] takes before this portal is started.
+    fn reads_expected_max(&self, _portal: &str) -> usize {
+        0
+    }
+    /// The statement of this name if its row can be read ahead, and if it has `text` where that is given.
+    fn plain_read(&self, _name: &str, _text: Option<&str>) -> Option<Rc<Self::Prepared>> {
+        None
+    }
+    /// Tells of the reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
+    fn expect_reads(&mut self, _reads: Vec<(Rc<Self::Prepared>, Vec<Value>)>) {}
     fn close_statement(&mut self, name: &str);
     fn close_portal(&mut self, name: &str);
 

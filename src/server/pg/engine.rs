@@ -167,6 +167,18 @@ impl Backend for Session {
         Session::start_portal(self, portal)
     }
 
+    fn reads_expected_max(&self, portal: &str) -> usize {
+        Session::reads_expected_max(self, portal)
+    }
+
+    fn plain_read(&self, name: &str, text: Option<&str>) -> Option<Rc<Prepared>> {
+        Session::plain_read(self, name).filter(|prepared| text.is_none_or(|text| *prepared.parsed().text == *text))
+    }
+
+    fn expect_reads(&mut self, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+        Session::expect_reads(self, reads);
+    }
+
     fn close_statement(&mut self, name: &str) {
         Session::close_statement(self, name);
     }

@@ -7,6 +7,7 @@ use super::{
     connection::Failure,
     input::Frame,
     message::{self, Format, Target, tag},
+    pipeline,
     session::{Done, Session},
     values::{self, ResultFormats},
 };
@@ -15,7 +16,7 @@ use futures_lite::{AsyncRead, AsyncWrite};
 use std::pin::pin;
 
 /// The parameters of a Bind of up to this length are read without giving other connections a turn.
-const SHORT_BIND_BYTES: usize = 1 << 10;
+pub(super) const SHORT_BIND_BYTES: usize = 1 << 10;
 const TEXT: ResultFormats = ResultFormats::All(Format::Text);
 
 impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
@@ -87,6 +88,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin, B: Backend> Session<'_, S, B> {
         let message::Execute { portal, rows_max } = message::execute(self.connection.input.body(frame)?)?;
         let portal = portal.to_string();
         let formats = self.formats.get(&portal).cloned().unwrap_or(TEXT);
+        if self.connection.input.waiting().nth(1).is_some() {
+            pipeline::announce_reads(&self.connection.input, &mut self.backend, &portal);
+        }
         let started =
             self.connection.attend(&self.watcher, pin!(self.backend.start_portal(&portal, sync_follows))).await??;
         match self.run(started, false, &formats, rows_max).await? {

@@ -232,6 +232,18 @@ impl Input {
         (self.end - self.start >= bytes).then_some(tag)
     }
 
+    /// The tag and the body of each whole message that is here and not taken yet. Their lengths are checked when they are taken.
+    pub fn waiting(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        let mut rest = if self.refused.is_some() { &[][..] } else { self.pending() };
+        std::iter::from_fn(move || {
+            let (&[tag, length @ ..], after) = rest.split_first_chunk::<HEADER_BYTES>()?;
+            let bytes = usize::try_from(i32::from_be_bytes(length)).ok()?.checked_sub(4)?;
+            let (body, after) = after.split_at_checked(bytes)?;
+            rest = after;
+            Some((tag, body))
+        })
+    }
+
     /// Takes the messages that follow `frame` and have its tag, and joins their bodies to its body, in place.
     pub fn join(&mut self, mut frame: Frame) -> Result<Frame> {
         while let Some((tag, bytes)) = self.header()? {

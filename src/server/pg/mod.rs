@@ -21,6 +21,7 @@ mod handshake;
 pub(crate) mod input;
 pub(crate) mod message;
 mod output;
+mod pipeline;
 mod sasl;
 mod serve;
 mod session;

@@ -62,7 +62,10 @@ impl Replicas {
     /// The transactions of a tablet, if it is led here, for somebody who may leave something there.
     pub fn use_transactions(&self, tablet: TabletId) -> Option<Transactions> {
         if let Some((followed, _)) = tablet.as_follower() {
-            return self.reader(followed).filter(|_| self.is_pinned(followed));
+            if self.is_pinned(followed) {
+                return self.reader(followed);
+            }
+            return self.replica(followed)?.closed_reader(self);
         }
         let (replica, transactions) = self.leading(tablet)?;
         self.0.note_use(&replica);

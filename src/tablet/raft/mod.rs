@@ -15,6 +15,7 @@
 //!
 //! Start with `replica.rs`, then `drive.rs`, `post.rs`, `due.rs`, `keep.rs` and `record.rs`; `send.rs` and `arrive.rs` are the two
 //! ends of a snapshot, `hearsay.rs` is for leaders that hear nothing of the system tablet.
+//! `reads.rs` has the reads that need no round of messages.
 //! `integrity.rs` and `rebuild.rs` handle damaged trees, `space.rs` full disks.
 
 pub mod adopt;
@@ -29,6 +30,7 @@ mod part;
 mod post;
 mod private;
 mod propose;
+mod reads;
 mod rebuild;
 mod record;
 mod recover;
@@ -46,6 +48,7 @@ pub use due::Turn;
 pub use integrity::{Integrity, Repairs, Service};
 pub use private::{placed_incarnation, private_incarnation};
 pub(super) use propose::Proposer;
+pub use reads::FollowerTerm;
 pub use rebuild::Rebuild;
 pub use record::{MARK, Record};
 pub(crate) use recover::Recovered;
@@ -55,6 +58,7 @@ pub use replica::Replica;
 
 use crate::{
     base::{
+        features::Feature,
         ids::{NodeId, Seat, ShardId, TabletId},
         sqlstate::SqlState,
     },
@@ -122,6 +126,11 @@ pub trait Link {
     /// What the cluster has set in place of [`Options::transfer_bytes_per_second_max`].
     fn transfer_bytes_per_second_max(&self) -> Option<u64> {
         None
+    }
+
+    /// Whether all nodes support a feature.
+    fn is_enabled(&self, _feature: Feature) -> bool {
+        false
     }
 
     /// Where the replicas of a tablet are, as far as that is known.
@@ -480,7 +489,7 @@ impl Replicas {
         if replica.is_private() {
             return replica.check_readable();
         }
-        if replica.appointment.is_some() {
+        if replica.appointment.is_some() || self.has_majority(tablet, None) {
             // It is the only voter.
             return Ok(());
         }

@@ -79,6 +79,8 @@ pub struct Replica {
     pub is_used: Cell<bool>,
     /// Of a private group: its multi-leader replica has the data to answer reads.
     pub is_readable: Cell<bool>,
+    /// It may be read at closed timestamps (`reads.rs`).
+    pub(super) serves_closed_reads: Cell<bool>,
     /// When it was first looked after without knowing of a leader, of late.
     leaderless: Cell<Option<Duration>>,
 }
@@ -155,6 +157,7 @@ impl Replica {
             is_queued: Cell::new(false),
             is_used: Cell::new(false),
             is_readable: Cell::new(super::placed_incarnation(id.incarnation) == 0),
+            serves_closed_reads: Cell::new(false),
             leaderless: Cell::new(None),
         }
     }

@@ -42,6 +42,8 @@ mod outage;
 #[cfg(test)]
 mod outage_tests;
 #[cfg(test)]
+mod read_tests;
+#[cfg(test)]
 mod repair_tests;
 mod repartition;
 mod restarts;

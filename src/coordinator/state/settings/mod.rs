@@ -104,6 +104,8 @@ pub struct Consistency {
     pub sloppy: Option<bool>,
     /// Leader-follower tables are read on this node's follower.
     pub read_from_any: bool,
+    /// If set, Raft tables are read on this node's replicas, at a snapshot of at most this age.
+    pub max_staleness: Option<Duration>,
     /// Multi-leader tables may be used in a transaction block.
     pub mixed_transactions: bool,
 }
@@ -420,6 +422,7 @@ impl Settings {
                 read_quorum: Quorum::parse(text("distdb.read_quorum")),
                 sloppy: Some(text("distdb.sloppy")).filter(|word| *word != "default").map(|word| word == "on"),
                 read_from_any: text("distdb.read_from") == "any",
+                max_staleness: duration("distdb.max_staleness").filter(|_| text("distdb.read_from") == "closed"),
                 mixed_transactions: text("distdb.mixed_transactions") == "on",
             },
         };

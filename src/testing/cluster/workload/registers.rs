@@ -33,6 +33,14 @@ impl Registers {
         let known = self.last.borrow().get(&key).copied().unwrap_or(0);
         let (text, action) = match client.random.below(6) {
             0 | 1 => (format!("SELECT v FROM registers WHERE k = {key}"), Action::Read(0)),
+            // By a snapshot of the tablets that are read.
+            2 if fresh % 3 == 0 => {
+                let other = (key + 1) % KEYS;
+                (
+                    format!("SELECT a.v FROM registers a, registers b WHERE a.k = {key} AND b.k = {other}"),
+                    Action::Read(0),
+                )
+            }
             // By a snapshot.
             2 => (format!("SELECT v FROM registers WHERE k + 0 = {key}"), Action::Read(0)),
             3 | 4 => (format!("UPDATE registers SET v = {fresh} WHERE k = {key}"), Action::Write(fresh)),

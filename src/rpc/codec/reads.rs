@@ -1,0 +1,16 @@
+//! The encoding of batched reads.
+
+use super::form::record;
+use crate::{
+    tablet::{
+        raft::FollowerTerm,
+        reads::{BatchView, TabletKeys, TabletValues},
+    },
+    txn::latest::KeyVersion,
+};
+
+record!(BatchView { snapshot, is_latest, catalog });
+record!(FollowerTerm { node, incarnation, term });
+record!(TabletKeys { tablet, follower, keys });
+record!(TabletValues { term, at, values });
+record!(KeyVersion { value, changed });

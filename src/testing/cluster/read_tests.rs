@@ -1,0 +1,336 @@
+//! The shortcuts of reads: what they cost, and that they return what they promise under faults. Each has a control that must fail.
+
+use super::{
+    cost::{Meter, Shape, with_meter},
+    machines::Door,
+    statement_tests::ask,
+    tests::{adjust_raft, plan, with_machines_of},
+    workload::number,
+    *,
+};
+use crate::{
+    base::value::Value,
+    coordinator::{Fetch, Session, Startup},
+    env::sim::NetworkFaults,
+    error::Result,
+    node::client::run_script,
+};
+use std::cell::RefCell;
+
+const ROWS: i32 = 6;
+const STALENESS: Duration = Duration::from_millis(40);
+const READ: &str = "SELECT v FROM chain WHERE k = $1";
+
+/// What the writers were told, for the readers to compare with.
+struct Acknowledged {
+    simulation: Simulation,
+    trace: Trace,
+    /// All rows of `twins` change together. Each value with the time when it was acknowledged.
+    twins: RefCell<Vec<(Duration, i64)>>,
+    /// Each row of `chain` gets a value only after the row before it has.
+    chain: [Cell<i64>; ROWS as usize],
+    /// Between two operations of a client; `None` ends them.
+    pause: Cell<Option<Duration>>,
+}
+
+impl Acknowledged {
+    fn twins_before(&self, age: Duration) -> i64 {
+        let (twins, now) = (self.twins.borrow(), self.simulation.now());
+        twins.iter().rev().find(|(at, _)| *at + age <= now).map_or(0, |(_, value)| *value)
+    }
+
+    fn require(&self, holds: bool, violation: &str, seen: &[i64]) {
+        if !holds {
+            self.trace.violation(format!("{violation}: {seen:?}"));
+        }
+    }
+}
+
+async fn write_twins(mut client: Client, told: Rc<Acknowledged>) {
+    while let Some(pause) = told.pause.get() {
+        if let Ok((rows, _)) = client.run("UPDATE twins SET v = v + 1 RETURNING v").await {
+            told.twins.borrow_mut().push((told.simulation.now(), number(&rows[0], 0)));
+        }
+        client.env.sleep(4 * pause).await;
+    }
+}
+
+async fn write_chain(mut client: Client, told: Rc<Acknowledged>) {
+    let mut value = 0;
+    while let Some(pause) = told.pause.get() {
+        value += 1;
+        for (key, acknowledged) in told.chain.iter().enumerate() {
+            // A write with an unknown outcome may still arrive later.
+            if client.run(&format!("UPDATE chain SET v = greatest(v, {value}) WHERE k = {key}")).await.is_err() {
+                client.disconnect();
+                break;
+            }
+            acknowledged.set(value);
+        }
+        client.env.sleep(2 * pause).await;
+    }
+}
+
+/// Runs the statement `read` once for each key, as the listener does with a pipeline that has arrived whole.
+async fn pipeline(session: &mut Session, keys: &[i32]) -> Result<Vec<i64>> {
+    let (read, mut values) = (session.plain_read("read").expect("it is prepared"), Vec::new());
+    for (place, key) in keys.iter().enumerate() {
+        session.bind("", "read", vec![Value::Int4(*key)]).await?;
+        let following = keys[place + 1..].iter().take(session.reads_expected_max(""));
+        session.expect_reads(following.map(|key| (read.clone(), vec![Value::Int4(*key)])).collect());
+        session.expect_sync(place + 1 == keys.len());
+        session.start_portal("").await?;
+        while let Fetch::Batch(batch) = session.fetch(0).await? {
+            values.push(number(&batch.row(0), 0));
+        }
+    }
+    session.end_batch().await.map(|()| values)
+}
+
+async fn numbers(session: &mut Session, text: &str) -> Result<Vec<i64>> {
+    let (rows, _) = run_script(session, text).await?;
+    Ok(rows.iter().flat_map(|row| (0..row.len()).map(|column| number(row, column))).collect())
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Reader {
+    Point,
+    Join,
+    Scan,
+    Pipeline,
+    Closed,
+}
+
+impl Reader {
+    const ALL: &[Reader] = &[Reader::Point, Reader::Join, Reader::Scan, Reader::Pipeline, Reader::Closed];
+
+    /// Reads on one core for a while, or until the first error.
+    async fn run(self, door: Door, told: Rc<Acknowledged>) -> Result<()> {
+        let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
+        let mut session = door.coordinator.open_session(startup)?;
+        session.prepare("read", READ, &[]).await?;
+        if let Reader::Closed = self {
+            let settings =
+                format!("SET distdb.read_from = closed; SET distdb.max_staleness = {}", STALENESS.as_millis());
+            run_script(&mut session, &settings).await?;
+        }
+        for step in 0..30 {
+            let Some(pause) = told.pause.get() else { break };
+            self.step(&mut session, step % ROWS, &told).await?;
+            told.trace.count("reads checked", 1);
+            door.env.sleep(pause).await;
+        }
+        Ok(())
+    }
+
+    async fn step(self, session: &mut Session, key: i32, told: &Acknowledged) -> Result<()> {
+        let chain: Vec<i64> = told.chain.iter().map(Cell::get).collect();
+        let join = format!("SELECT a.v, b.v FROM twins a, twins b WHERE a.k = {key} AND b.k = {}", (key + 1) % ROWS);
+        let (text, age) = match self {
+            Reader::Point => (format!("SELECT v FROM twins WHERE k = {key}"), Duration::ZERO),
+            Reader::Join => (join, Duration::ZERO),
+            Reader::Scan => ("SELECT v FROM twins".into(), Duration::ZERO),
+            Reader::Closed if key % 2 == 0 => (join, STALENESS),
+            Reader::Closed => ("SELECT v FROM twins".into(), STALENESS),
+            Reader::Pipeline => {
+                let seen = pipeline(session, &Vec::from_iter((0..ROWS).rev())).await?;
+                told.require(seen.is_sorted(), "a pipeline read out of order", &seen);
+                let is_current =
+                    seen.len() == chain.len() && seen.iter().rev().zip(&chain).all(|(seen, at)| seen >= at);
+                told.require(is_current, "a read is stale", &seen);
+                return Ok(());
+            }
+        };
+        let least = told.twins_before(age);
+        let seen = numbers(session, &text).await?;
+        told.require(!seen.is_empty() && seen.iter().all(|value| *value == seen[0]), "a read is torn", &seen);
+        told.require(seen.iter().all(|value| *value >= least), "a read is stale", &seen);
+        Ok(())
+    }
+}
+
+/// Starts readers all over the cluster. They run on their nodes and die with them.
+async fn start_readers(mut client: Client, readers: &'static [Reader], told: Rc<Acknowledged>) {
+    for reader in readers.iter().cycle() {
+        let Some(pause) = told.pause.get() else { return };
+        if let Some(door) = client.any_door() {
+            door.env.spawn(TaskClass::Query, reader.run(door.clone(), told.clone())).detach();
+        }
+        client.env.sleep(12 * pause).await;
+    }
+}
+
+/// The violations of a run: first at full speed on a network that delays frames, and then under the plan's faults.
+fn violations(plan: Plan, readers: &'static [Reader]) -> Vec<String> {
+    let found = Rc::new(RefCell::new(Vec::new()));
+    let keep = found.clone();
+    with_machines_of(plan, move |scenario| async move {
+        let Scenario { env, machines, trace, .. } = &scenario;
+        machines.all.iter().for_each(|machine| machines.start(machine).expect("it starts"));
+        let fill = |table: &str| format!("INSERT INTO {table} SELECT g, 0 FROM generate_series(0, {}) g", ROWS - 1);
+        let create = |table: &str| format!("CREATE TABLE IF NOT EXISTS {table} (k INT PRIMARY KEY, v BIGINT)");
+        let setup = [create("twins"), create("chain"), fill("twins"), fill("chain")];
+        assert!(scenario.within(START_MAX, &setup, "a new cluster").await, "{:#?}", trace.take());
+        env.sleep(Duration::from_secs(3)).await;
+        let told = Rc::new(Acknowledged {
+            simulation: machines.simulation.clone(),
+            trace: trace.clone(),
+            twins: RefCell::default(),
+            chain: Default::default(),
+            pause: Cell::new(Some(Duration::from_millis(1))),
+        });
+        let delays =
+            NetworkFaults { delayed: 10_000, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
+        machines.simulation.set_network_faults(delays);
+        env.spawn(TaskClass::Query, write_twins(scenario.client(1), told.clone())).detach();
+        env.spawn(TaskClass::Query, write_chain(scenario.client(2), told.clone())).detach();
+        env.spawn(TaskClass::Query, start_readers(scenario.client(3), readers, told.clone())).detach();
+        env.sleep(Duration::from_millis(500)).await;
+        told.pause.set(Some(Duration::from_millis(25)));
+        scenario.strike().await;
+        env.sleep(Duration::from_secs(2)).await;
+        told.pause.set(None);
+        assert!(trace.counted("reads checked") > 100 && told.twins.borrow().len() > 10, "too little has happened");
+        keep.replace(trace.take().1);
+    });
+    found.take()
+}
+
+/// Fails unless some seed finds the expected violation with a rule left out, and none with the rule.
+fn check_control(broken: impl Fn(u64) -> Plan, readers: &'static [Reader], expected: &str) {
+    let finds = |seed: &u64| violations(broken(*seed), readers).iter().any(|violation| violation.contains(expected));
+    let seed = (0..20).find(finds).expect("a cluster with a rule left out was not found out");
+    assert_eq!(violations(Plan { adjust: |_| {}, ..broken(seed) }, readers), Vec::<String>::new(), "seed {seed}");
+}
+
+#[test]
+fn all_shortcuts_hold_under_faults() {
+    for (seed, nodes, cores) in [(1, 3, 1), (2, 3, 2), (3, 5, 1), (4, 3, 1)] {
+        let reads = if seed == 4 { Reads::Lease } else { Reads::Quorum };
+        let settings = Settings { reads, ..Settings::default() };
+        let plan = Plan { nodes, cores, settings, faults: 6, ..plan(seed) };
+        assert_eq!(violations(plan, Reader::ALL), Vec::<String>::new(), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_leader_without_a_majority_is_found_out() {
+    // It never steps down by itself, as if it stood still.
+    let adjust: Adjust = |options| {
+        adjust_raft(options, |raft| raft.check_quorum = false);
+        options.transactions.read_controls.trust_leadership = true;
+    };
+    let cut_off = |seed| Plan { adjust, faults: 4, kinds: &[Fault::CutOff], ..plan(seed) };
+    check_control(cut_off, &[Reader::Point], "a read is stale");
+}
+
+#[test]
+fn a_node_that_ignores_its_peers_is_found_out() {
+    let adjust: Adjust = |options| options.transactions.read_controls.ignore_peers = true;
+    check_control(|seed| Plan { adjust, nodes: 5, faults: 0, ..plan(seed) }, &[Reader::Scan], "a read is stale");
+}
+
+#[test]
+fn a_join_of_newer_rows_is_found_out() {
+    let adjust: Adjust = |options| options.transactions.read_controls.ignore_newer_rows = true;
+    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Join], "a read is torn");
+}
+
+#[test]
+fn a_pipeline_out_of_order_is_found_out() {
+    let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
+    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Pipeline], "out of order");
+}
+
+#[test]
+fn a_follower_that_lags_is_found_out() {
+    let adjust: Adjust = |options| options.transactions.read_controls.ignore_follower_lag = true;
+    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Closed], "a read is");
+}
+
+/// A session on the first core, with a table of 64 rows of which each names the next.
+async fn session_with_table(meter: &Meter) -> Session {
+    let create = "CREATE TABLE chain (k INT PRIMARY KEY, v INT)";
+    meter.setup(&[create, "INSERT INTO chain SELECT g, (g + 1) % 64 FROM generate_series(0, 63) g", "ANALYZE"]).await;
+    let mut session = meter.session(0, 0);
+    session.prepare("read", READ, &[]).await.expect("it is prepared");
+    // Finds the leaders.
+    meter.statements(&mut session, 64, point_read).await;
+    session
+}
+
+fn point_read(key: u64) -> String {
+    format!("SELECT v FROM chain WHERE k = {}", key % 64)
+}
+
+fn join(key: u64) -> String {
+    format!("SELECT b.v FROM chain a JOIN chain b ON b.k = a.v WHERE a.k = {}", key % 64)
+}
+
+#[test]
+fn the_only_node_of_a_cluster_asks_no_oracle() {
+    with_meter(Shape::Cluster { nodes: 1, cores: 2 }, |meter| async move {
+        let mut session = session_with_table(&meter).await;
+        let cost = meter.statements(&mut session, 128, |_| "SELECT count(*) FROM chain".into()).await;
+        assert!(cost.oracle_calls < 0.2, "{cost:?}");
+        let cost = meter.statements(&mut session, 128, join).await;
+        assert!(cost.oracle_calls < 0.2 && cost.fragments == 0.0 && cost.hops() <= 2.0, "{cost:?}");
+    });
+}
+
+/// A round takes four messages. Only the tablets that the session's own node leads, about a third, need one.
+#[test]
+fn a_read_through_a_follower_needs_no_round_and_a_join_by_key_no_oracle() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let mut session = session_with_table(&meter).await;
+        let cost = meter.statements(&mut session, 128, point_read).await;
+        assert!(cost.node_hops > 0.4 && cost.control_messages < 4.0 * (1.0 - cost.node_hops) + 0.6, "{cost:?}");
+        let cost = meter.statements(&mut session, 128, join).await;
+        assert!(cost.oracle_calls < 0.05 && cost.fragments == 0.0 && cost.hops() <= 2.0, "{cost:?}");
+    });
+}
+
+#[test]
+fn a_pipeline_sends_one_message_to_each_core() {
+    let shapes = [(Shape::Single { cores: 4 }, 3.0), (Shape::Cluster { nodes: 3, cores: 1 }, 2.0)];
+    for (shape, other_cores) in shapes {
+        with_meter(shape, move |meter| async move {
+            let mut session = session_with_table(&meter).await;
+            let (keys, expected) = (Vec::from_iter(0..63), Vec::from_iter(1..64));
+            for begin in ["SELECT 1", "BEGIN"] {
+                ask(&mut session, begin).await.unwrap();
+                for _ in 0..4 {
+                    pipeline(&mut session, &keys).await.unwrap();
+                }
+                let pipelines = async {
+                    for _ in 0..20 {
+                        assert_eq!(pipeline(&mut session, &keys).await.unwrap(), expected);
+                    }
+                };
+                let cost = meter.measure(20, pipelines).await;
+                // The groups that the own core leads share one round.
+                assert!(cost.hops() < other_cores + 0.5 && cost.control_messages < 6.0, "{begin}: {cost:?}");
+            }
+        });
+    }
+}
+
+#[test]
+fn reads_at_a_closed_timestamp_stay_on_the_node_and_go_on_without_a_majority() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let mut session = session_with_table(&meter).await;
+        ask(&mut session, "SET distdb.read_from = closed; SET distdb.max_staleness = '10s'").await.unwrap();
+        meter.statements(&mut session, 128, point_read).await;
+        for text in [point_read, join, |_| "SELECT count(*) FROM chain".to_string()] {
+            let cost = meter.statements(&mut session, 64, text).await;
+            assert!(cost.node_hops < 0.1 && cost.oracle_calls < 0.05, "{cost:?}");
+        }
+        // Writes and transactions are current.
+        ask(&mut session, "UPDATE chain SET v = -1 WHERE k = 0").await.unwrap();
+        assert_eq!(numbers(&mut session, "BEGIN; SELECT v FROM chain WHERE k = 0").await.unwrap(), [-1]);
+        ask(&mut session, "COMMIT").await.unwrap();
+        let machines = &meter.scenario.machines;
+        machines.all[1..].iter().for_each(|machine| machines.stop(machine, false));
+        assert_eq!(numbers(&mut session, &point_read(0)).await.unwrap(), [1]);
+    });
+}
