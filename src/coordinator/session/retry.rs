@@ -103,7 +103,7 @@ impl Retry {
         let keeps_transaction = match self.is_read {
             // The current catalog has not helped: the row has moved to a tablet that cannot be read at the snapshot.
             true if !self.is_autocommit && error.is_stale_snapshot() && self.tries_left < READ_TRIES_MAX - 2 => {
-                connection.refresh_snapshot(self.mark).await?
+                self.follow_moved_rows(connection).await?
             }
             true => !self.is_autocommit,
             // It has left nothing in the transaction.
@@ -111,6 +111,9 @@ impl Retry {
             false if !self.is_autocommit && (error.has_lost_leader() || is_interrupted(&error)) => {
                 connection.core.shard.env().sleep(LEADERLESS_PAUSE).await;
                 connection.restart_statement(self.mark).await?
+            }
+            false if error.is_stale_snapshot() && error.is_stale_catalog() => {
+                self.follow_moved_rows(connection).await?
             }
             false => error.is_stale_snapshot() && connection.refresh_snapshot(self.mark).await?,
         };
@@ -128,6 +131,22 @@ impl Retry {
         }
         (session.state.last_in_batch, session.running_portal) = (true, portal);
         Ok(())
+    }
+
+    /// Moves the snapshot past a partition move. The catalog says where to validate the earlier reads, and a rebalancing makes many
+    /// moves in a row, so a failed validation counts only if the catalog was current.
+    async fn follow_moved_rows(&self, connection: &mut Connection) -> Result<bool> {
+        for _ in 0..READ_TRIES_MAX {
+            let version = connection.catalog().version();
+            if connection.refresh_snapshot(self.mark).await? {
+                return Ok(true);
+            }
+            connection.refresh_catalog().await?;
+            if connection.catalog().version() == version {
+                break;
+            }
+        }
+        Ok(false)
     }
 
     async fn escalate(&self, connection: &mut Connection) -> Result<()> {
