@@ -1,7 +1,7 @@
 //! Filling new indexes and storages from the rows that exist.
 //!
 //! Reads every row that is committed now (writers are fenced) and those of the transaction itself, and writes under the
-//! transaction. It does not stop other readers.
+//! transaction, as a bulk load: each tablet sorts its part and ingests it as SSTables. It does not stop other readers.
 
 use super::edit::{bound, change_table, current_table, new_storage};
 use crate::{
@@ -11,7 +11,7 @@ use crate::{
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::Value,
-        write::Write,
+        write::{Write, WriteKind},
     },
     catalog::{Catalog, Object, Table},
     coordinator::execution::{
@@ -23,6 +23,7 @@ use crate::{
     kv::Loader,
     sql::{
         bind::new_values::index_values,
+        copy::{BatchEncoder, Made},
         expr::{self, Context, Expr},
         modify::Layout,
         plan::{
@@ -66,6 +67,18 @@ impl RowMaker {
         Ok(RowMaker { sources, assignments, index_values, context: execution.context(Vec::new()), owner })
     }
 
+    /// Whether it evaluates any expression.
+    fn computes(&self) -> bool {
+        !self.assignments.is_empty() || !self.index_values.is_empty()
+    }
+
+    /// For a scan of only these stored positions. The other columns are NULL.
+    fn narrow(&mut self, into: &Table, positions: &[usize]) {
+        for (position, source) in self.sources.iter_mut().enumerate() {
+            *source = positions.iter().position(|it| *it == position).ok_or(into.columns[position].data_type);
+        }
+    }
+
     /// The values by stored position, and behind them those that the indexes need.
     pub async fn rows(&self, execution: &mut Execution<'_>, scanned: &Batch) -> Result<Batch> {
         let column = |source: &std::result::Result<usize, DataType>| match *source {
@@ -73,7 +86,7 @@ impl RowMaker {
             Err(data_type) => Column::constant(data_type, &Value::Null, scanned.rows),
         };
         let mut batch = Batch { rows: scanned.rows, columns: self.sources.iter().map(column).collect() };
-        if self.assignments.is_empty() && self.index_values.is_empty() {
+        if !self.computes() {
             return Ok(batch);
         }
         let compute = move || {
@@ -104,10 +117,7 @@ pub async fn fill_indexes(execution: &mut Execution<'_>, table: &Arc<Table>, fre
     let fresh =
         fresh.iter().filter_map(|id| table.index(*id)).filter(|index| index.is_maintained() && !table.is_multi());
     for index in fresh {
-        let entries = |layout: &Layout<'_>, key: &[u8], values: &[Value], _| {
-            Ok(layout.entry(index, key, values)?.map(|(key, kind)| Write { key, kind }).into_iter().collect())
-        };
-        let filled = each_row(execution, (table, &with_only_index(table, index.id)), Vec::new(), entries).await;
+        let filled = each_row(execution, (table, &with_only_index(table, index.id)), Vec::new()).await;
         filled.map_err(could_not_create)?;
     }
     Ok(())
@@ -123,8 +133,7 @@ pub async fn rewrite(execution: &mut Execution<'_>, old: &Arc<Table>, assignment
     }
     let storage = new_storage(execution)?;
     let new = change_table(execution, old.id, |table| table.storage = storage)?;
-    let insert = |layout: &Layout<'_>, _: &[u8], values: &[Value], row_id| layout.insert(values, row_id);
-    each_row(execution, (old, &new), assignments, insert).await.map_err(|error| match error.column() {
+    each_row(execution, (old, &new), assignments).await.map_err(|error| match error.column() {
         Some(column) if error.state() == SqlState::NOT_NULL_VIOLATION => contains_nulls(&new, column),
         _ => could_not_create(error),
     })
@@ -167,17 +176,30 @@ pub async fn is_empty(execution: &mut Execution<'_>, table: &Arc<Table>) -> Resu
     Ok(cancel.race(query.next(&execution.connection.core)).await?.is_none())
 }
 
-/// Calls `make` for every row of the first table, with its key and its values for the second, and loads what it makes.
+/// Loads every row of the first table into the second: with its index entries if that has another storage, or else only those.
 async fn each_row(
     execution: &mut Execution<'_>,
     (from, into): (&Arc<Table>, &Table),
     assignments: Vec<(usize, Expr)>,
-    make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
 ) -> Result<()> {
-    let maker = RowMaker::new(execution, from, into, assignments).await?;
+    let mut maker = RowMaker::new(execution, from, into, assignments).await?;
+    let mut scan = all_rows(from);
+    if from.storage != into.storage {
+        // New row ids, and the values of a new serial column, follow the order of the old keys.
+        scan.ordered = into.primary_key.is_none() || maker.assignments.iter().any(|it| is_volatile(&it.1));
+        scan.with_key = scan.ordered;
+    } else if !maker.computes() {
+        let stored = into
+            .indexes
+            .iter()
+            .flat_map(|index| index.columns.iter().map(|part| part.column).chain(index.include.iter().copied()));
+        let stored: Vec<usize> = stored.map(|column| usize::from(column.0)).collect();
+        scan.columns.retain(|position| stored.contains(position));
+        maker.narrow(into, &scan.columns);
+    }
     // The table is fenced: its version needs no check.
     let mut loader = Loader::new(execution.connection.catalog(), Vec::new());
-    match load_each(execution, (from, into), &maker, make, &mut loader).await {
+    match load_each(execution, (scan, into), &maker, &mut loader).await {
         Ok(()) => Ok(()),
         Err(error) => Err(fail_load(execution, &loader.flight(), error).await),
     }
@@ -185,34 +207,55 @@ async fn each_row(
 
 async fn load_each(
     execution: &mut Execution<'_>,
-    (from, into): (&Arc<Table>, &Table),
+    (scan, into): (Scan, &Table),
     maker: &RowMaker,
-    make: impl Fn(&Layout<'_>, &[u8], &[Value], i64) -> Result<Vec<Write>>,
     loader: &mut Loader,
 ) -> Result<()> {
-    let catalog = execution.connection.catalog();
-    let layout = layout(&catalog, into)?;
-    // New row ids, and the values of a new serial column, follow the order of the old keys.
-    let is_rewrite = from.storage != into.storage;
-    let ordered = is_rewrite && (into.primary_key.is_none() || maker.assignments.iter().any(|it| is_volatile(&it.1)));
-    let snapshot = Rc::new(execution.connection.core.shard.begin_snapshot());
-    let mut query = scan_at(execution, Scan { ordered, ..all_rows(from) }, snapshot)?;
+    let (catalog, core) = (execution.connection.catalog(), execution.connection.core.clone());
+    let (layout, is_rewrite) = (layout(&catalog, into)?, scan.table.storage != into.storage);
+    let mut encoder = catalog.keyspace(into.keyspace).and_then(|keyspace| BatchEncoder::new(into, keyspace));
+    let mut query = scan_at(execution, scan, Rc::new(core.shard.begin_snapshot()))?;
     let cancel = execution.connection.cancel.clone();
-    while let Some(batch) = cancel.race(query.next(&execution.connection.core)).await? {
+    while let Some(batch) = cancel.race(query.next(&core)).await? {
         for start in (0..batch.rows).step_by(ROWS_AT_ONCE) {
             let scanned = batch.slice(start, ROWS_AT_ONCE.min(batch.rows - start));
             let rows = maker.rows(execution, &scanned).await?;
-            for (row, key) in keys_of(&scanned)?.iter().enumerate() {
-                let row_id = execution.connection.core.row_id(into);
-                make(&layout, key, &rows.row(row), row_id)?.iter().try_for_each(|write| loader.push_write(write, 0))?;
+            let keys = if is_rewrite { Vec::new() } else { keys_of(&scanned)? };
+            for row in 0..rows.rows {
+                let (key, row_id) = (keys.get(row), if is_rewrite { core.row_id(into) } else { 0 });
+                let writes = || writes_of(&layout, key.map(Vec::as_slice), &rows.row(row), row_id);
+                let encoded = encoder.as_mut().and_then(|encoder| match key {
+                    None => encoder.insert(&rows, row, row_id),
+                    Some(key) => encoder.index(&rows, row, key),
+                });
+                if let Some(encoder) = encoded.and(encoder.as_ref()) {
+                    debug_assert!(row > 0 || writes().is_ok_and(|writes| encoder.writes().map(to_write).eq(writes)));
+                    for made in encoder.writes() {
+                        loader.push(made.tablet, |pack| pack.push(made.key, Some(made.value), made.insert, 0));
+                    }
+                } else {
+                    writes()?.iter().try_for_each(|write| loader.push_write(write, 0))?;
+                }
                 if loader.is_full() {
                     send_packs(execution, loader).await?;
                 }
             }
-            execution.connection.core.shard.env().yield_if_needed().await;
+            core.shard.env().yield_if_needed().await;
         }
     }
     end_load(execution, loader).await
+}
+
+/// The index entries of the row that is stored at `key`, or all writes of a new row.
+fn writes_of(layout: &Layout<'_>, key: Option<&[u8]>, values: &[Value], row_id: i64) -> Result<Vec<Write>> {
+    let Some(key) = key else { return layout.insert(values, row_id) };
+    let mut writes = Vec::new();
+    layout.index_entries(key, values, |key, kind| writes.push(Write { key, kind })).map(|()| writes)
+}
+
+fn to_write(made: Made<'_>) -> Write {
+    let kind = if made.insert { WriteKind::Insert } else { WriteKind::Put };
+    Write { key: made.key.to_vec(), kind: kind(made.value.to_vec()) }
 }
 
 /// The user keys in the last column of a scan's output.

@@ -21,6 +21,7 @@ use std::ops::Range;
 
 /// More digits may be more than 64 bits hold; they take the long way.
 const PLAIN_DIGITS_MAX: usize = 18;
+const SPACES: &str = "                                                                ";
 
 /// What one table's rows need, and the memory that a row is put together in.
 pub struct Direct {
@@ -44,6 +45,8 @@ pub struct Direct {
     parts: Vec<u8>,
     /// Where in `parts` each part of each index lies.
     spans: Vec<Range<usize>>,
+    /// Where a `char(n)` is padded.
+    padded: String,
 }
 
 /// A write of the row read last.
@@ -97,6 +100,10 @@ enum Kind {
     /// Taken as it is up to so many bytes.
     Text {
         bytes_max: usize,
+    },
+    /// `char(n)`: ASCII is padded to so many bytes.
+    Padded {
+        length: usize,
     },
     Other,
 }
@@ -171,6 +178,7 @@ impl Direct {
             indexes,
             parts: Vec::new(),
             spans: vec![0..0; spans],
+            padded: String::new(),
         })
     }
 
@@ -214,8 +222,9 @@ impl Direct {
 
     #[inline]
     fn read_fields(&mut self, line: &str) -> Option<()> {
-        let Direct { columns, key, row, parts, spans, indexes, style, .. } = self;
-        let mut out = Out { row: RowEncoder::new(self.version, columns.len(), row), key, parts, spans, indexes };
+        let Direct { columns, key, row, parts, spans, indexes, style, padded, .. } = self;
+        let mut out =
+            Out { row: RowEncoder::new(self.version, columns.len(), row), key, parts, spans, indexes, padded };
         let (mut at, mut left) = (0, self.fields);
         for column in columns.iter() {
             if !column.is_field {
@@ -277,6 +286,7 @@ struct Out<'a> {
     parts: &'a mut Vec<u8>,
     spans: &'a mut Vec<Range<usize>>,
     indexes: &'a mut Vec<Entries>,
+    padded: &'a mut String,
 }
 
 impl Out<'_> {
@@ -329,7 +339,17 @@ impl Column {
                     key::encode_text(field, out.key);
                 }
             }
-            Kind::Other => {
+            Kind::Padded { length }
+                if field.len() <= length && field.is_ascii() && !self.is_key && self.parts.is_empty() =>
+            {
+                out.padded.clear();
+                out.padded.push_str(field);
+                while out.padded.len() < length {
+                    out.padded.push_str(&SPACES[..SPACES.len().min(length - out.padded.len())]);
+                }
+                out.row.push_text(out.padded);
+            }
+            Kind::Padded { .. } | Kind::Other => {
                 let value = text::parse_with(field, self.data_type, style).ok()?;
                 out.row.push(&value, Some(self.data_type));
                 out.keys(self, &value);
@@ -349,6 +369,7 @@ impl Kind {
             TypeKind::Int8 => integer(i64::MIN, i64::MAX),
             // As many bytes as characters are allowed surely fit.
             TypeKind::Text | TypeKind::Varchar => Kind::Text { bytes_max: data_type.length().unwrap_or(usize::MAX) },
+            TypeKind::Bpchar => data_type.length().map_or(Kind::Other, |length| Kind::Padded { length }),
             _ => Kind::Other,
         }
     }

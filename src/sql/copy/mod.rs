@@ -6,6 +6,7 @@
 //! length is bounded.
 
 mod binary;
+mod columns;
 mod csv;
 mod direct;
 mod encoding;
@@ -17,6 +18,7 @@ mod write;
 #[cfg(test)]
 mod tests;
 
+pub use columns::BatchEncoder;
 pub use direct::{Direct, Made};
 pub use encoding::Encoding;
 pub(crate) use encoding::checked_text;
