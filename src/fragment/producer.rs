@@ -3,7 +3,7 @@
 //! The fragment stays ahead of its reader by a window of batches and of bytes. With nothing unacknowledged it may always send
 //! one batch, however long.
 
-use super::{driver::Driver, owner::Fragments};
+use super::{owner::Fragments, runner::Runner};
 use crate::{
     base::{
         hash::HashMap,
@@ -33,7 +33,7 @@ pub(super) fn start(
     let class = if request.in_background { TaskClass::Background } else { TaskClass::Query };
     let mut end = End { fragments: fragments.clone(), from, number, serial, result: None };
     // Made here, so that a transaction it writes for is known before anything that is sent later arrives.
-    let driver = fragments.tablet(tablet).and_then(|tablet| Driver::new(tablet, request));
+    let driver = Runner::new(fragments, tablet, request);
     let work = async move {
         let fragments = end.fragments.clone();
         end.result = Some(match driver {
@@ -48,7 +48,7 @@ pub(super) fn start(
 /// Runs a driver to its end, as fast as the reader takes batches.
 async fn drive(
     fragments: &Fragments,
-    mut driver: Driver,
+    mut driver: Runner,
     from: ShardId,
     number: u32,
     producer: &Producer,

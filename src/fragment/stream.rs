@@ -5,9 +5,10 @@
 //! every replica, so it is run again at any point, and the rows that the reader has are skipped.
 
 use super::{
-    driver::Driver,
+    exchange::NO_TABLET,
     owner::{Fragments, StreamPeer},
     producer,
+    runner::Runner,
 };
 use crate::{
     base::{
@@ -121,7 +122,7 @@ impl Rerun {
 
 enum Source {
     /// The rows are on this core: the driver runs in the reader's task.
-    Local(Box<Driver>),
+    Local(Box<Runner>),
     Remote(Remote),
     /// The rows are on another node.
     Distant(Distant),
@@ -206,7 +207,9 @@ impl Fragments {
         tablet: TabletId,
         request: FragmentRequest,
     ) -> Result<FragmentStream> {
-        self.router().check_leader(core, tablet).await?;
+        if tablet != NO_TABLET {
+            self.router().check_leader(core, tablet).await?;
+        }
         self.fragment_core(core, tablet, request, FRAGMENTS_PER_PEER_MAX).await
     }
 
@@ -221,7 +224,7 @@ impl Fragments {
         let context = request.context.clone();
         if target == self.core() {
             self.0.started.update(|count| count + 1);
-            let driver = Driver::new(self.tablet(tablet)?, request)?;
+            let driver = Runner::new(self, tablet, request)?;
             return Ok(FragmentStream::new(Source::Local(Box::new(driver)), context));
         }
         let peer = self.peer(target)?;

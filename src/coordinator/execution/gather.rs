@@ -10,6 +10,7 @@ use super::inner_plan::{InnerPlan, Parent, without_with_rows};
 use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
+    stages::StagedGather,
     views::ViewScan,
 };
 use crate::{
@@ -38,7 +39,7 @@ use crate::{
             merge::Merge,
         },
         expr::Context,
-        plan::{Gather, Node, Targets},
+        plan::{Gather, Node, Targets, exchange::has_exchange},
         routing::{self, OrderedTargets, Target},
     },
     txn::{ReadView, Snapshot},
@@ -107,6 +108,8 @@ enum Feed {
     Subquery(Box<Correlated>),
     /// A plan that is run anew whenever the executor asks.
     Inner(Box<InnerPlan>),
+    /// Fragments that read exchanges.
+    Staged(Box<StagedGather>),
 }
 
 /// The fragments of a serial exchange that have not started.
@@ -194,6 +197,9 @@ impl Query {
         let mut feeds = Vec::new();
         for source in executor.sources() {
             feeds.push(match source {
+                Source::Gather(gather) if has_exchange(&gather.input) => {
+                    Feed::Staged(Box::new(StagedGather::new(gather.clone())))
+                }
                 Source::Gather(gather) => match RowFragment::new(gather, catalog, &context)? {
                     Some(row) if !watched => Feed::Row(row),
                     _ => Feed::exchange(gather, catalog, &context)?,
@@ -205,7 +211,7 @@ impl Query {
                     Feed::Subquery(Box::new(Correlated::new(*number, slots.clone(), types.clone(), &context)?))
                 }
                 Source::Inner { plan, slots } => Feed::Inner(Box::new(InnerPlan::new(plan.clone(), slots.clone()))),
-                Source::Scan(_) => return Err(Error::internal("a scan outside of a fragment")),
+                Source::Scan(_) | Source::Receive(_) => return Err(Error::internal("a scan outside of a fragment")),
             });
         }
         let fragments = if watched { vec![Measurements::default(); feeds.len()] } else { Vec::new() };
@@ -245,7 +251,7 @@ impl Query {
         if !self.list_reads(&mut |tablet, read| reads.add(tablet, read)) {
             reads.give_up();
         }
-        if self.feeds.iter().any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_))) {
+        if self.feeds.iter().any(|feed| matches!(feed, Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_))) {
             self.recorder = Some(reads.recorder());
         }
     }
@@ -317,7 +323,7 @@ impl Query {
                         self.feeds[source] = Feed::Ready(batches);
                     }
                     let batch = match &mut self.feeds[source] {
-                        Feed::Subquery(_) | Feed::Inner(_) => self.ask(source, core).await?,
+                        Feed::Subquery(_) | Feed::Inner(_) | Feed::Staged(_) => self.ask(source, core).await?,
                         Feed::View(scan) => Box::pin(scan.next(core)).await?,
                         _ => {
                             let (starter, feeds, fragments) = self.exchanges(core);
@@ -348,6 +354,7 @@ impl Query {
             recorder: self.recorder.clone(),
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
+            (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
             (Feed::Inner(inner), asked) => inner.next(asked, &parent, core).await,
             (Feed::Subquery(subquery), Some(asked)) => subquery.values(asked, &parent, core).await.map(Some),
             _ => Err(Error::internal("a subquery was not asked anything")),
@@ -383,6 +390,10 @@ impl Query {
                     for (number, measured) in std::mem::take(&mut subquery.measured) {
                         subplans.entry(number).or_default().add(measured);
                     }
+                    continue;
+                }
+                Feed::Staged(staged) => {
+                    *measured = Box::pin(staged.measurements(subplans)).await;
                     continue;
                 }
                 Feed::Inner(inner) => {
@@ -484,7 +495,8 @@ impl Feed {
             | Feed::Ready(_)
             | Feed::View(_)
             | Feed::Subquery(_)
-            | Feed::Inner(_) => &[],
+            | Feed::Inner(_)
+            | Feed::Staged(_) => &[],
         }
     }
 
@@ -495,9 +507,12 @@ impl Feed {
         mut measured: Option<&mut Measurements>,
     ) -> Result<Option<Batch>> {
         match self {
-            Feed::Waiting { .. } | Feed::Row(_) | Feed::View(_) | Feed::Subquery(_) | Feed::Inner(_) => {
-                Err(Error::internal("a source was read before it was started"))
-            }
+            Feed::Waiting { .. }
+            | Feed::Row(_)
+            | Feed::View(_)
+            | Feed::Subquery(_)
+            | Feed::Inner(_)
+            | Feed::Staged(_) => Err(Error::internal("a source was read before it was started")),
             Feed::Ready(batches) => Ok(batches.pop_front()),
             Feed::Merge(merge) => merge.next(starter.shard.scratch().budget().batch_bytes(), measured).await,
             Feed::Serial { plan, stream, later } => loop {
