@@ -7,6 +7,8 @@ mod brought;
 mod covered;
 mod driver;
 pub(crate) mod exchange;
+pub(crate) mod gauge;
+pub(crate) mod late;
 mod modify;
 mod owner;
 mod position;

@@ -1,124 +1,199 @@
-//! Where a scan stands in its key ranges.
+//! Where a scan stands in its key ranges, on one or more tablets of this core.
 //!
-//! The ranges are read one after the other, as a single lane. Where the order of the keys is kept over all partitions, each
-//! partition's ranges are a lane of their own, and the next entry is the least of those that the lanes stand on (the greatest
-//! when reading backwards). What is compared is the key behind the partition's number.
+//! The ranges are read one after the other, as a single lane. Where the order of the keys is kept, the ranges of each bucket of each
+//! tablet are a lane of their own, and the next entry is the least of those that the lanes stand on (the greatest when reading
+//! backwards). What is compared is the key behind the bucket's number.
 
 use super::{owner::TabletContext, ranges::bucket_of, scans::Permit};
 use crate::{
-    base::key,
-    error::Result,
+    base::{ids::IndexId, key, position::Intervals},
+    catalog::{Keyspace, Table},
+    error::{Error, Result},
     sql::spans::Range,
-    storage::lsm::Direction,
+    storage::lsm::{Direction, segment::Segment},
     txn::{ReadView, Scan, Step},
 };
 
 /// What an open cursor takes beside its blocks, about.
 const CURSOR_BYTES: usize = 4 << 10;
 
+/// The positions that a scan reads on one tablet.
+#[derive(Clone)]
+pub(super) struct Part {
+    pub tablet: TabletContext,
+    pub positions: Intervals,
+    /// Whether the key ranges may have entries at other positions.
+    pub has_strays: bool,
+}
+
+impl Part {
+    pub fn new(tablet: TabletContext, positions: Intervals) -> Part {
+        Part { tablet, positions, has_strays: false }
+    }
+
+    /// Fails unless the tablet owns the positions, and finds out whether entries must be filtered by position.
+    pub async fn check_ownership(&mut self, view: &ReadView, keyspace: &Keyspace, index: IndexId) -> Result<()> {
+        let checked = self.tablet.transactions.check_scan(view, keyspace.id, &self.positions).await;
+        let has_strays = checked.map_err(|failure| self.tablet.error(failure))? || self.has_strays;
+        self.has_strays = has_strays && !keyspace.partitioner().has_exact_ranges(index, &self.positions);
+        Ok(())
+    }
+
+    /// Whether an entry of its key ranges is at one of its positions.
+    #[inline]
+    pub fn has(&self, keyspace: &Keyspace, table: &Table, key: &[u8]) -> bool {
+        !self.has_strays
+            || keyspace.partitioner().position_of_key(table, key).is_some_and(|at| self.positions.contains(&at))
+    }
+}
+
 /// The open cursors of a scan and the entry that each stands on.
 #[derive(Default)]
 pub(super) struct Position {
     lanes: Vec<Lane>,
     reverse: bool,
+    /// The lanes that stand on an entry which was not given out, the next one last.
+    ready: Vec<usize>,
+    /// The lanes from this one on have not been opened.
+    opened: usize,
     /// The lane whose entry was given out last.
     current: Option<usize>,
     permit: Option<Permit>,
-    /// A range was opened and read.
-    has_begun: bool,
+    /// The part on which a range was last opened and read.
+    begun: Option<usize>,
 }
 
 #[derive(Default)]
 struct Lane {
-    /// Ranges not begun, last one first.
-    ranges: Vec<Range>,
+    /// Ranges not begun, last one first, each with the number of its part.
+    ranges: Vec<(usize, Range)>,
     scan: Option<Scan>,
-    /// The scan stands on an entry that was not given out, or there is no more.
-    ready: bool,
+    part: usize,
 }
 
 impl Position {
-    /// Before ranges that come partition by partition, each in the direction of reading.
-    pub fn new(ranges: Vec<Range>, ordered: bool, reverse: bool) -> Position {
+    /// Before ranges that come part by part and bucket by bucket, each in the direction of reading.
+    pub fn new(ranges: Vec<(usize, Range)>, ordered: bool, reverse: bool) -> Position {
         let mut lanes: Vec<Lane> = Vec::new();
-        let mut last_partition = None;
-        for range in ranges {
-            let partition = bucket_of(&range).filter(|_| ordered);
+        let mut last_bucket = None;
+        for (part, range) in ranges {
+            let bucket = ordered.then(|| (part, bucket_of(&range)));
             match lanes.last_mut() {
-                Some(lane) if last_partition == partition => lane.ranges.push(range),
-                _ => lanes.push(Lane { ranges: vec![range], ..Lane::default() }),
+                Some(lane) if last_bucket == bucket => lane.ranges.push((part, range)),
+                _ => lanes.push(Lane { ranges: vec![(part, range)], ..Lane::default() }),
             }
-            last_partition = partition;
+            last_bucket = bucket;
         }
         lanes.iter_mut().for_each(|lane| lane.ranges.reverse());
-        Position { lanes, reverse, current: None, permit: None, has_begun: false }
+        Position { lanes, reverse, ..Position::default() }
     }
 
     /// Goes to the next entry of all; false at the end.
-    pub async fn advance(&mut self, tablet: &TabletContext, view: ReadView) -> Result<bool> {
-        self.current = None;
-        let direction = if self.reverse { Direction::Backward } else { Direction::Forward };
-        for lane in self.lanes.iter_mut().filter(|lane| !lane.ready) {
-            while !lane.ready {
-                let Some(scan) = &mut lane.scan else {
-                    match lane.ranges.pop() {
-                        None => lane.ready = true,
-                        Some(range) => {
-                            // Opening a range may wait for commits.
-                            self.permit = None;
-                            lane.scan = Some(match self.has_begun {
-                                false => tablet.transactions.scan(view, range, direction).await,
-                                true => tablet.transactions.resume_scan(view, range, direction).await,
-                            });
-                        }
-                    }
-                    continue;
-                };
-                let step = scan.try_next().map_err(|failure| tablet.error(failure))?;
-                self.has_begun = true;
-                match step {
-                    Step::Entry => lane.ready = true,
-                    Step::End => lane.scan = None,
-                    Step::Load => {
-                        if self.permit.is_none() {
-                            self.permit = Some(tablet.fragments.scratch().scans().permit().await);
-                        }
-                        scan.load().await.map_err(|failure| tablet.error(failure))?;
-                    }
-                }
+    pub async fn advance(&mut self, parts: &[Part], view: ReadView) -> Result<bool> {
+        while let Some(number) = self.current.take().or_else(|| self.next_unopened()) {
+            let lane = &mut self.lanes[number];
+            let step = lane.scan.as_mut().map(Scan::try_next).transpose();
+            match step.map_err(|failure| parts[lane.part].tablet.error(failure))? {
+                Some(Step::Entry) => {}
+                step => self.go_on(number, step, parts, view).await?,
             }
+            self.rank(number);
         }
-        self.current = self.first_lane();
-        if let Some(current) = self.current {
-            self.lanes[current].ready = false;
-        }
+        self.current = self.ready.pop();
         Ok(self.current.is_some())
     }
 
-    #[inline]
-    fn first_lane(&self) -> Option<usize> {
-        if let [only] = &self.lanes[..] {
-            return only.scan.as_ref().map(|_| 0);
+    fn next_unopened(&mut self) -> Option<usize> {
+        let number = Some(self.opened).filter(|number| *number < self.lanes.len())?;
+        self.opened += 1;
+        Some(number)
+    }
+
+    /// Reads blocks and opens ranges until a lane stands on an entry or has none left. `step` is what its scan said, if it has one.
+    async fn go_on(&mut self, number: usize, mut step: Option<Step>, parts: &[Part], view: ReadView) -> Result<()> {
+        let lane = &mut self.lanes[number];
+        let direction = if self.reverse { Direction::Backward } else { Direction::Forward };
+        loop {
+            let scan = match (step, lane.scan.as_mut()) {
+                (Some(Step::Entry), _) => return Ok(()),
+                (Some(Step::Load), Some(scan)) => {
+                    let tablet = &parts[lane.part].tablet;
+                    if self.permit.is_none() {
+                        self.permit = Some(tablet.fragments.scratch().scans().permit().await);
+                    }
+                    scan.load().await.map_err(|failure| tablet.error(failure))?;
+                    scan
+                }
+                _ => {
+                    lane.scan = None;
+                    let Some((part, range)) = lane.ranges.pop() else { return Ok(()) };
+                    // Opening a range may wait for commits.
+                    self.permit = None;
+                    let transactions = &parts[part].tablet.transactions;
+                    let scan = match self.begun == Some(part) {
+                        false => transactions.scan(view, range, direction).await,
+                        true => transactions.resume_scan(view, range, direction).await,
+                    };
+                    lane.part = part;
+                    lane.scan.insert(scan)
+                }
+            };
+            step = Some(scan.try_next().map_err(|failure| parts[lane.part].tablet.error(failure))?);
+            self.begun = Some(lane.part);
         }
-        let entries = self.lanes.iter().enumerate().filter_map(|(number, lane)| Some((number, lane.entry()?)));
-        let first = match self.reverse {
-            true => entries.max_by(|one, other| one.1.cmp(other.1)),
-            false => entries.min_by(|one, other| one.1.cmp(other.1)),
+    }
+
+    /// Gives a lane its place among those that are ready, unless it has ended.
+    #[inline]
+    fn rank(&mut self, number: usize) {
+        let lane = &self.lanes[number];
+        if lane.scan.is_none() {
+            return;
+        }
+        let is_later = |other: &usize| {
+            let (entry, other) = (lane.entry(), self.lanes[*other].entry());
+            if self.reverse { other < entry } else { other > entry }
         };
-        first.map(|(number, _)| number)
+        let place = self.ready.partition_point(is_later);
+        self.ready.insert(place, number);
     }
 
-    /// The scan that stands on the current entry.
-    #[inline]
-    pub fn current(&self) -> Option<&Scan> {
-        self.lanes.get(self.current?)?.scan.as_ref()
+    /// Makes the next `advance` give the current entry again.
+    pub fn put_back(&mut self) {
+        self.ready.extend(self.current.take());
     }
 
-    /// The same if no other lane can come between it and the entries behind it.
+    /// The scan that stands on the current entry, and the number of its part.
     #[inline]
-    pub fn only_scan(&mut self) -> Option<&mut Scan> {
-        let [only] = &mut self.lanes[..] else { return None };
-        only.scan.as_mut()
+    pub fn current(&self) -> Option<(&Scan, usize)> {
+        let lane = self.lanes.get(self.current?)?;
+        Some((lane.scan.as_ref()?, lane.part))
+    }
+
+    /// The same scan if the entries behind it can be taken without a look at their keys: no other lane can come between them, and
+    /// all are at wanted positions.
+    #[inline]
+    pub fn only_scan(&mut self, parts: &[Part]) -> Option<&mut Scan> {
+        let lane = self.lanes.get_mut(self.current?)?;
+        lane.scan.as_mut().filter(|_| self.ready.is_empty() && !parts[lane.part].has_strays)
+    }
+
+    /// Passes the segment that begins with the current entry, for which [`Scan::is_at_segment`] must hold.
+    pub async fn take_segment(&mut self, parts: &[Part]) -> Result<(Segment, usize)> {
+        let lane = self.current.and_then(|current| self.lanes.get_mut(current));
+        let Some(Lane { scan: Some(scan), part, .. }) = lane else {
+            return Err(Error::internal("a scan stands on no entry"));
+        };
+        let tablet = &parts[*part].tablet;
+        let permit = self.permit.take();
+        if let Some(segment) = scan.take_known_segment().map_err(|failure| tablet.error(failure))? {
+            return Ok((segment, *part));
+        }
+        let _permit = match permit {
+            Some(permit) => permit,
+            None => tablet.fragments.scratch().scans().permit().await,
+        };
+        Ok((scan.take_new_segment().await.map_err(|failure| tablet.error(failure))?, *part))
     }
 
     /// To be called before waiting for anything but the disk.
@@ -132,20 +207,21 @@ impl Position {
         scans.map(|scan| CURSOR_BYTES + scan.held_bytes()).sum()
     }
 
-    /// Drops the cursors, each of which stands on an entry. The next `advance` opens them again where they stood.
+    /// Drops the cursors, each of which stands on an entry or behind a segment. The next `advance` opens them again there.
     pub fn close(&mut self) {
-        self.current = None;
-        for lane in &mut self.lanes {
+        for (number, lane) in self.lanes.iter_mut().enumerate() {
             if let Some(scan) = lane.scan.take() {
-                lane.ranges.push(scan.into_rest(lane.ready));
-                lane.ready = false;
+                lane.ranges.push((lane.part, scan.into_rest(self.current != Some(number))));
             }
         }
+        (self.current, self.opened) = (None, 0);
+        self.ready.clear();
     }
 }
 
 impl Lane {
     /// The key that the lane stands on, without its prefix.
+    #[inline]
     fn entry(&self) -> Option<&[u8]> {
         self.scan.as_ref().and_then(|scan| scan.key().get(key::PREFIX_BYTES..))
     }

@@ -73,9 +73,9 @@ fn clipped((low, high): Range, keys: &std::ops::Range<Vec<u8>>) -> Option<Range>
     Some((low, high))
 }
 
-/// Whether a scan's bounds give one whole primary key: its only range begins with that key.
-pub fn is_point(scan: &Scan) -> Result<bool> {
-    let equal = scan.bounds.iter().all(|bound| matches!(bound, PlanBound::Equal(_)));
+/// Whether a scan's bounds give whole primary keys: each of its ranges begins with one.
+pub fn has_whole_keys(scan: &Scan) -> Result<bool> {
+    let equal = scan.bounds.iter().all(|bound| matches!(bound, PlanBound::Equal(_) | PlanBound::In(_)));
     Ok(scan.index == IndexId::PRIMARY
         && equal
         && !scan.bounds.is_empty()

@@ -1,13 +1,16 @@
 //! Reads the rows of one scan into batches.
 //!
-//! Through the primary key rows come straight from the cursor. Through an index, entries are read until a batch is full,
-//! then each entry's row: from this core, or from another one that a global index points to.
+//! Through the primary key rows come straight from the cursor, or once the scan has proved long, through `late.rs`. Whole keys are
+//! looked up without a cursor. Through an index, entries are read until a batch is full, then each entry's row: from this core, or
+//! from another one that a global index points to.
 
 use super::{
     covered::Covered,
+    gauge::{Gauge, LATE_ROWS_MIN},
+    late::Late,
     owner::TabletContext,
-    position::Position,
-    ranges::{is_point, primary_key_of_entry, ranges},
+    position::{Part, Position},
+    ranges::{has_whole_keys, primary_key_of_entry, ranges},
     scans::Parked,
 };
 use crate::{
@@ -15,7 +18,7 @@ use crate::{
         batch::{Batch, Column, value_bytes},
         ids::{IndexId, TabletId},
         key,
-        limits::{BATCH_ROWS, SHORT_BATCH_BYTES},
+        limits::{BATCH_BYTES, BATCH_ROWS, SHORT_BATCH_BYTES},
         merge,
         position::Intervals,
         row,
@@ -27,7 +30,7 @@ use crate::{
     catalog::{Keyspace, Table},
     error::{Error, Result},
     sql::{expr::Context, plan, record::RecordReader},
-    txn::{ReadView, Snapshot},
+    txn::{ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
 
@@ -43,46 +46,29 @@ const FIRST_ROWS_MAX: usize = 256;
 
 /// Rows that may gain more than this from the defaults of added columns are decoded one by one.
 const DRAINED_MISSING_BYTES_MAX: usize = 512;
-
-/// Tells when a batch is full without measuring it after each row.
-struct Gauge {
-    rows_max: usize,
-    bytes_max: usize,
-    /// What the batch was last measured to hold, and the stored bytes of the rows since.
-    estimate: usize,
-}
-
-impl Gauge {
-    fn is_full(&mut self, batch: &Batch) -> bool {
-        if batch.rows >= self.rows_max {
-            return true;
-        }
-        if self.estimate < self.bytes_max {
-            return false;
-        }
-        // Less than is stored if only some columns are read.
-        self.estimate = batch.bytes();
-        self.estimate >= self.bytes_max / 4 * 3
-    }
-}
+/// Rows that are read at most for one batch, however few of them pass the filter.
+const FILTERED_ROWS_MAX: usize = 16 * BATCH_ROWS;
 
 /// A running scan.
 pub struct Source {
+    /// The tablet of the first part.
     tablet: TabletContext,
+    parts: Vec<Part>,
     plan: plan::Scan,
     keyspace: Arc<Keyspace>,
     view: ReadView,
-    positions: Intervals,
-    /// Whether the key ranges may have entries at other positions. `None` until the tablet's ownership has been checked.
-    has_strays: Option<bool>,
-    /// What the ranges are made from, until they are.
-    unevaluated: Option<Arc<Context>>,
+    context: Arc<Context>,
+    has_ranges: bool,
+    is_ownership_checked: bool,
     position: Position,
     /// Instead of `position` between two batches, if that has open cursors.
     parked: Option<Parked>,
-    /// Whether the bounds give a whole key, which is in `point` until it is read.
-    is_point: bool,
-    point: Option<Vec<u8>>,
+    /// If the bounds give whole keys: those that are not read yet, last one first, each with the number of its part.
+    points: Option<Vec<(usize, Vec<u8>)>>,
+    /// Stored rows and index entries that were read.
+    rows_read: usize,
+    late: Option<Box<Late>>,
+    is_filtered: bool,
     /// Where in an entry of the index the columns put out are, if rows are not read at all.
     covered: Option<Covered>,
     /// Keys of rows that index entries point to and that are not read yet.
@@ -111,6 +97,12 @@ impl Source {
         context: &Arc<Context>,
         view: ReadView,
     ) -> Result<Source> {
+        Source::over(vec![Part::new(tablet, positions.clone())], plan, context, view)
+    }
+
+    /// The same for one or more tablets of this core. A multi-leader table is read on one.
+    pub(super) fn over(parts: Vec<Part>, plan: plan::Scan, context: &Arc<Context>, view: ReadView) -> Result<Source> {
+        let tablet = parts.first().ok_or_else(|| Error::internal("a scan of no tablet"))?.tablet.clone();
         let keyspace = keyspace_of(&tablet, &plan.table, context)?;
         let wanted = wanted(&plan)?;
         let reader = || RecordReader::new(&plan.table, plan.columns.clone(), tablet.fragments.router().topology());
@@ -121,13 +113,16 @@ impl Source {
             tablet,
             keyspace,
             view,
-            positions: positions.clone(),
-            has_strays: None,
-            unevaluated: Some(context.clone()),
+            parts,
+            context: context.clone(),
+            has_ranges: false,
+            is_ownership_checked: false,
             position: Position::default(),
             parked: None,
-            is_point: !plan.ordered && is_point(&plan)?,
-            point: None,
+            points: (!plan.ordered && has_whole_keys(&plan)?).then(Vec::new),
+            rows_read: 0,
+            late: None,
+            is_filtered: false,
             covered: if plan.covered { Some(Covered::new(&plan)?) } else { None },
             row_keys: Vec::new(),
             batch_rows: plan.first_rows.clamp(1, FIRST_ROWS_MAX),
@@ -141,21 +136,33 @@ impl Source {
 
     /// Turns the scan's bounds into key ranges, unless that was done.
     pub async fn evaluate_bounds(&mut self) -> Result<()> {
-        let Some(context) = &self.unevaluated else { return Ok(()) };
-        let evaluate = || ranges(&self.plan, self.keyspace.partitioner(), &self.positions, context);
+        if self.has_ranges {
+            return Ok(());
+        }
+        let evaluate = || {
+            let mut all = Vec::new();
+            for (number, part) in self.parts.iter().enumerate() {
+                let ranges = ranges(&self.plan, self.keyspace.partitioner(), &part.positions, &self.context)?;
+                all.extend(ranges.into_iter().map(|range| (number, range)));
+            }
+            Ok(all)
+        };
         let ranges = self.tablet.fragments.env().run_preemptible(evaluate).await?;
-        self.unevaluated = None;
-        if !self.is_point {
-            self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
-        } else if let Some((Bound::Included(key), _)) = ranges.into_iter().next() {
-            self.point = Some(key);
+        self.has_ranges = true;
+        match &mut self.points {
+            None => self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse),
+            Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {
+                Bound::Included(key) => Some((part, key)),
+                Bound::Excluded(_) | Bound::Unbounded => None,
+            })),
         }
         Ok(())
     }
 
-    /// The only key that will be read, if the evaluated bounds give one.
+    /// The only key that will be read, if the evaluated bounds give one and allow no other on any tablet.
     pub fn only_key(&self) -> Option<&[u8]> {
-        self.point.as_deref()
+        let is_single = self.plan.bounds.iter().all(|bound| matches!(bound, plan::Bound::Equal(_)));
+        self.points.as_ref()?.first().filter(|_| is_single).map(|(_, key)| key.as_slice())
     }
 
     /// Reads at another snapshot. Before the first read.
@@ -163,12 +170,44 @@ impl Source {
         self.view.snapshot = snapshot;
     }
 
+    /// Like [`Source::next`], but a long scan may leave out rows that fail its filter, even all of a batch.
+    pub async fn next_filtered(&mut self) -> Result<Option<Batch>> {
+        let is_plain = self.plan.index == IndexId::PRIMARY && self.points.is_none() && self.records.is_none();
+        // While many results wait, batches are shorter than a segment may be.
+        let is_late = self.rows_read >= LATE_ROWS_MIN
+            && is_plain
+            && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX
+            && !self.tablet.fragments.scratch().budget().has_many_results();
+        if !is_late {
+            self.late = None;
+        } else if self.late.is_none() {
+            let late = || Ok(Box::new(Late::new(&self.plan, &self.wanted, self.context.clone())));
+            self.late = Some(Box::pin(self.tablet.fragments.env().run_preemptible(late)).await?);
+        }
+        self.next().await
+    }
+
+    /// Whether the filter holds for all rows of the last batch.
+    pub fn is_filtered(&self) -> bool {
+        self.is_filtered
+    }
+
+    /// How many stored rows or index entries were read so far.
+    pub(super) fn rows_read(&self) -> usize {
+        self.rows_read
+    }
+
     /// The next rows within the bounds; `None` at the end. (The executor applies the filter.)
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         self.evaluate_bounds().await?;
-        if self.has_strays.is_none() {
-            let has_moved = self.records.is_some() && Box::pin(self.take_replica_snapshot()).await?;
-            self.has_strays = Some(self.check_ownership(has_moved).await?);
+        if !self.is_ownership_checked {
+            if self.records.is_some() {
+                Box::pin(self.take_replica_snapshot()).await?;
+            }
+            for part in &mut self.parts {
+                part.check_ownership(&self.view, &self.keyspace, self.plan.index).await?;
+            }
+            self.is_ownership_checked = true;
         }
         if let Some(position) = self.parked.take().and_then(|parked| parked.take()) {
             self.position = position;
@@ -176,48 +215,46 @@ impl Source {
         let budget = self.tablet.fragments.scratch().budget();
         let bytes_max = self.batch_bytes.min(budget.batch_bytes());
         let _reserved = budget.hold_result(bytes_max);
-        let mut gauge = Gauge { rows_max: self.batch_rows, bytes_max, estimate: 0 };
+        let read_max = self.rows_read.min(FILTERED_ROWS_MAX);
+        let mut gauge = Gauge { rows_max: self.batch_rows, bytes_max, estimate: 0, read: 0, read_max };
         let mut batch = empty(&self.plan, &self.wanted, self.expected_rows);
-        let read = match self.plan.index {
-            _ if self.is_point => self.read_row(&mut batch).await,
-            IndexId::PRIMARY => self.read_rows(&mut batch, &mut gauge).await,
+        let mut late = self.late.take();
+        let read = match (self.plan.index, &mut late) {
+            _ if self.points.is_some() => self.read_points(&mut batch, &mut gauge).await,
+            (_, Some(late)) => Box::pin(self.read_late(late, &mut batch, &mut gauge)).await,
+            (IndexId::PRIMARY, None) => self.read_rows(&mut batch, &mut gauge).await,
             _ if self.covered.is_some() => self.read_entries(&mut batch, &mut gauge).await,
             _ => self.read_through_index(&mut batch).await,
         };
         self.position.release_permit();
         read?;
+        self.is_filtered = late.as_ref().is_some_and(|late| late.is_filtered);
+        self.late = late;
+        let rows_read = gauge.read.max(batch.rows);
+        self.rows_read += rows_read;
         self.park();
-        self.size_next_batch(&batch, bytes_max * BATCH_GROWTH);
-        Ok((batch.rows > 0).then_some(batch))
+        self.size_next_batch(&batch, rows_read, bytes_max * BATCH_GROWTH);
+        Ok((rows_read > 0).then_some(batch))
     }
 
-    /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up. Tells whether
-    /// the replica may have rows of other tablets.
-    async fn take_replica_snapshot(&mut self) -> Result<bool> {
-        let replicas = self.tablet.fragments.router().tablets().multi();
+    /// The snapshots of transactions mean nothing on a multi-leader replica. The coordinator has had it catch up.
+    async fn take_replica_snapshot(&mut self) -> Result<()> {
+        let (replicas, part) = (self.tablet.fragments.router().tablets().multi(), &mut self.parts[0]);
         let (snapshot, has_strays) =
-            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &self.positions).await?;
+            replicas.begin_scan(self.tablet.id, &self.plan.table, self.plan.index, &part.positions).await?;
+        part.has_strays = has_strays;
         self.view = ReadView::at(snapshot.timestamp());
         self._snapshot = Some(snapshot);
-        Ok(has_strays)
-    }
-
-    /// Fails unless the tablet owns the positions to read; tells whether entries must be filtered by position.
-    async fn check_ownership(&self, has_strays: bool) -> Result<bool> {
-        let checked = self.tablet.transactions.check_scan(&self.view, self.keyspace.id, &self.positions).await;
-        let has_strays = checked.map_err(|failure| self.tablet.error(failure))? || has_strays;
-        Ok(has_strays && !self.keyspace.partitioner().has_exact_ranges(self.plan.index, &self.positions))
+        Ok(())
     }
 
     /// Goes to the next entry at a wanted position that is no tombstone; false at the end.
     async fn advance(&mut self) -> Result<bool> {
         let mut skipped = 0usize;
-        let has_strays = self.has_strays == Some(true);
         let has_tombstones = self.records.is_some() && self.plan.index == IndexId::PRIMARY;
-        while self.position.advance(&self.tablet, self.view).await? {
-            let Some(scan) = self.position.current().filter(|_| has_strays || has_tombstones) else { return Ok(true) };
-            let position = || self.keyspace.partitioner().position_of_key(&self.plan.table, scan.key());
-            let is_wanted = !has_strays || position().is_some_and(|position| self.positions.contains(&position));
+        while self.position.advance(&self.parts, self.view).await? {
+            let Some((scan, part)) = self.position.current() else { break };
+            let is_wanted = self.parts[part].has(&self.keyspace, &self.plan.table, scan.key());
             if is_wanted && (!has_tombstones || merge::header(scan.value())?.row.is_some()) {
                 return Ok(true);
             }
@@ -236,34 +273,98 @@ impl Source {
     }
 
     /// More rows than this batch could have, unless they are long.
-    fn size_next_batch(&mut self, batch: &Batch, bytes: usize) {
+    fn size_next_batch(&mut self, batch: &Batch, rows_read: usize, bytes: usize) {
         self.batch_bytes = bytes.min(self.tablet.fragments.scratch().budget().batch_bytes());
         let most = self.batch_bytes.checked_div(batch.bytes() / batch.rows.max(1)).unwrap_or(BATCH_ROWS);
-        self.batch_rows = (batch.rows * BATCH_GROWTH).min(most).clamp(1, BATCH_ROWS);
+        self.batch_rows = (rows_read * BATCH_GROWTH).min(most).clamp(1, BATCH_ROWS);
         self.expected_rows = if batch.rows >= BATCH_ROWS { self.batch_rows + ROWS_BETWEEN_YIELDS } else { 0 };
     }
 
-    /// Reads the only row, if there is one.
-    async fn read_row(&mut self, batch: &mut Batch) -> Result<()> {
-        let Some(key) = self.point.take() else { return Ok(()) };
-        let read = |stored: &[u8]| self.push(batch, &key, stored);
-        let read = self.tablet.transactions.get_with(&self.view, &key, read).await;
-        read.map_err(|failure| self.tablet.error(failure))?.unwrap_or(Ok(()))
+    /// Fills a batch with the rows of whole keys.
+    async fn read_points(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
+        let mut looked_up = 0usize;
+        while !gauge.is_full(batch)
+            && let Some((part, key)) = self.points.as_mut().and_then(Vec::pop)
+        {
+            let tablet = &self.parts[part].tablet;
+            let read = |stored: &[u8]| self.push(batch, &key, stored).map(|()| stored.len());
+            let read = tablet.transactions.get_with(&self.view, &key, read).await;
+            let bytes = read.map_err(|failure| tablet.error(failure))?.transpose()?.unwrap_or(0);
+            gauge.estimate += key.len() + bytes + self.missing_bytes;
+            looked_up += 1;
+            if bytes > SHORT_BATCH_BYTES || looked_up.is_multiple_of(ROWS_BETWEEN_YIELDS) {
+                tablet.env().yield_if_needed().await;
+            }
+        }
+        Ok(())
     }
 
-    /// Fills a batch with rows in key order; it may get a few more than it should. The last one is not drained, so that the
-    /// position stands on it.
+    /// Fills a batch of a long scan. It ends on an entry that was taken, or behind a segment.
+    async fn read_late(&mut self, late: &mut Late, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
+        let mut looked_at = 0;
+        late.begin();
+        while self.advance().await? {
+            if !self.plan.with_key && self.position.only_scan(&self.parts).is_some_and(Scan::is_at_segment) {
+                self.position.release_permit();
+                late.flush(&self.tablet, batch).await?;
+                if batch.rows >= LATE_ROWS_MIN {
+                    self.position.put_back();
+                    break;
+                }
+                let (segment, part) = self.position.take_segment(&self.parts).await?;
+                gauge.read += segment.rows();
+                late.add_segment(&self.parts[part].tablet, segment, batch).await?;
+                if gauge.has_enough(batch) {
+                    break;
+                }
+                self.tablet.fragments.env().yield_if_needed().await;
+                continue;
+            }
+            let Some((scan, _)) = self.position.current() else { break };
+            let is_long = scan.value().len() > SHORT_BATCH_BYTES;
+            gauge.read += 1;
+            if !late.takes_rows() {
+                if self.take_rows(batch, gauge)? {
+                    break;
+                }
+            } else if !self.buffer_rows(late, gauge)? {
+                self.position.release_permit();
+                late.flush(&self.tablet, batch).await?;
+                if gauge.has_enough(batch) {
+                    break;
+                }
+            }
+            if is_long || gauge.read - looked_at >= ROWS_BETWEEN_YIELDS {
+                looked_at = gauge.read;
+                self.tablet.fragments.env().yield_if_needed().await;
+            }
+        }
+        self.position.release_permit();
+        late.end(&self.tablet, batch).await
+    }
+
+    /// Buffers the current row and those that can be drained behind it. False if the buffer is full: then nothing was drained.
+    fn buffer_rows(&mut self, late: &mut Late, gauge: &mut Gauge) -> Result<bool> {
+        let Some((scan, part)) = self.position.current() else { return Ok(true) };
+        late.push(scan.key(), scan.value());
+        let room = late.room();
+        if let Some(scan) = self.position.only_scan(&self.parts).filter(|_| room > 1 && !self.plan.with_key) {
+            let mut rows = Vec::with_capacity(2 * ROWS_BETWEEN_YIELDS);
+            scan.drain(room - 1, &mut rows).map_err(|failure| self.parts[part].tablet.error(failure))?;
+            gauge.read += rows.len();
+            rows.into_iter().for_each(|row| late.push(&[], row));
+        }
+        Ok(room > 0)
+    }
+
+    /// Fills a batch with rows in key order; it may get a few more than it should.
     async fn read_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         let mut looked_at = 0;
         while self.advance().await? {
-            let Some(scan) = self.position.current() else { break };
-            self.push(batch, scan.key(), scan.value())?;
-            gauge.estimate += scan.key().len() + scan.value().len() + self.missing_bytes;
-            let is_long = scan.value().len() > SHORT_BATCH_BYTES;
-            if gauge.is_full(batch) {
+            let is_long = self.position.current().is_some_and(|(scan, _)| scan.value().len() > SHORT_BATCH_BYTES);
+            if self.take_rows(batch, gauge)? {
                 break;
             }
-            self.drain_rows(batch, gauge)?;
             if is_long || batch.rows - looked_at >= ROWS_BETWEEN_YIELDS {
                 looked_at = batch.rows;
                 self.tablet.fragments.env().yield_if_needed().await;
@@ -272,30 +373,37 @@ impl Source {
         Ok(())
     }
 
-    /// Takes the rows behind the current one that can be had without looking at them one by one.
-    fn drain_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
+    /// Decodes the current row, and those behind it that can be had without looking at them one by one. True if the batch is full:
+    /// then nothing was drained, so that the position stands on its last row.
+    fn take_rows(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<bool> {
+        let Some((scan, part)) = self.position.current() else { return Ok(true) };
+        self.push(batch, scan.key(), scan.value())?;
+        gauge.estimate += scan.key().len() + scan.value().len() + self.missing_bytes;
+        if gauge.is_full(batch) {
+            return Ok(true);
+        }
         let room = gauge.rows_max.saturating_sub(batch.rows + 1);
         let may_drain = room > 0
-            && self.has_strays == Some(false)
             && !self.plan.with_key
             && !self.records.as_ref().is_some_and(RecordReader::reads_hidden)
             && self.missing_bytes <= DRAINED_MISSING_BYTES_MAX;
-        let Some(scan) = self.position.only_scan().filter(|_| may_drain) else { return Ok(()) };
+        let Some(scan) = self.position.only_scan(&self.parts).filter(|_| may_drain) else { return Ok(false) };
         let mut rows = Vec::new();
-        scan.drain(room, &mut rows).map_err(|failure| self.tablet.error(failure))?;
+        scan.drain(room, &mut rows).map_err(|failure| self.parts[part].tablet.error(failure))?;
         if self.records.is_some() {
             let visible = rows.into_iter().filter_map(|record| merge::header(record).map(|it| it.row).transpose());
             rows = visible.collect::<Result<_>>()?;
         }
         batch.rows += rows.len();
+        gauge.read += rows.len();
         gauge.estimate += rows.iter().map(|row| row.len() + self.missing_bytes).sum::<usize>();
-        row::decode_rows(&rows, &self.plan.columns, &self.wanted, &mut batch.columns)
+        row::decode_rows(&rows, &self.plan.columns, &self.wanted, &mut batch.columns).map(|()| false)
     }
 
     /// Fills a batch from the entries of an index alone.
     async fn read_entries(&mut self, batch: &mut Batch, gauge: &mut Gauge) -> Result<()> {
         while !gauge.is_full(batch) && self.advance().await? {
-            let (Some(scan), Some(covered)) = (self.position.current(), &self.covered) else { break };
+            let (Some((scan, _)), Some(covered)) = (self.position.current(), &self.covered) else { break };
             covered.push(scan.key(), scan.value(), batch)?;
             gauge.estimate += scan.key().len();
             if batch.rows % ROWS_BETWEEN_YIELDS == 1 {
@@ -309,8 +417,8 @@ impl Source {
     async fn read_through_index(&mut self, batch: &mut Batch) -> Result<()> {
         let rows_max = self.batch_rows.min(self.batch_bytes / self.missing_bytes.max(1)).max(1);
         while self.row_keys.len() < rows_max && self.advance().await? {
-            let Some(scan) = self.position.current() else { break };
-            let row_key = self.row_key(scan.key(), scan.value())?;
+            let Some((scan, part)) = self.position.current() else { break };
+            let row_key = self.row_key(self.parts[part].tablet.id, scan.key(), scan.value())?;
             self.row_keys.push(row_key);
             if self.row_keys.len().is_multiple_of(ROWS_BETWEEN_YIELDS) {
                 self.tablet.fragments.env().yield_if_needed().await;
@@ -318,6 +426,11 @@ impl Source {
         }
         self.position.release_permit();
         let keys = &self.row_keys[..self.row_keys.len().min(rows_max)];
+        let count = self.read_own_rows(keys, batch).await?;
+        if count > 0 {
+            self.row_keys.drain(..count);
+            return Ok(());
+        }
         let rows = self.tablet.fragments.router().get_prefix(self.view, keys).await?;
         let count = rows.len();
         for ((_, key), row) in self.row_keys.iter().zip(rows) {
@@ -334,6 +447,25 @@ impl Source {
         Ok(())
     }
 
+    /// Reads the first rows of a local index's entries from their own tablets, whose leadership and ownership the scan has checked.
+    /// Returns their number. It stops at any failure, and leaves that row to a call, which also finds a new leader.
+    async fn read_own_rows(&self, keys: &[(TabletId, Vec<u8>)], batch: &mut Batch) -> Result<usize> {
+        let (mut count, mut bytes) = (0usize, 0);
+        for (tablet, key) in keys.iter().filter(|_| !self.plan.table.is_placed_by_own_columns(self.plan.index)) {
+            let Some(part) = self.parts.iter().find(|part| part.tablet.id == *tablet) else { break };
+            let read = |stored: &[u8]| self.push(batch, key, stored).map(|()| stored.len());
+            let Ok(Some(read)) = part.tablet.transactions.get_with(&self.view, key, read).await else { break };
+            (count, bytes) = (count + 1, bytes + read?);
+            if bytes >= BATCH_BYTES {
+                break;
+            }
+            if count.is_multiple_of(ROWS_BETWEEN_YIELDS) {
+                self.tablet.fragments.env().yield_if_needed().await;
+            }
+        }
+        Ok(count)
+    }
+
     /// Adds what is stored under a row's key to a batch.
     #[inline]
     fn push(&self, batch: &mut Batch, key: &[u8], stored: &[u8]) -> Result<()> {
@@ -345,7 +477,7 @@ impl Source {
     }
 
     /// The row that an index entry points to: its tablet and user key.
-    fn row_key(&self, entry: &[u8], value: &[u8]) -> Result<(TabletId, Vec<u8>)> {
+    fn row_key(&self, own: TabletId, entry: &[u8], value: &[u8]) -> Result<(TabletId, Vec<u8>)> {
         let Some((_, index, _, columns)) = key::split(entry) else {
             return Err(Error::corrupt("an index entry without a prefix"));
         };
@@ -359,8 +491,8 @@ impl Source {
         let position = self.keyspace.partitioner().position(table.partition_key(primary_key));
         let is_global = table.is_placed_by_own_columns(index);
         // A follower is sent only scans whose rows are in its own tablet.
-        let is_elsewhere = is_global && self.tablet.id.as_follower().is_none();
-        let tablet = if is_elsewhere { self.keyspace.tablet_at(&position) } else { self.tablet.id };
+        let is_elsewhere = is_global && own.as_follower().is_none();
+        let tablet = if is_elsewhere { self.keyspace.tablet_at(&position) } else { own };
         Ok((tablet, [&key::prefix(table.storage, IndexId::PRIMARY, position.bucket()), primary_key].concat()))
     }
 }

@@ -4,7 +4,7 @@ use super::{Failure, ReadView, Transactions, buffer::Own};
 use crate::{
     base::{key, time::Timestamp},
     error::Error,
-    storage::lsm::{self, Cursor, Direction},
+    storage::lsm::{self, Cursor, Direction, segment::Segment},
 };
 use std::{cmp::Ordering, ops::Bound};
 
@@ -83,6 +83,7 @@ impl Transactions {
             self.wait_for_commits(&view, storage).await;
         }
         let cursor = self.0.lsm.cursor(self.tree_view(&view), range.clone(), direction);
+        self.0.lsm.memory().reads().seeks.update(|count| count + cursor.memtables() as u64);
         // After the wait: the horizon may have moved, and the end of leading lets those go who wait for commits.
         let check_leader = |()| if is_resumed && self.has_handed_over() { Ok(()) } else { self.check_leads() };
         let refusal = match self.admit_snapshot(view.snapshot).and_then(check_leader) {
@@ -107,6 +108,8 @@ impl Transactions {
             refused: refusal,
         };
         scan.advance_overlay();
+        // Writes elsewhere need not slow this range down.
+        scan.overlay.take_if(|overlay| overlay.next.is_none());
         scan
     }
 
@@ -178,6 +181,22 @@ impl Scan {
             None => Ok(self.cursor.drain(wanted, values)?),
             Some(_) => Ok(()),
         }
+    }
+
+    /// See [`Cursor::is_at_segment`]. Never where the transaction has written.
+    #[inline]
+    pub(crate) fn is_at_segment(&mut self) -> bool {
+        self.overlay.is_none() && self.cursor.is_at_segment()
+    }
+
+    /// See [`Cursor::take_known_segment`].
+    pub(crate) fn take_known_segment(&mut self) -> Result<Option<Segment>, Failure> {
+        Ok(self.cursor.take_known_segment()?)
+    }
+
+    /// See [`Cursor::take_new_segment`].
+    pub(crate) async fn take_new_segment(&mut self) -> Result<Segment, Failure> {
+        Ok(self.cursor.take_new_segment().await?)
     }
 
     /// Does the I/O that `Step::Load` asked for.

@@ -5,7 +5,7 @@ use super::marker::{
     STR_16, STR_32, TRUE, UINT_8, UINT_16, UINT_32, UINT_64,
 };
 use crate::base::batch::{Column, ColumnData};
-use crate::base::numeric::Numeric;
+use crate::base::numeric::{Decimal, Numeric};
 use crate::base::types::DataType;
 use crate::base::value::{Array, Value};
 
@@ -107,6 +107,7 @@ impl RowEncoder<'_> {
             }
             ColumnData::Float8(vector) => float_64(vector[row], self.out),
             ColumnData::Text(strings) => string(strings.get(row), self.out),
+            ColumnData::Decimal(decimals) => decimal(decimals.get(row), self.out),
             ColumnData::Values(values) => write(&values[row], self.out),
         }
     }
@@ -169,7 +170,18 @@ fn write_array(array: &Array, out: &mut Vec<u8>) {
     array.values.iter().for_each(|value| write(value, out));
 }
 
+/// The digits in the fewest bytes that keep their sign, as for a number of any length.
+fn decimal(Decimal { digits, scale }: Decimal, out: &mut Vec<u8>) {
+    let sign_bits = (digits ^ (digits >> 127)).leading_zeros() as usize;
+    let bytes = &digits.to_be_bytes()[(sign_bits - 1) / 8..];
+    out.extend_from_slice(&[BIN_8, 3 + bytes.len() as u8, 0, 0, scale]);
+    out.extend_from_slice(bytes);
+}
+
 fn numeric(number: &Numeric, out: &mut Vec<u8>) {
+    if let Some(short) = Decimal::from_numeric(number) {
+        return decimal(short, out);
+    }
     let number = match number {
         Numeric::NaN => return binary(&[1], out),
         Numeric::Infinity => return binary(&[2], out),

@@ -77,7 +77,7 @@ static FORMS: [Form; 256] = {
 /// The integer of up to 32 bits that begins these bytes, and its length; a length of 0 if it is something else. Without a
 /// branch on the width, which changes from row to row.
 #[inline]
-pub(super) fn integer_of(eight: [u8; 8]) -> (i64, u8) {
+fn integer_of(eight: [u8; 8]) -> (i64, u8) {
     let form = &FORMS[usize::from(eight[0])];
     let number = u64::from_be_bytes(eight) << form.left;
     let value = if form.signed { number as i64 >> form.right } else { (number >> form.right) as i64 };
@@ -107,6 +107,7 @@ impl<'a> Cursor<'a> {
         Some(*found)
     }
 
+    #[inline]
     fn bytes_of(&mut self, length: usize) -> Option<&'a [u8]> {
         let end = self.at.checked_add(length)?;
         let found = self.bytes.get(self.at..end)?;
@@ -181,6 +182,12 @@ impl<'a> Cursor<'a> {
     /// A string's bytes as text.
     #[inline]
     pub fn string(&mut self) -> Option<&'a str> {
+        std::str::from_utf8(self.string_bytes()?).ok()
+    }
+
+    /// The same without checking that they are UTF-8.
+    #[inline]
+    pub fn string_bytes(&mut self) -> Option<&'a [u8]> {
         let marker = self.peek()?;
         self.at += 1;
         let length = match marker {
@@ -190,7 +197,7 @@ impl<'a> Cursor<'a> {
             STR_32 => u32::from_be_bytes(self.fixed()?) as usize,
             _ => return None,
         };
-        std::str::from_utf8(self.bytes_of(length)?).ok()
+        self.bytes_of(length)
     }
 
     /// Bytes.

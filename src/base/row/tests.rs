@@ -39,13 +39,13 @@ fn many_rows_at_once() {
     let mut random = Generator::new(5);
     let types = column_types();
     for round in 0..400 {
-        let few = random.below(types.len().min(14)) + 1;
+        let few = random.below(20) + 1;
         let of = |random: &mut Generator| types[random.below(types.len())];
         let types: Vec<DataType> = (0..few).map(|_| of(&mut random)).collect();
         let wanted: Vec<(DataType, Value)> = types.iter().map(|data_type| (*data_type, Value::Null)).collect();
         let positions: Vec<usize> = (0..few).filter(|_| random.below(3) > 0).collect();
         let wanted: Vec<_> = positions.iter().map(|&position| wanted[position].clone()).collect();
-        let mut rows: Vec<Vec<u8>> = (0..random.below(60))
+        let mut rows: Vec<Vec<u8>> = (0..random.below(if round % 7 == 0 { 300 } else { 60 }))
             .map(|_| {
                 let mut values = random_row(&mut random, &types);
                 values.truncate(if round % 4 == 0 { few - random.below(2) } else { few });
@@ -67,6 +67,28 @@ fn many_rows_at_once() {
             for (one, other) in one_by_one.iter().zip(&together) {
                 assert!(one.values().eq(other.values()), "{rows:?}");
             }
+        }
+    }
+}
+
+/// Scaled integers are stored as numbers of any length are, and come back with their own scale.
+#[test]
+fn numbers_at_the_edges_of_each_length() {
+    use crate::base::numeric::Numeric;
+    let types = [DataType::of(crate::base::types::TypeKind::Numeric); 2];
+    let wanted = types.map(|data_type| (data_type, Value::Null));
+    for (bits, scale) in (0..140).flat_map(|bits| [(bits, 0_u8), (bits, 2), (bits, 39)]) {
+        let edge = num_bigint::BigInt::from(2).pow(bits);
+        let numbers = [&edge - 1_i32, edge.clone(), -&edge, -&edge - 1_i32];
+        let values = numbers.clone().map(|digits| Value::Numeric(Numeric::new(digits, i64::from(scale))));
+        let rows = values.clone().map(|value| encode(1, &[value.clone(), value], &types));
+        for (row, digits) in rows.iter().zip(&numbers) {
+            assert!(row.ends_with(&[&[0, 0, scale][..], &digits.to_signed_bytes_be()[..]].concat()), "{digits}");
+        }
+        let mut batch = Batch::new(types);
+        decode_rows(&rows.each_ref().map(Vec::as_slice), &[0, 1], &wanted, &mut batch.columns).unwrap();
+        for column in &batch.columns {
+            assert_eq!(format!("{:?}", column.values().collect::<Vec<_>>()), format!("{values:?}"));
         }
     }
 }

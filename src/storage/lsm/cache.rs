@@ -12,8 +12,10 @@
 //! a quarter of it is not kept.
 
 use super::hints::Hints;
+use super::segment::Outline;
 use super::table::block::{Block, Spot};
 use super::table::filter::Filter;
+use crate::base::batch::Column;
 use hashbrown::HashTable;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -25,6 +27,9 @@ pub enum Content {
     /// A data or index block.
     Block(Rc<Block>),
     Filter(Rc<Filter>),
+    /// Which blocks form a segment, and one decoded column of such a segment.
+    Outline(Rc<Outline>),
+    Column(Rc<Column>),
 }
 
 impl Content {
@@ -32,6 +37,8 @@ impl Content {
         match self {
             Content::Block(block) => block.bytes(),
             Content::Filter(filter) => filter.bytes(),
+            Content::Outline(outline) => outline.bytes(),
+            Content::Column(column) => size_of::<Column>() + column.held_bytes() + column.outside_bytes(),
         }
     }
 }
@@ -148,6 +155,19 @@ impl Cache {
         inner.content(slot?)
     }
 
+    /// The same for what is derived from blocks, whose absence is no miss.
+    #[inline]
+    pub fn find(&self, name: Name) -> Option<Content> {
+        let inner = &mut *self.0.borrow_mut();
+        let slot = inner.slot_of(name)?;
+        inner.content(slot)
+    }
+
+    /// Whether something is here. That does not count as a use.
+    pub fn contains(&self, name: Name) -> bool {
+        self.0.borrow().slot_of(name).is_some()
+    }
+
     /// A block of a tree and an entry of it that is the newest version of its key there, which may be the one with this hash.
     #[inline]
     pub fn get_hinted(&self, tree: u64, key_hash: u64) -> Option<(Rc<Block>, Spot)> {
@@ -155,7 +175,7 @@ impl Cache {
         let (slot, spot) = inner.hints.get(key_hash).filter(|&(slot, _)| inner.slots[slot as usize].name.0 == tree)?;
         match inner.content(slot)? {
             Content::Block(block) => Some((block, spot)),
-            Content::Filter(_) => None,
+            Content::Filter(_) | Content::Outline(_) | Content::Column(_) => None,
         }
     }
 

@@ -13,14 +13,16 @@
 
 use super::cleanup::{Cleanup, KEY_MAX};
 use super::deleted::Deleted;
+use super::file::Table;
 use super::memtable::MemoryCursor;
 use super::merge::{MemorySource, Merge, Source};
 use super::retention::{Retention, View};
 use super::run::{Reading, RunCursor, Walk};
+use super::segment::Segment;
 use super::value::ValueRef;
 use super::version::Snapshot;
 use crate::base::time::Timestamp;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -80,7 +82,7 @@ pub struct Cursor {
     candidate: Option<Candidate>,
     shown_key: Vec<u8>,
     shown: Option<ValueRef>,
-    _snapshot: Rc<Snapshot>,
+    snapshot: Rc<Snapshot>,
 }
 
 /// Backward: the newest version seen so far of the key in `last_key`.
@@ -126,8 +128,13 @@ impl Cursor {
             candidate: None,
             shown_key: Vec::new(),
             shown: None,
-            _snapshot: snapshot,
+            snapshot,
         }
+    }
+
+    /// How many memtables were searched when it was opened. Runs count their own seeks.
+    pub(crate) fn memtables(&self) -> usize {
+        self.snapshot.memtables().filter(|memtable| !memtable.is_empty()).count()
     }
 
     /// Goes to the next entry. The fast path: no await, no allocation.
@@ -275,6 +282,40 @@ impl Cursor {
         Ok(())
     }
 
+    /// Whether the entry that it stands on is the first of a [`Segment`].
+    #[inline]
+    pub(crate) fn is_at_segment(&mut self) -> bool {
+        let is_plain = self.direction == Direction::Forward && !self.ended && self.deleted.is_empty();
+        let sees_all = sees_all(&self.view, &self.retention);
+        match self.merge.first_and_next_key() {
+            Some((Source::Run(run), others)) => is_plain && run.is_at_segment(others, sees_all),
+            _ => false,
+        }
+    }
+
+    /// Passes that segment, if it is known without reading its blocks. The cursor's key is then at or after the segment's last
+    /// one and before the next, and its value means nothing.
+    pub(crate) fn take_known_segment(&mut self) -> Result<Option<Segment>> {
+        let Some((Source::Run(run), others)) = self.merge.first_and_next_key() else { return Ok(None) };
+        let segment = run.take_known_segment(others, sees_all(&self.view, &self.retention))?;
+        Ok(segment.map(|segment| self.passed(segment)))
+    }
+
+    /// The same in any case. It may read from the disk.
+    pub(crate) async fn take_new_segment(&mut self) -> Result<Segment> {
+        let Some((Source::Run(run), others)) = self.merge.first_and_next_key() else {
+            return Err(Error::internal("a segment was asked of a memtable"));
+        };
+        let segment = run.take_new_segment(others, sees_all(&self.view, &self.retention)).await?;
+        Ok(self.passed(segment))
+    }
+
+    fn passed(&mut self, segment: Segment) -> Segment {
+        self.drained = true;
+        self.found += segment.rows() as u64;
+        segment
+    }
+
     /// Reads what `Step::Load` asked for.
     pub async fn load(&mut self) -> Result<()> {
         self.merge.load().await
@@ -344,6 +385,10 @@ impl Drop for Cursor {
     }
 }
 
+fn sees_all(view: &View, retention: &Retention) -> impl Fn(Timestamp, Timestamp) -> bool {
+    move |oldest, newest| view.sees_all(oldest, newest, &retention.provisional.borrow())
+}
+
 fn key_of(bound: &Bound<Vec<u8>>) -> Option<&[u8]> {
     match bound {
         Bound::Included(key) | Bound::Excluded(key) => Some(key),
@@ -408,17 +453,13 @@ pub(super) fn sources(snapshot: &Snapshot, range: &Range, forward: bool, reading
             sources.push(Source::Memory(MemorySource::new(cursor, forward)));
         }
     }
-    for (level, tables) in snapshot.version.levels.iter().enumerate() {
-        let in_range = tables.iter().filter(|table| {
-            !is_beyond(&range.1, table.meta.smallest(), true) && !is_beyond(&range.0, table.meta.largest(), false)
-        });
-        let runs: Vec<Vec<_>> = match level {
-            0 => in_range.map(|table| vec![table.clone()]).collect(),
-            _ => vec![in_range.cloned().collect()],
-        };
-        for tables in runs.into_iter().filter(|tables| !tables.is_empty()) {
-            let mut run = RunCursor::new(tables, forward, limit.clone(), reading);
+    for tables in &snapshot.version.runs {
+        let is_before = |table: &Rc<Table>| is_beyond(&range.0, table.meta.largest(), false);
+        let first = tables.get(tables.partition_point(is_before));
+        if first.is_some_and(|table| !is_beyond(&range.1, table.meta.smallest(), true)) {
+            let mut run = RunCursor::new(tables.clone(), forward, limit.clone(), reading);
             run.seek(target);
+            run.defer();
             sources.push(Source::Run(Box::new(run)));
         }
     }

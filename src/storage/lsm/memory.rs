@@ -32,6 +32,16 @@ pub struct Usage {
     pub resident: usize,
 }
 
+/// What the cursors of a core have done.
+#[derive(Debug, Default)]
+pub struct ReadCounts {
+    /// Searches for the first key of a range, each in one memtable or one run of SSTables.
+    pub seeks: Cell<u64>,
+    /// Columns of segments that were decoded for the cache, and those that were found there.
+    pub decoded_columns: Cell<u64>,
+    pub cached_columns: Cell<u64>,
+}
+
 /// The block cache and the budgets of one core. See [`Options::with_shared_memory`].
 pub struct SharedMemory {
     pub(super) cache: Cache,
@@ -47,6 +57,7 @@ pub struct SharedMemory {
     resident: RefCell<BTreeSet<StorageId>>,
     trees: RefCell<Vec<Weak<Engine>>>,
     next_tree: Cell<u64>,
+    reads: ReadCounts,
 }
 
 impl SharedMemory {
@@ -63,7 +74,13 @@ impl SharedMemory {
             resident: RefCell::default(),
             trees: RefCell::default(),
             next_tree: Cell::new(0),
+            reads: ReadCounts::default(),
         })
+    }
+
+    /// What the cursors of all trees have done.
+    pub fn reads(&self) -> &ReadCounts {
+        &self.reads
     }
 
     /// Names the storages whose blocks stay in memory. The trees load them in the background; [`SharedMemory::load_resident`]

@@ -3,7 +3,7 @@
 //! It shows every version; what of them a reader sees is decided by `cursor`, what is kept by `compaction`.
 //!
 //! Invariants: sources are given youngest first; `order` lists those that stand on an entry, the next one first; those in
-//! `waiting` must go on before anything is said about the order.
+//! `waiting` must go on before anything is said about the order. A deferred run is opened when it comes first.
 
 use super::memtable::MemoryCursor;
 use super::retention::{Provisional, View};
@@ -211,10 +211,13 @@ impl Merge {
         {
             match step(&mut self.sources[top as usize])? {
                 Walk::Entry => {
-                    if self.order.len() > 1 {
-                        self.sink();
+                    if self.order.len() == 1 {
+                        return Ok(self.stand());
                     }
-                    return Ok(self.stand());
+                    self.sink();
+                    if !self.open_first() {
+                        return Ok(self.stand());
+                    }
                 }
                 Walk::End => {
                     self.order.remove(0);
@@ -243,7 +246,20 @@ impl Merge {
             }
             self.waiting.pop();
         }
-        Ok(self.stand())
+        if self.open_first() { self.settle() } else { Ok(self.stand()) }
+    }
+
+    /// If the first of the order is a deferred run, opens it and lets it wait.
+    #[inline]
+    fn open_first(&mut self) -> bool {
+        let Some(&top) = self.order.first() else { return false };
+        match &mut self.sources[top as usize] {
+            Source::Run(run) if run.is_deferred() => run.open(),
+            Source::Run(_) | Source::Memory(_) => return false,
+        }
+        self.order.remove(0);
+        self.waiting.push(top);
+        true
     }
 
     /// All sources stand where they should.
@@ -286,22 +302,28 @@ impl Merge {
         values: &mut Vec<&'a [u8]>,
         skipped: &mut u64,
     ) -> Result<bool> {
-        if !self.waiting.is_empty() {
-            return Ok(true);
-        }
-        let (top, others) = match self.order[..] {
-            [] => return Ok(true),
-            [top] => (&mut self.sources[top as usize], None),
-            [top, next, ..] => match self.sources.get_disjoint_mut([top as usize, next as usize]) {
-                Ok([top, next]) => (top, Some(next.key())),
-                Err(_) => return Ok(true),
-            },
-        };
+        let Some((top, others)) = self.first_and_next_key() else { return Ok(true) };
         match top {
             Source::Run(run) => run.drain(seen_by, others, wanted, values).map(|()| true),
             Source::Memory(source) => {
                 let wanted = |key: &[u8]| others.is_none_or(|others| key < others) && is_within(key);
                 Ok(source.cursor.drain(seen_by, wanted, values, skipped))
+            }
+        }
+    }
+
+    /// The source of the current version, and the first key of all others.
+    #[inline]
+    pub fn first_and_next_key(&mut self) -> Option<(&mut Source, Option<&[u8]>)> {
+        if !self.waiting.is_empty() {
+            return None;
+        }
+        match self.order[..] {
+            [] => None,
+            [top] => Some((&mut self.sources[top as usize], None)),
+            [top, next, ..] => {
+                let [top, next] = self.sources.get_disjoint_mut([top as usize, next as usize]).ok()?;
+                Some((top, Some(Source::key(next))))
             }
         }
     }

@@ -16,6 +16,7 @@
 //! Start at `engine`, then follow a write through `flush` and `output`, and a read through `lookup` or `cursor`. The bytes
 //! are drawn in `table::format`, `table::block` and `manifest::record`.
 
+pub(crate) mod ahead;
 pub mod arena;
 mod bulk;
 pub mod cache;
@@ -45,6 +46,7 @@ pub mod retention;
 mod run;
 mod sample;
 mod scrub;
+pub(crate) mod segment;
 mod statistics;
 mod stored;
 pub mod table;

@@ -3,59 +3,20 @@
 //! It never waits: when a block is not in memory it says so, and `load` fetches it, with those that will be needed next
 //! when the walk has been going on for a while. It decides nothing about visibility.
 //!
-//! Invariant: between two calls the cursor stands on an entry, or waits for a block at `stage`, or is at its end.
+//! Invariant: between two calls the cursor stands on an entry, or is deferred, or waits for a block at `stage`, or is at its end.
 
-use super::file::{Store, Table};
+use super::ahead::Ahead;
+use super::cache::Content;
+use super::file::Table;
 use super::retention::{Provisional, View};
+use super::segment::{Outline, Segment};
 use super::table::block::{Block, BlockCursor, Span};
 use super::table::format::Handle;
 use super::table::metadata::read_handle;
 use crate::base::time::Timestamp;
 use crate::error::{Error, Result};
-use std::collections::VecDeque;
 use std::ops::Bound;
 use std::rc::Rc;
-
-/// Blocks read and not walked yet, in the order of the walk; accounted for, because many readers hold some.
-#[derive(Default)]
-struct Ahead {
-    blocks: VecDeque<(u64, Rc<Block>)>,
-    account: Option<Rc<Store>>,
-}
-
-impl Ahead {
-    fn fill(&mut self, store: &Rc<Store>, blocks: impl Iterator<Item = (u64, Rc<Block>)>) {
-        self.clear();
-        self.account = Some(store.clone());
-        for (offset, block) in blocks {
-            store.memory.ahead_bytes.update(|bytes| bytes + block.bytes());
-            self.blocks.push_back((offset, block));
-        }
-    }
-
-    /// The block at an offset; those before it are not wanted any more.
-    fn take(&mut self, wanted: u64) -> Option<Rc<Block>> {
-        while let Some((offset, block)) = self.blocks.pop_front() {
-            if let Some(store) = &self.account {
-                store.memory.ahead_bytes.update(|bytes| bytes - block.bytes());
-            }
-            if offset == wanted {
-                return Some(block);
-            }
-        }
-        None
-    }
-
-    fn clear(&mut self) {
-        self.take(u64::MAX);
-    }
-}
-
-impl Drop for Ahead {
-    fn drop(&mut self) {
-        self.clear();
-    }
-}
 
 /// What a step came to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -69,6 +30,8 @@ pub enum Walk {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
+    /// Nothing was read: it reports the first key of its table until it is opened.
+    Deferred,
     Table,
     Index,
     Data,
@@ -95,7 +58,7 @@ pub struct Reading {
 
 /// See the module.
 pub struct RunCursor {
-    tables: Vec<Rc<Table>>,
+    tables: Rc<[Rc<Table>]>,
     table: usize,
     part: usize,
     forward: bool,
@@ -118,9 +81,14 @@ pub struct RunCursor {
 
 impl RunCursor {
     /// A walk over tables that are ordered by key and disjoint. `limit` is where it will end, in its direction.
-    pub fn new(tables: Vec<Rc<Table>>, forward: bool, limit: Bound<Vec<u8>>, reading: Reading) -> RunCursor {
+    pub fn new(
+        tables: impl Into<Rc<[Rc<Table>]>>,
+        forward: bool,
+        limit: Bound<Vec<u8>>,
+        reading: Reading,
+    ) -> RunCursor {
         RunCursor {
-            tables,
+            tables: tables.into(),
             table: 0,
             part: 0,
             forward,
@@ -141,7 +109,7 @@ impl RunCursor {
     /// A walk that is over and holds nothing.
     pub fn finished() -> RunCursor {
         let reading = Reading { read_ahead_bytes: 0, keep: false, eager: false };
-        RunCursor::new(Vec::new(), true, Bound::Unbounded, reading)
+        RunCursor::new(Vec::<Rc<Table>>::new(), true, Bound::Unbounded, reading)
     }
 
     /// Whether the walk cannot go on without `load`.
@@ -164,6 +132,35 @@ impl RunCursor {
             Some((key, timestamp)) => Goal::Seek(key.to_vec(), timestamp),
             None => Goal::Edge,
         };
+    }
+
+    /// After [`RunCursor::seek`]: if the table that it aims at lies wholly ahead, reads nothing until [`RunCursor::open`]. Until then
+    /// it seems to stand on a version that comes before all those of the table's first key.
+    pub fn defer(&mut self) {
+        let Some(table) = self.tables.get(self.table) else { return };
+        let (edge, timestamp) =
+            if self.forward { (table.meta.smallest(), Timestamp::MAX) } else { (table.meta.largest(), Timestamp::MIN) };
+        let is_ahead = match &self.goal {
+            Goal::Edge => true,
+            Goal::Seek(key, _) if self.forward => key.as_slice() < edge,
+            Goal::Seek(key, _) => key.as_slice() > edge,
+        };
+        if is_ahead {
+            self.data.stand_at(edge, timestamp);
+            self.stage = Stage::Deferred;
+        }
+    }
+
+    /// Whether it has yet to be opened.
+    #[inline]
+    pub fn is_deferred(&self) -> bool {
+        self.stage == Stage::Deferred
+    }
+
+    /// Ends a deferral. [`RunCursor::resume`] goes to the first entry.
+    pub fn open(&mut self) {
+        self.data.stand_at(&[], Timestamp::MIN);
+        self.stage = Stage::Table;
     }
 
     /// Goes to the next entry in the walk's direction.
@@ -218,6 +215,94 @@ impl RunCursor {
         self.data.drain(wanted, values).map_err(table.damage(handle.offset))
     }
 
+    /// Whether it stands on the first entry of a block with which a segment can begin. `others` is the first key of the other
+    /// sources, and `sees_all` says whether the reader sees everything between two timestamps.
+    #[inline]
+    pub fn is_at_segment(&self, others: Option<&[u8]>, sees_all: impl Fn(Timestamp, Timestamp) -> bool) -> bool {
+        let times = || self.data.block().and_then(|block| Outline::default().times_with(block));
+        self.data.is_at_first()
+            && self.block_is_within
+            && self.is_undisturbed(&self.index, others)
+            && times().is_some_and(|times| self.is_visible(times, &sees_all))
+    }
+
+    /// Whether no key of the block that an index entry names is beyond the limit, or in another block or source.
+    fn is_undisturbed(&self, index: &BlockCursor, others: Option<&[u8]>) -> bool {
+        index.timestamp() == Timestamp::MIN && self.is_before(index.key(), others)
+    }
+
+    fn is_before(&self, key: &[u8], others: Option<&[u8]>) -> bool {
+        self.is_within(key) && others.is_none_or(|others| key < others)
+    }
+
+    fn is_visible(&self, times: (Timestamp, Timestamp), sees_all: impl Fn(Timestamp, Timestamp) -> bool) -> bool {
+        let (oldest, newest) = self.stamp.map_or(times, |stamp| (stamp, stamp));
+        sees_all(oldest, newest)
+    }
+
+    /// Where [`RunCursor::is_at_segment`] holds: passes the segment that is known to begin here, if this reader can take all of it.
+    pub fn take_known_segment(
+        &mut self,
+        others: Option<&[u8]>,
+        sees_all: impl Fn(Timestamp, Timestamp) -> bool,
+    ) -> Result<Option<Segment>> {
+        let table = &self.tables[self.table];
+        let known = table.store().memory.cache.find(Outline::name(table, self.handle()?));
+        let Some(Content::Outline(outline)) = known else { return Ok(None) };
+        if !self.is_before(&outline.last_key, others) || !self.is_visible(outline.times, sees_all) {
+            return Ok(None);
+        }
+        let ahead = outline.handles.iter().skip(1).map_while(|handle| self.ahead.find(handle.offset));
+        let blocks = self.data.block().cloned().into_iter().chain(ahead).collect();
+        // If its columns are cached, so are probably those of the next one, whose blocks would be read ahead in vain.
+        self.window_bytes = 1;
+        self.pass(outline, blocks).map(Some)
+    }
+
+    /// Where [`RunCursor::is_at_segment`] holds: passes the longest segment that begins here, and notes it for later readers.
+    pub async fn take_new_segment(
+        &mut self,
+        others: Option<&[u8]>,
+        sees_all: impl Fn(Timestamp, Timestamp) -> bool,
+    ) -> Result<Segment> {
+        let (table, mut index, first) = (self.tables[self.table].clone(), self.copy_of(&self.index)?, self.handle()?);
+        let (mut outline, mut blocks, cache) = (Outline::default(), Vec::new(), &table.store().memory.cache);
+        let (mut handle, mut next) = (first, self.data.block().cloned());
+        while let Some(block) = next {
+            let times = outline.times_with(&block).filter(|times| self.is_visible(*times, &sees_all));
+            let Some(times) = times else { break };
+            outline.push(handle, &block, index.key(), times);
+            blocks.push(block);
+            if !index.advance().map_err(self.index_damage())? || !self.is_undisturbed(&index, others) {
+                break;
+            }
+            let (end, following) = (handle.end(), self.handle_of(&index)?);
+            if following.offset != end || cache.contains(Outline::name(&table, following)) {
+                break;
+            }
+            handle = following;
+            next = self.ahead.find(handle.offset).or_else(|| table.cached_data(handle));
+            if next.is_none() {
+                let handles = self.handles_from(&index)?;
+                self.read_ahead(&table, handles).await?;
+                next = self.ahead.find(handle.offset);
+            }
+        }
+        if blocks.is_empty() {
+            return Err(Error::internal("a cursor is not at the start of a segment"));
+        }
+        let outline = Rc::new(outline);
+        cache.insert(Outline::name(&table, first), Content::Outline(outline.clone()));
+        self.pass(outline, blocks)
+    }
+
+    /// Goes behind a segment that begins with the current block. Its last index key stands for the last key passed.
+    fn pass(&mut self, outline: Rc<Outline>, blocks: Vec<Rc<Block>>) -> Result<Segment> {
+        self.index.seek(&outline.last_key, Timestamp::MIN).map_err(self.index_damage())?;
+        self.data.stand_at(&outline.last_key, Timestamp::MIN);
+        Ok(Segment::new(self.tables[self.table].clone(), outline, blocks))
+    }
+
     fn next_block(&mut self) -> Result<Walk> {
         self.goal = Goal::Edge;
         let moved = if self.forward { self.index.advance() } else { self.index.retreat() };
@@ -235,7 +320,7 @@ impl RunCursor {
     pub fn resume(&mut self) -> Result<Walk> {
         loop {
             self.stage = match self.stage {
-                Stage::Entry => return Ok(Walk::Entry),
+                Stage::Entry | Stage::Deferred => return Ok(Walk::Entry),
                 Stage::End => return Ok(Walk::End),
                 Stage::Table => self.enter_table(),
                 Stage::Index => match self.enter_index()? {
@@ -251,11 +336,17 @@ impl RunCursor {
     }
 
     fn enter_table(&mut self) -> Stage {
-        let Some(table) = self.tables.get(self.table) else {
+        let is_wanted = |table: &&Rc<Table>| {
+            self.is_within(if self.forward { table.meta.smallest() } else { table.meta.largest() })
+        };
+        let Some(table) = self.tables.get(self.table).filter(is_wanted) else {
             self.data.leave();
             return Stage::End;
         };
         self.stamp = table.meta.stamp;
+        if matches!(self.goal, Goal::Seek(..)) {
+            table.store().memory.reads().seeks.update(|count| count + 1);
+        }
         let parts = table.metadata.parts.len();
         self.part = match &self.goal {
             Goal::Seek(key, timestamp) if self.forward => table.metadata.part_for(key, *timestamp),
@@ -324,28 +415,41 @@ impl RunCursor {
                 self.loaded_index = Some((self.table, self.part, index));
             }
             Stage::Data => {
-                let handles = self.handles_ahead()?;
-                let blocks = table.load_data(&handles, self.reading.keep).await?;
-                self.window_bytes = match blocks.len() < handles.len() {
-                    // They compress so well that the rest was read in vain.
-                    true => handles.iter().take(blocks.len()).map(|handle| handle.len as usize).sum(),
-                    false => (self.window_bytes * 4).clamp(64 << 10, self.reading.read_ahead_bytes.max(64 << 10)),
-                };
-                self.ahead.fill(table.store(), handles.iter().map(|handle| handle.offset).zip(blocks));
+                let handles = self.handles_from(&self.index)?;
+                self.read_ahead(&table, handles).await?;
             }
-            Stage::Table | Stage::Entry | Stage::End => {}
+            Stage::Deferred | Stage::Table | Stage::Entry | Stage::End => {}
         }
         Ok(())
     }
 
-    /// The block to load, and those after it, in the walk's direction, that fit the window and lie side by side.
-    fn handles_ahead(&self) -> Result<Vec<Handle>> {
-        let first = self.handle()?;
+    async fn read_ahead(&mut self, table: &Table, handles: Vec<Handle>) -> Result<()> {
+        let blocks = table.load_data(&handles, self.reading.keep).await?;
+        let used_bytes: usize = handles.iter().take(blocks.len()).map(|handle| handle.len as usize).sum();
+        self.window_bytes = match self.window_bytes {
+            // They compress so well that the rest was read in vain.
+            _ if blocks.len() < handles.len() => used_bytes,
+            // A short scan often reaches into a second block, and seldom into a third.
+            1 => 2,
+            window_bytes => (4 * used_bytes).max(window_bytes).min(self.reading.read_ahead_bytes.max(64 << 10)),
+        };
+        self.ahead.fill(table.store(), handles.iter().map(|handle| handle.offset).zip(blocks));
+        Ok(())
+    }
+
+    fn copy_of(&self, index: &BlockCursor) -> Result<BlockCursor> {
+        let mut copy = BlockCursor::default();
+        if let Some(block) = index.block() {
+            copy.enter(block.clone());
+            copy.seek(index.key(), index.timestamp()).map_err(self.index_damage())?;
+        }
+        Ok(copy)
+    }
+
+    /// The block of an index entry, and those after it, in the walk's direction, that fit the window and lie side by side.
+    fn handles_from(&self, index: &BlockCursor) -> Result<Vec<Handle>> {
+        let (first, mut index) = (self.handle_of(index)?, self.copy_of(index)?);
         let (mut handles, mut bytes) = (vec![first], first.len as usize);
-        let Some(block) = self.index.block() else { return Ok(handles) };
-        let mut index = BlockCursor::default();
-        index.enter(block.clone());
-        index.seek(self.index.key(), self.index.timestamp()).map_err(self.index_damage())?;
         let window_bytes = if self.reading.eager || self.tables[self.table].store().memory.may_read_ahead() {
             self.window_bytes
         } else {
@@ -436,8 +540,7 @@ impl RunCursor {
 
     /// Bytes of the blocks that it keeps in memory.
     pub fn held_bytes(&self) -> usize {
-        let ahead = self.ahead.blocks.iter().map(|(_, block)| block);
-        ahead.chain(self.data.block()).map(|block| block.bytes()).sum()
+        self.ahead.bytes() + self.data.block().map_or(0, |block| block.bytes())
     }
 
     /// The current block.

@@ -17,6 +17,8 @@ use std::rc::Rc;
 #[derive(Default)]
 pub struct Version {
     pub levels: Vec<Vec<Rc<Table>>>,
+    /// The same as cursors walk them, youngest first: each table of level 0 alone, and each deeper level that has any.
+    pub runs: Vec<Rc<[Rc<Table>]>>,
     /// The largest keys of each level from 1 on.
     ends: Vec<Fences>,
     /// Ranges of keys that were deleted, as the manifest has them.
@@ -62,7 +64,10 @@ impl Version {
     /// Puts the parts together.
     pub fn new(levels: Vec<Vec<Rc<Table>>>, deleted: Vec<Rc<DeletedRange>>) -> Version {
         let ends = levels.iter().skip(1).map(|tables| Fences::new(tables.iter().map(|table| table.meta.largest())));
-        Version { ends: ends.collect(), levels, deleted }
+        let zero = levels.first().into_iter().flatten().map(std::slice::from_ref);
+        let deeper = levels.iter().skip(1).map(Vec::as_slice).filter(|tables| !tables.is_empty());
+        let runs = zero.chain(deeper).map(Rc::from).collect();
+        Version { ends: ends.collect(), runs, levels, deleted }
     }
 
     /// All tables.

@@ -67,6 +67,7 @@ pub struct Block {
     oldest: Timestamp,
     newest: Timestamp,
     plain: bool,
+    entries: u32,
 }
 
 /// A place to start reading from.
@@ -114,6 +115,7 @@ impl Block {
             oldest: Timestamp(tail.oldest.get()),
             newest: Timestamp(tail.newest.get()),
             plain: tail.plain.get() == 1,
+            entries: tail.entries.get(),
             bytes,
         };
         block.find_heads()?;
@@ -145,6 +147,25 @@ impl Block {
         self.plain.then_some((self.oldest, self.newest))
     }
 
+    /// The number of its entries.
+    pub fn entries(&self) -> usize {
+        self.entries as usize
+    }
+
+    /// Appends the values of all entries of a plain block.
+    pub fn plain_values<'a>(&'a self, values: &mut Vec<&'a [u8]>) -> Result<(), Malformed> {
+        let (mut at, before) = (0, values.len());
+        while at < self.entries_end {
+            let head = self.head(at)?;
+            if !head.live {
+                return Err(Malformed("a tombstone in a plain block"));
+            }
+            at = head.value_end;
+            values.push(&self.bytes[head.value_start..at]);
+        }
+        if values.len() - before == self.entries() { Ok(()) } else { Err(Malformed("a wrong number of entries")) }
+    }
+
     /// Part of the contents, as a cursor named it.
     #[inline]
     pub fn slice(&self, start: u32, end: u32) -> &[u8] {
@@ -171,6 +192,15 @@ impl Block {
             Some(&[shared, unshared, delta, value]) if (shared | unshared | delta | value) < 0x80 => {
                 next += 4;
                 (shared as usize, unshared as usize, u64::from(delta), value as usize)
+            }
+            // Values of 128 bytes to 16 KiB.
+            Some(&[shared, unshared, delta, low])
+                if (shared | unshared | delta) < 0x80
+                    && entries.get(at + 4).is_some_and(|high| (1..0x80).contains(high)) =>
+            {
+                next += 5;
+                let value = usize::from(low & 0x7f) | (usize::from(entries[at + 4]) << 7);
+                (shared as usize, unshared as usize, u64::from(delta), value)
             }
             _ => Self::long_head(entries, &mut next).ok_or(Malformed("an entry's lengths end early"))?,
         };
@@ -289,6 +319,20 @@ impl BlockCursor {
     pub fn leave(&mut self) {
         self.block = None;
         self.valid = false;
+    }
+
+    /// Leaves the block, and reports this key and time until it enters another one.
+    pub fn stand_at(&mut self, key: &[u8], timestamp: Timestamp) {
+        self.leave();
+        self.key.clear();
+        self.key.extend_from_slice(key);
+        self.timestamp = timestamp;
+    }
+
+    /// Whether it stands on the first entry of its block, and has not drained any.
+    #[inline]
+    pub fn is_at_first(&self) -> bool {
+        self.here == 0 && self.valid && self.next == self.value.end as usize
     }
 
     /// Goes to the next entry; false behind the last.
