@@ -124,7 +124,11 @@ impl<'p> Upsert<'p> {
                     changed.push(row);
                     continue;
                 }
-                (_, None) => continue,
+                (Found::Own, None) => continue,
+                (Found::Entry(key, value), None) => {
+                    execution.count_op(&catalog, table, &row_key(table, &layout, key, value)?);
+                    continue;
+                }
                 (Found::Own, Some(_)) => return Err(affected_twice()),
                 (Found::Entry(key, value), Some(_)) => (key, value),
             };
