@@ -168,7 +168,11 @@ impl Driver {
                 Step::Need(number) => {
                     let began = self.executor.is_watched().then(|| self.tablet.fragments.env().now());
                     let batch = match self.sources.get_mut(number).and_then(Option::as_mut) {
-                        Some(Feed::Own(source)) => source.next().await?,
+                        Some(Feed::Own(source)) => {
+                            let batch = source.next_filtered().await?;
+                            self.executor.set_filtered(number, source.is_filtered());
+                            batch
+                        }
                         Some(Feed::Brought(brought)) => brought.next().await?,
                         Some(Feed::Received(inbox)) => inbox.next().await?,
                         None => None,
