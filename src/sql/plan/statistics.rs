@@ -14,7 +14,7 @@ pub trait Statistics {
     }
     /// What exchanges may run on.
     fn parallelism(&self) -> Parallelism {
-        Parallelism { mode: ExchangeMode::Off, workers: 1, has_network: false }
+        Parallelism { mode: ExchangeMode::Off, workers: 1, tablets_per_core: 1, has_network: false }
     }
     /// Whether all nodes run the operators of the feature `application_sql` in fragments.
     fn has_application_sql(&self) -> bool {
@@ -41,6 +41,8 @@ pub struct Parallelism {
     pub mode: ExchangeMode,
     /// The cores of all nodes.
     pub workers: usize,
+    /// The fragments that a scan of a whole table has on each.
+    pub tablets_per_core: usize,
     /// Whether some of them are on other nodes.
     pub has_network: bool,
 }
