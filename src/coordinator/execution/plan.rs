@@ -268,7 +268,9 @@ impl Statistics for Known<'_> {
         let is_enabled = shard.router().is_enabled(Feature::BatchedCalls);
         let workers = shard.fragments().workers().len();
         let mode = if is_enabled { exchange_mode(self.connection) } else { ExchangeMode::Off };
-        Parallelism { mode, workers, has_network: workers > self.cores }
+        let tablets_per_core =
+            if workers > self.cores { shard.router().topology().settings.tablets_per_core } else { 1 };
+        Parallelism { mode, workers, tablets_per_core, has_network: workers > self.cores }
     }
 
     fn has_application_sql(&self) -> bool {

@@ -1,8 +1,8 @@
 //! The consuming end of an exchange: one stream from each producer.
 
-use super::{FanIn, NO_TABLET, as_interruption};
+use super::{FanIn, NO_TABLET, as_interruption, no_free_streams};
 use crate::{
-    base::{batch::Batch, join::try_join_all, position::Intervals, sqlstate::SqlState, time::Timestamp},
+    base::{batch::Batch, join::try_join_all, position::Intervals, time::Timestamp},
     error::{Error, Result},
     fragment::Fragments,
     rpc::FragmentRequest,
@@ -56,10 +56,7 @@ impl Inbox {
             Box::pin(self.fragments.start_at(producer.seat, NO_TABLET, request))
         };
         let starting = try_join_all(self.producers.iter().map(start).collect());
-        let Some(streams) = self.fragments.env().timeout(CONNECT_MAX, starting).await else {
-            return Err(Error::new(SqlState::INSUFFICIENT_RESOURCES, "a query found no free streams between cores")
-                .with_hint("Close open cursors, or run fewer large queries at once."));
-        };
+        let streams = self.fragments.env().timeout(CONNECT_MAX, starting).await.ok_or_else(no_free_streams)?;
         self.streams = Some(FanIn::new(&self.fragments, streams.map_err(as_interruption)?, self.in_background));
         Ok(())
     }

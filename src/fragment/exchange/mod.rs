@@ -18,6 +18,8 @@ mod inbox;
 mod outbox;
 mod producer;
 mod registry;
+#[cfg(test)]
+mod tests;
 mod worker;
 
 pub use fan_in::FanIn;
@@ -45,4 +47,10 @@ pub fn as_interruption(error: Error) -> Error {
         return error;
     }
     interrupted().with_detail(error.message().to_owned()).with_cause(error)
+}
+
+/// The error of a query whose fragments could not be started in time.
+pub fn no_free_streams() -> Error {
+    Error::new(SqlState::INSUFFICIENT_RESOURCES, "a query found no free streams between cores")
+        .with_hint("Close open cursors, or run fewer large queries at once.")
 }

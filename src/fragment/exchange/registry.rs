@@ -20,10 +20,10 @@ use crate::{
 };
 use std::{cell::RefCell, rc::Rc, sync::Arc, time::Duration};
 
-/// Producers on one core. Each takes about two of the streams that another core may have open to it.
-const OUTBOXES_MAX: usize = 320;
+/// Producers on one core. Each takes one of the streams that another core may have open to it.
+const OUTBOXES_MAX: usize = 512;
 /// Statements with exchanges that run at once in a whole cluster, about. Each already keeps all cores busy.
-const STATEMENTS_MAX: usize = 32;
+const STATEMENTS_MAX: usize = 24;
 /// A statement goes ahead if no other has finished for this long: those that run may be idle cursors.
 const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(2);
 

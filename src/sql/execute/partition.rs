@@ -207,6 +207,32 @@ mod tests {
         }
     }
 
+    /// Nodes of different releases take part in one exchange. Another hash needs a new feature.
+    #[test]
+    fn the_hash_never_changes() {
+        let hash = |kind, value| {
+            let keys = batch(kind, [value]);
+            hashes(&[&keys.columns[0], &keys.columns[0]], &[DataType::of(kind); 2], 1)[0]
+        };
+        let found = [
+            hash(TypeKind::Int4, Value::Int4(-7)),
+            hash(TypeKind::Int4, Value::Null),
+            hash(TypeKind::Float8, Value::Float8(1.5)),
+            hash(TypeKind::Text, Value::text("short")),
+            hash(TypeKind::Text, Value::text("longer than a word")),
+        ];
+        assert_eq!(
+            found,
+            [
+                0x8032_9606_DBC4_8FE9,
+                0x9E62_5E27_2297_D55B,
+                0x7476_B256_56D4_87D1,
+                0x6DF8_6A3C_938F_7647,
+                0x8B44_7F29_8A0F_151A
+            ]
+        );
+    }
+
     #[test]
     fn a_filter_keeps_every_key_of_its_builders_and_few_others() {
         let numbers = |range: std::ops::Range<i32>| batch(TypeKind::Int4, range.map(Value::Int4));

@@ -27,7 +27,11 @@ pub(super) fn gather(gather: &Gather, estimate: Option<&Estimate>, cursor: &mut 
 }
 
 pub(super) fn exchange(exchange: &Exchange, estimate: Option<&Estimate>, cursor: &mut Cursor<'_>) -> Shown {
-    let kind = if exchange.keys.is_empty() { "Broadcast" } else { "Repartition" };
+    let kind = match exchange.keys.is_empty() {
+        true if exchange.is_local => "Local Gather",
+        true => "Broadcast",
+        false => "Repartition",
+    };
     let mut shown = transfer(kind, &exchange.input, &exchange.types, exchange.targets.as_ref(), estimate, cursor);
     if let Some(filter) = exchange.filter {
         let role = if matches!(filter, KeyFilter::Build { .. }) { "built" } else { "applied" };

@@ -18,6 +18,8 @@ pub struct Exchange {
     pub targets: Option<Targets>,
     /// Rows with equal keys go to the same consumer. Without keys, every consumer gets every row.
     pub keys: Vec<Expr>,
+    /// Instead, all rows of a producer go to the worker on its core. A core with several tablets then builds a broadcast side once.
+    pub is_local: bool,
     pub filter: Option<KeyFilter>,
     pub types: Vec<DataType>,
 }
@@ -42,7 +44,7 @@ pub struct OutboxId {
 #[derive(Clone, Debug)]
 pub struct Receive {
     pub producers: Vec<OutboxId>,
-    /// The consumer's number, which selects its queue at each producer.
+    /// Selects its queue at each producer.
     pub consumer: usize,
     pub types: Vec<DataType>,
 }
@@ -98,16 +100,15 @@ pub fn sources(fragment: &Node) -> Vec<&Node> {
     sources
 }
 
-/// A copy of a fragment for one consumer. `producers` has those of each of its exchanges, in the order of [`sources`].
-pub fn connected(fragment: &Node, producers: &[Vec<OutboxId>], consumer: usize) -> Node {
-    let (mut copy, mut producers) = (fragment.clone(), producers.iter());
+/// A copy of a fragment in which its exchanges, in the order of [`sources`], are replaced by one consumer's ends.
+pub fn connected(fragment: &Node, mut ends: impl Iterator<Item = Receive>) -> Node {
+    let mut copy = fragment.clone();
     let mut pending = vec![&mut copy];
     while let Some(node) = pending.pop() {
         match node {
-            Node::Exchange(exchange) => {
-                let Some(producers) = producers.next() else { break };
-                let types = std::mem::take(&mut exchange.types);
-                *node = Node::Receive(Receive { producers: producers.clone(), consumer, types });
+            Node::Exchange(_) => {
+                let Some(end) = ends.next() else { break };
+                *node = Node::Receive(end);
             }
             _ => pending.extend(node.owned_inputs_mut().into_iter().rev()),
         }

@@ -20,6 +20,8 @@ pub(crate) mod cost;
 mod cost_tests;
 #[cfg(test)]
 mod deposed_tests;
+#[cfg(test)]
+mod exchange_tests;
 mod faults;
 #[cfg(test)]
 mod foreign_key_tests;

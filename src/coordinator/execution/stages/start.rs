@@ -13,19 +13,22 @@ use crate::{
     error::Result,
     fragment::{
         FragmentStream,
-        exchange::{FanIn, NO_TABLET, as_interruption, read_filter, read_outbox_id},
+        exchange::{FanIn, NO_TABLET, as_interruption, no_free_streams, read_filter, read_outbox_id},
     },
     rpc::{FragmentRequest, Reread, is_elsewhere},
     sql::{
         execute::partition::union_of_filters,
         plan::{
             Gather, Node, Targets,
-            exchange::{Distribution, Exchange, KeyFilter, OutboxId, Port, connected, sources},
+            exchange::{Distribution, Exchange, KeyFilter, OutboxId, Port, Receive, connected, sources},
         },
         routing::Target,
     },
 };
-use std::{rc::Rc, sync::Arc};
+use std::{rc::Rc, sync::Arc, time::Duration};
+
+/// How long fragments may take to start. They wait for free streams, which may belong to queries that wait for streams themselves.
+const START_MAX: Duration = Duration::from_secs(30);
 
 /// What all stages of one gather are started with.
 pub(super) struct Starter<'a> {
@@ -48,11 +51,12 @@ struct Started {
     filter: Vec<u64>,
 }
 
-/// The running producers of all exchanges of a fragment, in the order of its sources.
+/// The running producers of all exchanges of a fragment.
 #[derive(Default)]
-struct Inputs {
+struct Inputs<'p> {
     running: Vec<(usize, Input)>,
-    outboxes: Vec<Vec<OutboxId>>,
+    /// In the order of its sources.
+    outboxes: Vec<(&'p Exchange, Vec<OutboxId>)>,
 }
 
 impl Starter<'_> {
@@ -78,15 +82,34 @@ impl Starter<'_> {
         let start = |(consumer, site): (usize, Site)| {
             let mut plan = match inputs.outboxes.is_empty() {
                 true => plan.clone(),
-                false => Arc::new(connected(plan, &inputs.outboxes, consumer)),
+                false => {
+                    let ends =
+                        inputs.outboxes.iter().map(|(exchange, outboxes)| self.end_of(exchange, outboxes, consumer));
+                    Arc::new(connected(plan, ends))
+                }
             };
             if let Some(distribution) = distribution.clone() {
                 plan = Arc::new(Node::Port(Box::new(Port::Send { input: plan, distribution })));
             }
             Box::pin(self.fragment(plan, site))
         };
-        let streams = try_join_all(sites.into_iter().enumerate().map(start).collect()).await?;
+        let starting = try_join_all(sites.into_iter().enumerate().map(start).collect());
+        let streams = self.core.shard.env().timeout(START_MAX, starting).await.ok_or_else(no_free_streams)??;
         Ok((streams, inputs.running))
+    }
+
+    /// What one consumer reads of an exchange.
+    fn end_of(&self, exchange: &Exchange, outboxes: &[OutboxId], consumer: usize) -> Receive {
+        let types = exchange.types.clone();
+        if !exchange.is_local {
+            return Receive { producers: outboxes.to_vec(), consumer, types };
+        }
+        // A producer may run on a core that is no worker, such as one of a node that is leaving.
+        let is_read = |(number, outbox): &(usize, &OutboxId)| {
+            self.workers.iter().position(|seat| *seat == outbox.seat).unwrap_or(number % self.workers.len()) == consumer
+        };
+        let producers = outboxes.iter().enumerate().filter(is_read).map(|(_, outbox)| *outbox).collect();
+        Receive { producers, consumer: 0, types }
     }
 
     /// Where the fragments of a plan run. The transaction is told what they read there.
@@ -138,7 +161,7 @@ impl Starter<'_> {
     }
 
     /// Starts the producers of a fragment's exchanges: first those that build filters, and the build sides of joins before the others.
-    async fn inputs(&self, plan: &Node, consumers: usize) -> Result<Inputs> {
+    async fn inputs<'p>(&self, plan: &'p Node, consumers: usize) -> Result<Inputs<'p>> {
         let mut exchanges: Vec<(usize, &Exchange)> = Vec::new();
         for (source, node) in sources(plan).into_iter().enumerate() {
             if let Node::Exchange(exchange) = node {
@@ -147,10 +170,12 @@ impl Starter<'_> {
         }
         let mut order: Vec<usize> = (0..exchanges.len()).rev().collect();
         order.sort_by_key(|&number| !matches!(exchanges[number].1.filter, Some(KeyFilter::Build { .. })));
-        let mut inputs = Inputs { running: Vec::new(), outboxes: vec![Vec::new(); exchanges.len()] };
+        let outboxes = exchanges.iter().map(|&(_, exchange)| (exchange, Vec::new())).collect();
+        let mut inputs = Inputs { running: Vec::new(), outboxes };
         let mut filters = vec![Vec::new(); exchanges.len()];
         for number in order {
             let (source, exchange) = exchanges[number];
+            let consumers = if exchange.is_local { 1 } else { consumers };
             let mut distribution = Distribution { keys: exchange.keys.clone(), consumers, ..Distribution::default() };
             match exchange.filter {
                 Some(KeyFilter::Build { words }) => distribution.built_words = words,
@@ -164,7 +189,7 @@ impl Starter<'_> {
                 Some(targets) => Box::pin(self.producers(&exchange.input, targets, distribution)).await?,
                 None => self.produce_here(&exchange.input, distribution).await?,
             };
-            (inputs.outboxes[number], filters[number]) = (outboxes, filter);
+            (inputs.outboxes[number].1, filters[number]) = (outboxes, filter);
             inputs.running.push((source, input));
         }
         Ok(inputs)

@@ -30,7 +30,10 @@ const BROADCAST_ROWS_MAX: f64 = 2_000_000.0;
 /// Exchanges below one operator. Each keeps streams open between all pairs of cores.
 const EXCHANGES_MAX: usize = 24;
 /// The size of a Bloom filter in 64-bit words. The lower bound helps where the estimate is too low.
-const FILTER_WORDS: std::ops::RangeInclusive<usize> = (1 << 13)..=(1 << 18);
+const FILTER_WORDS_MIN: usize = 1 << 13;
+const FILTER_WORDS_MAX: usize = 1 << 18;
+/// Between nodes a filter travels in the request of every producer, and running requests count against the connection's limit.
+const SENT_FILTER_WORDS_MAX: usize = 1 << 15;
 const FILTER_KEYS_PER_WORD: f64 = 4.0;
 
 /// Hashing a row's key and finding nothing, in a hash table or in a Bloom filter.
@@ -43,6 +46,8 @@ const ABOVE: f64 = 0.4;
 pub struct Prices {
     mode: ExchangeMode,
     workers: f64,
+    tablets_per_core: f64,
+    filter_words_max: usize,
     /// A row that goes to another core in the batch that it is in.
     sent: f64,
     /// A row that is hashed and copied first.
@@ -67,10 +72,13 @@ impl Prices {
         if !is_wanted || inputs.iter().map(|input| exchanges_in(&input.node)).sum::<usize>() + 2 > EXCHANGES_MAX {
             return None;
         }
-        Some(match parallelism.has_network {
-            false => Prices { mode, workers, sent: 0.05, repartitioned: 0.3, stage: 1000.0 * workers },
-            true => Prices { mode, workers, sent: 0.6, repartitioned: 0.9, stage: 5000.0 + 1000.0 * workers },
-        })
+        let (sent, repartitioned, latency, filter_words_max) = match parallelism.has_network {
+            false => (0.05, 0.3, 0.0, FILTER_WORDS_MAX),
+            true => (0.6, 0.9, 5000.0, SENT_FILTER_WORDS_MAX),
+        };
+        let tablets_per_core = parallelism.tablets_per_core as f64;
+        let stage = latency + 1000.0 * workers;
+        Some(Prices { mode, workers, tablets_per_core, filter_words_max, sent, repartitioned, stage })
     }
 
     /// Whether the setting asks for exchanges whatever they cost.
@@ -111,10 +119,24 @@ fn is_spread(placed: &Placed) -> bool {
     is_partial(&placed.place) && !is_multi(placed)
 }
 
-fn exchanged(placed: Placed, keys: Vec<Expr>, filter: Option<KeyFilter>, place: Place, rows: f64) -> Placed {
+/// How an exchange distributes rows.
+enum Route {
+    Broadcast,
+    Local,
+    Hash(Vec<Expr>, Option<KeyFilter>),
+}
+
+/// An exchange over a plan, of which so many rows arrive. A broadcast has no place of its own: the join has that of its other side.
+fn exchanged(placed: Placed, route: Route, rows: f64) -> Placed {
+    let is_local = matches!(route, Route::Local);
+    let (place, keys, filter) = match route {
+        Route::Broadcast => (Place::Here, Vec::new(), None),
+        Route::Local => (on_workers(&[]), Vec::new(), None),
+        Route::Hash(keys, filter) => (on_workers(&keys), keys, filter),
+    };
     let Placed { node, types, place: from, estimate } = if is_multi(&placed) { gathered(placed, None) } else { placed };
     let targets = if let Place::Fragment(part) = from { Some(part.targets) } else { None };
-    let exchange = Exchange { input: Arc::new(node), targets, keys, filter, types: types.clone() };
+    let exchange = Exchange { input: Arc::new(node), targets, keys, is_local, filter, types: types.clone() };
     let estimate = Estimate::over(vec![estimate], rows, cost::FRAGMENT + rows * cost::SENT);
     Placed { node: Node::Exchange(Box::new(exchange)), types, place, estimate }
 }
@@ -126,8 +148,8 @@ fn on_workers(keys: &[Expr]) -> Place {
 
 /// The rows of a plan on all workers, by the hash of at least one key.
 pub fn repartitioned(placed: Placed, keys: Vec<Expr>) -> Placed {
-    let (place, rows) = (on_workers(&keys), placed.rows());
-    exchanged(placed, keys, None, place, rows)
+    let rows = placed.rows();
+    exchanged(placed, Route::Hash(keys, None), rows)
 }
 
 /// How a join runs without an exchange.
@@ -150,16 +172,24 @@ pub struct Join<'a> {
 
 /// How the sides of a join meet.
 pub enum Strategy {
-    /// The right side goes to every fragment of the left one.
-    Broadcast,
+    /// The right side goes to every fragment of the left one, or with `is_per_core` to one on each core.
+    Broadcast { is_per_core: bool },
     Repartition {
         /// The numbers of the join's keys that are hashed.
         keys: Vec<usize>,
         /// The side that is partitioned by them already.
         staying: Option<usize>,
-        /// The side that a Bloom filter is applied to, and its rows that are expected to pass.
-        filtered: Option<(usize, f64)>,
+        filtered: Option<Filtered>,
     },
+}
+
+/// A Bloom filter.
+#[derive(Clone, Copy)]
+pub struct Filtered {
+    /// The side that it is applied to, and its rows that are expected to pass.
+    side: usize,
+    passing: f64,
+    words: usize,
 }
 
 impl Join<'_> {
@@ -171,10 +201,13 @@ impl Join<'_> {
         let mut strategies = self.repartitions(&prices);
         let splits = matches!(self.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
         if splits && is_spread(self.sides[0]) && right <= BROADCAST_ROWS_MAX {
+            let is_per_core = self.builds_per_core(&prices) > 1.0;
             if prices.mode == ExchangeMode::Broadcast || prices.is_forced() && strategies.is_empty() {
-                return Some(Strategy::Broadcast);
+                return Some(Strategy::Broadcast { is_per_core });
             }
-            strategies.extend((!prices.is_forced()).then_some(Strategy::Broadcast));
+            if !prices.is_forced() {
+                strategies.extend([false, is_per_core].map(|is_per_core| Strategy::Broadcast { is_per_core }));
+            }
         }
         if prices.is_forced() {
             return strategies.pop();
@@ -195,7 +228,7 @@ impl Join<'_> {
             return Vec::new();
         }
         let mut strategies = vec![Strategy::Repartition { keys: all.clone(), staying: None, filtered: None }];
-        if let Some(filtered) = self.filtered() {
+        if let Some(filtered) = self.filtered(prices) {
             strategies.push(Strategy::Repartition { keys: all.clone(), staying: None, filtered: Some(filtered) });
         }
         for side in 0..2 {
@@ -208,8 +241,8 @@ impl Join<'_> {
         strategies
     }
 
-    /// The larger side, if its rows matter only with a match, and how many are expected to have one.
-    fn filtered(&self) -> Option<(usize, f64)> {
+    /// A filter for the larger side, if its rows matter only with a match.
+    fn filtered(&self, prices: &Prices) -> Option<Filtered> {
         let [left, right] = self.sides.map(Placed::rows);
         let (side, passing) = match self.kind {
             JoinKind::Inner | JoinKind::Right | JoinKind::Semi if left >= right => (0, self.rows.min(left)),
@@ -217,8 +250,17 @@ impl Join<'_> {
             JoinKind::Semi | JoinKind::Anti if left < right => (1, right.min(4.0 * left)),
             _ => return None,
         };
-        let fits = left.min(right) <= 2.0 * FILTER_KEYS_PER_WORD * *FILTER_WORDS.end() as f64;
-        fits.then_some((side, passing))
+        let wanted = (left.min(right) / FILTER_KEYS_PER_WORD) as usize;
+        let words = wanted.clamp(FILTER_WORDS_MIN, prices.filter_words_max).next_power_of_two();
+        (wanted <= 3 * words).then_some(Filtered { side, passing, words })
+    }
+
+    /// How many fragments of the left side each core has.
+    fn builds_per_core(&self, prices: &Prices) -> f64 {
+        match &self.sides[0].place {
+            Place::Fragment(part) if part.keyspace.is_some() => prices.tablets_per_core,
+            _ => 1.0,
+        }
     }
 
     /// Probing with so many left rows, and what follows from the matches.
@@ -236,10 +278,14 @@ impl Join<'_> {
         let expansion = (self.rows - rows[0] - rows[1]).max(0.0) * prices.sent / 2.0;
         let Strategy::Repartition { staying, filtered, .. } = strategy else {
             let building = rows[1] * (prices.sent + cost::HASHED);
+            let building = match strategy {
+                Strategy::Broadcast { is_per_core: true } => prices.stage + building,
+                _ => building * self.builds_per_core(prices),
+            };
             return prices.stage + building + self.probing(rows[0]) / prices.workers + expansion;
         };
         let (mut stages, mut work) = (0.0, 0.0);
-        if let Some((side, passing)) = *filtered {
+        if let Some(Filtered { side, passing, .. }) = *filtered {
             (stages, work, rows[side]) = (1.0, rows[side] * MISSED, passing);
         }
         for side in (0..2).filter(|side| Some(*side) != *staying) {
@@ -261,8 +307,9 @@ impl Join<'_> {
                 left.max(right) * MISSED / prices.workers + joined
             }
             Alternative::Brought => {
-                let again = self.sides[1].estimate.cost * (1.0 - 1.0 / prices.workers);
-                again + right * (prices.sent + cost::HASHED) + self.probing(left) / prices.workers
+                let builds = self.builds_per_core(prices);
+                let again = self.sides[1].estimate.cost * (builds - 1.0 / prices.workers);
+                again + builds * right * (prices.sent + cost::HASHED) + self.probing(left) / prices.workers
             }
         }
     }
@@ -275,9 +322,13 @@ fn key_of((left, right): &(Expr, Expr), side: usize) -> &Expr {
 impl Strategy {
     /// Both sides where they are joined, which is the place of the left one then.
     pub fn apply(self, left: Placed, right: Placed, join_keys: &[(Expr, Expr)]) -> (Placed, Placed) {
-        let Strategy::Repartition { keys, staying, filtered } = self else {
-            let rows = right.rows();
-            return (left, exchanged(right, Vec::new(), None, Place::Here, rows));
+        let (keys, staying, filtered) = match self {
+            Strategy::Repartition { keys, staying, filtered } => (keys, staying, filtered),
+            Strategy::Broadcast { is_per_core } => {
+                let (left_rows, right_rows) = (left.rows(), right.rows());
+                let left = if is_per_core { exchanged(left, Route::Local, left_rows) } else { left };
+                return (left, exchanged(right, Route::Broadcast, right_rows));
+            }
         };
         let moved = |placed: Placed, side: usize| {
             if staying == Some(side) {
@@ -286,15 +337,10 @@ impl Strategy {
             let keys: Vec<Expr> = keys.iter().map(|&key| key_of(&join_keys[key], side).clone()).collect();
             let (filter, rows) = match filtered {
                 None => (None, placed.rows()),
-                Some((applied, passing)) if applied == side => (Some(KeyFilter::Apply { is_left: side == 0 }), passing),
-                Some(_) => {
-                    let words = (placed.rows() / FILTER_KEYS_PER_WORD) as usize;
-                    let words = words.clamp(*FILTER_WORDS.start(), *FILTER_WORDS.end()).next_power_of_two();
-                    (Some(KeyFilter::Build { words }), placed.rows())
-                }
+                Some(it) if it.side == side => (Some(KeyFilter::Apply { is_left: side == 0 }), it.passing),
+                Some(it) => (Some(KeyFilter::Build { words: it.words }), placed.rows()),
             };
-            let place = on_workers(&keys);
-            exchanged(placed, keys, filter, place, rows)
+            exchanged(placed, Route::Hash(keys, filter), rows)
         };
         (moved(left, 0), moved(right, 1))
     }
