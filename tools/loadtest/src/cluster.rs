@@ -6,6 +6,7 @@
 use crate::{
     operation::{Failure, Operation},
     target::Target,
+    tpcc::{Customer, District, Transaction},
     workload::{Plan, Tables},
 };
 use std::{
@@ -101,6 +102,10 @@ impl Cluster {
 /// Whether a node answers a question about the data, and not only the door.
 async fn serves(target: &Target, plan: &Arc<Plan>) -> bool {
     let question = match plan.workload.tables() {
+        _ if plan.tpcc.is_some() => {
+            let (district, customer) = (District { warehouse: 1, number: 1 }, Customer::Id(1));
+            Some(Operation::Tpcc(Transaction::OrderStatus { district, customer }))
+        }
         Tables::Rows => Some(Operation::Scan { from: 0, rows: 1 }),
         Tables::Bank => Some(Operation::Accounts { from: 0, rows: 1 }),
         Tables::Facts => None,

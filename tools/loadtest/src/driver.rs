@@ -239,6 +239,9 @@ async fn client(shared: Arc<Shared>, number: usize, session: Option<(usize, Sess
         let result = attempt(&shared, connected, &operation).await;
         let end = Instant::now();
         note(&shared.ledger, &operation, &result, start_ns, shared.now_ns());
+        if let (Operation::Tpcc(transaction), Some(tpcc)) = (&operation, &shared.plan.tpcc) {
+            tpcc.note(transaction, &result);
+        }
         match result {
             Ok(answer) => {
                 failures = 0;
@@ -300,7 +303,10 @@ async fn reconnect(shared: &Shared, home: usize) -> Option<(usize, Session)> {
 }
 
 fn writes(operation: &Operation) -> bool {
-    !matches!(operation.kind(), Kind::Read | Kind::Scan | Kind::Aggregate | Kind::Sum)
+    !matches!(
+        operation.kind(),
+        Kind::Read | Kind::Scan | Kind::Aggregate | Kind::Sum | Kind::OrderStatus | Kind::StockLevel
+    )
 }
 
 /// Puts the outcome of a write into the ledger.

@@ -1,7 +1,7 @@
 //! The load tester: drives distdb or any PostgreSQL server, measures, and verifies what it wrote.
 //!
 //! Layers, each using those below: [`options`] → this file → [`report`] → [`driver`] and [`verify`] → [`workload`],
-//! [`cluster`], [`target`], [`ledger`], [`statistics`], [`outages`] → [`operation`], [`content`], [`keys`], [`replication`]. It uses tokio, which the server may not:
+//! [`cluster`], [`target`], [`tpcc`], [`ledger`], [`statistics`], [`outages`] → [`operation`], [`content`], [`keys`], [`replication`]. It uses tokio, which the server may not:
 //! a tester should not share the machinery it tests.
 //!
 //! Start at [`run_target`].
@@ -21,6 +21,7 @@ mod statistics;
 mod target;
 #[cfg(test)]
 mod tests;
+mod tpcc;
 mod verify;
 mod workload;
 
@@ -118,10 +119,11 @@ async fn run_target(
     let mut progress = Progress::new(driver.duration.map(|duration| duration.as_secs_f64()));
     let name = cluster.name();
     let version = cluster.any(async |target| target.version().await).await?;
-    progress.say(&format!("{name}: setting up {} rows", plan.workload.loaded_before(plan.rows)));
+    let unit = plan.workload.unit();
+    progress.say(&format!("{name}: setting up {} {unit}", plan.workload.loaded_before(plan.rows)));
     let begin = Instant::now();
     let rows = plan.rows;
-    let whisper = |loaded: u64| progress.whisper(format!("{name}: {loaded} of {rows} rows loaded"));
+    let whisper = |loaded: u64| progress.whisper(format!("{name}: {loaded} of {rows} {unit} loaded"));
     cluster.any(async |target| target.set_up(&plan, &whisper).await).await?;
     if let Some(statement) = plan.replication.before_run(plan.written_table()) {
         cluster.any(async |target| target.sql(&statement).await).await?;

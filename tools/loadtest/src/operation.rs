@@ -1,30 +1,60 @@
 //! What a client may ask of a target and what comes back: the vocabulary between workloads and targets.
 
+use crate::tpcc::Transaction;
+
 /// One request. Rows are numbered; all their content follows from seed, number and version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Reads one row.
-    Read { id: u64 },
+    Read {
+        id: u64,
+    },
     /// Creates a row at version 0.
-    Insert { id: u64 },
+    Insert {
+        id: u64,
+    },
     /// Overwrites a row.
-    Update { id: u64, version: u64 },
+    Update {
+        id: u64,
+        version: u64,
+    },
     /// Reads a row, then overwrites it.
-    ReadUpdate { id: u64, version: u64 },
+    ReadUpdate {
+        id: u64,
+        version: u64,
+    },
     /// Reads up to `rows` rows from `from` on, in order.
-    Scan { from: u64, rows: u32 },
+    Scan {
+        from: u64,
+        rows: u32,
+    },
     /// Creates the rows `from..to` in one bulk statement.
-    Load { from: u64, to: u64 },
+    Load {
+        from: u64,
+        to: u64,
+    },
     /// Groups the whole table of facts.
     Aggregate,
     /// Moves money between two accounts and notes it, in one transaction.
-    Transfer { id: u64, source: u64, destination: u64, amount: i64 },
+    Transfer {
+        id: u64,
+        source: u64,
+        destination: u64,
+        amount: i64,
+    },
     /// Adds up all accounts.
     Sum,
     /// Reads up to `rows` accounts from `from` on.
-    Accounts { from: u64, rows: u32 },
+    Accounts {
+        from: u64,
+        rows: u32,
+    },
     /// Reads up to `rows` notes of transfers from `from` on.
-    Transfers { from: u64, rows: u32 },
+    Transfers {
+        from: u64,
+        rows: u32,
+    },
+    Tpcc(Transaction),
 }
 
 /// Operations are measured by kind.
@@ -40,6 +70,11 @@ pub enum Kind {
     Aggregate,
     Transfer,
     Sum,
+    NewOrder,
+    Payment,
+    OrderStatus,
+    Delivery,
+    StockLevel,
 }
 
 impl Kind {
@@ -54,6 +89,11 @@ impl Kind {
             Kind::Aggregate => "aggregate",
             Kind::Transfer => "transfer",
             Kind::Sum => "sum",
+            Kind::NewOrder => "new-order",
+            Kind::Payment => "payment",
+            Kind::OrderStatus => "order-status",
+            Kind::Delivery => "delivery",
+            Kind::StockLevel => "stock-level",
         }
     }
 }
@@ -70,6 +110,7 @@ impl Operation {
             Operation::Aggregate => Kind::Aggregate,
             Operation::Transfer { .. } => Kind::Transfer,
             Operation::Sum => Kind::Sum,
+            Operation::Tpcc(transaction) => transaction.kind(),
         }
     }
 }
@@ -111,6 +152,11 @@ pub enum Answer {
     Sum(i64),
     Accounts(Vec<(u64, i64)>),
     Transfers(Vec<Transfer>),
+    /// The lines that an order was found with, and their number by the order's own row.
+    Order {
+        lines: u64,
+        expected: u64,
+    },
 }
 
 impl Answer {
@@ -124,6 +170,7 @@ impl Answer {
             Answer::Sum(_) => 1,
             Answer::Accounts(accounts) => accounts.len() as u64,
             Answer::Transfers(transfers) => transfers.len() as u64,
+            Answer::Order { lines, .. } => *lines,
         }
     }
 }

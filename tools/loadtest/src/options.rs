@@ -5,6 +5,7 @@ use crate::{
     driver,
     keys::Distribution,
     replication::Replication,
+    tpcc::{Scale, Tpcc},
     workload::{Plan, PlanOptions, Workload},
 };
 use clap::Parser;
@@ -16,6 +17,7 @@ Examples:
   loadtest insert postgresql://postgres@127.0.0.1:5433/distdb --clients 64 --duration 60
   loadtest ycsb-a postgresql://postgres@127.0.0.1:5433/distdb --rate 5000      open loop
   loadtest bank postgresql://postgres@127.0.0.1:5433/distdb --html bank.html
+  loadtest tpcc postgresql://postgres@127.0.0.1:5433/distdb --warehouses 10
   loadtest bulk-load postgresql://postgres@127.0.0.1:5433/distdb --rows 1000000 --clients 1
   loadtest bank postgresql://postgres@127.0.0.1:{5433,5434,5435}/distdb        three nodes of a cluster
   loadtest kv-get http://127.0.0.1:8000 --compare postgresql://postgres@127.0.0.1:5433/distdb
@@ -72,9 +74,15 @@ pub struct Options {
     /// Open loop: requests per second over all clients
     #[arg(long, value_parser = rate)]
     rate: Option<f64>,
-    /// Rows loaded before the run (bank: accounts; bulk-load: rows to load) [default: depends on the workload]
-    #[arg(long)]
+    /// Rows loaded before the run (bank: accounts; bulk-load: rows to load; tpcc: warehouses) [default: depends on the workload]
+    #[arg(long, visible_alias = "warehouses")]
     rows: Option<u64>,
+    /// For a quick run of tpcc: divide the standard's numbers of items, customers and orders by this
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..=100))]
+    shrink: Option<i32>,
+    /// Run tpcc on the tables that an earlier run has left with --keep
+    #[arg(long)]
+    reuse: bool,
     /// Bytes of a row's payload [default: 100; 200 for bulk-load; 1000 for YCSB]
     #[arg(long, value_parser = clap::value_parser!(u32).range(0..=10_000_000))]
     value_bytes: Option<u32>,
@@ -121,8 +129,14 @@ impl Options {
         let rows = self.rows.unwrap_or(self.workload.rows_default());
         self.replication.check()?;
         match self.workload {
-            Workload::Bank if self.replication.is_multi() => {
-                return Err("bank needs transactions, which --replication multi does not have".into());
+            Workload::Bank | Workload::Tpcc if self.replication.is_multi() => {
+                return Err(format!(
+                    "{} needs transactions, which --replication multi does not have",
+                    self.workload.name()
+                ));
+            }
+            _ if self.workload != Workload::Tpcc && (self.reuse || self.shrink.is_some()) => {
+                return Err("--reuse and --shrink are for the workload tpcc".into());
             }
             Workload::Bank if rows < 2 => return Err("--rows: a bank needs two accounts at least".into()),
             Workload::Insert => {}
@@ -130,7 +144,7 @@ impl Options {
             _ => {}
         }
         let value_bytes = self.value_bytes.map_or(self.workload.value_bytes_default(), |bytes| bytes as usize);
-        let plan = Plan::new(
+        let mut plan = Plan::new(
             self.workload,
             PlanOptions {
                 rows,
@@ -140,7 +154,19 @@ impl Options {
                 distribution: self.distribution,
             },
         );
+        plan.tpcc = (self.workload == Workload::Tpcc).then(|| self.tpcc(rows)).transpose()?;
         Ok(plan.replicated(self.replication.clone()))
+    }
+
+    fn tpcc(&self, warehouses: u64) -> Result<Tpcc, String> {
+        if self.value_bytes.is_some() || self.distribution.is_some() {
+            return Err("tpcc has its own rows and choices, and takes no --value-bytes or --distribution".into());
+        }
+        if self.replication.may_diverge() {
+            return Err("tpcc cannot check tables that may lose commits: give --sync-followers 1".into());
+        }
+        let warehouses = u16::try_from(warehouses).map_err(|_| format!("--warehouses: give at most {}", u16::MAX))?;
+        Ok(Tpcc::new(Scale { warehouses: warehouses.into(), shrink: self.shrink.unwrap_or(1) }, self.reuse))
     }
 
     /// Each node is somebody's home, or it would seem to be down.

@@ -15,6 +15,7 @@ pub mod rest;
 
 use crate::{
     operation::{Answer, Failure, Operation},
+    tpcc::checks,
     workload::Plan,
 };
 use std::{sync::Arc, time::Duration};
@@ -101,6 +102,15 @@ impl Target {
 
     /// Makes the tables anew and loads what must be there before the run. `loaded` is told about rows as they are in.
     pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
+        if let Some(tpcc) = &plan.tpcc {
+            let Target::Postgres(postgres) = self else {
+                return Err(Failure::new("options", "tpcc needs a postgresql:// target"));
+            };
+            if !tpcc.reuses_tables {
+                postgres.set_up(plan, loaded).await?;
+            }
+            return checks::begin(tpcc, self).await;
+        }
         match self {
             Target::Postgres(postgres) => postgres.set_up(plan, loaded).await,
             Target::Rest(rest) => rest.set_up(plan, loaded).await,

@@ -12,6 +12,7 @@ use crate::{
     ledger::{Candidate, Ledger, Outcome},
     operation::{Answer, Failure, Operation, Row, Transfer},
     target::{Session, Target, divergent},
+    tpcc::checks,
     workload::{BALANCE_START, Plan, Tables},
 };
 use serde::Serialize;
@@ -66,7 +67,7 @@ impl Verification {
         self.lost == 0 && self.phantom == 0 && self.wrong == 0 && (self.failure.is_none() || self.absent)
     }
 
-    fn describe(&mut self, what: String) {
+    pub fn describe(&mut self, what: String) {
         if self.examples.len() < EXAMPLES_MAX {
             self.examples.push(what);
         }
@@ -156,10 +157,11 @@ async fn verify_node(plan: &Arc<Plan>, target: &Target, ledger: &Ledger, shown: 
         found.divergent = divergent::read(target, plan).await.unwrap_or_default();
     }
     let mut reader = Reader { plan, target, session: None, shown };
-    let result = match plan.workload.tables() {
-        Tables::Rows => verify_rows(&mut reader, ledger, &mut found).await,
-        Tables::Bank => verify_bank(&mut reader, ledger, &mut found).await,
-        Tables::Facts => Ok(()), // nothing is written; every answer was compared when it came
+    let result = match (&plan.tpcc, plan.workload.tables()) {
+        (Some(tpcc), _) => checks::verify(tpcc, target, &mut found).await,
+        (None, Tables::Rows) => verify_rows(&mut reader, ledger, &mut found).await,
+        (None, Tables::Bank) => verify_bank(&mut reader, ledger, &mut found).await,
+        (None, Tables::Facts) => Ok(()), // nothing is written; every answer was compared when it came
     };
     if let Err(failure) = result {
         found.absent = failure.kind == "connect" && found.checked == 0;

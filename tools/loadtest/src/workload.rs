@@ -7,6 +7,7 @@ use crate::{
     keys::{Chooser, Distribution},
     operation::{Answer, Group, Operation},
     replication::Replication,
+    tpcc::Tpcc,
 };
 use rand::{Rng, rngs::SmallRng};
 use std::{
@@ -44,6 +45,8 @@ pub enum Workload {
     KvGet,
     /// Overwrite one record of kv.records (distdb only)
     KvPut,
+    /// The five transactions of TPC-C, without think times
+    Tpcc,
 }
 
 /// Money in each account at the start.
@@ -75,7 +78,13 @@ impl Workload {
             Workload::Bank => "bank",
             Workload::KvGet => "kv-get",
             Workload::KvPut => "kv-put",
+            Workload::Tpcc => "tpcc",
         }
+    }
+
+    /// What `--rows` counts.
+    pub fn unit(self) -> &'static str {
+        if self == Workload::Tpcc { "warehouses" } else { "rows" }
     }
 
     /// Whether its rows are records of `kv.records`, and not in a table of their own.
@@ -97,6 +106,7 @@ impl Workload {
             Workload::Insert => 0,
             Workload::BulkLoad | Workload::ScanAggregate => 1_000_000,
             Workload::Bank => 1000,
+            Workload::Tpcc => 4,
             _ => 100_000,
         }
     }
@@ -134,6 +144,8 @@ pub struct Plan {
     /// Longest scan.
     pub scan_rows: u32,
     pub replication: Replication,
+    /// Set for that workload, which has its own tables and checks.
+    pub tpcc: Option<Tpcc>,
     chooser: Chooser,
     /// The next row number to insert, or transfer to note.
     next_id: AtomicU64,
@@ -161,6 +173,7 @@ impl Plan {
             load_rows: load_rows.max(1),
             scan_rows: scan_rows.max(1),
             replication: Replication::default(),
+            tpcc: None,
             chooser: Chooser::new(distribution, rows),
             next_id: AtomicU64::new(if workload == Workload::Bank { 0 } else { workload.loaded_before(rows) }),
             expected_groups: if facts { expected_groups(&content, rows) } else { Vec::new() },
@@ -206,6 +219,7 @@ impl Plan {
             Workload::ScanAggregate => Operation::Aggregate,
             Workload::Bank if rng.random_range(0..SUM_EVERY) == 0 => Operation::Sum,
             Workload::Bank => self.transfer(rng),
+            Workload::Tpcc => Operation::Tpcc(self.tpcc.as_ref()?.next(rng, client)),
         })
     }
 
@@ -252,6 +266,9 @@ impl Plan {
             }
             (Operation::Sum, Answer::Sum(sum)) if *sum != self.total() => {
                 Err(format!("all accounts hold {sum}, they must hold {}", self.total()))
+            }
+            (_, Answer::Order { lines, expected }) if lines != expected => {
+                Err(format!("an order of {expected} lines was seen with {lines}"))
             }
             _ => Ok(()),
         }

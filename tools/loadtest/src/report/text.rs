@@ -1,7 +1,7 @@
 //! The report for people at a terminal.
 
 use super::{KindLatencies, Percentiles, Report, TargetReport};
-use crate::{outages::Unavailability, verify::Verification};
+use crate::{operation::Kind, outages::Unavailability, verify::Verification};
 use distdb::cli::table;
 
 /// The verdict, all targets, then the ratios.
@@ -28,8 +28,9 @@ fn render_target(report: &Report, target: &TargetReport) -> String {
     let clients = if report.clients == 1 { "1 client".into() } else { format!("{} clients", report.clients) };
     text.push_str(&format!("{clients}, {pace}, {:.1} s measured{early}; ", target.measured_s));
     text.push_str(&format!(
-        "{} rows set up in {:.1} s\n\n",
+        "{} {} set up in {:.1} s\n\n",
         report.workload.loaded_before(report.rows),
+        report.workload.unit(),
         target.set_up_s
     ));
     text.push_str(&table::render(&totals(target), false));
@@ -91,6 +92,10 @@ fn totals(target: &TargetReport) -> Vec<Vec<String>> {
         vec![vec!["operations".to_string(), target.operations.to_string(), per_second(target.operations_per_s)]];
     if target.rows != target.operations {
         rows.push(vec!["rows".into(), target.rows.to_string(), per_second(target.rows_per_s)]);
+    }
+    if let Some(orders) = target.latencies.iter().find(|latencies| latencies.kind == Kind::NewOrder) {
+        let per_minute = figure(orders.count as f64 * 60.0 / target.measured_s);
+        rows.push(vec!["new orders".into(), orders.count.to_string(), format!("{per_minute}/min")]);
     }
     let counts = [
         ("retries", target.retries),

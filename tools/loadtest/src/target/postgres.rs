@@ -1,6 +1,7 @@
 //! A server that speaks the PostgreSQL protocol: prepared statements for everything, COPY for loading.
 
 pub mod sql;
+mod tpcc;
 
 pub use sql::creations;
 
@@ -10,6 +11,7 @@ use super::{
 };
 use crate::{
     operation::{Answer, Failure, Group, Operation, Row, Transfer},
+    tpcc::tables::TABLES,
     workload::{BALANCE_START, Plan, Tables},
 };
 use distdb::config::client_tls::SslMode;
@@ -93,6 +95,9 @@ impl Postgres {
     pub async fn set_up(&self, plan: &Arc<Plan>, loaded: &(dyn Fn(u64) + Sync)) -> Result<(), Failure> {
         self.clean_up(plan).await?;
         let mut session = self.connect(plan).await?;
+        if let Some(run) = &plan.tpcc {
+            return tpcc::load(&session, run.scale, self.version().await?.contains("distdb"), loaded).await;
+        }
         if plan.workload.is_key_value() {
             for (insert, rows) in records::loads(plan) {
                 session.client.batch_execute(&insert).await.map_err(|cause| failure(&cause))?;
@@ -133,7 +138,8 @@ impl Postgres {
         if plan.workload.is_key_value() {
             return client.batch_execute(&records::clean_up(plan)).await.map_err(|cause| failure(&cause));
         }
-        for table in sql::table_names(plan.workload.tables()) {
+        let of_tpcc = TABLES.map(|table| table.name);
+        for table in if plan.tpcc.is_some() { &of_tpcc } else { sql::table_names(plan.workload.tables()) } {
             client.batch_execute(&format!("DROP TABLE IF EXISTS {table}")).await.map_err(|cause| failure(&cause))?;
         }
         Ok(())
@@ -176,6 +182,7 @@ impl Session {
             Operation::Aggregate => self.aggregate().await,
             Operation::Transfer { .. } => self.transfer(operation).await,
             Operation::Sum => self.sum().await,
+            Operation::Tpcc(transaction) => tpcc::execute(self, transaction).await,
             Operation::Accounts { from, rows } => {
                 let statement = self.prepared(sql::ACCOUNTS).await?;
                 let rows = self.client.query(&statement, &[&number(*from), &i64::from(*rows)]).await;
