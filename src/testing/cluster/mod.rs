@@ -14,6 +14,8 @@
 mod backup_tests;
 mod boot;
 mod client;
+#[cfg(test)]
+mod commit_tests;
 mod connection;
 pub(crate) mod cost;
 #[cfg(test)]
@@ -32,6 +34,8 @@ mod key_value_tests;
 #[cfg(test)]
 mod leader_tests;
 mod linearizable;
+#[cfg(test)]
+mod load_tests;
 #[cfg(test)]
 mod lock_tests;
 mod machines;

@@ -1,0 +1,281 @@
+//! The shortcuts of transactions in a cluster: the calls that they save, and that they keep transactions whole under faults.
+
+use super::{
+    cost::{Cost, Meter, Shape, with_meter_on},
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::{adjust_raft, key_in, led, plan, with_table_of},
+    workload::{number, read},
+    *,
+};
+use crate::{
+    base::{
+        features::{Feature, Features},
+        ids::{TabletId, TransactionId},
+        limits::ABORTED_REMEMBERED_MAX,
+        write::{Write, WriteKind},
+    },
+    rpc::calls,
+    txn::{Broken, Outcome, ReadView},
+};
+use std::cell::RefCell;
+
+/// Three nodes of one core and one tablet each.
+pub(super) fn small(seed: u64) -> Plan {
+    Plan { settings: Settings { tablets_per_core: 1, ..Settings::default() }, ..plan(seed) }
+}
+
+/// Makes a machine run a build that lacks the feature.
+pub(super) fn without_batched_calls(machine: &Machine) {
+    let features = &mut machine.build.borrow_mut().features;
+    *features = features.without(Features(1 << Feature::BatchedCalls as u32));
+}
+
+/// The rows of integers that a machine answers a query with, as soon as it does.
+pub(super) async fn ask_until_answered(scenario: &Scenario, machine: &Machine, query: &str) -> Vec<Vec<i64>> {
+    let mut client = scenario.client(200);
+    client.only = Some(machine.id);
+    let rows = read(&mut client, query).await;
+    rows.iter().map(|row| (0..row.len()).map(|column| number(row, column)).collect()).collect()
+}
+
+/// Runs the plan's faults, stops the clients, and waits until every node serves again.
+pub(super) async fn strike(scenario: &Scenario, is_over: &Cell<bool>) {
+    scenario.strike().await;
+    is_over.set(true);
+    let probe = ["SELECT count(*) FROM late".to_string()];
+    assert!(scenario.within(HEALED_MAX, &probe, "after all has healed, everything").await);
+}
+
+/// What a client was told of its transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Told {
+    Done,
+    NotDone,
+    Unknown,
+}
+
+impl Told {
+    /// The violations among numbered batches of `size` rows, given each number that is there with its count of rows.
+    pub fn compare(told: &[Told], counts: &[Vec<i64>], size: i64) -> Vec<String> {
+        let check = |(batch, told): (usize, &Told)| {
+            let rows = counts.iter().find(|row| row[0] == batch as i64).map_or(0, |row| row[1]);
+            let is_allowed = (rows == size && *told != Told::NotDone) || (rows == 0 && *told != Told::Done);
+            (!is_allowed).then(|| format!("batch {batch} has {rows} of {size} rows, and its client was told {told:?}"))
+        };
+        told.iter().enumerate().filter_map(check).collect()
+    }
+}
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS parts (k INT PRIMARY KEY, batch INT)";
+const BATCH_ROWS: u64 = 5;
+
+/// Inserts a batch in one statement, which commits in one round.
+fn at_once(batch: u64) -> String {
+    let rows: Vec<String> = (0..BATCH_ROWS).map(|row| format!("({}, {batch})", batch * BATCH_ROWS + row)).collect();
+    format!("INSERT INTO parts VALUES {}", rows.join(", "))
+}
+
+/// The same in an explicit transaction.
+fn in_transaction(batch: u64) -> String {
+    format!("BEGIN; {}; COMMIT", at_once(batch))
+}
+
+/// The mean cost of a script from the first core, without and with the feature.
+fn costs(plan: Plan, nodes: u32, script: fn(u64) -> String) -> [Cost; 2] {
+    [without_batched_calls, (|_| {}) as fn(&Machine)].map(|prepare| {
+        let measured = Rc::new(Cell::new(Cost::default()));
+        let result = measured.clone();
+        with_meter_on(plan.clone(), Shape::Cluster { nodes, cores: 1 }, prepare, move |meter| async move {
+            meter.setup(&[CREATE]).await;
+            let mut session = meter.session(0, 0);
+            meter.statements(&mut session, 20, script).await;
+            measured.set(meter.statements(&mut session, 100, |batch| script(20 + batch)).await);
+            assert_eq!(ask(&mut session, "SELECT count(*) FROM parts").await.unwrap(), "Int8(600)\nSELECT 1");
+        });
+        println!("{:?}", result.get());
+        result.get()
+    })
+}
+
+#[test]
+fn a_statement_that_writes_to_several_tablets_commits_in_one_round() {
+    let [before, after] = costs(small(1), 3, at_once);
+    // Each tablet has two calls instead of three, and no read barrier.
+    assert!(after.calls < 0.72 * before.calls && after.control_messages < 0.5, "{before:?} {after:?}");
+    assert!(after.micros < 0.6 * before.micros, "{before:?} {after:?}");
+}
+
+#[test]
+fn a_core_that_leads_all_participants_commits_with_one_call() {
+    let [before, after] = costs(plan(1), 1, in_transaction);
+    // A write to each tablet, and then one call instead of two to each.
+    let tablets = (before.calls - before.oracle_calls) / 3.0;
+    assert!(tablets > 2.0 && after.calls - after.oracle_calls < tablets + 1.2, "{before:?} {after:?}");
+    assert!(after.syncs < 1.2, "{after:?}");
+}
+
+#[test]
+fn participants_on_one_core_share_their_calls() {
+    let [before, after] = costs(plan(1), 3, in_transaction);
+    assert!(after.calls < before.calls - 2.0, "{before:?} {after:?}");
+}
+
+/// The messages that confirm leaders while a statement runs, in the mean.
+async fn barrier_messages(meter: &Meter, before: &str, between: &str, statement: &str) -> f64 {
+    let (mut session, mut other, mut messages) = (meter.session(0, 0), meter.session(0, 0), 0.0);
+    for _ in 0..20 {
+        ask(&mut session, before).await.unwrap();
+        ask(&mut other, between).await.unwrap();
+        meter.scenario.env.sleep(Duration::from_millis(1)).await;
+        messages += meter.statements(&mut session, 1, |_| statement.into()).await.control_messages;
+        ask(&mut session, "COMMIT").await.unwrap();
+    }
+    messages / 20.0
+}
+
+#[test]
+fn later_statements_need_no_barrier_on_a_leader_that_has_committed_since() {
+    with_meter_on(
+        small(1),
+        Shape::Cluster { nodes: 3, cores: 1 },
+        |_| {},
+        |meter| async move {
+            meter.setup(&[CREATE, "INSERT INTO parts SELECT generate_series(1, 60), 0"]).await;
+            let (begin, busy) =
+                ("BEGIN; UPDATE parts SET batch = 1 WHERE k = 1", "UPDATE parts SET batch = 1 WHERE k > 30");
+            let updates: String = (2..10).map(|k| format!("UPDATE parts SET batch = 2 WHERE k = {k};")).collect();
+            assert!(barrier_messages(&meter, begin, "SELECT 1", "SELECT batch FROM parts WHERE k = 1").await < 0.5);
+            assert!(barrier_messages(&meter, begin, busy, &updates).await < 0.5);
+            // Otherwise each of the other two tablets has one: a heartbeat to two followers, and their answers.
+            let alone = barrier_messages(&meter, begin, "SELECT 1", &updates).await;
+            assert!((4.0..9.0).contains(&alone), "{alone}");
+        },
+    );
+}
+
+/// Whether a deposed leader answers a read and a later write of a transaction that began after its deposition.
+fn deposed_leader_answers(adjust: Adjust) -> [bool; 2] {
+    let answers = Rc::new(Cell::new([false; 2]));
+    let result = answers.clone();
+    with_table_of(Plan { adjust, ..small(1) }, async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (deposed, shard) = (&machines.all[0], shard(&machines.all[0]));
+        ask(&mut session(deposed), "INSERT INTO late SELECT generate_series(1, 24)").await.unwrap();
+        let (tablet, _) = led(deposed).pop().expect("it leads one");
+        for other in &machines.all[1..] {
+            machines.simulation.cut(deposed.address, other.address);
+            machines.simulation.cut(other.address, deposed.address);
+        }
+        env.sleep(Duration::from_secs(10)).await;
+        ask(&mut session(&machines.all[1]), "DELETE FROM late").await.unwrap();
+        let (begun, snapshot, key) =
+            (shard.kv().begin_transaction(), shard.begin_snapshot(), late_key(deposed, tablet));
+        let (transaction, snapshot, router) = (begun.id(), snapshot.timestamp(), shard.router());
+        let view = ReadView { transaction: Some(transaction), ..ReadView::at(snapshot) };
+        let reads = router.call(tablet, calls::Get { view, key: key.clone() }).await.is_ok();
+        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+        let write = calls::BufferWrites { transaction, snapshot, statement: 2, writes, tables, lock_timeout: None };
+        answers.set([reads, router.call(tablet, write).await.is_ok()]);
+    });
+    result.get()
+}
+
+fn late_key(machine: &Machine, tablet: TabletId) -> Vec<u8> {
+    let catalog = shard(machine).catalog();
+    key_in(&catalog, catalog.tables().find(|table| table.name == "late").expect("it was made"), tablet, &[1])
+}
+
+#[test]
+fn a_deposed_leader_is_not_confirmed_for_later_transactions() {
+    assert_eq!(deposed_leader_answers(|options| adjust_raft(options, |raft| raft.check_quorum = false)), [false; 2]);
+    let control: Adjust = |options| {
+        adjust_raft(options, |raft| raft.check_quorum = false);
+        options.transactions.broken = Some(Broken::OutdatedConfirmation);
+    };
+    assert_eq!(deposed_leader_answers(control), [true; 2]);
+}
+
+/// Whether writes with their prepare are accepted after the tablet has said that they never will be, and has forgotten the id.
+fn late_writes_prepare(adjust: Adjust) -> bool {
+    let prepares = Rc::new(Cell::new(false));
+    let result = prepares.clone();
+    with_table_of(Plan { adjust, ..small(1) }, async move |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let (leader, shard) = (&machines.all[0], shard(&machines.all[0]));
+        let (tablet, transactions) = led(leader).pop().expect("it leads one");
+        let (begun, snapshot, key) = (shard.kv().begin_transaction(), shard.begin_snapshot(), late_key(leader, tablet));
+        let (transaction, snapshot, router) = (begun.id(), snapshot.timestamp(), shard.router());
+        assert_eq!(router.call(tablet, calls::GetOutcome { transaction }).await.unwrap(), Outcome::Unknown);
+        (1..=ABORTED_REMEMBERED_MAX as u64).for_each(|other| transactions.abort(TransactionId(other)));
+        let (writes, tables) = (vec![Write { key, kind: WriteKind::Delete }], Vec::new());
+        let call = calls::PrepareWrites { transaction, snapshot, writes, tables, participants: vec![tablet] };
+        prepares.set(router.call(tablet, call).await.is_ok());
+    });
+    result.get()
+}
+
+#[test]
+fn writes_that_come_after_the_question_for_their_outcome_do_not_prepare() {
+    assert!(!late_writes_prepare(|_| {}));
+    assert!(late_writes_prepare(|options| options.transactions.broken = Some(Broken::LatePrepare)), "the control");
+}
+
+async fn insert_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_over: Rc<Cell<bool>>, is_explicit: bool) {
+    while !is_over.get() {
+        client.env.sleep(Duration::from_millis(client.random.below(100))).await;
+        let batch = told.borrow().len();
+        told.borrow_mut().push(Told::Unknown);
+        let script = if is_explicit { in_transaction } else { at_once };
+        let answer = match client.run(&script(batch as u64)).await {
+            Ok(_) => Told::Done,
+            Err(Failure::Refused(..)) => Told::NotDone,
+            Err(Failure::Unknown(_)) => Told::Unknown,
+        };
+        told.borrow_mut()[batch] = answer;
+        client.disconnect();
+    }
+}
+
+/// Inserts batches under faults. Each must be there wholly or not at all, as its client was told.
+fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
+    let found = Rc::new(RefCell::new(Vec::new()));
+    let result = found.clone();
+    with_table_of(Plan { sync_latency: Duration::from_millis(10), haste: 2, ..plan }, async move |scenario| {
+        let (told, is_over) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(false)));
+        assert!(scenario.within(START_MAX, &[CREATE.into()], "a new cluster").await);
+        let insert = |number| insert_batches(scenario.client(number), told.clone(), is_over.clone(), is_explicit);
+        let clients: Vec<_> = (0..4).map(|number| scenario.env.spawn(TaskClass::Query, insert(number))).collect();
+        strike(&scenario, &is_over).await;
+        for client in clients {
+            client.await;
+        }
+        let query = "SELECT batch, count(*) FROM parts GROUP BY batch";
+        let counts = ask_until_answered(&scenario, &scenario.machines.all[0], query).await;
+        assert!(counts.len() > 10, "only {} batches", counts.len());
+        found.replace([Told::compare(&told.borrow(), &counts, BATCH_ROWS as i64), scenario.trace.take().1].concat());
+    });
+    result.take()
+}
+
+/// Checks a workload under all faults, and that it notices a broken rule.
+fn assert_whole(is_explicit: bool, control: Adjust) {
+    let settings = Settings { tablets_per_core: 2, ..Settings::default() };
+    for seed in 0..3 {
+        let found = violations(Plan { settings, faults: 8, ..plan(seed) }, is_explicit);
+        assert!(found.is_empty(), "seed {seed}: {found:#?}");
+    }
+    let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere, Fault::CutOff];
+    let broken = |seed| Plan { settings, faults: 8, kinds, adjust: control, ..plan(seed) };
+    let is_caught = |seed| violations(broken(seed), is_explicit).iter().any(|found| found.starts_with("batch"));
+    assert!((0..10).any(is_caught), "the control was not caught");
+}
+
+#[test]
+fn commits_in_one_round_are_whole_under_faults() {
+    assert_whole(false, |options| options.transactions.broken = Some(Broken::PreparesAlone));
+}
+
+#[test]
+fn commits_by_core_are_whole_under_faults() {
+    assert_whole(true, |options| options.transactions.broken = Some(Broken::DecidesForOthers));
+}

@@ -1,0 +1,249 @@
+//! Bulk loads in a cluster, whose SSTables travel in the log: what they cost, and that they outlast faults.
+
+use super::{
+    commit_tests::{Told, ask_until_answered, small, strike, without_batched_calls},
+    cost::{Shape, with_meter_on},
+    statement_tests::{BALANCED, ask, session, shard},
+    tests::{led, with_table_of},
+    *,
+};
+use crate::{
+    coordinator::{Session, Startup},
+    error::{Effect, Result},
+    shard::Options,
+    txn::Broken,
+};
+use std::{cell::RefCell, ops::Range};
+
+const CREATE: &str = "CREATE TABLE IF NOT EXISTS loads (k INT PRIMARY KEY, batch INT, v TEXT)";
+/// Rows of a load in the workload: enough for several SSTables on each tablet.
+const ROWS: u64 = 400;
+
+fn lines(keys: Range<u64>) -> String {
+    keys.map(|key| format!("{key}\t{}\t{}\n", key / ROWS, "v".repeat(100))).collect()
+}
+
+async fn begin_copy(session: &mut Session) -> Result<()> {
+    let mut script = session.parse_script("COPY loads FROM STDIN").await?;
+    let statement = session.next_statement(&mut script).await?.expect("it is a statement");
+    session.start_simple(&statement, script.statements()).await.map(drop)
+}
+
+async fn end_copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
+    session.copy_data(lines(keys).as_bytes()).await?;
+    session.copy_done().await?;
+    session.end_batch().await
+}
+
+async fn copy(session: &mut Session, keys: Range<u64>) -> Result<()> {
+    begin_copy(session).await?;
+    end_copy(session, keys).await
+}
+
+/// The rows, as the first answer of a machine has them.
+async fn count(scenario: &Scenario, machine: &Machine) -> i64 {
+    ask_until_answered(scenario, machine, "SELECT count(*) FROM loads").await[0][0]
+}
+
+fn tiny_sstables(options: &mut Options) {
+    options.replication.iter_mut().for_each(|replication| replication.lsm.table_bytes = 1 << 10);
+}
+
+/// The bytes that a node's log takes for each row of a COPY and of a CREATE INDEX.
+fn logged_bytes_per_row(prepare: fn(&Machine)) -> [u64; 2] {
+    const MANY: u64 = 3000;
+    let measured = Rc::new(Cell::new([0; 2]));
+    let result = measured.clone();
+    with_meter_on(small(1), Shape::Cluster { nodes: 3, cores: 1 }, prepare, move |meter| async move {
+        meter.setup(&[CREATE]).await;
+        let logged = || meter.shards().map(|shard| shard.tablets().log().end().0).sum::<u64>() / 3;
+        let (mut session, start) = (meter.session(0, 0), logged());
+        let cost = meter.measure(1, async { copy(&mut session, 0..MANY).await.unwrap() }).await;
+        println!("{cost:?}");
+        let copied = logged();
+        ask(&mut session, "CREATE INDEX ON loads (v)").await.unwrap();
+        measured.set([(copied - start) / MANY, (logged() - copied) / MANY]);
+        let found = ask(&mut session, "SELECT count(*) FROM loads WHERE v = repeat('v', 100)").await;
+        assert_eq!(found.unwrap(), "Int8(3000)\nSELECT 1");
+    });
+    result.get()
+}
+
+#[test]
+fn the_log_carries_compressed_sstables_once_all_nodes_can_read_them() {
+    let (shipped, by_row) = (logged_bytes_per_row(|_| {}), logged_bytes_per_row(without_batched_calls));
+    assert!(by_row.iter().all(|bytes| *bytes > 120), "{by_row:?}");
+    assert!(shipped.iter().zip(by_row).all(|(shipped, by_row)| 2 * shipped < by_row), "{shipped:?} {by_row:?}");
+}
+
+/// Loads rows, kills the first machine, and counts on the next one.
+fn rows_after_a_failover(adjust: Adjust) -> i64 {
+    let rows = Rc::new(Cell::new(0));
+    let result = rows.clone();
+    // The followers need several slow syncs for each file, and are far behind at the commit.
+    with_table_of(Plan { adjust, sync_latency: Duration::from_millis(20), ..small(1) }, async move |scenario| {
+        let Scenario { env, machines, .. } = &scenario;
+        let first = &machines.all[0];
+        ask(&mut session(first), CREATE).await.unwrap();
+        env.sleep(BALANCED).await;
+        assert!(!led(first).is_empty());
+        copy(&mut session(first), 0..6000).await.unwrap();
+        machines.stop(first, true);
+        rows.set(count(&scenario, &machines.all[1]).await);
+    });
+    result.get()
+}
+
+#[test]
+fn a_new_leader_has_all_rows_of_an_acknowledged_load() {
+    assert_eq!(rows_after_a_failover(tiny_sstables), 6000);
+    // The controls.
+    assert!(rows_after_a_failover(|options| options.transactions.broken = Some(Broken::UnshippedSstables)) < 6000);
+    let serves_early: Adjust = |options| {
+        tiny_sstables(options);
+        options.transactions.broken = Some(Broken::ServesBeforeIngestion);
+    };
+    assert!(rows_after_a_failover(serves_early) < 6000);
+}
+
+/// Makes the other machines give up their tablets to one, and counts the rows there.
+async fn count_led_by(scenario: &Scenario, leader: &Machine) -> i64 {
+    for machine in &scenario.machines.all {
+        let replicas = shard(machine).tablets().raft().unwrap().all();
+        replicas.iter().for_each(|replica| replica.must_yield.set(machine.id != leader.id));
+    }
+    while scenario.machines.all.iter().any(|machine| machine.id != leader.id && !led(machine).is_empty()) {
+        scenario.env.sleep(Duration::from_millis(100)).await;
+    }
+    count(scenario, leader).await
+}
+
+#[test]
+fn a_replica_that_was_down_gets_a_load_from_the_log_or_in_a_snapshot() {
+    let truncates: Adjust = |options| {
+        options.replication.iter_mut().for_each(|replication| replication.kept_bytes_max = 16 << 10);
+    };
+    for (adjust, needs_snapshot) in [((|_| {}) as Adjust, false), (truncates, true)] {
+        with_table_of(Plan { adjust, ..small(1) }, async move |scenario| {
+            let Scenario { env, machines, trace, .. } = &scenario;
+            let (first, down, _listening) = (&machines.all[0], &machines.all[2], trace.listen(Level::INFO));
+            ask(&mut session(first), CREATE).await.unwrap();
+            machines.stop(down, true);
+            count(&scenario, first).await;
+            copy(&mut session(first), 0..3000).await.unwrap();
+            env.sleep(Duration::from_secs(10)).await;
+            machines.start(down).unwrap();
+            env.sleep(Duration::from_secs(10)).await;
+            assert_eq!(count_led_by(&scenario, down).await, 3000);
+            let has_snapshot = trace.take().0.iter().any(|line| line.contains("takes its state from a snapshot"));
+            assert_eq!(has_snapshot, needs_snapshot);
+        });
+    }
+}
+
+/// The rows of a COPY during which all tablets are handed to the last machine.
+fn rows_after_a_handover(adjust: Adjust) -> i64 {
+    let rows = Rc::new(Cell::new(0));
+    let result = rows.clone();
+    with_table_of(Plan { adjust, ..small(1) }, async move |scenario| {
+        let (all, session) = (&scenario.machines.all, &mut session(&scenario.machines.all[0]));
+        ask(session, CREATE).await.unwrap();
+        scenario.env.sleep(BALANCED).await;
+        begin_copy(session).await.unwrap();
+        session.copy_data(lines(0..7500).as_bytes()).await.unwrap();
+        scenario.env.sleep(Duration::from_secs(1)).await;
+        assert!(led(&all[0]).iter().any(|(_, transactions)| transactions.statistics().buffered_bytes > 0));
+        assert_eq!(count_led_by(&scenario, &all[2]).await, 0);
+        end_copy(session, 7500..8000).await.unwrap();
+        rows.set(count(&scenario, &all[2]).await);
+    });
+    result.get()
+}
+
+#[test]
+fn a_running_load_outlasts_a_handover() {
+    assert_eq!(rows_after_a_handover(|options| options.transactions.load_bytes_max = 1 << 20), 8000);
+    let forgets: Adjust = |options| {
+        options.transactions.load_bytes_max = 1 << 20;
+        options.transactions.broken = Some(Broken::ForgottenLoads);
+    };
+    assert!(rows_after_a_handover(forgets) < 8000);
+}
+
+/// Loads one batch after the other through any node. Some are rolled back, and some are followed by an update and a new index.
+async fn load_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_over: Rc<Cell<bool>>) {
+    while !is_over.get() {
+        client.env.sleep(Duration::from_millis(client.random.below(600))).await;
+        let Some(door) = client.any_door() else { continue };
+        let (batch, choice) = (told.borrow().len(), client.random.below(6));
+        told.borrow_mut().push(Told::Unknown);
+        let (keys, answers) = (batch as u64 * ROWS..(batch as u64 + 1) * ROWS, told.clone());
+        let loading = async move {
+            let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
+            let loaded = async {
+                let session = &mut door.coordinator.open_session(startup)?;
+                ask(session, "BEGIN; SAVEPOINT empty").await?;
+                copy(session, keys.clone()).await?;
+                match choice {
+                    0 => return ask(session, "ROLLBACK").await,
+                    1 => {
+                        ask(session, "ROLLBACK TO empty").await?;
+                        copy(session, keys).await?;
+                    }
+                    2 => _ = ask(session, &format!("UPDATE loads SET v = 'w' WHERE batch = {batch}")).await?,
+                    3 => {
+                        _ = ask(session, "DROP INDEX IF EXISTS by_batch; CREATE INDEX by_batch ON loads (batch)")
+                            .await?
+                    }
+                    _ => {}
+                }
+                ask(session, "COMMIT").await
+            };
+            let answer = match loaded.await {
+                Ok(tag) if tag == "COMMIT" => Told::Done,
+                Err(error) if error.effect() == Effect::Unknown => Told::Unknown,
+                _ => Told::NotDone,
+            };
+            answers.borrow_mut()[batch] = answer;
+        };
+        door.env.spawn(TaskClass::Query, loading).detach();
+    }
+}
+
+/// Runs loads under faults. Then every replica must have each batch wholly or not at all, as its client was told.
+fn violations(plan: Plan) -> Vec<String> {
+    let found = Rc::new(RefCell::new(Vec::new()));
+    let result = found.clone();
+    with_table_of(plan, async move |scenario| {
+        let (told, is_over) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(false)));
+        assert!(scenario.within(START_MAX, &[CREATE.into()], "a new cluster").await);
+        let loading = load_batches(scenario.client(1), told.clone(), is_over.clone());
+        let loading = scenario.env.spawn(TaskClass::Query, loading);
+        strike(&scenario, &is_over).await;
+        loading.await;
+        for machine in &scenario.machines.all {
+            count_led_by(&scenario, machine).await;
+            let before = told.borrow().clone();
+            for condition in ["k >= 0", "batch BETWEEN 0 AND 1000"] {
+                let query = format!("SELECT batch, count(*) FROM loads WHERE {condition} GROUP BY batch");
+                let counts = ask_until_answered(&scenario, machine, &query).await;
+                found.borrow_mut().extend(Told::compare(&before, &counts, ROWS as i64));
+            }
+        }
+        println!("{:?}", told.borrow());
+        assert!(told.borrow().contains(&Told::Done));
+        found.borrow_mut().extend(scenario.trace.take().1);
+    });
+    result.take()
+}
+
+#[test]
+fn loads_are_whole_and_durable_under_faults() {
+    for seed in 0..4 {
+        let found = violations(Plan { adjust: tiny_sstables, faults: 8, haste: 2, ..small(seed) });
+        assert!(found.is_empty(), "seed {seed}: {found:#?}");
+    }
+    // The control.
+    let adjust: Adjust = |options| options.transactions.broken = Some(Broken::UnshippedSstables);
+    assert!(!violations(Plan { adjust, faults: 2, kinds: &[Fault::ProcessKilled], ..small(0) }).is_empty());
+}
