@@ -12,6 +12,7 @@
 //!   another block, are an error (XX001) and never rows.
 //! - A file grows to its statement's limit at most (53400). A full disk ends the statement (53100) and nothing else.
 
+pub(crate) mod shared;
 mod space;
 #[cfg(test)]
 mod tests;

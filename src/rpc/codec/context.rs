@@ -39,6 +39,7 @@ impl Form for Context {
             parameters,
             subplans,
             subplan_errors,
+            spilled_rows: _,
             // Subqueries of rows are run where the statement is.
             correlated: _,
             transaction_micros,
@@ -74,6 +75,7 @@ impl Form for Context {
             parameters: Form::read(from)?,
             subplans: Form::read(from)?,
             subplan_errors: Form::read(from)?,
+            spilled_rows: Vec::new(),
             correlated: None,
             transaction_micros: Form::read(from)?,
             statement_micros: Form::read(from)?,

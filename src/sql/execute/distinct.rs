@@ -38,7 +38,7 @@ impl Distinct {
         Distinct {
             input,
             types: types.to_vec(),
-            seen: Groups::new(types.to_vec()),
+            seen: Groups::set(types.to_vec()),
             numbers: Vec::new(),
             held: 0,
             parts: None,
@@ -125,7 +125,7 @@ impl Distinct {
                 self.waiting.push(part);
             }
         }
-        self.seen = Groups::new(self.types.clone());
+        self.seen = Groups::set(self.types.clone());
         environment.memory.change(&mut self.held, 0)?;
         self.reading = self.waiting.pop();
         self.usage.parts += u32::from(self.reading.is_some());

@@ -8,7 +8,7 @@ use super::{
 use crate::{
     base::batch::Batch,
     error::Result,
-    sql::expr::{Context, Expr, predicate_at_once},
+    sql::expr::{Context, Expr, select_at_once},
 };
 
 pub(crate) struct Filter {
@@ -36,6 +36,6 @@ pub(super) fn keep(batch: &Batch, condition: &Expr, context: &Context) -> Result
     if batch.rows == 0 {
         return Ok(None);
     }
-    let mask = predicate_at_once(condition, batch, context)?;
-    Ok(mask.contains(&false).then(|| batch.filter(&mask)))
+    let rows = select_at_once(condition, batch, context)?;
+    Ok((rows.len() < batch.rows).then(|| batch.take(&rows)))
 }

@@ -1,6 +1,6 @@
 //! Rows that depend on no input: a series, the elements of an array, or the records of a WITH query.
 
-use super::{Step, operator::Environment};
+use super::{Step, operator::Environment, spill::Run};
 use crate::{
     base::{
         batch::{Batch, value_bytes},
@@ -8,10 +8,10 @@ use crate::{
         types::DataType,
         value::Value,
     },
-    error::Result,
+    error::{Error, Result},
     sql::{
         expr::{
-            Context, constant,
+            Context, Expr, constant,
             functions::series::{elements, series},
             registry::Rows,
         },
@@ -24,14 +24,19 @@ pub(crate) struct Generate {
     types: Vec<DataType>,
     /// `None` before the arguments are evaluated.
     rows: Option<Rows>,
+    /// Set after these, while the spilled rows of a WITH query are read.
+    reader: Option<Run>,
 }
 
 impl Generate {
     pub fn new(generator: Generator, types: Vec<DataType>) -> Generate {
-        Generate { generator, types, rows: None }
+        Generate { generator, types, rows: None, reader: None }
     }
 
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
+        if self.reader.is_some() {
+            return self.next_spilled(environment);
+        }
         let rows = match self.rows.take() {
             Some(rows) => rows,
             None => start(&self.generator, &environment.context)?,
@@ -47,7 +52,26 @@ impl Generate {
                 value => batch.push_row([value]),
             }
         }
-        Ok(if batch.rows == 0 { Step::Done } else { Step::Batch(batch) })
+        if batch.rows == 0 { self.next_spilled(environment) } else { Ok(Step::Batch(batch)) }
+    }
+
+    fn next_spilled(&mut self, environment: &mut Environment) -> Result<Step> {
+        let Generator::Rows(Expr::Subplan { number, .. }) = &self.generator else { return Ok(Step::Done) };
+        let spilled = environment.context.spilled_rows.iter().find(|(of, _)| of == number);
+        let Some((_, spilled)) = spilled else { return Ok(Step::Done) };
+        let reader = self.reader.get_or_insert_default();
+        let records = match Step::from(environment.spill.read_shared(reader, spilled.file, spilled.blocks)?) {
+            Step::Batch(records) => records,
+            step => return Ok(step),
+        };
+        let mut batch = Batch::new(self.types.iter().copied());
+        for record in records.columns.iter().flat_map(|column| column.values()) {
+            let Value::Record(fields) = record else {
+                return Err(Error::internal("a row of a WITH query is no record"));
+            };
+            batch.push_row(fields.iter().cloned());
+        }
+        Ok(Step::Batch(batch))
     }
 }
 

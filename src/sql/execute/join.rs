@@ -2,15 +2,16 @@
 //!
 //! A right side that does not fit in memory is put aside in parts by the hash of its keys, and then so is the left side: rows
 //! that may meet are in parts of the same number. Each pair of parts is joined like the inputs, and split again if need be.
-//! Only a join by equal keys can do so; and a part whose rows all have the same key stays whole. What cannot be split and does
-//! not fit ends the statement.
+//! Only a join by equal keys can do so, and a part whose rows all have the same key stays whole. What cannot be split and does
+//! not fit is joined in several [passes](super::passes).
 
 use super::{
     Step,
-    joined::Joiner,
+    joined::{Joiner, Pass},
     operator::{Environment, Operator},
     parts::{Part, Parts},
-    spill::{Usage, inseparable},
+    passes::Passes,
+    spill::{Run, RunWriter, Usage},
 };
 use crate::{
     base::{
@@ -18,7 +19,7 @@ use crate::{
         limits::{BATCH_BYTES, BATCH_ROWS},
         types::DataType,
     },
-    error::Result,
+    error::{Error, Result},
     sql::{
         expr::{Context, Expr, evaluate_borrowed},
         plan::JoinKind,
@@ -53,7 +54,7 @@ pub(crate) enum Side {
     Right,
 }
 
-/// See the module.
+/// A join that builds on its right side.
 pub(crate) struct Join<C> {
     left: Box<Operator>,
     right: Box<Operator>,
@@ -64,6 +65,8 @@ pub(crate) struct Join<C> {
     reading: Option<Pair>,
     /// Parts still to be joined.
     waiting: Vec<Pair>,
+    /// Set while the inputs or the parts at hand take several passes.
+    passes: Option<Passes>,
     held: usize,
     usage: Usage,
 }
@@ -91,7 +94,12 @@ enum Phase {
         parts: Parts,
         right: Vec<Part>,
     },
+    /// The right rows that do not fit are spilled as they come. That input ends before the left one is read: a producer that
+    /// serves several cores must not wait for this one.
+    Overflowing(RunWriter),
     Probing,
+    /// The left rows have ended; right rows without a match are put out.
+    Sweeping,
 }
 
 impl<C: Candidates> Join<C> {
@@ -111,6 +119,7 @@ impl<C: Candidates> Join<C> {
             phase: Phase::Building,
             reading: None,
             waiting: Vec::new(),
+            passes: None,
             held: 0,
             usage: Usage { parts: 1, ..Usage::default() },
         }
@@ -130,12 +139,16 @@ impl<C: Candidates> Join<C> {
                 Phase::Moving { .. } => self.move_rows(environment)?,
                 Phase::SplittingRight(_) => self.split(Side::Right, environment)?,
                 Phase::SplittingLeft { .. } => self.split(Side::Left, environment)?,
+                Phase::Overflowing(_) => self.overflow(environment)?,
                 Phase::Probing if self.joiner.is_fruitless() => Some(Step::Done),
                 Phase::Probing => self.probe(environment)?,
+                Phase::Sweeping => {
+                    Some(self.joiner.sweep(environment.memory.batch_bytes()).map_or(Step::Done, Step::Batch))
+                }
             };
             match step {
                 None => {}
-                Some(Step::Done) if self.begin_next_pair(environment)? => {}
+                Some(Step::Done) if self.begin_next_pass() || self.begin_next_pair(environment)? => {}
                 Some(step) => return Ok(step),
             }
         }
@@ -143,6 +156,12 @@ impl<C: Candidates> Join<C> {
 
     /// More rows of a side: of the input, or of the part at hand.
     fn next_rows(&mut self, side: Side, environment: &mut Environment) -> Result<Step> {
+        if let Some(passes) = &mut self.passes {
+            return match side {
+                Side::Left => passes.next_left(&mut self.left, &mut self.usage.disk_bytes, environment),
+                Side::Right => passes.next_right(environment),
+            };
+        }
         match (&mut self.reading, side) {
             (None, Side::Left) => self.left.next(environment),
             (None, Side::Right) => self.right.next(environment),
@@ -161,37 +180,86 @@ impl<C: Candidates> Join<C> {
                 Ok(environment.is_spent().then(|| Step::Batch(Batch::default())))
             }
             Step::Done => {
-                self.candidates.finish(&mut self.joiner);
-                self.joiner.finish_right();
-                self.phase = Phase::Probing;
+                self.begin_probing(environment);
                 Ok(None)
             }
             step => Ok(Some(step)),
         }
     }
 
+    fn bytes(&self) -> usize {
+        let matched = self.joiner.pass.as_ref().map_or(0, |pass| pass.matched.len() / 8);
+        self.joiner.bytes() + self.candidates.bytes() + matched
+    }
+
+    /// No more right rows are taken in before the left ones are read.
+    fn begin_probing(&mut self, environment: &mut Environment) {
+        self.candidates.finish(&mut self.joiner);
+        self.joiner.finish_right();
+        if let Some(passes) = &self.passes {
+            self.joiner.pass.get_or_insert_default().is_last = passes.is_last();
+        }
+        let held = self.bytes();
+        self.usage.note_memory(held);
+        environment.memory.note(&mut self.held, held);
+        self.phase = Phase::Probing;
+    }
+
     /// Counts what is held of the right side; begins to put it aside if that is too much.
     fn count_memory(&mut self, environment: &mut Environment) -> Result<()> {
-        let held = self.joiner.bytes() + self.candidates.bytes();
+        let held = self.bytes();
         self.usage.note_memory(held);
-        let separable = self.candidates.keys(Side::Right).is_some();
-        if !separable || !environment.memory.is_tight(held) {
+        if !environment.memory.is_tight(held) {
             return environment.memory.change(&mut self.held, held);
         }
+        environment.memory.note(&mut self.held, held);
         let level = match &self.reading {
+            _ if self.passes.is_some() || self.candidates.keys(Side::Right).is_none() => None,
             None => Some(0),
             Some(pair) => pair.separable.then_some(pair.right.level),
         };
-        match level.and_then(Parts::of) {
-            None => environment.memory.change(&mut self.held, held).map_err(|error| inseparable().with_cause(error)),
-            Some(parts) => {
-                environment.memory.note(&mut self.held, held);
-                // NULLs meet nothing, so they may be anywhere.
-                self.phase = Phase::Moving { parts: parts.spreading_nulls(), moved: 0 };
-                self.candidates = self.candidates.renewed();
-                Ok(())
-            }
+        if let Some(parts) = level.and_then(Parts::of) {
+            // NULLs meet nothing, so they may be anywhere.
+            self.phase = Phase::Moving { parts: parts.spreading_nulls(), moved: 0 };
+            self.candidates = self.candidates.renewed();
+        } else if self.passes.is_some() {
+            self.begin_probing(environment);
+        } else if let Some(Pair { left, right, .. }) = &mut self.reading {
+            let (left, right) = (std::mem::take(&mut left.run), std::mem::take(&mut right.run));
+            self.passes = Some(Passes::new(right, Some(left)));
+            self.begin_probing(environment);
+        } else {
+            self.phase = Phase::Overflowing(RunWriter::default());
         }
+        Ok(())
+    }
+
+    fn overflow(&mut self, environment: &mut Environment) -> Result<Option<Step>> {
+        let Phase::Overflowing(writer) = &mut self.phase else { return Ok(None) };
+        match self.right.next(environment)? {
+            Step::Batch(batch) => {
+                writer.push(&batch, &mut environment.spill, &mut environment.memory);
+                Ok(environment.is_spent().then(|| Step::Batch(Batch::default())))
+            }
+            Step::Done => {
+                let rest: Run = std::mem::take(writer).finish(&mut environment.spill, &mut environment.memory);
+                self.usage.disk_bytes += rest.bytes;
+                self.passes = (rest.rows > 0).then(|| Passes::new(rest, None));
+                self.begin_probing(environment);
+                Ok(None)
+            }
+            step => Ok(Some(step)),
+        }
+    }
+
+    /// Takes up the next right rows for the same left ones; false if there are none.
+    fn begin_next_pass(&mut self) -> bool {
+        let Some(pass) = self.joiner.pass.take().filter(|pass| !pass.is_last) else { return false };
+        (self.joiner, self.candidates) = (self.joiner.renewed(), self.candidates.renewed());
+        self.joiner.pass = Some(Pass { rows: 0, ..pass });
+        self.usage.parts += 1;
+        self.phase = Phase::Building;
+        true
     }
 
     /// Puts some of the rows aside that were taken in.
@@ -240,9 +308,11 @@ impl<C: Candidates> Join<C> {
                 let right = parts.finish(spill, memory);
                 self.usage.disk_bytes += right.iter().map(|part| part.run.bytes).sum::<u64>();
                 // Left rows that meet nothing are wanted by some kinds of joins only.
-                let all = !matches!(self.joiner.kind(), JoinKind::Inner | JoinKind::Semi | JoinKind::Right);
+                let all = self.joiner.keeps_left();
                 let wanted = right.iter().map(|part| all || part.run.rows > 0).collect();
-                let parts = Parts::of(level).ok_or_else(inseparable)?.spreading_nulls().only(wanted);
+                let parts =
+                    Parts::of(level).ok_or_else(|| Error::internal("the sides of a join are split unequally"))?;
+                let parts = parts.spreading_nulls().only(wanted);
                 self.phase = Phase::SplittingLeft { parts, right };
             }
             Phase::SplittingLeft { parts, right } => {
@@ -264,7 +334,7 @@ impl<C: Candidates> Join<C> {
     fn begin_next_pair(&mut self, environment: &mut Environment) -> Result<bool> {
         (self.joiner, self.candidates) = (self.joiner.renewed(), self.candidates.renewed());
         environment.memory.change(&mut self.held, 0)?;
-        self.reading = self.waiting.pop();
+        (self.reading, self.passes) = (self.waiting.pop(), None);
         if self.reading.is_some() {
             self.usage.parts += 1;
             self.phase = Phase::Building;
@@ -287,7 +357,10 @@ impl<C: Candidates> Join<C> {
                 self.joiner.probe(batch, starts);
                 None
             }
-            Step::Done => Some(self.joiner.sweep(environment.memory.batch_bytes()).map_or(Step::Done, Step::Batch)),
+            Step::Done => {
+                self.phase = Phase::Sweeping;
+                None
+            }
             step => Some(step),
         })
     }
@@ -301,7 +374,7 @@ fn put_aside<C: Candidates>(
     batch: &Batch,
     environment: &mut Environment,
 ) -> Result<()> {
-    let Some((expressions, types)) = candidates.keys(side) else { return Ok(()) };
+    let Some((expressions, types)) = candidates.keys(side).filter(|_| batch.rows > 0) else { return Ok(()) };
     let context = environment.context.clone();
     let keys = expressions.iter().map(|expression| evaluate_borrowed(expression, batch, &context));
     let keys = keys.collect::<Result<Vec<_>>>()?;

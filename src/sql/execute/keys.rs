@@ -1,9 +1,9 @@
 //! Comparing rows by sort keys.
 
+use super::normalized;
 use crate::{
     base::{
-        batch::{Column, ColumnData},
-        fiber,
+        batch::{Column, ColumnData, Digits},
         types::Order,
         value::compare_floats,
     },
@@ -13,10 +13,10 @@ use std::cmp::Ordering;
 
 /// How one key column is ordered.
 #[derive(Clone, Copy, Debug)]
-struct Direction {
-    descending: bool,
-    nulls_first: bool,
-    order: Order,
+pub(super) struct Direction {
+    pub descending: bool,
+    pub nulls_first: bool,
+    pub order: Order,
 }
 
 impl Direction {
@@ -59,6 +59,10 @@ fn compare_cells(a: &Column, a_row: usize, b: &Column, b_row: usize, direction: 
         (ColumnData::Int2(a), ColumnData::Int2(b)) => a[a_row].cmp(&b[b_row]),
         (ColumnData::Bool(a), ColumnData::Bool(b)) => a[a_row].cmp(&b[b_row]),
         (ColumnData::Float8(a), ColumnData::Float8(b)) => compare_floats(a[a_row], b[b_row]),
+        (ColumnData::Decimal(a), ColumnData::Decimal(b)) if a.scale == b.scale => {
+            a.digits_at(a_row).cmp(&b.digits_at(b_row))
+        }
+        (ColumnData::Decimal(a), ColumnData::Decimal(b)) => a.get(a_row).compare(b.get(b_row)),
         (ColumnData::Text(a), ColumnData::Text(b)) => {
             let (a, b) = (a.get_bytes(a_row), b.get_bytes(b_row));
             direction.order.compare(a, b)
@@ -73,9 +77,6 @@ pub(super) struct SortColumns {
     columns: Vec<Column>,
     directions: Vec<Direction>,
 }
-
-/// Work of comparing two rows, in the units of [`fiber::charge`].
-const COMPARISON_UNITS: usize = 10;
 
 impl SortColumns {
     pub fn new(columns: Vec<Column>, keys: &[&SortKey]) -> SortColumns {
@@ -137,60 +138,51 @@ impl SortColumns {
         Ordering::Equal
     }
 
+    /// A key column with its order.
+    pub fn key(&self, number: usize) -> Option<(&Column, Direction)> {
+        self.columns.get(number).zip(self.directions.get(number).copied())
+    }
+
     /// All rows in order; rows that are equal stay as they stand.
-    ///
-    /// Rows are sorted by the first eight bytes of their first key, which lie together in memory; the columns are only
-    /// looked at where these are equal.
     pub fn sorted(&self) -> Vec<u32> {
-        let (Some(first), Some(&direction)) = (self.columns.first(), self.directions.first()) else {
-            return Vec::new();
-        };
-        let mut keyed: Vec<(u64, u32)> =
-            (0..self.rows()).map(|row| (prefix(first, row, direction), row as u32)).collect();
-        keyed.sort_unstable_by(|a, b| {
-            fiber::charge(COMPARISON_UNITS);
-            let order = a.0.cmp(&b.0).then_with(|| self.compare(a.1 as usize, b.1 as usize));
-            order.then(a.1.cmp(&b.1))
-        });
-        keyed.into_iter().map(|(_, row)| row).collect()
+        normalized::sorted(self)
+    }
+
+    /// The rows that come before a boundary, which has the same keys as columns of one row.
+    pub fn before(&self, boundary: &[Column]) -> Vec<u32> {
+        let first = self.key(0).zip(boundary.first());
+        let contenders = first.and_then(|((column, direction), limit)| not_after(column, limit, direction.descending));
+        let mut rows = contenders.unwrap_or_else(|| (0..self.rows() as u32).collect());
+        rows.retain(|&row| self.compare_with(row as usize, boundary, 0).is_lt());
+        rows
     }
 }
 
-/// A number that never orders two keys the wrong way round, though it may be equal for different ones.
-#[inline]
-fn prefix(column: &Column, row: usize, direction: Direction) -> u64 {
-    if column.is_null(row) {
-        return if direction.nulls_first { 0 } else { u64::MAX };
+/// The rows of a column that do not come after the only one of `limit`, if a loop over numbers can tell.
+fn not_after(column: &Column, limit: &Column, descending: bool) -> Option<Vec<u32>> {
+    fn of<T: PartialOrd>(values: &[T], limit: &T, descending: bool) -> Vec<u32> {
+        // NaN compares to nothing, so it stays.
+        let after = Some(if descending { Ordering::Less } else { Ordering::Greater });
+        (0..).zip(values).filter(|(_, value)| T::partial_cmp(value, limit) != after).map(|(row, _)| row).collect()
     }
-    const SIGN: u64 = 1 << 63;
-    let whole = |number: i64| number as u64 ^ SIGN;
-    let prefix = match &column.data {
-        ColumnData::Bool(values) => u64::from(values[row]),
-        ColumnData::Int2(values) => whole(i64::from(values[row])),
-        ColumnData::Int4(values) | ColumnData::Date(values) => whole(i64::from(values[row])),
-        ColumnData::Int8(values) | ColumnData::Timestamp(values) | ColumnData::Timestamptz(values) => {
-            whole(values[row])
+    if column.has_nulls() || limit.has_nulls() {
+        return None;
+    }
+    Some(match (&column.data, &limit.data) {
+        (ColumnData::Int4(values), ColumnData::Int4(limit)) | (ColumnData::Date(values), ColumnData::Date(limit)) => {
+            of(values, limit.first()?, descending)
         }
-        ColumnData::Float8(values) => float_prefix(values[row]),
-        ColumnData::Text(strings) => text_prefix(strings.get_bytes(row), direction.order),
-        ColumnData::Values(_) => 0,
-    };
-    if direction.descending { !prefix } else { prefix }
-}
-
-fn float_prefix(number: f64) -> u64 {
-    if number.is_nan() {
-        return u64::MAX;
-    }
-    // Adding zero makes one of the two zeros.
-    let bits = (number + 0.0).to_bits();
-    if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }
-}
-
-fn text_prefix(bytes: &[u8], order: Order) -> u64 {
-    let bytes = order.key(bytes);
-    let mut first = [0; 8];
-    let length = bytes.len().min(8);
-    first[..length].copy_from_slice(&bytes[..length]);
-    u64::from_be_bytes(first)
+        (ColumnData::Int8(values), ColumnData::Int8(limit))
+        | (ColumnData::Timestamp(values), ColumnData::Timestamp(limit))
+        | (ColumnData::Timestamptz(values), ColumnData::Timestamptz(limit)) => of(values, limit.first()?, descending),
+        (ColumnData::Float8(values), ColumnData::Float8(limit)) => of(values, limit.first()?, descending),
+        (ColumnData::Decimal(numbers), ColumnData::Decimal(limit)) if !limit.is_empty() => {
+            let limit = limit.get(0).digits_at(numbers.scale)?;
+            match &numbers.digits {
+                Digits::Narrow(digits) => of(digits, &i64::try_from(limit).ok()?, descending),
+                Digits::Wide(digits) => of(digits, &limit, descending),
+            }
+        }
+        _ => return None,
+    })
 }

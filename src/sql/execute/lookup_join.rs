@@ -93,7 +93,7 @@ pub(super) fn distinct_keys(key: &Expr, batch: &Batch, context: &Context) -> Res
     if batch.rows == 0 {
         return Ok(Vec::new());
     }
-    let (column, mut distinct) = (evaluate(key, batch, context)?, Groups::new(vec![key.data_type()]));
+    let (column, mut distinct) = (evaluate(key, batch, context)?, Groups::set(vec![key.data_type()]));
     distinct.assign(&[&column], batch.rows, &mut Vec::new());
     Ok(distinct.fresh().iter().map(|&row| column.value(row as usize)).filter(|value| !value.is_null()).collect())
 }

@@ -1,4 +1,4 @@
-//! Join on any condition: the right side is kept, and each left row meets all of it.
+//! Join on any condition: each left row meets all right rows.
 
 use super::{
     join::{Candidates, Join, Side},

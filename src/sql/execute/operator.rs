@@ -17,6 +17,7 @@ use super::{
     loop_join::LoopJoin,
     measure::{Clock, Measured, Watched},
     memory::Memory,
+    merge_join::MergeJoin,
     portions::Portions,
     project::Project,
     recursive::RecursiveUnion,
@@ -26,7 +27,7 @@ use super::{
     set_functions::Unfold,
     sort::Sort,
     source::Read,
-    spill::{Spill, Usage},
+    spill::{Run, Spill, Usage},
     table_sample::Sampling,
     top_n::TopN,
     values::Values,
@@ -34,7 +35,7 @@ use super::{
 };
 use crate::{
     base::{fiber, types::DataType},
-    error::Result,
+    error::{Error, Result},
     sql::{
         expr::{Context, Expr},
         plan::{
@@ -110,6 +111,9 @@ pub(crate) enum Operator {
     Distinct(Box<Distinct>),
     HashJoin(Box<HashJoin>),
     LoopJoin(Box<LoopJoin>),
+    MergeJoin(Box<MergeJoin>),
+    /// Rows that another operator has spilled.
+    Spilled(Run),
     Append(Append),
     Sample(Box<Sample>),
     Window(Box<WindowAggregate>),
@@ -127,6 +131,11 @@ pub(crate) enum Operator {
 
 fn is_correlated(expr: &Expr) -> bool {
     crate::sql::plan::expressions::any(expr, &|part| matches!(part, Expr::Correlated { .. }))
+}
+
+/// An input with the types of its columns.
+fn typed(input: Box<Operator>, plan: &Node) -> (Box<Operator>, Vec<DataType>) {
+    (input, super::output_types(plan))
 }
 
 impl Operator {
@@ -170,19 +179,18 @@ impl Operator {
             Node::Distinct { input: below } => {
                 Operator::Distinct(Box::new(Distinct::new(input(below)?, &super::output_types(below))))
             }
-            Node::HashJoin { left, right, kind, keys, residual } => Operator::HashJoin(Box::new(HashJoin::new(
-                (input(left)?, super::output_types(left)),
-                (input(right)?, super::output_types(right)),
-                *kind,
-                keys,
-                residual.clone(),
-            ))),
-            Node::LoopJoin { left, right, kind, condition } => Operator::LoopJoin(Box::new(LoopJoin::new(
-                (input(left)?, super::output_types(left)),
-                (input(right)?, super::output_types(right)),
-                *kind,
-                condition.clone(),
-            ))),
+            Node::HashJoin { left, right, kind, keys, residual } => {
+                let (left, right) = (typed(input(left)?, left), typed(input(right)?, right));
+                Operator::HashJoin(Box::new(HashJoin::new(left, right, *kind, keys, residual.clone())))
+            }
+            Node::LoopJoin { left, right, kind, condition } => {
+                let (left, right) = (typed(input(left)?, left), typed(input(right)?, right));
+                Operator::LoopJoin(Box::new(LoopJoin::new(left, right, *kind, condition.clone())))
+            }
+            Node::MergeJoin { left, right, kind, keys, order, residual } => {
+                let (left, right) = (typed(input(left)?, left), typed(input(right)?, right));
+                Operator::MergeJoin(Box::new(MergeJoin::new(left, right, *kind, (keys, order), residual.clone())))
+            }
             Node::Append { inputs } => {
                 let operators = inputs.iter().map(|node| Operator::build(node, context, sources));
                 Operator::Append(Append::new(operators.collect::<Result<Vec<_>>>()?))
@@ -196,6 +204,8 @@ impl Operator {
             }
             Node::Scan(scan) => Operator::leaf(sources, Source::Scan(scan.clone()), Some(scan)),
             Node::Gather(gather) => Operator::leaf(sources, Source::Gather(gather.clone()), None),
+            Node::Receive(receive) => Operator::leaf(sources, Source::Receive(receive.clone()), None),
+            Node::Exchange(_) | Node::Port(_) => return Err(Error::internal("an exchange was not connected")),
             Node::Virtual { relation, columns, types } => {
                 let (relation, columns, types) = (relation.clone(), columns.clone(), types.clone());
                 Operator::leaf(sources, Source::Virtual { relation, columns, types }, None)
@@ -240,8 +250,8 @@ impl Operator {
         let inner = Inner { source, types: super::output_types(plan) };
         match nesting.clone() {
             Nesting::Lateral(lateral) => Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral))),
-            Nesting::Recursive { is_distinct, .. } => {
-                Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, is_distinct)))
+            Nesting::Recursive { slot, is_distinct } => {
+                Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, (plan, slot), is_distinct)))
             }
             Nesting::RuntimeFilter(filter) => {
                 Operator::Filtered(Box::new(FilteredJoin::new(outer, super::output_types(outer_plan), inner, filter)))
@@ -276,6 +286,8 @@ impl Operator {
             Operator::Aggregate(operator) => operator.usage(),
             Operator::Distinct(operator) => operator.usage(),
             Operator::HashJoin(operator) => operator.usage(),
+            Operator::LoopJoin(operator) => Some(operator.usage()).filter(|it| it.disk_bytes > 0).unwrap_or_default(),
+            Operator::MergeJoin(operator) => operator.usage(),
             Operator::Window(operator) => operator.usage(),
             Operator::Recursive(operator) => operator.usage(),
             _ => Usage::default(),
@@ -297,6 +309,8 @@ impl Operator {
             Operator::Distinct(operator) => operator.next(environment),
             Operator::HashJoin(operator) => operator.next(environment),
             Operator::LoopJoin(operator) => operator.next(environment),
+            Operator::MergeJoin(operator) => operator.next(environment),
+            Operator::Spilled(run) => environment.spill.read(run).map(Step::from),
             Operator::Append(operator) => operator.next(environment),
             Operator::Sample(operator) => operator.next(environment),
             Operator::Window(operator) => operator.next(environment),

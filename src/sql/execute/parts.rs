@@ -5,10 +5,10 @@
 
 use super::{
     Step,
-    aggregate::groups::key_hash,
+    aggregate::groups::key_hashes,
     memory::Memory,
     operator::Environment,
-    spill::{Fetched, Run, RunWriter, Spill},
+    spill::{Run, RunWriter, Spill},
 };
 use crate::{
     base::{
@@ -30,7 +30,6 @@ pub(crate) struct Parts {
     writers: Vec<RunWriter>,
     /// Rows of the batch at hand, by part.
     rows: Vec<Vec<u32>>,
-    scratch: Vec<u8>,
 }
 
 /// Rows that were put aside together.
@@ -43,11 +42,7 @@ pub(crate) struct Part {
 impl Part {
     /// The next of its rows, as an input gives them.
     pub fn next(&mut self, environment: &mut Environment) -> Result<Step> {
-        Ok(match environment.spill.read(&mut self.run)? {
-            Fetched::Batch(batch) => Step::Batch(batch),
-            Fetched::Wait => Step::Spill,
-            Fetched::End => Step::Done,
-        })
+        environment.spill.read(&mut self.run).map(Step::from)
     }
 }
 
@@ -62,7 +57,6 @@ impl Parts {
             wanted: vec![true; SPILL_PARTS],
             writers: writers(),
             rows: vec![Vec::new(); SPILL_PARTS],
-            scratch: Vec::new(),
         })
     }
 
@@ -89,12 +83,13 @@ impl Parts {
         memory: &mut Memory,
     ) {
         self.rows.iter_mut().for_each(Vec::clear);
+        let hashes = key_hashes(keys, types, batch.rows, self.level);
         for row in rows {
             let part = if self.spreads_nulls && keys.iter().any(|key| key.is_null(row as usize)) {
                 self.next_null += 1;
                 self.next_null
             } else {
-                key_hash(keys, types, row as usize, self.level, &mut self.scratch) as usize
+                hashes[row as usize] as usize
             };
             self.rows[part % SPILL_PARTS].push(row);
         }

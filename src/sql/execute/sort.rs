@@ -9,6 +9,7 @@ use super::{
     halves::keys_or_halve,
     keys::SortColumns,
     merge::Merge,
+    normalized::SORTING_ROW_BYTES,
     operator::{Environment, Operator},
     spill::{Fetched, Run, RunWriter, Usage, block_bytes},
 };
@@ -149,11 +150,26 @@ impl Sort {
             None => self.sort = Some(SortColumns::new(columns, &self.keys.iter().collect::<Vec<_>>())),
         }
         self.rows.append(batch);
-        // To be sorted, each row takes a prefix of its key and its number, and then a place in the order.
         let sort = self.sort.as_ref().map_or(0, SortColumns::held_bytes);
-        let held = self.rows.held_bytes() + sort + self.outside_bytes + self.rows.rows * 24;
+        let held = self.rows.held_bytes() + sort + self.outside_bytes + self.rows.rows * SORTING_ROW_BYTES;
         self.usage.note_memory(held);
         environment.memory.note(&mut self.held, held);
+    }
+
+    /// Takes rows from another operator instead of the input, which must be empty. They are spilled by [`Sort::write_pushed`].
+    pub fn push(&mut self, batch: &Batch, columns: Vec<Column>, environment: &mut Environment) {
+        self.take(batch, columns, environment);
+        if environment.memory.is_tight(self.held) {
+            self.begin_run(false);
+        }
+    }
+
+    /// Spills some of the pushed rows if that is due. Before more are pushed, it must be called until it gives false.
+    pub fn write_pushed(&mut self, environment: &mut Environment) -> Result<bool> {
+        if !matches!(self.phase, Phase::Writing { ended: false, .. }) {
+            return Ok(false);
+        }
+        self.write_block(environment).map(|_| true)
     }
 
     /// The order of the rows at hand.

@@ -20,6 +20,7 @@ impl Read {
         }
         let input = &mut environment.inputs[self.number];
         match input.queue.pop_front() {
+            Some(batch) if input.is_filtered => Ok(Step::Batch(batch)),
             Some(batch) => self.portions.begin(batch, keep).map(Step::Batch),
             None if input.ended => Ok(Step::Done),
             None => Ok(Step::Need(self.number)),

@@ -1,16 +1,17 @@
-//! Rows outside of memory, as operators see them: runs of batches that are written, and read again once.
+//! Rows outside of memory, as operators see them: runs of batches that are written, and read again.
 //!
 //! An operator does no I/O. It leaves what is to be done in [`Spill`] and answers [`Step::Spill`](super::Step::Spill); the
 //! executor's driver carries it out in order, hands back what was read, and asks again. A block's place is free once it was
 //! read. What happens to runs that nobody read to their end is the driver's business: it drops all of them together.
 
-use super::memory::Memory;
+use super::{Step, memory::Memory};
 use crate::{
     base::{
-        batch::Batch,
+        batch::{Batch, rows_within},
+        fiber,
         limits::{SPILL_BLOCK_BYTES_MAX, SPILL_BLOCK_BYTES_MIN, SPILL_BLOCK_ROWS_MAX},
     },
-    error::{Error, Result},
+    error::Result,
 };
 
 /// Names a block of an executor: the run it is in, and which of its blocks it is.
@@ -27,6 +28,12 @@ pub enum Work {
     Write(BlockId, Vec<u8>),
     /// Give back the bytes that were kept under this name; they are not asked for again.
     Read(BlockId),
+    /// The same, but they stay.
+    Peek(BlockId),
+    /// They are not needed any more.
+    Discard(BlockId),
+    /// Give the block of this index from the file of a materialized WITH query, which has this number.
+    ReadShared(BlockId, u64),
 }
 
 /// What operators want to have done, and what was done.
@@ -58,6 +65,23 @@ pub(crate) enum Fetched {
     End,
 }
 
+impl Run {
+    /// Whether no block is left to read.
+    pub fn is_read(&self) -> bool {
+        self.read >= self.written
+    }
+}
+
+impl From<Fetched> for Step {
+    fn from(fetched: Fetched) -> Step {
+        match fetched {
+            Fetched::Batch(batch) => Step::Batch(batch),
+            Fetched::Wait => Step::Spill,
+            Fetched::End => Step::Done,
+        }
+    }
+}
+
 /// The size of the blocks of an operator that may hold so many bytes: it has some of them in memory at once.
 pub(crate) fn block_bytes(operator_bytes: usize) -> usize {
     (operator_bytes / 64).clamp(SPILL_BLOCK_BYTES_MIN, SPILL_BLOCK_BYTES_MAX)
@@ -86,12 +110,10 @@ impl Spill {
 
     /// Adds rows to a run.
     pub fn write(&mut self, run: &mut Run, batch: &Batch, memory: &mut Memory) {
-        let number = *run.number.get_or_insert_with(|| {
-            self.runs += 1;
-            self.runs
-        });
+        let number = self.number_of(run);
         let mut bytes = Vec::with_capacity(batch.bytes() + batch.bytes() / 8);
         batch.encode(&mut bytes);
+        fiber::charge(bytes.len());
         run.rows += batch.rows as u64;
         run.bytes += bytes.len() as u64;
         self.leaving_bytes += bytes.len();
@@ -103,13 +125,50 @@ impl Spill {
     /// The next batch of a run.
     pub fn read(&mut self, run: &mut Run) -> Result<Fetched> {
         let Some(number) = run.number.filter(|_| run.read < run.written) else { return Ok(Fetched::End) };
-        let block = BlockId { run: number, index: run.read };
+        let fetched = self.fetch(BlockId { run: number, index: run.read }, Work::Read)?;
+        run.read += u32::from(matches!(fetched, Fetched::Batch(_)));
+        Ok(fetched)
+    }
+
+    /// Any batch of a run, which stays in it.
+    pub fn peek(&mut self, run: &Run, index: u32) -> Result<Fetched> {
+        let Some(number) = run.number.filter(|_| index < run.written) else { return Ok(Fetched::End) };
+        self.fetch(BlockId { run: number, index }, Work::Peek)
+    }
+
+    /// A batch from the file of a materialized WITH query. `reader` names the requests of one operator.
+    pub fn read_shared(&mut self, reader: &mut Run, file: u64, blocks: u32) -> Result<Fetched> {
+        if reader.read >= blocks {
+            return Ok(Fetched::End);
+        }
+        let block = BlockId { run: self.number_of(reader), index: reader.read };
+        let fetched = self.fetch(block, |block| Work::ReadShared(block, file))?;
+        reader.read += u32::from(matches!(fetched, Fetched::Batch(_)));
+        Ok(fetched)
+    }
+
+    /// Frees the blocks of a run that were not read.
+    pub fn discard(&mut self, run: Run) {
+        if let Some(number) = run.number {
+            self.work.extend((run.read..run.written).map(|index| Work::Discard(BlockId { run: number, index })));
+        }
+    }
+
+    fn number_of(&mut self, run: &mut Run) -> u32 {
+        *run.number.get_or_insert_with(|| {
+            self.runs += 1;
+            self.runs
+        })
+    }
+
+    /// A block that the driver has read, or else a request for it.
+    fn fetch(&mut self, block: BlockId, request: impl FnOnce(BlockId) -> Work) -> Result<Fetched> {
         let Some(place) = self.found.iter().position(|(found, _)| *found == block) else {
-            self.work.push(Work::Read(block));
+            self.work.push(request(block));
             return Ok(Fetched::Wait);
         };
         let (_, bytes) = self.found.swap_remove(place);
-        run.read += 1;
+        fiber::charge(bytes.len());
         Batch::decode(&bytes).map(Fetched::Batch)
     }
 }
@@ -125,10 +184,24 @@ pub(crate) struct RunWriter {
 impl RunWriter {
     /// Adds rows; gives blocks that are full to the driver.
     pub fn push(&mut self, batch: &Batch, spill: &mut Spill, memory: &mut Memory) {
+        if batch.rows == 0 {
+            return;
+        }
         self.bytes += batch.bytes();
         self.rows.append(batch);
         if self.bytes >= block_bytes(memory.operator_bytes()) || self.rows.rows >= SPILL_BLOCK_ROWS_MAX {
             self.flush(spill, memory);
+        }
+    }
+
+    /// The same for more rows than a block should have.
+    pub fn push_blocks(&mut self, batch: &Batch, spill: &mut Spill, memory: &mut Memory) {
+        let mut start = 0;
+        while start < batch.rows {
+            let next = start..batch.rows.min(start + SPILL_BLOCK_ROWS_MAX);
+            let count = rows_within(&batch.columns, next, block_bytes(memory.operator_bytes()));
+            self.push(&batch.slice(start, count), spill, memory);
+            start += count;
         }
     }
 
@@ -150,13 +223,6 @@ impl RunWriter {
         self.flush(spill, memory);
         self.run
     }
-}
-
-/// Rows that cannot be split further although they do not fit.
-pub(crate) fn inseparable() -> Error {
-    Error::new(crate::base::sqlstate::SqlState::OUT_OF_MEMORY, "out of memory")
-        .with_detail("Too many rows have the same key to be held in memory, and they cannot be split.")
-        .with_hint("Raise work_mem, or give the node more memory (--memory).")
 }
 
 /// What an operator needed, for EXPLAIN ANALYZE.

@@ -137,6 +137,9 @@ impl<'a> Runner<'a> {
                     self.ran.blocks += 1;
                 }
                 Work::Read(block) => self.executor.put_found(block, self.kept.remove(&block).unwrap()),
+                Work::Peek(block) => self.executor.put_found(block, self.kept[&block].clone()),
+                Work::Discard(block) => assert!(self.kept.remove(&block).is_some(), "a block is freed twice"),
+                Work::ReadShared(..) => panic!("these plans have no WITH query"),
             }
         }
         self.executor.work_done(Duration::ZERO);

@@ -10,6 +10,7 @@ use super::{
     append::Append,
     keys::SortColumns,
     limit::count,
+    normalized::SORTING_ROW_BYTES,
     operator::{Environment, Operator},
     sort::{Sort, keys_of_input},
     spill::Usage,
@@ -126,14 +127,12 @@ impl TopN {
             return Ok(());
         };
         if let (Some(boundary), true) = (&self.boundary, !columns.is_empty()) {
-            let incoming = SortColumns::new(columns.clone(), &self.keys.iter().collect::<Vec<_>>());
-            let better: Vec<u32> = (0..batch.rows as u32)
-                .filter(|&row| incoming.compare_with(row as usize, boundary, 0).is_lt())
-                .collect();
+            let incoming = SortColumns::new(columns, &self.keys.iter().collect::<Vec<_>>());
+            let better = incoming.before(boundary);
             if better.is_empty() {
                 return Ok(());
             }
-            columns = columns.iter().map(|column| column.take(&better)).collect();
+            columns = incoming.columns().iter().map(|column| column.take(&better)).collect();
             batch = batch.take(&better);
         }
         let columns_outside_bytes = columns.iter().map(Column::outside_bytes).sum::<usize>();
@@ -158,7 +157,7 @@ impl TopN {
 
     fn bytes(&self) -> usize {
         let keys = self.sort.as_ref().map_or(0, SortColumns::held_bytes);
-        self.rows.held_bytes() + keys + self.outside_bytes + self.rows.rows * 24
+        self.rows.held_bytes() + keys + self.outside_bytes + self.rows.rows * SORTING_ROW_BYTES
     }
 
     /// Sorts what was collected and drops what is beyond the limit.

@@ -27,6 +27,9 @@ fn types_of(node: &Node) -> Vec<DataType> {
             columns.chain(scan.with_key.then_some(DataType::of(TypeKind::Bytea))).collect()
         }
         Node::Gather(gather) => gather.types.clone(),
+        Node::Exchange(exchange) => exchange.types.clone(),
+        Node::Receive(receive) => receive.types.clone(),
+        Node::Port(_) => Vec::new(),
         Node::Values { types, .. } | Node::Virtual { types, .. } | Node::Generate { types, .. } => types.clone(),
         Node::Filter { input, .. }
         | Node::Sort { input, .. }
@@ -45,7 +48,9 @@ fn types_of(node: &Node) -> Vec<DataType> {
             });
             groups.into_iter().chain(results).collect()
         }
-        Node::HashJoin { left, right, kind, .. } | Node::LoopJoin { left, right, kind, .. } => match kind {
+        Node::HashJoin { left, right, kind, .. }
+        | Node::MergeJoin { left, right, kind, .. }
+        | Node::LoopJoin { left, right, kind, .. } => match kind {
             JoinKind::Semi | JoinKind::Anti => output_types(left),
             _ => [output_types(left), output_types(right)].concat(),
         },

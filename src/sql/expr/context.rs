@@ -103,6 +103,8 @@ pub struct Context {
     pub subplans: Vec<Value>,
     /// Errors of the uncorrelated subqueries that failed, by number. One is raised when a row needs that subquery's value.
     pub subplan_errors: Vec<(usize, Error)>,
+    /// Of materialized WITH queries, by number: the rows that follow those in `subplans`. Only the coordinator's core can read them.
+    pub spilled_rows: Vec<(usize, SpilledRows)>,
     /// The plans of all subqueries, if some of them are run for each row.
     pub correlated: Option<Arc<[Subplan]>>,
     /// When the transaction began, in microseconds since the Unix epoch: `now()`.
@@ -125,6 +127,21 @@ pub struct Context {
     pub new_keyspaces: Vec<Arc<Keyspace>>,
     /// What evaluation leaves behind. A new one for each statement.
     pub effects: Arc<Effects>,
+}
+
+/// Batches in a temporary file, which exists as long as a copy of this does.
+#[derive(Clone, Debug)]
+pub struct SpilledRows {
+    pub file: u64,
+    pub blocks: u32,
+    _lease: Arc<dyn std::any::Any + Send + Sync>,
+}
+
+impl SpilledRows {
+    /// The file's owner frees it when `lease` is dropped.
+    pub fn new(file: u64, blocks: u32, lease: Arc<dyn std::any::Any + Send + Sync>) -> SpilledRows {
+        SpilledRows { file, blocks, _lease: lease }
+    }
 }
 
 /// Memory of one executor unless the coordinator says otherwise.
@@ -153,6 +170,7 @@ impl Context {
             new_keyspaces: Vec::new(),
             subplans: Vec::new(),
             subplan_errors: Vec::new(),
+            spilled_rows: Vec::new(),
             correlated: None,
             transaction_micros: UNIX_EPOCH_MICROS,
             statement_micros: UNIX_EPOCH_MICROS,

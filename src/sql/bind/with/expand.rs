@@ -1,7 +1,7 @@
 //! Decides for each WITH query whether it is inlined or materialized.
 //!
 //! Inlining is the rule: rows stream, and conditions reach indexes. A query is materialized, that is run once with its rows kept
-//! in memory, when computing it for each use could be observed (it is volatile) or MATERIALIZED forbids that,
+//! in memory or a temporary file, when computing it for each use could be observed (it is volatile) or MATERIALIZED forbids that,
 //! or when inlining would make the plan too large
 //! or too deep. So queries that each read the previous one twice cost time and memory linear in their number.
 
@@ -13,7 +13,7 @@ use crate::{
         bind::size::{too_complex, too_deep},
         expr::Expr,
         plan::{
-            Generator, SubplanRuns,
+            Generator, SubplanKind, SubplanRuns,
             expressions::{columns, walk},
             logical::{BoundSubplan, Logical},
         },
@@ -140,6 +140,7 @@ impl Expansion<'_> {
         let plan = std::mem::replace(&mut subplan.plan, Logical::one_row());
         let row = Expr::Row(columns(plan.types()));
         (subplan.plan, subplan.runs) = (plan.projected(vec![row]), SubplanRuns::Once);
+        subplan.kind = SubplanKind::Rows;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use super::{
     extremes::{Extremes, TextExtremes, WordExtremes},
     flags::{Bits, Flags},
     moments::{FloatMoments, NumericMoments},
+    numeric_extremes::NumericExtremes,
     registered::RegisteredStates,
     sums::{Counts, FloatSums, IntervalSums, NumericSums, WholeSums},
 };
@@ -35,6 +36,7 @@ pub(super) enum Accumulator {
     IntervalSums(IntervalSums),
     WordExtremes(WordExtremes),
     TextExtremes(TextExtremes),
+    NumericExtremes(NumericExtremes),
     Extremes(Extremes),
     Flags(Flags),
     Bits(Bits),
@@ -56,6 +58,7 @@ macro_rules! each {
             Accumulator::IntervalSums($inner) => $call,
             Accumulator::WordExtremes($inner) => $call,
             Accumulator::TextExtremes($inner) => $call,
+            Accumulator::NumericExtremes($inner) => $call,
             Accumulator::Extremes($inner) => $call,
             Accumulator::Flags($inner) => $call,
             Accumulator::Bits($inner) => $call,
@@ -134,6 +137,7 @@ impl Accumulator {
         match data_type.kind {
             _ if data_type.array => Accumulator::Extremes(Extremes::new(greatest, data_type)),
             _ if word => Accumulator::WordExtremes(WordExtremes::new(greatest, data_type)),
+            TypeKind::Numeric => Accumulator::NumericExtremes(NumericExtremes::new(greatest, data_type)),
             TypeKind::Text if data_type.collation().is_none() => Accumulator::TextExtremes(TextExtremes::new(greatest)),
             _ => Accumulator::Extremes(Extremes::new(greatest, data_type)),
         }
@@ -162,6 +166,16 @@ impl Accumulator {
     /// Results of groups `start..end`.
     pub fn results(&self, start: usize, end: usize) -> Result<Column> {
         each!(self, inner => inner.results(start, end))
+    }
+
+    /// Frees the rows that groups `start..end` have collected. Their results are not asked for again.
+    pub fn release(&mut self, start: usize, end: usize) {
+        match self {
+            Accumulator::StringAgg(inner) => inner.release(start, end),
+            Accumulator::ArrayAgg(inner) => inner.release(start, end),
+            Accumulator::Registered(inner) => inner.release(start, end),
+            _ => {}
+        }
     }
 
     /// About how many bytes it holds.

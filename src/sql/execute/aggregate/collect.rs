@@ -3,7 +3,8 @@
 use super::accumulator::{Argument, argument, bad_state};
 use crate::{
     base::{
-        batch::Column,
+        batch::{Column, value_bytes},
+        fiber,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
         value::{Array, Value},
@@ -37,6 +38,7 @@ impl StringAgg {
             _ => Vec::new(),
         };
         let value = bytes(value);
+        fiber::charge(50 + value.len());
         match &mut self.values[group as usize] {
             Some(all) => {
                 let before = all.capacity();
@@ -94,6 +96,11 @@ impl StringAgg {
         self.states(start, end)
     }
 
+    pub fn release(&mut self, start: usize, end: usize) {
+        self.held -=
+            self.values[start..end].iter_mut().filter_map(Option::take).map(|all| all.capacity()).sum::<usize>();
+    }
+
     pub fn bytes(&self) -> usize {
         self.values.capacity() * size_of::<Option<Vec<u8>>>() + self.held
     }
@@ -116,32 +123,37 @@ impl ArrayAgg {
         self.values.resize(count, Vec::new());
     }
 
+    fn add(&mut self, group: u32, value: Value) {
+        let values = &mut self.values[group as usize];
+        let (before, outside) = (values.capacity(), outside_bytes(&value));
+        values.push(value);
+        self.held += (values.capacity() - before) * size_of::<Value>() + outside;
+        fiber::charge(30 + outside);
+    }
+
+    pub fn release(&mut self, start: usize, end: usize) {
+        for values in self.values[start..end].iter_mut().map(std::mem::take) {
+            fiber::charge(10 * values.len());
+            self.held -= values.capacity() * size_of::<Value>() + values.iter().map(outside_bytes).sum::<usize>();
+        }
+    }
+
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
         let column = argument(arguments)?;
         for (row, &group) in groups.iter().enumerate() {
             if self.of_arrays && column.is_null(row) {
                 return Err(Error::new(SqlState::NULL_VALUE_NOT_ALLOWED, "cannot accumulate null arrays"));
             }
-            let values = &mut self.values[group as usize];
-            let before = values.capacity();
-            values.push(column.value(row));
-            self.held += (values.capacity() - before) * size_of::<Value>();
+            self.add(group, column.value(row));
         }
-        self.held += column.bytes();
         Ok(())
     }
 
     pub fn merge(&mut self, groups: &[u32], states: &Column) -> Result<()> {
-        self.held += states.bytes();
         for (row, &group) in groups.iter().enumerate() {
             match states.value(row) {
                 Value::Null => {}
-                Value::Array(array) => {
-                    let values = &mut self.values[group as usize];
-                    let before = values.capacity();
-                    values.extend_from_slice(&array.values);
-                    self.held += (values.capacity() - before) * size_of::<Value>();
-                }
+                Value::Array(array) => array.values.iter().for_each(|value| self.add(group, value.clone())),
                 _ => return Err(bad_state()),
             }
         }
@@ -151,6 +163,7 @@ impl ArrayAgg {
     pub fn states(&self, start: usize, end: usize) -> Result<Column> {
         let mut column = Column::new(DataType::array_of(TypeKind::Text));
         for values in &self.values[start..end] {
+            fiber::charge(20 * values.len());
             column.push(array(values)?);
         }
         Ok(column)
@@ -163,6 +176,10 @@ impl ArrayAgg {
     pub fn bytes(&self) -> usize {
         self.values.capacity() * size_of::<Vec<Value>>() + self.held
     }
+}
+
+fn outside_bytes(value: &Value) -> usize {
+    value_bytes(value) - size_of::<Value>()
 }
 
 /// An array of plain values, or one with a dimension more of arrays of equal shape; NULL of no values.

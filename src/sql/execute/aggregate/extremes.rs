@@ -3,7 +3,7 @@
 use super::accumulator::{Argument, argument, bad_state};
 use crate::{
     base::{
-        batch::{Column, ColumnData, Strings},
+        batch::{Bitmap, Column, ColumnData, Strings},
         types::{DataType, TypeKind},
         value::Value,
     },
@@ -29,7 +29,7 @@ impl WordExtremes {
         self.seen.resize(count, false);
     }
 
-    fn take(&mut self, groups: &[u32], nulls: Option<&[bool]>, values: impl Iterator<Item = i64>) {
+    fn take(&mut self, groups: &[u32], nulls: Option<&Bitmap>, values: impl Iterator<Item = i64>) {
         let (best, seen) = (self.values.as_mut_slice(), self.seen.as_mut_slice());
         let greatest = self.greatest;
         let mut put = |group: u32, value: i64| {
@@ -40,7 +40,7 @@ impl WordExtremes {
         match nulls {
             None => groups.iter().zip(values).for_each(|(&group, value)| put(group, value)),
             Some(nulls) => {
-                for ((&group, value), &null) in groups.iter().zip(values).zip(nulls) {
+                for ((&group, value), null) in groups.iter().zip(values).zip(nulls.iter()) {
                     if !null {
                         put(group, value);
                     }
@@ -51,7 +51,7 @@ impl WordExtremes {
 
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
         let column = argument(arguments)?;
-        let nulls = column.nulls.as_deref();
+        let nulls = column.nulls.as_ref();
         match &column.data {
             ColumnData::Int2(values) => self.take(groups, nulls, values.iter().map(|&value| i64::from(value))),
             ColumnData::Int4(values) | ColumnData::Date(values) => {
@@ -162,11 +162,13 @@ pub(super) struct Extremes {
     greatest: bool,
     data_type: DataType,
     values: Vec<Value>,
+    /// What the values hold elsewhere.
+    held: usize,
 }
 
 impl Extremes {
     pub fn new(greatest: bool, data_type: DataType) -> Extremes {
-        Extremes { greatest, data_type, values: Vec::new() }
+        Extremes { greatest, data_type, values: Vec::new(), held: 0 }
     }
 
     pub fn resize(&mut self, count: usize) {
@@ -183,6 +185,7 @@ impl Extremes {
             let best = &mut self.values[group as usize];
             let order = value.compare_as(best, self.data_type);
             if best.is_null() || if self.greatest { order.is_gt() } else { order.is_lt() } {
+                self.held = self.held + value.heap_bytes() - best.heap_bytes();
                 *best = value;
             }
         }
@@ -204,6 +207,6 @@ impl Extremes {
     }
 
     pub fn bytes(&self) -> usize {
-        self.values.capacity() * 2 * size_of::<Value>()
+        self.values.capacity() * size_of::<Value>() + self.held
     }
 }

@@ -45,6 +45,34 @@ struct Growing {
     result: Value,
 }
 
+/// The states of some frames, numbered from 0.
+pub(crate) struct FrameStates {
+    accumulator: Accumulator,
+    count: usize,
+}
+
+impl FrameStates {
+    pub fn results(&self) -> Result<Column> {
+        self.accumulator.results(0, self.count)
+    }
+
+    /// The states, to be merged into others.
+    pub fn partial(&self) -> Result<Column> {
+        self.accumulator.states(0, self.count)
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.accumulator.bytes()
+    }
+}
+
+/// What frames are made of. One [`FrameAggregate`] must always get the same.
+#[derive(Clone, Copy)]
+pub(crate) enum Leaves<'a> {
+    Rows(&'a Batch),
+    States(&'a Column),
+}
+
 /// Results of a window call for a batch, within a bound on their size.
 pub(crate) struct Results {
     column: Column,
@@ -115,47 +143,78 @@ impl FrameAggregate {
 
     /// The results for any frames.
     pub fn sliding(&mut self, rows: &Batch, frames: &[FrameRows], context: &Context) -> Result<Column> {
-        let is_long = |range: &Range<usize>| range.len() > SHORT_FRAME_ROWS;
-        if self.tree.is_empty() && self.aggregate.is_splittable() && frames.iter().flatten().any(is_long) {
-            self.build_tree(rows, context)?;
-        }
-        // What each frame takes of the rows, and then of each level.
-        let mut taken: Vec<Vec<(u32, Range<usize>)>> = vec![Vec::new(); self.tree.len() + 1];
-        for (group, frame) in (0..).zip(frames) {
-            for mut range in frame.iter().cloned() {
-                for (level, pieces) in taken.iter_mut().enumerate() {
-                    if level == self.tree.len() || !is_long(&range) {
-                        pieces.push((group, range));
-                        break;
-                    }
-                    let blocks = range.start.div_ceil(FANOUT)..range.end / FANOUT;
-                    pieces
-                        .extend([(group, range.start..blocks.start * FANOUT), (group, blocks.end * FANOUT..range.end)]);
-                    range = blocks;
-                }
-            }
-        }
-        let mut accumulator = self.accumulator(frames.len())?;
-        for (level, pieces) in taken.into_iter().enumerate() {
-            let members = pieces.into_iter().flat_map(|(group, range)| range.map(move |member| (group, member)));
-            match level.checked_sub(1) {
-                None => self.add_rows(&mut accumulator, rows, members, context)?,
-                Some(level) => add_states(&mut accumulator, &self.tree[level], members)?,
-            }
-        }
-        accumulator.results(0, frames.len())
+        let ranges = (0..).zip(frames).flat_map(|(group, frame)| frame.iter().map(move |range| (group, range.clone())));
+        let mut states = self.states(frames.len())?;
+        self.add_ranges(&mut states, Leaves::Rows(rows), ranges.collect(), context)?;
+        states.results()
     }
 
-    fn build_tree(&mut self, rows: &Batch, context: &Context) -> Result<()> {
-        let mut count = rows.rows;
+    /// So many empty frames.
+    pub fn states(&self, count: usize) -> Result<FrameStates> {
+        Ok(FrameStates { accumulator: self.accumulator(count)?, count })
+    }
+
+    /// Adds consecutive rows to frame 0, one by one.
+    pub fn extend(&self, state: &mut FrameStates, rows: &Batch, range: Range<usize>, context: &Context) -> Result<()> {
+        self.add_rows(&mut state.accumulator, rows, range.map(|row| (0, row)), context)
+    }
+
+    /// Adds ranges of leaves, each to the frame of its number.
+    pub fn add_ranges(
+        &mut self,
+        states: &mut FrameStates,
+        leaves: Leaves<'_>,
+        ranges: Vec<(u32, Range<usize>)>,
+        context: &Context,
+    ) -> Result<()> {
+        let is_long = |range: &Range<usize>| range.len() > SHORT_FRAME_ROWS;
+        if self.tree.is_empty() && self.aggregate.is_splittable() && ranges.iter().any(|(_, range)| is_long(range)) {
+            self.build_tree(leaves, context)?;
+        }
+        // What each frame takes of the leaves, and then of each level.
+        let mut taken: Vec<Vec<(u32, Range<usize>)>> = vec![Vec::new(); self.tree.len() + 1];
+        for (group, mut range) in ranges {
+            for (level, pieces) in taken.iter_mut().enumerate() {
+                if level == self.tree.len() || !is_long(&range) {
+                    pieces.push((group, range));
+                    break;
+                }
+                let blocks = range.start.div_ceil(FANOUT)..range.end / FANOUT;
+                pieces.extend([(group, range.start..blocks.start * FANOUT), (group, blocks.end * FANOUT..range.end)]);
+                range = blocks;
+            }
+        }
+        for (level, pieces) in taken.into_iter().enumerate() {
+            let members = pieces.into_iter().flat_map(|(group, range)| range.map(move |member| (group, member)));
+            let from = level.checked_sub(1).map_or(leaves, |level| Leaves::States(&self.tree[level]));
+            self.add(&mut states.accumulator, from, members, context)?;
+        }
+        Ok(())
+    }
+
+    fn add(
+        &self,
+        accumulator: &mut Accumulator,
+        from: Leaves<'_>,
+        members: impl Iterator<Item = (u32, usize)>,
+        context: &Context,
+    ) -> Result<()> {
+        match from {
+            Leaves::Rows(rows) => self.add_rows(accumulator, rows, members, context),
+            Leaves::States(states) => add_states(accumulator, states, members),
+        }
+    }
+
+    fn build_tree(&mut self, leaves: Leaves<'_>, context: &Context) -> Result<()> {
+        let mut count = match leaves {
+            Leaves::Rows(rows) => rows.rows,
+            Leaves::States(states) => states.len(),
+        };
         while count > SHORT_FRAME_ROWS {
             let (blocks, members) =
                 (count.div_ceil(FANOUT), (0..count).map(|member| ((member / FANOUT) as u32, member)));
             let mut accumulator = self.accumulator(blocks)?;
-            match self.tree.last() {
-                None => self.add_rows(&mut accumulator, rows, members, context)?,
-                Some(below) => add_states(&mut accumulator, below, members)?,
-            }
+            self.add(&mut accumulator, self.tree.last().map_or(leaves, Leaves::States), members, context)?;
             let states = accumulator.states(0, blocks)?;
             self.tree_bytes += states.bytes();
             self.tree.push(states);

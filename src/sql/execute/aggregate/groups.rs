@@ -1,25 +1,36 @@
 //! Numbers for keys: rows of equal key columns get the same number, counted from 0 in order of first appearance.
 //!
-//! GROUP BY, DISTINCT and hash joins share it. One or two integer columns, or one text column, have a table of their own
-//! with the key in it; anything else is looked up by its memory-comparable encoding, under which equal values are equal
-//! bytes (1.0 and 1.00, `char(n)` with and without blanks at its end). NULL is a key like any other.
+//! GROUP BY, DISTINCT and hash joins share it. A batch is handled a column at a time: each key column becomes one word per row
+//! ([`key_words`](super::key_words)), the words are hashed, and then the table is probed for all rows. Equal values have equal words
+//! (1.0 and 1.00, `char(n)` with and without trailing blanks). NULL is a key like any other.
 //!
 //! Hash seeds are fixed, so that a run repeats; numbers depend on the order of rows only.
 
-use crate::base::{
-    batch::{Column, ColumnData},
-    hash,
-    key::encode_value,
-    types::{DataType, Order, TypeKind},
+pub(crate) use super::slots::MISSING;
+use super::{
+    key_words::{NULL_WORD, Packer, is_escape, mix},
+    slots::Slots,
 };
-use hashbrown::HashTable;
+use crate::base::{batch::Column, fiber, hash, limits::BATCH_ROWS, types::DataType};
 use std::borrow::{Borrow, Cow};
+
+/// A table of more bytes than this is expected to miss the processor's caches.
+const CACHED_BYTES: usize = 256 << 10;
+/// Work of probing for one row, in the units of [`fiber::charge`].
+const PROBE_UNITS: usize = 15;
+/// A direct index may take so many bytes for each key, and some more for a small table.
+const DIRECT_KEY_BYTES: u64 = 32;
+const DIRECT_EXTRA_BYTES: u64 = 4 << 10;
 
 /// Keys with their numbers.
 pub(crate) struct Groups {
     types: Vec<DataType>,
-    table: Table,
-    /// The first row of each group: its key columns.
+    slots: Slots,
+    /// The words of each group's key, group after group.
+    words: Vec<u64>,
+    long_values: Dictionary,
+    direct: Option<Direct>,
+    /// The first row of each group: its key columns. Empty for a [set](Groups::set).
     keys: Vec<Column>,
     count: u32,
     /// What single values of `keys` hold elsewhere.
@@ -28,137 +39,107 @@ pub(crate) struct Groups {
     fresh: Vec<u32>,
 }
 
-enum Table {
-    /// No key columns: one group.
-    One,
-    /// One integer-like column.
-    Word(Words),
-    /// Two columns of at most 32 bits each, side by side in a word; two bits say which of them are NULL.
-    Pair { map: HashTable<(u64, u8, u32)> },
-    /// One text column: the strings lie end to end.
-    Text { map: HashTable<(u64, u32)>, strings: Arena, null: Option<u32> },
-    /// Encoded keys, end to end.
-    Bytes { map: HashTable<(u64, u32)>, keys: Arena, scratch: Vec<u8> },
+/// An index by the distance from the least word, for keys of one column in a narrow range.
+enum Direct {
+    Numbers {
+        least: u64,
+        numbers: Vec<u32>,
+        of_null: u32,
+    },
+    /// A bit for each word: only keys that are present are looked up by hash.
+    Presence {
+        least: u64,
+        bits: Vec<u64>,
+    },
 }
 
-/// Words up to this have a place of their own in an array, found without a hash.
-const SMALL_WORDS: usize = 1024;
-
-/// Words with their numbers.
-struct Words {
-    /// The numbers of `0..SMALL_WORDS`, [`MISSING`] where there is none.
-    small: Box<[u32; SMALL_WORDS]>,
-    map: HashTable<(i64, u32)>,
-    null: Option<u32>,
-}
-
-impl Words {
-    fn new() -> Words {
-        Words { small: Box::new([MISSING; SMALL_WORDS]), map: HashTable::new(), null: None }
-    }
-
-    /// The number of a word, `next` if it is a new one.
-    #[inline]
-    fn find_or_add(&mut self, word: Option<i64>, next: u32) -> u32 {
-        let Some(word) = word else { return *self.null.get_or_insert(next) };
-        if let Some(number) = self.small.get_mut(word as usize) {
-            if *number == MISSING {
-                *number = next;
-            }
-            return *number;
-        }
-        let entry = self.map.entry(mix(word as u64), |entry| entry.0 == word, |entry| mix(entry.0 as u64));
-        entry.or_insert((word, next)).get().1
-    }
-
-    #[inline]
-    fn find(&self, word: Option<i64>) -> u32 {
-        let Some(word) = word else { return self.null.unwrap_or(MISSING) };
-        if let Some(number) = self.small.get(word as usize) {
-            return *number;
-        }
-        self.map.find(mix(word as u64), |entry| entry.0 == word).map_or(MISSING, |entry| entry.1)
-    }
-}
-
-/// Byte strings by number.
+/// Numbers for the values that do not fit in a word.
 #[derive(Default)]
-struct Arena {
+struct Dictionary {
+    slots: Slots,
     bytes: Vec<u8>,
     ends: Vec<usize>,
 }
 
-impl Arena {
-    #[inline]
-    fn get(&self, number: u32) -> &[u8] {
+impl Dictionary {
+    fn get<'a>(bytes: &'a [u8], ends: &[usize], number: u32) -> &'a [u8] {
         let number = number as usize;
-        let start = if number == 0 { 0 } else { self.ends[number - 1] };
-        &self.bytes[start..self.ends[number]]
+        &bytes[number.checked_sub(1).map_or(0, |before| ends[before])..ends[number]]
     }
 
-    fn push(&mut self, bytes: &[u8]) {
-        self.bytes.extend_from_slice(bytes);
-        self.ends.push(self.bytes.len());
+    /// From 1 on. An unknown value gets a number that no value has.
+    fn find(&self, value: &[u8]) -> u64 {
+        let is_key = |number| Dictionary::get(&self.bytes, &self.ends, number) == value;
+        u64::from(self.slots.find(hash::bytes(value), is_key)) + 1
     }
-}
 
-/// Where the numbers of a batch go.
-struct Opening<'a> {
-    count: &'a mut u32,
-    fresh: &'a mut Vec<u32>,
-    numbers: &'a mut Vec<u32>,
-}
-
-impl Opening<'_> {
-    /// The row's group, which is a new one if its number is the next.
-    #[inline]
-    fn note(&mut self, row: usize, number: u32) {
-        if number == *self.count {
-            *self.count += 1;
-            self.fresh.push(row as u32);
+    fn find_or_add(&mut self, value: &[u8]) -> u64 {
+        let next = self.ends.len() as u32;
+        self.slots.reserve(self.ends.len() + 1);
+        let is_key = |number| Dictionary::get(&self.bytes, &self.ends, number) == value;
+        let number = self.slots.find_or_add(hash::bytes(value), next, is_key);
+        if number == next {
+            self.bytes.extend_from_slice(value);
+            self.ends.push(self.bytes.len());
         }
-        self.numbers.push(number);
+        u64::from(number) + 1
     }
 }
 
-/// Stands for a key that [`Groups::find`] does not know.
-pub(crate) const MISSING: u32 = u32::MAX;
-
-/// Spreads a word over 64 bits: hashbrown takes the bucket from the low bits and the tag from the high ones.
-#[inline]
-fn mix(word: u64) -> u64 {
-    let product = u128::from(word ^ 0x9E37_79B9_7F4A_7C15) * 0xD6E8_FEB8_6659_FD93;
-    (product as u64) ^ ((product >> 64) as u64)
+/// The words of some rows, column after column.
+fn words_of(columns: &[impl Borrow<Column>], types: &[DataType], number_of: impl FnMut(&[u8]) -> u64) -> Vec<u64> {
+    let rows = columns.first().map_or(0, |column| column.borrow().len());
+    let (mut words, mut packer) = (Vec::with_capacity(rows * types.len()), Packer::new(number_of));
+    columns.iter().zip(types).for_each(|(column, &data_type)| packer.pack(column.borrow(), data_type, &mut words));
+    words
 }
 
-#[inline]
-fn mix_pair(word: u64, nulls: u8) -> u64 {
-    mix(word ^ (u64::from(nulls) << 61))
+fn hashes_of(words: &[u64], rows: usize, seed: u64) -> Vec<u64> {
+    let mut hashes = vec![seed; rows];
+    for column in words.chunks(rows.max(1)) {
+        hashes.iter_mut().zip(column).for_each(|(hash, word)| *hash = mix(*hash ^ word));
+    }
+    hashes
+}
+
+/// Whether a group has the key of a row. `stored` is by group, and `words` by column for so many `rows`.
+#[inline(always)]
+fn has_key((stored, width): (&[u64], usize), number: u32, (words, rows): (&[u64], usize), row: usize) -> bool {
+    let number = number as usize;
+    match width {
+        1 => stored[number] == words[row],
+        2 => stored[2 * number] == words[row] && stored[2 * number + 1] == words[rows + row],
+        _ => (0..width).all(|column| stored[width * number + column] == words[column * rows + row]),
+    }
+}
+
+/// A hash of each row's key, another one for each seed; equal for keys that are equal as values of these types. It is independent
+/// of the hashes in tables, so the rows of one partition spread over a whole table. Exchanges route rows by it, so it must stay the
+/// same from one release to the next.
+pub(crate) fn key_hashes(columns: &[&Column], types: &[DataType], rows: usize, seed: u32) -> Vec<u64> {
+    let mut hashes = hashes_of(&words_of(columns, types, hash::bytes), rows, mix(u64::from(seed)));
+    hashes.iter_mut().for_each(|hash| *hash = mix(*hash));
+    hashes
 }
 
 impl Groups {
     pub fn new(types: Vec<DataType>) -> Groups {
-        let table = match types.as_slice() {
-            [] => Table::One,
-            [one] if is_word(*one) => Table::Word(Words::new()),
-            [one] if is_plain_text(*one) => {
-                Table::Text { map: HashTable::new(), strings: Arena::default(), null: None }
-            }
-            [a, b] if is_half(*a) && is_half(*b) => Table::Pair { map: HashTable::new() },
-            _ => Table::Bytes { map: HashTable::new(), keys: Arena::default(), scratch: Vec::new() },
-        };
-        Groups::with_table(types, table)
+        Groups { keys: types.iter().map(|&data_type| Column::new(data_type)).collect(), ..Groups::set(types) }
     }
 
-    /// Always looks keys up by their encoding: for key columns that do not have exactly these types.
-    pub fn encoded(types: Vec<DataType>) -> Groups {
-        Groups::with_table(types, Table::Bytes { map: HashTable::new(), keys: Arena::default(), scratch: Vec::new() })
-    }
-
-    fn with_table(types: Vec<DataType>, table: Table) -> Groups {
-        let count = u32::from(types.is_empty());
-        let keys = types.iter().map(|&data_type| Column::new(data_type)).collect();
-        Groups { types, table, keys, count, outside_bytes: 0, fresh: Vec::new() }
+    /// Only numbers keys, and cannot give them back.
+    pub fn set(types: Vec<DataType>) -> Groups {
+        Groups {
+            count: u32::from(types.is_empty()),
+            types,
+            slots: Slots::default(),
+            words: Vec::new(),
+            long_values: Dictionary::default(),
+            direct: None,
+            keys: Vec::new(),
+            outside_bytes: 0,
+            fresh: Vec::new(),
+        }
     }
 
     /// How many groups there are.
@@ -168,59 +149,49 @@ impl Groups {
 
     /// Numbers the rows of some key columns, opening groups as needed. `numbers` is replaced.
     pub fn assign(&mut self, columns: &[impl Borrow<Column>], rows: usize, numbers: &mut Vec<u32>) {
-        let columns: &[&Column] = &columns.iter().map(Borrow::borrow).collect::<Vec<_>>();
         numbers.clear();
-        numbers.reserve(rows);
+        numbers.resize(rows, 0);
         self.fresh.clear();
-        let mut opening = Opening { count: &mut self.count, fresh: &mut self.fresh, numbers };
-        match &mut self.table {
-            Table::One => opening.numbers.resize(rows, 0),
-            Table::Word(words) => each_word(columns[0], rows, |row, word| {
-                let number = words.find_or_add(word, *opening.count);
-                opening.note(row, number);
-            }),
-            Table::Pair { map } => {
-                for row in 0..rows {
-                    let (word, nulls) = pair(columns, row);
-                    let same = |entry: &(u64, u8, u32)| entry.0 == word && entry.1 == nulls;
-                    let rehash = |entry: &(u64, u8, u32)| mix_pair(entry.0, entry.1);
-                    let entry = map.entry(mix_pair(word, nulls), same, rehash);
-                    let number = entry.or_insert((word, nulls, *opening.count)).get().2;
-                    opening.note(row, number);
-                }
-            }
-            Table::Text { map, strings, null } => {
-                for row in 0..rows {
-                    let next = *opening.count;
-                    let number = match text_of(columns[0], row) {
-                        Some(bytes) => find_or_add_bytes(map, strings, bytes, next),
-                        None => *null.get_or_insert_with(|| {
-                            strings.push(&[]);
-                            next
-                        }),
-                    };
-                    opening.note(row, number);
-                }
-            }
-            Table::Bytes { map, keys, scratch } => {
-                for row in 0..rows {
-                    encode(columns, &self.types, row, scratch);
-                    let number = find_or_add_bytes(map, keys, scratch, *opening.count);
-                    opening.note(row, number);
-                }
+        let width = self.types.len();
+        if width == 0 || rows == 0 {
+            return;
+        }
+        let words = words_of(columns, &self.types, |value| self.long_values.find_or_add(value));
+        let hashes = hashes_of(&words, rows, 0);
+        self.direct = None;
+        self.slots.reserve(self.count as usize + rows);
+        self.prefetch(&hashes);
+        for (row, (&hash, number)) in hashes.iter().zip(numbers.iter_mut()).enumerate() {
+            let is_key = |number| has_key((&self.words, width), number, (&words, rows), row);
+            *number = self.slots.find_or_add(hash, self.count, is_key);
+            if *number == self.count {
+                self.count += 1;
+                self.words.extend((0..width).map(|column| words[column * rows + row]));
+                self.fresh.push(row as u32);
             }
         }
         self.keep_fresh(columns, rows);
     }
 
+    /// Loads the slots and keys that probes will read into the cache, many at once.
+    fn prefetch(&self, hashes: &[u64]) {
+        fiber::charge(PROBE_UNITS * hashes.len());
+        if self.slots.bytes() > CACHED_BYTES {
+            let width = self.types.len();
+            let first_word = |&hash: &u64| self.words.get(self.slots.guess(hash) as usize * width).copied();
+            std::hint::black_box(hashes.iter().filter_map(first_word).fold(0, |all, word| all ^ word));
+        }
+    }
+
     /// Copies the keys of the rows that opened groups.
-    fn keep_fresh(&mut self, columns: &[&Column], rows: usize) {
+    fn keep_fresh(&mut self, columns: &[impl Borrow<Column>], rows: usize) {
         if self.fresh.is_empty() {
             return;
         }
         for (keys, column) in self.keys.iter_mut().zip(columns) {
+            let column: &Column = column.borrow();
             let fresh = match self.fresh.len() == rows {
-                true => Cow::Borrowed(*column),
+                true => Cow::Borrowed(column),
                 false => Cow::Owned(column.take(&self.fresh)),
             };
             self.outside_bytes += fresh.outside_bytes();
@@ -233,37 +204,76 @@ impl Groups {
         &self.fresh
     }
 
+    /// No more groups will be opened: speeds up [`find`](Self::find) if the keys lie close together.
+    pub fn seal(&mut self) {
+        if self.types.len() != 1 || self.words.len() < 2 {
+            return;
+        }
+        let each = || {
+            let chunks = self.words.chunks(BATCH_ROWS).inspect(|chunk| fiber::charge(4 * chunk.len()));
+            chunks.flatten().copied().zip(0_u32..).filter(|&(word, _)| word != NULL_WORD)
+        };
+        let widen =
+            |(least, greatest): (i64, i64), (word, _): (u64, u32)| (least.min(word as i64), greatest.max(word as i64));
+        let (least, greatest) = each().fold((i64::MAX, i64::MIN), widen);
+        let (span, least) = (greatest.abs_diff(least), least as u64);
+        let allowed_bytes = DIRECT_KEY_BYTES * u64::from(self.count) + DIRECT_EXTRA_BYTES;
+        // Escapes are the least words of all.
+        if is_escape(least) || span / 8 > allowed_bytes {
+            return;
+        }
+        let distances = each().map(|(word, number)| (word.wrapping_sub(least) as usize, number));
+        let direct = if 4 * span <= allowed_bytes {
+            let mut numbers = vec![MISSING; span as usize + 1];
+            distances.for_each(|(distance, number)| numbers[distance] = number);
+            let of_null = self.slots.find(mix(NULL_WORD), |number| self.words[number as usize] == NULL_WORD);
+            Direct::Numbers { least, numbers, of_null }
+        } else {
+            let mut bits = vec![0_u64; span as usize / 64 + 1];
+            distances.for_each(|(distance, _)| bits[distance / 64] |= 1 << (distance % 64));
+            Direct::Presence { least, bits }
+        };
+        self.direct = Some(direct);
+    }
+
     /// Numbers of the rows' keys without opening groups: [`MISSING`] where there is none.
     pub fn find(&self, columns: &[impl Borrow<Column>], rows: usize, numbers: &mut Vec<u32>) {
-        let columns: &[&Column] = &columns.iter().map(Borrow::borrow).collect::<Vec<_>>();
         numbers.clear();
-        numbers.reserve(rows);
-        match &self.table {
-            Table::One => numbers.resize(rows, 0),
-            Table::Word(words) => each_word(columns[0], rows, |_, word| numbers.push(words.find(word))),
-            Table::Pair { map } => {
-                for row in 0..rows {
-                    let (word, nulls) = pair(columns, row);
-                    let found = map.find(mix_pair(word, nulls), |entry| entry.0 == word && entry.1 == nulls);
-                    numbers.push(found.map_or(MISSING, |entry| entry.2));
-                }
+        if self.types.is_empty() || rows == 0 {
+            return numbers.resize(rows, 0);
+        }
+        let words = words_of(columns, &self.types, |value| self.long_values.find(value));
+        match &self.direct {
+            None => self.probe(&words, rows, numbers),
+            Some(Direct::Numbers { least, numbers: by_distance, of_null }) => {
+                numbers.extend(words.iter().map(|&word| match by_distance.get(word.wrapping_sub(*least) as usize) {
+                    Some(&number) => number,
+                    None if word == NULL_WORD => *of_null,
+                    None => MISSING,
+                }));
             }
-            Table::Text { map, strings, null } => {
-                for row in 0..rows {
-                    numbers.push(match text_of(columns[0], row) {
-                        Some(bytes) => find_bytes(map, strings, bytes),
-                        None => null.unwrap_or(MISSING),
-                    });
+            Some(Direct::Presence { least, bits }) => {
+                let (mut present, mut count) = (vec![0; rows], 0);
+                for (row, &word) in words.iter().enumerate() {
+                    let distance = word.wrapping_sub(*least) as usize;
+                    let bit = bits.get(distance / 64).map_or(0, |bits| (bits >> (distance % 64)) & 1);
+                    present[count] = row;
+                    count += bit as usize | usize::from(word == NULL_WORD);
                 }
-            }
-            Table::Bytes { map, keys, .. } => {
-                let mut scratch = Vec::new();
-                for row in 0..rows {
-                    encode(columns, &self.types, row, &mut scratch);
-                    numbers.push(find_bytes(map, keys, &scratch));
-                }
+                let (words, mut found) = (Vec::from_iter(present[..count].iter().map(|&row| words[row])), Vec::new());
+                self.probe(&words, count, &mut found);
+                numbers.resize(rows, MISSING);
+                present.into_iter().zip(found).for_each(|(row, number)| numbers[row] = number);
             }
         }
+    }
+
+    fn probe(&self, words: &[u64], rows: usize, numbers: &mut Vec<u32>) {
+        let (hashes, stored) = (hashes_of(words, rows, 0), (&self.words[..], self.types.len()));
+        self.prefetch(&hashes);
+        let find =
+            |(row, &hash): (usize, &u64)| self.slots.find(hash, |number| has_key(stored, number, (words, rows), row));
+        numbers.extend(hashes.iter().enumerate().map(find));
     }
 
     /// The key columns of groups `start..start + count`.
@@ -271,154 +281,22 @@ impl Groups {
         self.keys.iter().map(|column| column.slice(start, count)).collect()
     }
 
+    /// The key columns of all groups.
+    pub fn all_keys(&self) -> &[Column] {
+        &self.keys
+    }
+
     /// About how many bytes it holds, the room for more included.
     pub fn bytes(&self) -> usize {
-        let table = match &self.table {
-            Table::One => 0,
-            Table::Word(words) => size_of_val(&*words.small) + words.map.allocation_size(),
-            Table::Pair { map } => map.allocation_size(),
-            Table::Text { map, strings: arena, .. } | Table::Bytes { map, keys: arena, .. } => {
-                map.allocation_size() + arena.bytes.capacity() + arena.ends.capacity() * size_of::<usize>()
-            }
+        let Dictionary { slots, bytes, ends } = &self.long_values;
+        let long_values = slots.bytes() + bytes.capacity() + ends.capacity() * size_of::<usize>();
+        let direct = match &self.direct {
+            None => 0,
+            Some(Direct::Numbers { numbers, .. }) => size_of_val(&numbers[..]),
+            Some(Direct::Presence { bits, .. }) => size_of_val(&bits[..]),
         };
-        table + self.keys.iter().map(Column::held_bytes).sum::<usize>() + self.outside_bytes
-    }
-}
-
-/// A hash of a row's key, another one for each seed; equal for keys that are equal as values of these types.
-pub(crate) fn key_hash(columns: &[&Column], types: &[DataType], row: usize, seed: u32, scratch: &mut Vec<u8>) -> u64 {
-    encode(columns, types, row, scratch);
-    mix(hash::bytes(scratch) ^ (u64::from(seed) << 32))
-}
-
-fn is_word(data_type: DataType) -> bool {
-    let fits = matches!(
-        data_type.kind,
-        TypeKind::Bool
-            | TypeKind::Int2
-            | TypeKind::Int4
-            | TypeKind::Int8
-            | TypeKind::Date
-            | TypeKind::Timestamp
-            | TypeKind::Timestamptz
-    );
-    fits && !data_type.array
-}
-
-fn is_half(data_type: DataType) -> bool {
-    let fits = matches!(data_type.kind, TypeKind::Bool | TypeKind::Int2 | TypeKind::Int4 | TypeKind::Date);
-    fits && !data_type.array
-}
-
-/// Text that is equal only if its bytes are.
-fn is_plain_text(data_type: DataType) -> bool {
-    matches!(data_type.kind, TypeKind::Text | TypeKind::Varchar | TypeKind::Name) && !data_type.array
-}
-
-/// A row's value as a word; 0 for what has no word.
-fn word_at(column: &Column, row: usize) -> i64 {
-    match &column.data {
-        ColumnData::Bool(values) => i64::from(values[row]),
-        ColumnData::Int2(values) => i64::from(values[row]),
-        ColumnData::Int4(values) | ColumnData::Date(values) => i64::from(values[row]),
-        ColumnData::Int8(values) | ColumnData::Timestamp(values) | ColumnData::Timestamptz(values) => values[row],
-        _ => 0,
-    }
-}
-
-/// Calls for each row with its value as a word, or `None` for NULL.
-#[inline]
-fn each_word(column: &Column, rows: usize, mut apply: impl FnMut(usize, Option<i64>)) {
-    match (&column.data, &column.nulls) {
-        (ColumnData::Int4(values) | ColumnData::Date(values), None) => {
-            for (row, &value) in values.iter().enumerate() {
-                apply(row, Some(i64::from(value)));
-            }
-        }
-        (ColumnData::Int8(values) | ColumnData::Timestamp(values) | ColumnData::Timestamptz(values), None) => {
-            for (row, &value) in values.iter().enumerate() {
-                apply(row, Some(value));
-            }
-        }
-        (_, nulls) => {
-            for row in 0..rows {
-                let null = nulls.as_ref().is_some_and(|nulls| nulls[row]);
-                apply(row, (!null).then(|| word_at(column, row)));
-            }
-        }
-    }
-}
-
-fn pair(columns: &[&Column], row: usize) -> (u64, u8) {
-    let mut word = 0;
-    let mut nulls = 0;
-    for (place, column) in columns.iter().take(2).enumerate() {
-        if column.is_null(row) {
-            nulls |= 1 << place;
-        } else {
-            word |= u64::from(word_at(column, row) as u32) << (32 * place);
-        }
-    }
-    (word, nulls)
-}
-
-#[inline]
-fn text_of(column: &Column, row: usize) -> Option<&[u8]> {
-    if column.is_null(row) {
-        return None;
-    }
-    match &column.data {
-        ColumnData::Text(strings) => Some(strings.get_bytes(row)),
-        ColumnData::Values(values) => values[row].as_text().map(str::as_bytes),
-        _ => None,
-    }
-}
-
-fn find_or_add_bytes(map: &mut HashTable<(u64, u32)>, arena: &mut Arena, bytes: &[u8], next: u32) -> u32 {
-    let hash = hash::bytes(bytes);
-    if let Some(entry) = map.find(hash, |entry| entry.0 == hash && arena.get(entry.1) == bytes) {
-        return entry.1;
-    }
-    arena.push(bytes);
-    map.insert_unique(hash, (hash, next), |entry| entry.0);
-    next
-}
-
-fn find_bytes(map: &HashTable<(u64, u32)>, arena: &Arena, bytes: &[u8]) -> u32 {
-    let hash = hash::bytes(bytes);
-    let found = map.find(hash, |entry| entry.0 == hash && arena.get(entry.1) == bytes);
-    found.map_or(MISSING, |entry| entry.1)
-}
-
-/// Bytes that are equal exactly if the keys are. Order does not matter here, so the common types are cheap.
-fn encode(columns: &[&Column], types: &[DataType], row: usize, out: &mut Vec<u8>) {
-    out.clear();
-    for (column, data_type) in columns.iter().zip(types) {
-        if column.is_null(row) {
-            out.push(0);
-            continue;
-        }
-        out.push(1);
-        match &column.data {
-            ColumnData::Text(strings) => {
-                let bytes = Order::uncollated(*data_type).key(strings.get_bytes(row));
-                out.extend_from_slice(&(bytes.len() as u32).to_le_bytes());
-                out.extend_from_slice(&bytes);
-            }
-            ColumnData::Float8(values) => {
-                let value = values[row];
-                let canonical = if value == 0.0 {
-                    0.0
-                } else if value.is_nan() {
-                    f64::NAN
-                } else {
-                    value
-                };
-                out.extend_from_slice(&canonical.to_bits().to_le_bytes());
-            }
-            ColumnData::Values(values) => encode_value(&values[row], data_type.with_value_keys(), false, false, out),
-            _ => out.extend_from_slice(&word_at(column, row).to_le_bytes()),
-        }
+        let keys = self.keys.iter().map(Column::held_bytes).sum::<usize>() + self.outside_bytes;
+        self.slots.bytes() + self.words.capacity() * size_of::<u64>() + long_values + direct + keys
     }
 }
 
@@ -469,6 +347,60 @@ mod tests {
                 let stored: Vec<Value> = keys.iter().map(|column| column.value(*number as usize)).collect();
                 assert_eq!(&stored, row);
             }
+        }
+    }
+
+    fn column_of(data_type: DataType, values: &[Value]) -> Column {
+        let mut column = Column::new(data_type);
+        values.iter().for_each(|value| column.push(value.clone()));
+        column
+    }
+
+    /// A column can be a vector of values in any batch, and words near the escapes must not be taken for them.
+    #[test]
+    fn the_vector_of_a_key_does_not_matter() {
+        let number = |digits: i128, scale| Value::Numeric(crate::base::numeric::Numeric::new(digits.into(), scale));
+        let cases = [
+            (TypeKind::Int8, [i64::MIN, i64::MIN + 1, i64::MIN + 2, -1, 0, i64::MAX].map(Value::Int8)),
+            (TypeKind::Float8, [f64::NAN, -f64::MIN_POSITIVE, -5e-324, 0.0, 1.0, f64::INFINITY].map(Value::Float8)),
+            (TypeKind::Text, ["", "\0", "1234567", "12345678", "12345679", "123456789"].map(Value::text)),
+            (
+                TypeKind::Numeric,
+                [(1, 0), (1, 1), (-1, 0), (1 << 55, 0), (-(1 << 55), 0), (1 << 90, 3)].map(|(a, b)| number(a, b)),
+            ),
+        ];
+        for (kind, values) in cases {
+            let (types, values) = (vec![DataType::of(kind)], [&values[..], &[Value::Null]].concat());
+            let typed = column_of(types[0], &values);
+            let general = column_of(DataType::of(TypeKind::Record), &values);
+            let (mut groups, mut numbers) = (Groups::set(types.clone()), Vec::new());
+            groups.assign(&[&typed], values.len(), &mut numbers);
+            assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 6], "{kind:?}");
+            groups.seal();
+            groups.find(&[&general], values.len(), &mut numbers);
+            assert_eq!(numbers, [0, 1, 2, 3, 4, 5, 6], "{kind:?}");
+            assert_eq!(key_hashes(&[&typed], &types, 7, 3), key_hashes(&[&general], &types, 7, 3));
+            assert_ne!(key_hashes(&[&typed], &types, 7, 3), key_hashes(&[&typed], &types, 7, 4));
+        }
+    }
+
+    #[test]
+    fn a_direct_index_finds_what_the_hash_table_finds() {
+        let int8 = DataType::of(TypeKind::Int8);
+        for (step, has_numbers, has_bits) in [(2, true, false), (100, false, true), (100_000, false, false)] {
+            let keys = |range: std::ops::Range<i64>, step: i64| {
+                column_of(int8, &range.map(|key| Value::Int8(key * step)).chain([Value::Null]).collect::<Vec<_>>())
+            };
+            let (stored, probed) = (keys(-20_000..20_000, step), keys(-41_000..41_000, step / 2));
+            let (mut groups, mut expected, mut found) = (Groups::set(vec![int8]), Vec::new(), Vec::new());
+            groups.assign(&[&stored], stored.len(), &mut found);
+            groups.find(&[&probed], probed.len(), &mut expected);
+            assert_eq!(expected.iter().filter(|&&number| number != MISSING).count(), stored.len());
+            groups.seal();
+            assert_eq!(matches!(groups.direct, Some(Direct::Numbers { .. })), has_numbers);
+            assert_eq!(matches!(groups.direct, Some(Direct::Presence { .. })), has_bits);
+            groups.find(&[&probed], probed.len(), &mut found);
+            assert!(found == expected);
         }
     }
 

@@ -10,7 +10,7 @@
 //! When there is no memory for more groups, rows of groups that are there still go to them; rows of others are put aside in
 //! parts by the hash of their key, and each part is aggregated like the input afterwards, with its own parts if need be. A
 //! `Partial` aggregation puts out what it has instead and begins anew: the final one takes a group from several sources
-//! anyway. States that grow with their rows (`array_agg`, ORDER BY) stay in memory.
+//! anyway. Rows for states that grow (`array_agg`) are sorted by group on disk.
 
 mod accumulator;
 mod collect;
@@ -18,8 +18,11 @@ mod extremes;
 mod flags;
 pub(crate) mod frames;
 pub(super) mod groups;
+pub(crate) mod key_words;
 mod moments;
+pub(crate) mod numeric_extremes;
 mod registered;
+pub(crate) mod slots;
 mod state;
 mod sums;
 
@@ -140,6 +143,9 @@ impl HashAggregate {
             if environment.spill.has_work() {
                 return Ok(Step::Spill);
             }
+            if self.write_deferred(environment)? {
+                continue;
+            }
             if let Some(Portion { state, groups, batch }) = self.portions.pop() {
                 take_or_halve((state, &mut self.states[state]), (&groups, &batch), &mut self.portions, environment)?;
                 self.count_memory(environment)?;
@@ -151,7 +157,15 @@ impl HashAggregate {
                     None => continue,
                 }
             }
-            if self.emitted.is_some() {
+            if let Some(start) = self.emitted {
+                if let Some(state) = self.states.iter_mut().find(|state| state.complete() <= start) {
+                    state.take_deferred(environment)?;
+                    self.count_memory(environment)?;
+                    if environment.is_spent() && !environment.spill.has_work() {
+                        return Ok(Step::Batch(Batch::default()));
+                    }
+                    continue;
+                }
                 if let Some(batch) = self.emit(environment.memory.batch_bytes())? {
                     return Ok(Step::Batch(batch));
                 }
@@ -171,6 +185,15 @@ impl HashAggregate {
                 Step::Done => self.draining = true,
             }
         }
+    }
+
+    fn write_deferred(&mut self, environment: &mut Environment) -> Result<bool> {
+        for state in &mut self.states {
+            if state.write_deferred(environment)? {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Has DISTINCT aggregates take some of the rows that they spilled; finishes the groups after the last.
@@ -250,8 +273,15 @@ impl HashAggregate {
         let aside = self.parts.as_ref().map_or(0, Parts::bytes);
         let held = self.groups.bytes() + self.states.iter().map(State::bytes).sum::<usize>() + aside;
         self.usage.note_memory(held);
-        if self.mode != AggregateMode::Partial {
+        if self.mode != AggregateMode::Partial && self.emitted.is_none() {
             self.states.iter_mut().for_each(|state| state.spill_if_tight(&environment.memory));
+        }
+        if self.mode == AggregateMode::Single
+            && self.emitted.is_none()
+            && self.groups.len() > 1
+            && environment.memory.is_tight(held)
+        {
+            self.states.iter_mut().for_each(State::defer_rows);
         }
         if self.parts.is_some() || self.emitted.is_some() || self.types.is_empty() || !environment.memory.is_tight(held)
         {
@@ -273,7 +303,6 @@ impl HashAggregate {
     fn finish(&mut self, environment: &mut Environment) -> Result<()> {
         for state in &mut self.states {
             state.accumulator.resize(self.groups.len());
-            state.feed_sorted()?;
         }
         self.reading = None;
         if let Some(parts) = self.parts.take() {
@@ -293,22 +322,25 @@ impl HashAggregate {
         let start = self.emitted.unwrap_or(0);
         let group_bytes = (self.held / self.groups.len().max(1)).max(1);
         let end = (start + (batch_bytes / group_bytes).clamp(1, BATCH_ROWS)).min(self.groups.len());
+        let end = self.states.iter().map(State::complete).fold(end, usize::min);
         if start >= end {
             return Ok(None);
         }
         self.emitted = Some(end);
         let mut columns = self.groups.keys(start, end - start);
-        for state in &self.states {
+        for state in &mut self.states {
             columns.push(match self.mode {
                 AggregateMode::Partial => state.accumulator.states(start, end)?,
                 _ => state.accumulator.results(start, end)?,
             });
+            state.accumulator.release(start, end);
         }
         Ok(Some(Batch { rows: end - start, columns }))
     }
 
     /// Forgets the groups, which were put out, and takes up the next part if the input has ended.
     fn begin_anew(&mut self, environment: &mut Environment) -> Result<()> {
+        self.states.iter().for_each(|state| self.usage.add(state.sort_usage()));
         self.groups = Groups::new(self.types.clone());
         self.states = self.aggregates.iter().map(State::new).collect::<Result<Vec<_>>>()?;
         self.emitted = None;

@@ -56,6 +56,14 @@ impl RegisteredStates {
         Ok(column)
     }
 
+    pub fn release(&mut self, start: usize, end: usize) {
+        for state in self.states[start..end].iter_mut().map(std::mem::take) {
+            fiber::charge(10 * state.len());
+            let bytes: usize = state.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum();
+            self.held = self.held.saturating_sub(bytes);
+        }
+    }
+
     pub fn bytes(&self) -> usize {
         self.states.capacity() * size_of::<Vec<Value>>() + self.held
     }

@@ -1,8 +1,11 @@
 //! One aggregate at work, with its FILTER, DISTINCT and ORDER BY.
 //!
 //! DISTINCT drops rows that a set has seen. When the set is as large as it may be, rows that it does not know are spilled in
-//! parts by their hash; after the input each part is read back with an empty set. ORDER BY keeps all rows in memory and feeds
-//! them sorted at the end.
+//! parts by their hash; after the input each part is read back with an empty set.
+//!
+//! With ORDER BY, rows go to an external sort by group and keys, and reach the accumulator only when their groups are about to be
+//! put out. An aggregate that collects its rows does the same from when memory is short. So one group's state must fit in memory, but
+//! not those of all.
 
 use super::{
     accumulator::{Accumulator, Argument},
@@ -10,22 +13,23 @@ use super::{
 };
 use crate::{
     base::{
-        batch::{Batch, Column, ColumnData, rows_within, selected},
-        limits::{BATCH_BYTES, BATCH_ROWS},
+        batch::{Batch, Column, ColumnData},
         types::{DataType, TypeKind},
     },
     error::{Error, Result},
     sql::{
         execute::{
             Step,
+            append::Append,
             halves::evaluate_at_once,
-            keys::SortColumns,
             memory::Memory,
-            operator::Environment,
+            operator::{Environment, Operator},
             parts::{Part, Parts},
+            sort::Sort,
+            spill::Usage,
         },
-        expr::{Aggregate, Expr, predicate},
-        plan::SortKey,
+        expr::{Aggregate, Expr, select},
+        plan::{SortKey, expressions::column},
     },
 };
 use std::borrow::Cow;
@@ -37,9 +41,29 @@ pub(super) struct State {
     aggregate: Aggregate,
     pub accumulator: Accumulator,
     distinct: Option<Distinct>,
-    /// Rows that wait to be sorted.
-    waiting: Option<Batch>,
-    waiting_bytes: usize,
+    deferred: Option<Box<Deferred>>,
+}
+
+/// Rows that the accumulator has not taken yet.
+struct Deferred {
+    sort: Sort,
+    /// The columns that are sorted by.
+    positions: Vec<usize>,
+    /// The accumulator has all rows of the groups before this one.
+    complete: usize,
+}
+
+impl Deferred {
+    fn new(aggregate: &Aggregate) -> Box<Deferred> {
+        let first = 1 + aggregate.arguments.len();
+        let positions = std::iter::once(0).chain(first..first + aggregate.order_by.len()).collect();
+        let mut keys = vec![SortKey { expression: column(0, GROUP_NUMBER), descending: false, nulls_first: false }];
+        for (position, key) in (first..).zip(&aggregate.order_by) {
+            keys.push(SortKey { expression: column(position, key.expression.data_type()), ..*key });
+        }
+        let sort = Sort::new(Box::new(Operator::Append(Append::new(Vec::new()))), keys);
+        Box::new(Deferred { sort, positions, complete: 0 })
+    }
 }
 
 struct Distinct {
@@ -55,10 +79,9 @@ struct Distinct {
 impl State {
     pub fn new(aggregate: &Aggregate) -> Result<State> {
         let types = || std::iter::once(GROUP_NUMBER).chain(aggregate.arguments.iter().map(Expr::data_type));
-        let sort_types = aggregate.order_by.iter().map(|key| key.expression.data_type());
         let distinct = || Distinct {
             types: types().collect(),
-            seen: Groups::new(types().collect()),
+            seen: Groups::set(types().collect()),
             spilling: None,
             spilled: Vec::new(),
             reading: None,
@@ -66,8 +89,7 @@ impl State {
         Ok(State {
             accumulator: Accumulator::new(aggregate)?,
             distinct: aggregate.distinct.then(distinct),
-            waiting: (!aggregate.order_by.is_empty()).then(|| Batch::new(types().chain(sort_types))),
-            waiting_bytes: 0,
+            deferred: (!aggregate.order_by.is_empty()).then(|| Deferred::new(aggregate)),
             aggregate: aggregate.clone(),
         })
     }
@@ -78,9 +100,9 @@ impl State {
         let filtered;
         let (batch, groups) = match &self.aggregate.filter {
             Some(filter) if batch.rows > 0 => {
-                let mask = predicate(filter, batch, &context)?;
-                filtered = batch.filter(&mask);
-                let kept = selected(&mask).iter().map(|&row| groups[row as usize]).collect::<Vec<_>>();
+                let rows = select(filter, batch, &context)?;
+                filtered = batch.take(&rows);
+                let kept = rows.iter().map(|&row| groups[row as usize]).collect::<Vec<_>>();
                 (&filtered, Cow::Owned(kept))
             }
             _ => (batch, Cow::Borrowed(groups)),
@@ -90,7 +112,7 @@ impl State {
         }
         let keys = self.aggregate.order_by.iter().map(|key| &key.expression);
         let values = evaluate_at_once(self.aggregate.arguments.iter().chain(keys), batch, &context)?;
-        if self.distinct.is_none() && self.waiting.is_none() {
+        if self.distinct.is_none() && self.deferred.is_none() {
             return self.accumulator.update(&groups, &values);
         }
         let numbers = ColumnData::Int8(groups.iter().map(|&group| i64::from(group)).collect());
@@ -103,10 +125,11 @@ impl State {
         if let Some(distinct) = &mut self.distinct {
             rows = distinct.unseen(rows, environment);
         }
-        let Some(waiting) = &mut self.waiting else { return self.accumulate(&rows) };
-        // To be sorted, the keys are there twice.
-        self.waiting_bytes += 2 * rows.bytes();
-        waiting.append(&rows);
+        let Some(deferred) = &mut self.deferred else { return self.accumulate(&rows) };
+        if rows.rows > 0 {
+            let keys = deferred.positions.iter().map(|&position| rows.columns[position].clone()).collect();
+            deferred.sort.push(&rows, keys, environment);
+        }
         Ok(())
     }
 
@@ -144,25 +167,46 @@ impl State {
         }
     }
 
-    /// Gives the accumulator the rows that waited, in order.
-    pub fn feed_sorted(&mut self) -> Result<()> {
-        let Some(mut waiting) = self.waiting.take() else { return Ok(()) };
-        let keys = waiting.columns.split_off(1 + self.aggregate.arguments.len());
-        let orders: Vec<&SortKey> = self.aggregate.order_by.iter().collect();
-        let order = SortColumns::new(keys, &orders).sorted();
-        let mut rest = &order[..];
-        while !rest.is_empty() {
-            let next = rest.iter().take(BATCH_ROWS).map(|&row| row as usize);
-            let (rows, later) = rest.split_at(rows_within(&waiting.columns, next, BATCH_BYTES));
-            self.accumulate(&waiting.take(rows))?;
-            rest = later;
+    /// From now on defers the rows of an aggregate that may collect them.
+    pub fn defer_rows(&mut self) {
+        if self.deferred.is_none() && self.aggregate.function.depends_on_order() {
+            self.deferred = Some(Deferred::new(&self.aggregate));
+        }
+    }
+
+    /// Spills some deferred rows if that is due. Before more rows are taken, it must be called until it gives false.
+    pub fn write_deferred(&mut self, environment: &mut Environment) -> Result<bool> {
+        self.deferred.as_mut().map_or(Ok(false), |deferred| deferred.sort.write_pushed(environment))
+    }
+
+    /// After the input: the groups before this one have their results.
+    pub fn complete(&self) -> usize {
+        self.deferred.as_ref().map_or(usize::MAX, |deferred| deferred.complete)
+    }
+
+    /// Gives the accumulator the next batch of deferred rows, or leaves spill work that must come first.
+    pub fn take_deferred(&mut self, environment: &mut Environment) -> Result<()> {
+        let Some(deferred) = &mut self.deferred else { return Ok(()) };
+        match deferred.sort.next(environment)? {
+            Step::Batch(rows) if rows.rows > 0 => {
+                deferred.complete = rows.columns[0].value(rows.rows - 1).as_integer().unwrap_or(0) as usize;
+                return self.accumulate(&rows);
+            }
+            Step::Done => deferred.complete = usize::MAX,
+            Step::Batch(_) | Step::Need(_) | Step::Spill => {}
         }
         Ok(())
     }
 
+    /// What the sort of deferred rows has needed.
+    pub fn sort_usage(&self) -> Usage {
+        self.deferred.as_ref().map(|deferred| deferred.sort.usage()).unwrap_or_default()
+    }
+
+    /// Without the deferred rows, which their sort counts.
     pub fn bytes(&self) -> usize {
         let distinct = |distinct: &Distinct| distinct.seen.bytes() + distinct.spilling.as_ref().map_or(0, Parts::bytes);
-        self.accumulator.bytes() + self.distinct.as_ref().map_or(0, distinct) + self.waiting_bytes
+        self.accumulator.bytes() + self.distinct.as_ref().map_or(0, distinct)
     }
 }
 
@@ -188,7 +232,7 @@ impl Distinct {
         let before = self.spilled.len();
         self.spilled.extend(written.into_iter().flatten().filter(|part| part.run.rows > 0));
         let bytes = self.spilled[before..].iter().map(|part| part.run.bytes).sum();
-        self.seen = Groups::new(self.types.clone());
+        self.seen = Groups::set(self.types.clone());
         self.reading = self.spilled.pop();
         bytes
     }

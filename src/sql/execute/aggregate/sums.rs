@@ -3,8 +3,8 @@
 use super::accumulator::{Argument, argument, bad_state};
 use crate::{
     base::{
-        batch::{Column, ColumnData},
-        numeric::Numeric,
+        batch::{Bitmap, Column, ColumnData, Decimals, Digits},
+        numeric::{Decimal, Numeric},
         types::{DataType, TypeKind},
         value::{Interval, Value},
     },
@@ -29,9 +29,10 @@ impl Counts {
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
         let counts = self.counts.as_mut_slice();
         match arguments.first().and_then(|column| column.nulls.as_ref()) {
+            None if counts.len() == 1 => counts[0] += groups.len() as i64,
             None => groups.iter().for_each(|&group| counts[group as usize] += 1),
             Some(nulls) => {
-                for (&group, &null) in groups.iter().zip(nulls) {
+                for (&group, null) in groups.iter().zip(nulls.iter()) {
                     counts[group as usize] += i64::from(!null);
                 }
             }
@@ -71,9 +72,13 @@ pub(super) trait Sum: Clone + Default {
     /// The sum divided by the number of values.
     fn average(&self, count: i64) -> Result<Value>;
 
-    /// Adds all rows of a vector at once, if there is a way.
-    fn add_vector(_sums: &mut Sums<Self>, _groups: &[u32], _column: &Column) -> bool {
-        false
+    /// The sum as a NUMERIC without a heap allocation, if it fits.
+    fn decimal(&self) -> Option<Decimal> {
+        None
+    }
+    /// Adds all rows of a vector at once; false if there is no way.
+    fn add_vector(_sums: &mut Sums<Self>, _groups: &[u32], _column: &Column) -> Result<bool> {
+        Ok(false)
     }
 }
 
@@ -105,12 +110,14 @@ impl<S: Sum> Sums<S> {
     }
 
     pub fn update(&mut self, groups: &[u32], arguments: &[Argument<'_>]) -> Result<()> {
-        let column = argument(arguments)?;
-        if S::add_vector(self, groups, column) { Ok(()) } else { self.merge(groups, column) }
+        self.merge(groups, argument(arguments)?)
     }
 
     /// Also takes plain values, which are sums of one.
     pub fn merge(&mut self, groups: &[u32], states: &Column) -> Result<()> {
+        if S::add_vector(self, groups, states)? {
+            return Ok(());
+        }
         for (row, &group) in groups.iter().enumerate() {
             if states.is_null(row) {
                 continue;
@@ -137,6 +144,27 @@ impl<S: Sum> Sums<S> {
         Ok(())
     }
 
+    /// Adds the values that are not NULL, each to the sum of its group.
+    #[inline]
+    fn add_each<T>(
+        &mut self,
+        (groups, nulls): (&[u32], Option<&Bitmap>),
+        values: impl Iterator<Item = T>,
+        add: impl Fn(&mut S, T) -> Result<()>,
+    ) -> Result<bool> {
+        let (sums, counts) = (self.sums.as_mut_slice(), self.counts.as_mut_slice());
+        let mut put = |(&group, value): (&u32, T)| {
+            counts[group as usize] += 1;
+            add(&mut sums[group as usize], value)
+        };
+        let mut rows = groups.iter().zip(values);
+        match nulls {
+            None => rows.try_for_each(put)?,
+            Some(nulls) => rows.zip(nulls.iter()).filter(|(_, null)| !null).try_for_each(|(row, _)| put(row))?,
+        }
+        Ok(true)
+    }
+
     pub fn states(&self, start: usize, end: usize) -> Result<Column> {
         if !self.average {
             return self.results(start, end);
@@ -152,6 +180,13 @@ impl<S: Sum> Sums<S> {
     pub fn results(&self, start: usize, end: usize) -> Result<Column> {
         let mut column = Column::with_capacity(self.result, end - start);
         for (sum, &count) in self.sums[start..end].iter().zip(&self.counts[start..end]) {
+            let short = sum.decimal().filter(|_| count > 0 && self.result.kind == TypeKind::Numeric);
+            if let Some(result) =
+                if self.average { short.and_then(|sum| sum.checked_div(Decimal::whole(count))) } else { short }
+            {
+                column.push_decimal(result);
+                continue;
+            }
             column.push(match count {
                 0 => Value::Null,
                 _ if self.average => sum.average(count)?,
@@ -187,31 +222,24 @@ impl Sum for i128 {
         Ok(Value::Numeric(Numeric::new(BigInt::from(*self), 0).divide(&Numeric::from(count))?))
     }
 
-    fn add_vector(sums: &mut WholeSums, groups: &[u32], column: &Column) -> bool {
-        let nulls = column.nulls.as_deref();
-        match &column.data {
-            ColumnData::Int2(values) => sums.add_whole(groups, nulls, values.iter().map(|&value| i64::from(value))),
-            ColumnData::Int4(values) => sums.add_whole(groups, nulls, values.iter().map(|&value| i64::from(value))),
-            ColumnData::Int8(values) => sums.add_whole(groups, nulls, values.iter().copied()),
-            _ => return false,
-        }
-        true
+    fn decimal(&self) -> Option<Decimal> {
+        i64::try_from(*self).ok().map(Decimal::whole)
     }
-}
 
-impl WholeSums {
-    fn add_whole(&mut self, groups: &[u32], nulls: Option<&[bool]>, values: impl Iterator<Item = i64>) {
-        let (sums, counts) = (self.sums.as_mut_slice(), self.counts.as_mut_slice());
-        let mut put = |group: u32, value: i64| {
-            sums[group as usize] += i128::from(value);
-            counts[group as usize] += 1;
+    fn add_vector(sums: &mut WholeSums, groups: &[u32], column: &Column) -> Result<bool> {
+        let rows = (groups, column.nulls.as_ref());
+        let add = |sum: &mut i128, value: i64| -> Result<()> {
+            *sum += i128::from(value);
+            Ok(())
         };
-        match nulls {
-            None => groups.iter().zip(values).for_each(|(&group, value)| put(group, value)),
-            Some(nulls) => {
-                let present = groups.iter().zip(values).zip(nulls).filter(|(_, null)| !**null);
-                present.for_each(|((&group, value), _)| put(group, value));
+        match &column.data {
+            ColumnData::Int2(values) => sums.add_each(rows, values.iter().map(|&value| i64::from(value)), add),
+            ColumnData::Int4(values) => sums.add_each(rows, values.iter().map(|&value| i64::from(value)), add),
+            ColumnData::Int8(values)
+            | ColumnData::Decimal(Decimals { digits: Digits::Narrow(values), scale: 0, .. }) => {
+                sums.add_each(rows, values.iter().copied(), add)
             }
+            _ => Ok(false),
         }
     }
 }
@@ -265,7 +293,7 @@ impl FloatSums {
                 }
             }
             (ColumnData::Float8(values), Some(nulls)) => {
-                for ((&group, &value), &null) in groups.iter().zip(values).zip(nulls) {
+                for ((&group, &value), null) in groups.iter().zip(values).zip(nulls.iter()) {
                     if !null {
                         self.add(group as usize, value)?;
                     }
@@ -313,48 +341,53 @@ impl FloatSums {
 #[derive(Clone, Debug, Default)]
 pub(super) struct NumericSum {
     digits: i128,
-    scale: i64,
+    scale: u8,
     /// What did not fit.
-    rest: Option<Numeric>,
+    rest: Option<Box<Numeric>>,
 }
-
-/// Scales up to this are summed in 128 bits.
-const FAST_SCALE_MAX: i64 = 18;
 
 impl NumericSum {
     pub fn add_number(&mut self, number: &Numeric) -> Result<()> {
-        if self.add_fast(number).is_none() {
-            let rest = match &self.rest {
-                Some(rest) => rest.add(number)?,
-                None => number.clone(),
-            };
-            self.rest = Some(rest);
+        match Decimal::from_numeric(number) {
+            Some(number) => self.add_decimal(number),
+            None => self.add_to_rest(number),
+        }
+    }
+
+    #[inline]
+    fn add_decimal(&mut self, number: Decimal) -> Result<()> {
+        match self.digits.checked_add(number.digits) {
+            Some(digits) if number.scale == self.scale => self.digits = digits,
+            _ => return self.add_rescaled(number),
         }
         Ok(())
     }
 
-    fn add_fast(&mut self, number: &Numeric) -> Option<()> {
-        let (digits, scale) = number.parts()?;
-        if !(0..=FAST_SCALE_MAX).contains(&scale) {
-            return None;
-        }
-        let mut digits = digits.to_i128()?;
-        let mut sum = self.digits;
-        if scale > self.scale {
-            sum = sum.checked_mul(10_i128.pow((scale - self.scale) as u32))?;
-        } else if scale < self.scale {
-            digits = digits.checked_mul(10_i128.pow((self.scale - scale) as u32))?;
-        }
-        self.digits = sum.checked_add(digits)?;
-        self.scale = self.scale.max(scale);
-        Some(())
+    #[inline(never)]
+    fn add_rescaled(&mut self, number: Decimal) -> Result<()> {
+        let Some(sum) = self.short().checked_add(number) else { return self.add_to_rest(&number.to_numeric()) };
+        (self.digits, self.scale) = (sum.digits, sum.scale);
+        Ok(())
+    }
+
+    fn add_to_rest(&mut self, number: &Numeric) -> Result<()> {
+        let rest = match &self.rest {
+            Some(rest) => rest.add(number)?,
+            None => number.clone(),
+        };
+        self.rest = Some(Box::new(rest));
+        Ok(())
+    }
+
+    fn short(&self) -> Decimal {
+        Decimal { digits: self.digits, scale: self.scale }
     }
 
     pub fn number(&self) -> Result<Numeric> {
-        let fast = Numeric::new(BigInt::from(self.digits), self.scale);
+        let short = self.short().to_numeric();
         match &self.rest {
-            None => Ok(fast),
-            Some(rest) => rest.add(&fast),
+            None => Ok(short),
+            Some(rest) => rest.add(&short),
         }
     }
 }
@@ -371,6 +404,23 @@ impl Sum for NumericSum {
 
     fn average(&self, count: i64) -> Result<Value> {
         Ok(Value::Numeric(self.number()?.divide(&Numeric::from(count))?))
+    }
+
+    fn decimal(&self) -> Option<Decimal> {
+        self.rest.is_none().then(|| self.short())
+    }
+
+    fn add_vector(sums: &mut NumericSums, groups: &[u32], column: &Column) -> Result<bool> {
+        let ColumnData::Decimal(numbers) = &column.data else { return Ok(false) };
+        let (rows, scale) = ((groups, column.nulls.as_ref()), numbers.scale);
+        let add = |sum: &mut NumericSum, digits: i128| sum.add_decimal(Decimal { digits, scale });
+        match (&numbers.digits, &numbers.scales) {
+            (Digits::Narrow(digits), None) => sums.add_each(rows, digits.iter().map(|&digits| i128::from(digits)), add),
+            (Digits::Wide(digits), None) => sums.add_each(rows, digits.iter().copied(), add),
+            (_, Some(_)) => {
+                sums.add_each(rows, (0..numbers.len()).map(|row| numbers.get(row)), NumericSum::add_decimal)
+            }
+        }
     }
 }
 

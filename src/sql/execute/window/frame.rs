@@ -1,6 +1,9 @@
 //! The rows in the frame of each row.
 
-use super::layout::{Layout, Place};
+use super::{
+    layout::{Layout, Place},
+    pages::Pages,
+};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -21,11 +24,13 @@ use crate::{
         },
     },
 };
+use std::ops::Range;
 
 /// Work of finding one end of a RANGE frame, in the units of [`fiber::charge`].
 const SEARCH_UNITS: usize = 200;
 
 /// A frame whose offsets are evaluated.
+#[derive(Clone)]
 pub(super) struct Framing {
     units: FrameUnits,
     start: Edge,
@@ -34,6 +39,7 @@ pub(super) struct Framing {
 }
 
 /// One end of a frame.
+#[derive(Clone)]
 enum Edge {
     Unbounded,
     /// So many rows or peer groups after the current one; negative before it.
@@ -65,6 +71,46 @@ impl Framing {
             Edge::Distance { key, offset, adds } => at_distance((key, offset, *adds), is_end, rows, places, context),
         };
         let (starts, ends): (Vec<usize>, Vec<usize>) = (limits(&self.start, false)?, limits(&self.end, true)?);
+        let frames = places.iter().zip(starts.into_iter().zip(ends));
+        Ok(frames.map(|(place, (start, end))| self.without_excluded(place, start, end.max(start))).collect())
+    }
+
+    /// The same in a spilled partition. `own` are those rows, and `cursors` the pages where the ends of the last frame were found.
+    pub async fn paged_frames(
+        &self,
+        own: &Batch,
+        places: &[Place],
+        (pages, cursors): (&Pages, &mut [usize; 2]),
+        context: &Context,
+    ) -> Result<Vec<FrameRows>> {
+        let mut limits = [Vec::new(), Vec::new()];
+        for (side, edge) in [&self.start, &self.end].into_iter().enumerate() {
+            let (is_end, limits) = (side == 1, &mut limits[side]);
+            match edge {
+                Edge::Unbounded => limits.resize(places.len(), if is_end { pages.rows() } else { 0 }),
+                Edge::Count(count) => {
+                    let moved =
+                        |from: usize| from.saturating_add_signed(count.saturating_add(i64::from(is_end)) as isize);
+                    for place in places {
+                        limits.push(match self.units {
+                            FrameUnits::Rows => moved(place.row).min(pages.rows()),
+                            _ if *count == 0 && is_end => place.peers.end,
+                            _ if *count == 0 => place.peers.start,
+                            FrameUnits::Range | FrameUnits::Groups => pages.start_of(moved(place.group)).await,
+                        });
+                    }
+                }
+                Edge::Distance { key, offset, adds } => {
+                    let keys = evaluate(&key.expression, own, context)?;
+                    let targets = targets_of(keys, (key, offset, *adds), is_end, context)?;
+                    for number in 0..places.len() {
+                        let target = Target { key, values: &targets, number, is_end };
+                        limits.push(target.find_in_pages(pages, &mut cursors[side], context).await?);
+                    }
+                }
+            }
+        }
+        let [starts, ends] = limits;
         let frames = places.iter().zip(starts.into_iter().zip(ends));
         Ok(frames.map(|(place, (start, end))| self.without_excluded(place, start, end.max(start))).collect())
     }
@@ -133,23 +179,64 @@ fn at_distance(
     context: &Context,
 ) -> Result<Vec<usize>> {
     let keys = evaluate_borrowed(&key.expression, rows, context)?;
-    let own = Batch::from_columns(vec![keys.slice(places.first().map_or(0, |first| first.row), places.len())]);
-    let data_type = key.expression.data_type();
-    let function = if adds { Function::Add } else { Function::Subtract };
-    let moved = Expr::Call { function, arguments: vec![column(0, data_type), offset.clone()], data_type };
-    let targets =
-        without_new_nans(evaluate(&moved, &own, context)?, &own.columns[0], data_type, is_end != key.descending)?;
+    let own = keys.slice(places.first().map_or(0, |first| first.row), places.len());
+    let targets = targets_of(own, (key, offset, adds), is_end, context)?;
     let search = |(number, place): (usize, &Place)| {
-        fiber::charge(SEARCH_UNITS);
-        let (mut low, mut high) = (place.partition.start, place.partition.end);
-        while low < high {
-            let middle = low + (high - low) / 2;
-            let order = compare_keys(&keys, middle, &targets, number, key);
-            (low, high) = if order.is_lt() || is_end && order.is_eq() { (middle + 1, high) } else { (low, middle) };
-        }
-        low
+        Target { key, values: &targets, number, is_end }.find(&keys, place.partition.clone())
     };
     Ok(places.iter().enumerate().map(search).collect())
+}
+
+/// The values at a distance from some keys.
+fn targets_of(
+    keys: Column,
+    (key, offset, adds): (&SortKey, &Expr, bool),
+    is_end: bool,
+    context: &Context,
+) -> Result<Column> {
+    let (own, data_type) = (Batch::from_columns(vec![keys]), key.expression.data_type());
+    let function = if adds { Function::Add } else { Function::Subtract };
+    let moved = Expr::Call { function, arguments: vec![column(0, data_type), offset.clone()], data_type };
+    without_new_nans(evaluate(&moved, &own, context)?, &own.columns[0], data_type, is_end != key.descending)
+}
+
+/// The value at one end of a RANGE frame: row `number` of `values`.
+struct Target<'a> {
+    key: &'a SortKey,
+    values: &'a Column,
+    number: usize,
+    is_end: bool,
+}
+
+impl Target<'_> {
+    /// The first of some rows whose key is not before the value, or at the end of a frame after it.
+    fn find(&self, keys: &Column, rows: Range<usize>) -> usize {
+        fiber::charge(SEARCH_UNITS);
+        let (mut low, mut high) = (rows.start, rows.end);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let order = compare_keys(keys, middle, self.values, self.number, self.key);
+            (low, high) =
+                if order.is_lt() || self.is_end && order.is_eq() { (middle + 1, high) } else { (low, middle) };
+        }
+        low
+    }
+
+    /// The same among all pages, starting at `cursor`. It can lie before: adding a month does not always keep the order of times.
+    async fn find_in_pages(&self, pages: &Pages, cursor: &mut usize, context: &Context) -> Result<usize> {
+        let first = *cursor;
+        loop {
+            let page = pages.page(*cursor).await;
+            let found = self.find(&*evaluate_borrowed(&self.key.expression, &page, context)?, 0..page.rows);
+            if found == page.rows && *cursor >= first && *cursor + 1 < pages.count() {
+                *cursor += 1;
+            } else if found == 0 && *cursor <= first && *cursor > 0 {
+                *cursor -= 1;
+            } else {
+                return Ok(pages.rows_of(*cursor).start + found);
+            }
+        }
+    }
 }
 
 /// Infinity minus infinity is NaN, but as a limit of a frame it excludes no number.

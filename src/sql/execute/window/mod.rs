@@ -1,12 +1,14 @@
 //! Window functions, over rows that are sorted by partition and order.
 //!
-//! The operator collects whole partitions in memory, and computes their results a batch at a time. Calls that only number the
-//! rows need no partition in memory ([`numbering`]).
+//! The operator collects whole partitions in memory, and computes their results a batch at a time. A partition that does not
+//! fit is spilled ([`pages`]). Calls that only number the rows need no partition in memory ([`numbering`]).
 
 mod frame;
 mod functions;
 mod layout;
 pub(super) mod numbering;
+pub(crate) mod paged;
+pub(crate) mod pages;
 
 use super::{
     Step,
@@ -22,11 +24,12 @@ use crate::{
     error::Result,
     sql::{
         expr::Context,
-        plan::window::{Computed, Exclusion, FrameBound, Window, WindowCall},
+        plan::window::{Computed, Exclusion, Frame, FrameBound, Window, WindowCall},
     },
 };
 use frame::Framing;
 use layout::{Keys, Layout, Place};
+use pages::{PageWriter, PagedPartition};
 
 /// Rows of the first batch. Later ones grow while the results are short.
 const FIRST_BATCH_ROWS: usize = 32;
@@ -40,6 +43,10 @@ pub(crate) struct WindowAggregate {
     /// The rows so far of a partition that may go on.
     open: Batch,
     open_outside_bytes: usize,
+    /// Takes the place of `open` for a partition that does not fit.
+    spilling: Option<PageWriter>,
+    /// A whole spilled partition. Its rows come before those of `complete`.
+    spilled: Option<PagedPartition>,
     complete: Option<Partitions>,
     batch_rows: usize,
     held: usize,
@@ -64,6 +71,8 @@ impl WindowAggregate {
             framings: Vec::new(),
             open: Batch::default(),
             open_outside_bytes: 0,
+            spilling: None,
+            spilled: None,
             complete: None,
             batch_rows: FIRST_BATCH_ROWS,
             held: 0,
@@ -81,6 +90,16 @@ impl WindowAggregate {
             self.framings = framings.collect::<Result<_>>()?;
         }
         loop {
+            if environment.spill.has_work() {
+                return Ok(Step::Spill);
+            }
+            if let Some(spilled) = &mut self.spilled {
+                match spilled.next(environment)? {
+                    Step::Done => self.spilled = None,
+                    step => return self.count_memory(environment).map(|()| step),
+                }
+                continue;
+            }
             let emitted = self.emit(environment)?;
             self.count_memory(environment)?;
             if let Some(batch) = emitted {
@@ -88,9 +107,10 @@ impl WindowAggregate {
             }
             let Some(input) = &mut self.input else { return Ok(Step::Done) };
             match input.next(environment)? {
-                Step::Batch(batch) if batch.rows > 0 => self.take(&batch, &environment.context)?,
+                Step::Batch(batch) if batch.rows > 0 => self.take(&batch, environment)?,
                 Step::Done => {
                     self.input = None;
+                    self.close_spilled(environment);
                     self.close(&environment.context)?;
                 }
                 other => return Ok(other),
@@ -102,21 +122,53 @@ impl WindowAggregate {
     }
 
     /// Adds rows, and closes the partitions before the last one that begins among them.
-    fn take(&mut self, batch: &Batch, context: &Context) -> Result<()> {
-        let keys = Keys::of(&self.window.partition, batch, context)?;
-        let mut last_start = (1..batch.rows).rev().find(|&row| keys.differ(row - 1, &keys, row));
-        if last_start.is_none() && self.open.rows > 0 {
-            let before = self.open.slice(self.open.rows - 1, 1);
-            last_start = Keys::of(&self.window.partition, &before, context)?.differ(0, &keys, 0).then_some(0);
-        }
-        let Some(start) = last_start else {
-            self.append(batch);
-            return Ok(());
+    fn take(&mut self, batch: &Batch, environment: &mut Environment) -> Result<()> {
+        let (context, partition) = (environment.context.clone(), self.window.partition.clone());
+        let keys = Keys::of(&partition, batch, &context)?;
+        let before = match &self.spilling {
+            Some(writer) => writer.last_row().cloned(),
+            None => self.open.rows.checked_sub(1).map(|last| self.open.slice(last, 1)),
         };
-        self.append(&batch.slice(0, start));
-        self.close(context)?;
-        self.append(&batch.slice(start, batch.rows));
+        let before = before.as_ref().map(|before| Keys::of(&partition, before, &context)).transpose()?;
+        let begins = |&row: &usize| match row.checked_sub(1) {
+            None => before.as_ref().is_some_and(|before| before.differ(0, &keys, 0)),
+            Some(previous) => keys.differ(previous, &keys, row),
+        };
+        let mut first = 0;
+        if let Some(writer) = &mut self.spilling {
+            first = (0..batch.rows).find(begins).unwrap_or(batch.rows);
+            writer.push(&batch.slice(0, first), &self.window.order, environment)?;
+            if first == batch.rows {
+                return Ok(());
+            }
+            self.close_spilled(environment);
+        }
+        if let Some(start) = (first..batch.rows).rev().find(begins) {
+            self.append(&batch.slice(first, start - first));
+            self.close(&context)?;
+            first = start;
+        }
+        self.append(&batch.slice(first, batch.rows));
+        // The rows are there twice while they are written.
+        if environment.memory.is_tight(2 * (self.open.held_bytes() + self.open_outside_bytes)) {
+            self.open_outside_bytes = 0;
+            self.spilling.get_or_insert_default().push(
+                &std::mem::take(&mut self.open),
+                &self.window.order,
+                environment,
+            )?;
+        }
         Ok(())
+    }
+
+    /// No more rows belong to the partition that is being spilled.
+    fn close_spilled(&mut self, environment: &mut Environment) {
+        let Some(writer) = self.spilling.take() else { return };
+        let calls = self.window.calls.iter().cloned().zip(self.framings.iter().cloned()).collect();
+        let (context, batch_bytes) = (environment.context.clone(), environment.memory.batch_bytes());
+        let spilled = writer.finish(|pages| paged::compute(pages, calls, context, batch_bytes), environment);
+        self.usage.disk_bytes += spilled.disk_bytes();
+        self.spilled = Some(spilled);
     }
 
     fn append(&mut self, batch: &Batch) {
@@ -153,18 +205,18 @@ impl WindowAggregate {
             batch.columns.push(complete.results((number, call), framing, &places, &environment.context)?);
         }
         complete.emitted += batch.rows;
-        let fitting = batch_bytes.saturating_mul(batch.rows) / batch.bytes().max(1);
-        self.batch_rows = fitting.min(2 * self.batch_rows).clamp(1, BATCH_ROWS);
+        self.batch_rows = next_batch_rows(self.batch_rows, &batch, batch_bytes);
         Ok(Some(batch))
     }
 
     fn count_memory(&mut self, environment: &mut Environment) -> Result<()> {
         let of_aggregates = |it: &Partitions| it.aggregates.iter().flatten().map(FrameAggregate::bytes).sum::<usize>();
         let complete = self.complete.as_ref().map_or(0, |complete| complete.bytes + of_aggregates(complete));
-        let held = self.open.held_bytes() + self.open_outside_bytes + complete;
+        let paged = self.spilling.as_ref().map_or(0, PageWriter::bytes)
+            + self.spilled.as_ref().map_or(0, PagedPartition::bytes);
+        let held = self.open.held_bytes() + self.open_outside_bytes + complete + paged;
         self.usage.note_memory(held);
-        let hint = "A partition of a window must fit in memory. Select fewer columns, or use smaller partitions.";
-        environment.memory.change(&mut self.held, held).map_err(|error| error.with_hint(hint))
+        environment.memory.change(&mut self.held, held)
     }
 }
 
@@ -181,11 +233,20 @@ impl Partitions {
         let Some(aggregate) = &mut self.aggregates[number] else {
             return functions::results(call, &self.rows, places, frames, context);
         };
-        let only_grows =
-            matches!(call.frame.start, FrameBound::Unbounded) && call.frame.exclusion == Exclusion::NoOthers;
-        match only_grows {
+        match only_grows(&call.frame) {
             true => aggregate.growing(&self.rows, frames()?.into_iter().map(|[whole, ..]| whole), context),
             false => aggregate.sliding(&self.rows, &frames()?, context),
         }
     }
+}
+
+/// Whether each row's frame has all rows of the one before.
+fn only_grows(frame: &Frame) -> bool {
+    matches!(frame.start, FrameBound::Unbounded) && frame.exclusion == Exclusion::NoOthers
+}
+
+/// How many rows to take after `batch`, which was to have up to `batch_rows`.
+fn next_batch_rows(batch_rows: usize, batch: &Batch, batch_bytes: usize) -> usize {
+    let fitting = batch_bytes.saturating_mul(batch.rows) / batch.bytes().max(1);
+    fitting.min(2 * batch_rows).clamp(1, BATCH_ROWS)
 }

@@ -11,6 +11,7 @@ mod aggregate;
 mod exchange;
 mod join;
 mod lookup;
+pub(crate) mod merge_join;
 mod partitioning;
 mod runtime_filter;
 mod scan;
