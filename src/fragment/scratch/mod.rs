@@ -1,7 +1,7 @@
 //! Temporary files: where a core keeps rows that its statements have no memory for.
 //!
 //! What it is: [`Scratch`], a core's folder for them, and [`ScratchFile`], the file of one executor, which does what the
-//! executor's operators ask for ([`Executor::take_work`]): keeps blocks and gives each of them back once.
+//! executor's operators ask for ([`Executor::take_work`]): keeps blocks and gives them back.
 //!
 //! What it does not do: nothing here is ever synced or recovered.
 //!
@@ -45,6 +45,7 @@ struct Shared {
     folder: PathBuf,
     budget: Budget,
     scans: Scans,
+    shared_files: shared::SharedFiles,
     next: Cell<u64>,
     files: Cell<u64>,
     bytes: Cell<u64>,
@@ -67,6 +68,7 @@ impl Scratch {
         Ok(Scratch(Rc::new(Shared {
             env,
             folder,
+            shared_files: shared::SharedFiles::default(),
             scans: Scans::new(budget.limit()),
             budget,
             next: counts(),
@@ -148,6 +150,11 @@ impl ScratchFile {
         for work in executor.take_work() {
             match work {
                 Work::Write(block, bytes) => self.write(block, &bytes).await?,
+                Work::Peek(block) => executor.put_found(block, self.peek(block).await?),
+                Work::Discard(block) => self.discard(block),
+                Work::ReadShared(block, file) => {
+                    executor.put_found(block, self.scratch.0.shared_files.read(file, block.index).await?)
+                }
                 Work::Read(block) => {
                     let bytes = self.read(block).await?;
                     executor.put_found(block, bytes);
@@ -182,8 +189,21 @@ impl ScratchFile {
 
     /// Reads a block, and frees its space.
     pub(super) async fn read(&mut self, id: BlockId) -> Result<Vec<u8>> {
+        let bytes = self.peek(id).await?;
+        self.discard(id);
+        Ok(bytes)
+    }
+
+    fn discard(&mut self, id: BlockId) {
+        if let Some(block) = self.blocks.remove(&id) {
+            self.space.give_back(block.offset, padded(block.bytes));
+        }
+    }
+
+    /// Reads a block, which stays in the file.
+    async fn peek(&self, id: BlockId) -> Result<Vec<u8>> {
         let lost = || Error::internal(format!("rows that were put aside are lost: {id:?}"));
-        let block = self.blocks.remove(&id).ok_or_else(lost)?;
+        let block = *self.blocks.get(&id).ok_or_else(lost)?;
         let Open { file, path } = self.open.as_ref().ok_or_else(lost)?;
         let read = file.read_at(block.offset, padded(block.bytes) as usize).await;
         let read =
@@ -195,9 +215,7 @@ impl ScratchFile {
                 Error::corrupt(message).with_hint("Run the statement again; if this comes again, check the disk.")
             );
         };
-        let bytes = bytes.to_vec();
-        self.space.give_back(block.offset, padded(block.bytes));
-        Ok(bytes)
+        Ok(bytes.to_vec())
     }
 
     /// The file, which loses its name as soon as it is there.

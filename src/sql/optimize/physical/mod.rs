@@ -194,10 +194,11 @@ fn joined(
 ) -> Placed {
     let [(left, of_left), (right, of_right)] = sides;
     let side_rows = [of_left.rows, of_right.rows];
-    let choice = lookup::Join { sides: [&left, &right], kind, condition: &condition, rows, side_rows }.choose(known);
-    match choice {
+    let join = lookup::Join { sides: [&left, &right], kind, condition: &condition, rows, side_rows };
+    match join.choose(known) {
         Some(choice) if choice.outer == 0 => choice.placed(placed(left, of_left, known), rows),
         Some(choice) => choice.placed(placed(right, of_right, known), rows),
+        None if let Some(merged) = merge_join::unordered(&join, known) => merged,
         None => {
             let slot = runtime_filter::slot_for([&left, &right], side_rows, rows);
             join::placed(

@@ -1,6 +1,6 @@
 //! ORDER BY and LIMIT: by sorting, or by reading an index that has the order already.
 
-use super::{Part, Place, Placed, gathered, lookup, project, scan};
+use super::{Part, Place, Placed, gathered, lookup, merge_join, project, scan};
 use crate::{
     base::{
         limits::BATCH_ROWS,
@@ -32,6 +32,9 @@ const LIMIT_GUESS: f64 = 100.0;
 pub fn sorted(input: Logical, expected: Rows, keys: Vec<SortKey>, known: &dyn Statistics) -> Placed {
     if let Some(in_order) = by_index(&input, &keys, f64::INFINITY, known) {
         return gathered(in_order, Some(keys));
+    }
+    if let Some(merged) = merge_join::in_order(&input, &expected, &keys, f64::INFINITY, known) {
+        return gathered(merged, Some(keys));
     }
     let below = super::placed_in_order(input, expected, known);
     let (rows, own_cost) = (below.rows(), cost::sort(below.rows(), f64::INFINITY));
@@ -91,6 +94,9 @@ fn first(
     }
     if let Some(joined) = lookup::in_order(&input, &expected, &keys, count, known) {
         return (joined, false);
+    }
+    if let Some(merged) = merge_join::in_order(&input, &expected, &keys, count, known) {
+        return (gathered(at_most(merged, most, count), Some(keys)), false);
     }
     let below = super::placed_in_order(input, expected, known);
     let was_here = matches!(below.place, Place::Here);
