@@ -120,10 +120,11 @@ fn subqueries_see_the_row_around_them() {
         ("SELECT (SELECT sum(sum(t.b))) FROM t", "42803"),
         ("SELECT (SELECT max((SELECT count(*) FROM u WHERE x = t.a))) FROM t", "0A000"),
         ("SELECT a FROM t WHERE (a, b) IN (SELECT x FROM u)", "42601"),
-        ("INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = (SELECT max(y) FROM u WHERE u.x = t.a)", "0A000"),
     ] {
         assert_eq!(state(&mut client, query), code, "{query}");
     }
+    let upsert = "INSERT INTO t VALUES (1) ON CONFLICT (a) DO UPDATE SET b = (SELECT max(y) FROM u WHERE u.x = t.a)";
+    assert_eq!(rows(&mut client, &format!("{upsert} RETURNING b")), [["101"]]);
 }
 
 /// Whether there is a row is asked of all rows at once where that costs less. It is not seen but in the plan.
@@ -177,9 +178,11 @@ fn statements_that_are_not_there_are_told_as_such() {
     let folder = Folder::new();
     let node = start(&folder);
     let mut client = node.connect();
-    for statement in
-        ["REINDEX TABLE t", "CREATE OR REPLACE RULE r AS ON INSERT TO t DO NOTHING", "PREPARE TRANSACTION 'x'"]
-    {
+    for statement in [
+        "CREATE PUBLICATION p FOR TABLE t",
+        "CREATE OR REPLACE RULE r AS ON INSERT TO t DO NOTHING",
+        "PREPARE TRANSACTION 'x'",
+    ] {
         let error = client.batch_execute(statement).unwrap_err();
         let told = error.as_db_error().unwrap();
         assert_eq!((told.code().code(), told.hint().is_some()), ("0A000", true), "{statement}: {told:?}");
