@@ -15,6 +15,8 @@ pub const ENTRY: f64 = 1.0;
 pub const LOOKUP: f64 = 5.0;
 /// The same on whichever core has it.
 pub const LOOKUP_ELSEWHERE: f64 = 6.0;
+/// Lookups must be expected to cost so many times less than a scan: they cost much more when the estimate is too low.
+pub const LOOKUP_MARGIN: f64 = 2.0;
 /// A condition on a row.
 pub const CHECK: f64 = 0.05;
 /// Choosing the next row among partitions.

@@ -1,27 +1,31 @@
 //! How many rows come out of a plan, guessed from what is known of tables and columns.
 
 use super::{
-    descend,
-    selectivity::{self, Facts},
+    equality::{Classes, operands, sides, with_constant},
+    selectivity::{self, Facts, column_under_casts},
+    tree::{Id, Operator, Plan, Scan},
 };
 use crate::{
     base::{fiber, value::Value},
     catalog::Table,
     sql::{
-        expr::{Comparison, Expr},
+        expr::Expr,
         plan::{
             Generator, JoinKind,
-            coordinated::{Nesting, Operation},
-            expressions::{columns_of, move_columns},
+            coordinated::Operation,
+            expressions::columns_of,
             logical::Logical,
             statistics::{self, Statistics},
         },
         system::estimates,
     },
 };
+use std::{collections::BTreeMap, sync::Arc};
 
 /// Part of left rows that have a match on a condition about which nothing is known.
 const SEMI_SELECTIVITY: f64 = 0.5;
+/// The least part of its left rows that an anti join is expected to keep: a query would not ask if there were none.
+const UNMATCHED_MIN: f64 = 0.05;
 /// See [`combinations`].
 const CORRELATED_POWER: f64 = 0.75;
 /// Different values of a computed expression.
@@ -36,80 +40,259 @@ pub const ITERATIONS: f64 = 10.0;
 /// Keeps the products of many joins finite.
 const ROWS_MAX: f64 = 1e100;
 
-/// Rows that the operators of a plan put out: a tree of the same shape, made in one pass.
+/// Rows that the operators of a lowered plan put out: a tree of the same shape.
 pub struct Rows {
     pub rows: f64,
     pub inputs: Vec<Rows>,
 }
 
-/// Rows that a plan puts out.
-pub fn rows(plan: &Logical, known: &dyn Statistics) -> f64 {
-    tree(plan, known).rows
+/// What is known of the values of a column.
+#[derive(Clone, Copy)]
+struct Origin {
+    /// A place in `Estimator::scans`, and a position in that table's columns.
+    stored: Option<(usize, usize)>,
+    /// The values are as frequent as in the table: nothing has tested or grouped them.
+    has_distribution: bool,
+    distinct_max: f64,
 }
 
-/// Rows that each operator of a plan puts out.
-pub fn tree(plan: &Logical, known: &dyn Statistics) -> Rows {
-    let inputs: Vec<Rows> = plan.inputs().into_iter().map(|input| descend(|| tree(input, known))).collect();
-    let of_inputs: Vec<f64> = inputs.iter().map(|input| input.rows).collect();
-    Rows { rows: rows_over(plan, &of_inputs, known).min(ROWS_MAX), inputs }
+impl Origin {
+    fn counted(distinct_max: f64) -> Origin {
+        Origin { stored: None, has_distribution: false, distinct_max }
+    }
 }
 
-/// Rows that an operator puts out over inputs of so many rows.
-fn rows_over(plan: &Logical, inputs: &[f64], known: &dyn Statistics) -> f64 {
-    let below = inputs.first().copied().unwrap_or(1.0);
-    match plan {
-        Logical::Scan { table, columns, filter, .. } => {
-            let all = statistics::rows(known, table);
-            (all * selectivity(filter, table, columns, known)).max(1.0)
+struct Scanned {
+    table: Arc<Table>,
+    rows: f64,
+    /// Those that the filter leaves.
+    kept: f64,
+}
+
+/// What one condition of a join says about the pairs of rows.
+#[derive(Clone, Copy)]
+pub(super) struct Link {
+    pub selectivity: f64,
+    /// The columns, of one type, that it says are equal.
+    pub columns: Option<(Id, Id)>,
+    /// The scans that an equality of columns connects, and the rows of the smaller table.
+    pub scans: Option<((usize, usize), f64)>,
+}
+
+/// Part of the pairs for which all conditions hold.
+///
+/// An equality that follows from earlier ones does not count. Several between two tables are taken for a foreign key, whose columns
+/// have no more combinations than the smaller table has rows.
+pub(super) fn combined(links: impl IntoIterator<Item = Link>) -> f64 {
+    let (mut classes, mut all) = (Classes::default(), 1.0);
+    // The product of the selectivities, and the least that it may be.
+    let mut by_scans: BTreeMap<(usize, usize), (f64, f64)> = BTreeMap::new();
+    for link in links.into_iter().filter(|link| link.columns.is_none_or(|columns| classes.unite(columns))) {
+        fiber::charge(50);
+        match link.scans {
+            Some((scans, rows)) => {
+                let (product, floor) = by_scans.entry(scans).or_insert((1.0, 1.0 / rows));
+                (*product, *floor) = (*product * link.selectivity, floor.min(link.selectivity));
+            }
+            None => all *= link.selectivity,
         }
-        Logical::Virtual { relation, .. } => estimates::rows(relation),
-        Logical::Generate { generator: Generator::WorkTable(_), .. } => FAN_OUT,
-        Logical::Generate {
-            generator: Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }), ..
-        } => array.values.len().max(1) as f64,
-        Logical::Generate { generator: Generator::Unnest(_), .. } => FAN_OUT,
-        Logical::Generate { .. } => GENERATED_ROWS,
-        Logical::Sequential { operation, .. } => match **operation {
-            Operation::SetFunctions(_) => below * FAN_OUT,
-            Operation::Window(_) | Operation::TableSample(_) => below,
-        },
-        Logical::Nested { nesting, .. } => {
-            let of_run = inputs.get(1).copied().unwrap_or(1.0);
-            if let Nesting::Recursive { .. } = **nesting {
-                below + ITERATIONS * of_run
-            } else {
-                below * of_run.max(1.0)
+    }
+    all * by_scans.values().map(|(product, floor)| product.max(*floor)).product::<f64>()
+}
+
+/// Goes through plans from the leaves up, and remembers what it learns of their columns.
+pub(super) struct Estimator<'a> {
+    known: &'a dyn Statistics,
+    origins: BTreeMap<Id, Origin>,
+    scans: Vec<Scanned>,
+}
+
+impl<'a> Estimator<'a> {
+    pub fn new(known: &'a dyn Statistics) -> Estimator<'a> {
+        Estimator { known, origins: BTreeMap::new(), scans: Vec::new() }
+    }
+
+    /// Sets the rows of every operator, and gives those of the whole plan.
+    pub fn annotate(&mut self, plan: &mut Plan) -> f64 {
+        plan.bottom_up(&mut |plan| plan.rows = self.rows(plan).min(ROWS_MAX));
+        plan.rows
+    }
+
+    fn rows(&mut self, plan: &Plan) -> f64 {
+        fiber::charge(20 * plan.ids.len());
+        let [below, other] = [0, 1].map(|place| plan.inputs.get(place).map_or(1.0, |input| input.rows));
+        match &plan.operator {
+            Operator::Scan(scan) => self.scan(scan, &plan.ids),
+            Operator::Source(source) => self.source(source, &plan.ids),
+            Operator::Filter(predicate) => (below * selectivity::of_all(predicate, &|id| self.facts(id))).max(1.0),
+            Operator::Compute(expressions) => {
+                self.define(&plan.ids, expressions);
+                below
+            }
+            Operator::Aggregate { groups, .. } => {
+                self.define(&plan.ids, groups);
+                self.grouped(&plan.ids[..groups.len()], below)
+            }
+            Operator::Distinct => self.grouped(&plan.ids, below),
+            Operator::Sort(_) => below,
+            Operator::Limit { limit, .. } => below.min(literal_count(limit.as_ref())),
+            Operator::Join { kind, condition } => self.join(*kind, condition, below, &plan.inputs[1]),
+            Operator::Append { .. } => plan.inputs.iter().map(|input| input.rows).sum(),
+            Operator::Recursive { .. } => below + ITERATIONS * other,
+            Operator::Lateral(_) => below * other.max(1.0),
+            Operator::Sequential(operation) if matches!(**operation, Operation::SetFunctions(_)) => below * FAN_OUT,
+            Operator::Sequential(_) => below,
+        }
+    }
+
+    fn scan(&mut self, scan: &Scan, ids: &[Id]) -> f64 {
+        let (place, rows) = (self.scans.len(), statistics::rows(self.known, &scan.table));
+        self.scans.push(Scanned { table: scan.table.clone(), rows, kept: rows });
+        for (&id, &column) in ids.iter().zip(&scan.columns) {
+            let origin = Origin { stored: Some((place, column)), has_distribution: true, distinct_max: f64::INFINITY };
+            self.origins.insert(id, origin);
+        }
+        let kept = (rows * selectivity::of_all(&scan.filter, &|id| self.facts(id))).max(1.0);
+        self.scans[place].kept = kept;
+        for part in &scan.filter {
+            let distinct_max = if with_constant(part).is_some() { 1.0 } else { f64::INFINITY };
+            columns_of(part).into_iter().for_each(|id| self.reshape(id, distinct_max));
+        }
+        kept
+    }
+
+    fn source(&mut self, source: &Logical, ids: &[Id]) -> f64 {
+        let rows = match source {
+            Logical::Virtual { relation, columns, .. } => {
+                let distinct = |&column: &usize| Origin::counted(estimates::distinct(relation, Some(column)));
+                self.origins.extend(ids.iter().copied().zip(columns.iter().map(distinct)));
+                return estimates::rows(relation);
+            }
+            Logical::Values { rows, .. } => rows.len() as f64,
+            Logical::Generate { generator, .. } => match generator {
+                Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }) => array.values.len().max(1) as f64,
+                Generator::Unnest(_) | Generator::WorkTable(_) => FAN_OUT,
+                _ => GENERATED_ROWS,
+            },
+            _ => GENERATED_ROWS,
+        };
+        self.origins.extend(ids.iter().map(|&id| (id, Origin::counted(rows.max(1.0)))));
+        rows
+    }
+
+    fn define(&mut self, ids: &[Id], expressions: &[Expr]) {
+        for (&id, expr) in ids.iter().zip(expressions) {
+            let below = column_under_casts(expr).and_then(|below| self.origins.get(&below).copied());
+            let origin = below.unwrap_or_else(|| Origin::counted(self.distinct(expr)));
+            self.origins.insert(id, origin);
+        }
+    }
+
+    /// Notes that the values of a column are no longer distributed as in its table.
+    fn reshape(&mut self, id: Id, distinct_max: f64) {
+        if let Some(origin) = self.origins.get_mut(&id) {
+            (origin.has_distribution, origin.distinct_max) = (false, origin.distinct_max.min(distinct_max));
+        }
+    }
+
+    fn grouped(&mut self, ids: &[Id], rows: f64) -> f64 {
+        let groups = self.groups(ids.iter().copied(), rows);
+        ids.iter().for_each(|&id| self.reshape(id, groups));
+        groups
+    }
+
+    /// Different combinations of some columns among so many rows.
+    pub fn groups(&self, ids: impl Iterator<Item = Id>, rows: f64) -> f64 {
+        combinations(ids.map(|id| self.distinct_of_column(id)).collect(), rows)
+    }
+
+    fn join(&mut self, kind: JoinKind, condition: &[Expr], left_rows: f64, right: &Plan) -> f64 {
+        let rows = left_rows * self.factor(kind, condition, right);
+        if matches!(kind, JoinKind::Inner | JoinKind::Semi) {
+            // Only the values that both sides have are left.
+            for (one, other) in condition.iter().filter_map(operands) {
+                let distinct = self.distinct(one).min(self.distinct(other));
+                for id in [one, other].into_iter().filter_map(column_under_casts) {
+                    self.origins.entry(id).and_modify(|origin| origin.distinct_max = distinct);
+                }
             }
         }
-        Logical::Values { rows, .. } => rows.len() as f64,
-        Logical::Filter { input, predicate } => {
-            let kept = selectivity::of_all(predicate, &|position| facts(input, position, known));
-            (below * kept).max(1.0)
+        if kind == JoinKind::Full { rows.max(left_rows + right.rows) } else { rows.max(1.0) }
+    }
+
+    /// Rows that a join makes of each left row.
+    pub fn factor(&self, kind: JoinKind, condition: &[Expr], right: &Plan) -> f64 {
+        let matches = || right.rows * combined(condition.iter().map(|part| self.link(part)));
+        match kind {
+            JoinKind::Inner | JoinKind::Right | JoinKind::Full => matches(),
+            JoinKind::Left => matches().max(1.0),
+            JoinKind::Semi => self.matched(condition, right),
+            JoinKind::Anti => (1.0 - self.matched(condition, right)).max(UNMATCHED_MIN),
         }
-        Logical::Project { .. } | Logical::Sort { .. } => below,
-        Logical::Aggregate { input, groups, .. } => {
-            combinations(groups.iter().map(|group| distinct(input, group, known)).collect(), below)
-        }
-        Logical::Distinct { input } => {
-            let columns = (0..input.width()).map(|position| distinct_of_column(input, position, known));
-            combinations(columns.collect(), below)
-        }
-        Logical::Limit { limit, .. } => below.min(literal_count(limit.as_ref())),
-        Logical::Join { left, right, kind, condition } => {
-            let (left_rows, right_rows) = (below, inputs.get(1).copied().unwrap_or(1.0));
-            let of_pairs: f64 = condition.iter().map(|part| join_selectivity(part, left, right, known)).product();
-            let joined = left_rows * right_rows * of_pairs;
-            let matched = || matched(condition, left, right, left_rows, known);
-            match kind {
-                JoinKind::Inner => joined.max(1.0),
-                JoinKind::Left => joined.max(left_rows),
-                JoinKind::Right => joined.max(right_rows),
-                JoinKind::Full => joined.max(left_rows + right_rows),
-                JoinKind::Semi => matched(),
-                JoinKind::Anti => (left_rows - matched()).max(1.0),
+    }
+
+    /// Part of the left rows that have a match.
+    fn matched(&self, condition: &[Expr], right: &Plan) -> f64 {
+        let defined = right.defined();
+        let of_part = |part: &Expr| match sides(part, &defined) {
+            Some((own, left)) => (self.distinct(own).min(right.rows) / self.distinct(left)).min(1.0),
+            None => SEMI_SELECTIVITY,
+        };
+        condition.iter().map(of_part).product()
+    }
+
+    /// What a condition over the columns of several inputs keeps.
+    pub fn link(&self, part: &Expr) -> Link {
+        let is_over_columns =
+            |(one, other): &(&Expr, &Expr)| !columns_of(one).is_empty() && !columns_of(other).is_empty();
+        let Some((one, other)) = operands(part).filter(is_over_columns) else {
+            let selectivity = selectivity::of_all(std::slice::from_ref(part), &|id| self.facts(id));
+            return Link { selectivity, columns: None, scans: None };
+        };
+        let ids = [one, other].map(column_under_casts);
+        let selectivity = match ids.map(|id| self.facts(id?)) {
+            [Some(one), Some(other)] => selectivity::joined(&one, &other),
+            _ => 1.0 / self.distinct(one).max(self.distinct(other)),
+        };
+        let scans = match ids.map(|id| self.origins.get(&id?)?.stored) {
+            [Some((one, _)), Some((other, _))] => {
+                Some(((one.min(other), one.max(other)), self.scans[one].rows.min(self.scans[other].rows)))
             }
+            _ => None,
+        };
+        let columns = match (one, other) {
+            (Expr::Column { position: one, data_type }, Expr::Column { position: other, data_type: same }) => {
+                (data_type == same).then_some((*one, *other))
+            }
+            _ => None,
+        };
+        Link { selectivity, columns, scans }
+    }
+
+    /// Different values of an expression.
+    pub fn distinct(&self, mut expr: &Expr) -> f64 {
+        while let Expr::Cast { operand, .. } = expr {
+            expr = operand;
         }
-        Logical::Append { .. } => inputs.iter().sum(),
+        match expr {
+            Expr::Column { position, .. } => self.distinct_of_column(*position),
+            Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Subplan { .. } => 1.0,
+            _ => EXPRESSION_DISTINCT,
+        }
+    }
+
+    fn distinct_of_column(&self, id: Id) -> f64 {
+        let counted = || self.origins.get(&id).map_or(GENERATED_ROWS, |origin| origin.distinct_max.min(ROWS_MAX));
+        self.facts(id).map_or_else(counted, |facts| facts.distinct).max(1.0)
+    }
+
+    fn facts(&self, id: Id) -> Option<Facts<'a>> {
+        let origin = self.origins.get(&id)?;
+        let (scan, column) = origin.stored?;
+        let Scanned { table, rows, kept } = &self.scans[scan];
+        let facts = stored(table, column, self.known)?;
+        let distinct = left_of(facts.distinct, *rows, *kept).min(origin.distinct_max);
+        Some(Facts { found: facts.found.filter(|_| origin.has_distribution), distinct, ..facts })
     }
 }
 
@@ -134,41 +317,6 @@ fn combinations(mut different: Vec<f64>, rows: f64) -> f64 {
     all.min(rows).max(1.0)
 }
 
-/// Left rows that have a match.
-fn matched(condition: &[Expr], left: &Logical, right: &Logical, left_rows: f64, known: &dyn Statistics) -> f64 {
-    let width = left.width();
-    let of_part = |part: &Expr| {
-        let Expr::Compare { operator: Comparison::Equal, left: a, right: b } = part else { return SEMI_SELECTIVITY };
-        let Some((of_left, of_right)) = of_sides(a, b, width) else { return SEMI_SELECTIVITY };
-        (distinct(right, &of_right, known) / distinct(left, &of_left, known)).min(1.0)
-    };
-    (left_rows * condition.iter().map(of_part).product::<f64>()).max(1.0)
-}
-
-/// An expression of each side of a join, the right one over the right side's columns.
-pub fn of_sides(a: &Expr, b: &Expr, width: usize) -> Option<(Expr, Expr)> {
-    let is_left = |expr: &Expr| columns_of(expr).iter().next_back().is_some_and(|&column| column < width);
-    let is_right = |expr: &Expr| columns_of(expr).first().is_some_and(|&column| column >= width);
-    let (of_left, of_right) = match (is_left(a) && is_right(b), is_left(b) && is_right(a)) {
-        (true, _) => (a, b),
-        (_, true) => (b, a),
-        _ => return None,
-    };
-    let mut moved = of_right.clone();
-    move_columns(&mut moved, &|position| position.saturating_sub(width));
-    Some((of_left.clone(), moved))
-}
-
-/// Different values of an expression over a plan's output.
-pub fn distinct(plan: &Logical, expr: &Expr, known: &dyn Statistics) -> f64 {
-    match expr {
-        Expr::Column { position, .. } => distinct_of_column(plan, *position, known),
-        Expr::Cast { operand, .. } => distinct(plan, operand, known),
-        Expr::Literal { .. } | Expr::Parameter { .. } => 1.0,
-        _ => EXPRESSION_DISTINCT,
-    }
-}
-
 /// Different values that are left of `all` when `kept` of `rows` rows are left, drawn at random.
 fn left_of(all: f64, rows: f64, kept: f64) -> f64 {
     if kept >= rows || all <= 1.0 {
@@ -178,78 +326,6 @@ fn left_of(all: f64, rows: f64, kept: f64) -> f64 {
     (all * (1.0 - (1.0 - kept / rows).powf(per_value))).clamp(1.0, kept.max(1.0))
 }
 
-/// Where the values of a column come from.
-enum Origin<'p> {
-    /// A column of an operator that makes it; whether it was grouped by on the way.
-    Column { plan: &'p Logical, position: usize, is_grouped: bool },
-    /// An expression over a plan's output.
-    Computed(&'p Logical, &'p Expr),
-}
-
-/// Follows a column of a plan's output down through the operators that pass it on.
-fn origin(mut plan: &Logical, mut position: usize) -> Origin<'_> {
-    let mut is_grouped = false;
-    // Within a tree of joins only the right sides are measured, which are the small ones.
-    let mut known_width = None;
-    loop {
-        fiber::charge(10);
-        let width = known_width.take();
-        plan = match plan {
-            Logical::Filter { input, .. }
-            | Logical::Sort { input, .. }
-            | Logical::Limit { input, .. }
-            | Logical::Distinct { input }
-            | Logical::Join { left: input, kind: JoinKind::Semi | JoinKind::Anti, .. } => {
-                known_width = width;
-                input
-            }
-            Logical::Project { input, expressions } | Logical::Aggregate { input, groups: expressions, .. }
-                if position < expressions.len() =>
-            {
-                is_grouped |= matches!(plan, Logical::Aggregate { .. });
-                let Some(below) = selectivity::column_under_casts(&expressions[position]) else {
-                    return Origin::Computed(input, &expressions[position]);
-                };
-                position = below;
-                input
-            }
-            Logical::Join { left, right, .. } => {
-                let left_width = width.map_or_else(|| left.width(), |width: usize| width - right.width());
-                if position < left_width {
-                    known_width = Some(left_width);
-                    left
-                } else {
-                    position -= left_width;
-                    right
-                }
-            }
-            Logical::Sequential { input, .. } | Logical::Nested { outer: input, .. } if position < input.width() => {
-                input
-            }
-            _ => return Origin::Column { plan, position, is_grouped },
-        };
-    }
-}
-
-/// What is known of a column of a plan's output.
-pub fn facts<'k>(plan: &Logical, position: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
-    let Origin::Column { plan: Logical::Scan { table, columns, filter, .. }, position, is_grouped } =
-        origin(plan, position)
-    else {
-        return None;
-    };
-    let mut facts = stored(table, *columns.get(position)?, known)?;
-    if !filter.is_empty() {
-        let rows = statistics::rows(known, table);
-        facts.distinct = left_of(facts.distinct, rows, rows * selectivity(filter, table, columns, known));
-    }
-    // After grouping, every value comes as often as any other.
-    if is_grouped || filter.iter().any(|part| columns_of(part).contains(&position)) {
-        facts.found = None;
-    }
-    Some(facts)
-}
-
 /// What is known of a stored column.
 pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Option<Facts<'k>> {
     let not_null = table.columns.get(column)?.not_null || table.key_positions().any(|key| key == column);
@@ -257,46 +333,12 @@ pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Op
     Some(Facts { found, distinct: statistics::distinct(known, table, column), not_null })
 }
 
-/// Only leaves look at row counts: looking at every level would visit a plan as often as it has subplans.
-fn distinct_of_column(plan: &Logical, position: usize, known: &dyn Statistics) -> f64 {
-    match origin(plan, position) {
-        Origin::Computed(input, expr) => descend(|| distinct(input, expr, known)),
-        Origin::Column { plan, position, .. } => match plan {
-            Logical::Scan { table, .. } => facts(plan, position, known)
-                .map_or_else(|| statistics::rows(known, table), |facts| facts.distinct.max(1.0)),
-            Logical::Values { rows, .. } => (rows.len() as f64).max(1.0),
-            Logical::Virtual { relation, columns, .. } => estimates::distinct(relation, columns.get(position).copied()),
-            Logical::Generate { .. } => rows_over(plan, &[], known),
-            _ => GENERATED_ROWS,
-        },
-    }
-}
-
-fn join_selectivity(part: &Expr, left: &Logical, right: &Logical, known: &dyn Statistics) -> f64 {
-    let width = left.width();
-    if let Expr::Compare { operator: Comparison::Equal, left: a, right: b } = part
-        && let Some((of_left, of_right)) = of_sides(a, b, width)
-    {
-        return equal_selectivity((left, &of_left), (right, &of_right), known);
-    }
-    let of_either = |position: usize| {
-        if position < width { facts(left, position, known) } else { facts(right, position - width, known) }
-    };
-    selectivity::of_all(std::slice::from_ref(part), &of_either)
-}
-
-/// Part of the pairs of rows of two plans for which two expressions are equal.
-pub fn equal_selectivity(left: (&Logical, &Expr), right: (&Logical, &Expr), known: &dyn Statistics) -> f64 {
-    let of = |(plan, expr): (&Logical, &Expr)| {
-        selectivity::column_under_casts(expr).and_then(|column| facts(plan, column, known))
-    };
-    match (of(left), of(right)) {
-        (Some(of_left), Some(of_right)) => selectivity::joined(&of_left, &of_right),
-        _ => 1.0 / distinct(left.0, left.1, known).max(distinct(right.0, right.1, known)),
-    }
-}
-
 /// Part of a table's rows for which all conditions hold. `columns` are the positions that conditions name.
 pub fn selectivity(filter: &[Expr], table: &Table, columns: &[usize], known: &dyn Statistics) -> f64 {
     selectivity::of_all(filter, &|position| stored(table, *columns.get(position)?, known))
+}
+
+/// Rows that each operator of a plan puts out.
+pub fn tree(plan: &Logical, known: &dyn Statistics) -> Rows {
+    super::logical(plan.clone(), known).expected
 }

@@ -1,14 +1,19 @@
-//! `[NOT] EXISTS (SELECT …)` over columns of the row around it as a semi or anti join. What the subquery puts out does not matter
-//! to EXISTS, and is not computed.
+//! `[NOT] EXISTS (SELECT …)` over columns of the outer row as a semi or anti join; within a larger expression, as a left join with
+//! the subquery's distinct keys. What the subquery puts out does not matter to EXISTS, and is not computed.
 
 use super::{
-    estimate, fold,
+    Planner,
+    equality::key_of,
+    estimate,
+    properties::matches_once,
+    tree::{Id, Operator},
     unnest::{Replacement, Subquery},
 };
 use crate::sql::{
     expr::Expr,
-    plan::{JoinKind, SubplanKind, logical::Logical},
+    plan::{JoinKind, SubplanKind},
 };
+use std::collections::BTreeSet;
 
 /// The subquery that a condition asks about, and how it would be joined if that is by EXISTS.
 pub fn tested(part: &Expr) -> Option<(&Expr, JoinKind)> {
@@ -20,22 +25,30 @@ pub fn tested(part: &Expr) -> Option<(&Expr, JoinKind)> {
 }
 
 /// The join, if there can be one.
-pub fn join(subquery: Subquery<'_>, kind: JoinKind) -> Option<Replacement> {
-    let plan = (subquery.subplan.kind == SubplanKind::Exists).then(|| fold::rule(subquery.subplan.plan.clone()))?;
-    let (right, mut condition) = subquery.apart(rows_of(plan)?)?;
-    condition.iter_mut().for_each(|part| subquery.rebind(part));
-    Some(Replacement { right, kind, condition })
+pub fn join(subquery: Subquery<'_>, kind: JoinKind, planner: &mut Planner<'_>) -> Option<Replacement> {
+    let mut right = (subquery.kind == SubplanKind::Exists).then_some(subquery.plan)?;
+    loop {
+        match &right.operator {
+            Operator::Compute(_) | Operator::Sort(_) | Operator::Distinct => {}
+            Operator::Limit { limit, offset: None }
+                if (1.0..f64::INFINITY).contains(&estimate::literal_count(limit.as_ref())) => {}
+            _ => break,
+        }
+        right = right.take_input(0);
+    }
+    let condition = subquery.correlation.pull_all(&mut right, planner)?;
+    Some(Replacement { right, kind, condition: subquery.correlation.rebound(condition) })
 }
 
-/// What has a row if and only if the query has one, without what it makes of its rows; nothing if it may leave out all of them.
-fn rows_of(mut plan: Logical) -> Option<Logical> {
-    loop {
-        plan = match plan {
-            Logical::Project { input, .. } | Logical::Sort { input, .. } | Logical::Distinct { input } => *input,
-            Logical::Limit { input, limit: Some(limit), offset: None } => {
-                (1.0..f64::INFINITY).contains(&estimate::literal_count(Some(&limit))).then_some(*input)?
-            }
-            plan => return Some(plan),
-        };
+/// The left join, if there can be one, and the value of EXISTS over its output.
+pub fn marked(subquery: Subquery<'_>, planner: &mut Planner<'_>) -> Option<(Replacement, Expr)> {
+    let mut join = join(subquery, JoinKind::Left, planner)?;
+    let defined = join.right.defined();
+    let keys: Vec<Option<Id>> = join.condition.iter().map(|part| key_of(part, &defined)).collect();
+    let marker = planner.column(keys.iter().flatten().copied().next()?);
+    if !matches_once(&join.right, &join.condition) {
+        let keys: BTreeSet<Id> = keys.into_iter().collect::<Option<_>>()?;
+        join.right.replace(|right| right.under(Operator::Distinct, keys.into_iter().collect()));
     }
+    Some((join, Expr::IsNull { operand: Box::new(marker), negated: true }))
 }

@@ -2,31 +2,24 @@
 //!
 //! An expression whose evaluation fails (1/0) is left as it is, so that the error comes only if a row needs it.
 
-use super::map_inputs;
+use super::tree::{Operator, Plan};
 use crate::{
     base::{fiber, value::Value},
-    sql::{
-        expr::{Context, Expr, function::Volatility},
-        plan::logical::Logical,
-    },
+    sql::expr::{Context, Expr, function::Volatility},
 };
 
 /// Folds every expression of a plan.
-pub fn rule(plan: Logical) -> Logical {
+pub fn rule(plan: &mut Plan) {
     let context = Context::default();
-    folded(plan, &context)
-}
-
-fn folded(plan: Logical, context: &Context) -> Logical {
-    let mut plan = map_inputs(plan, &mut |input| folded(input, context));
-    plan.expressions_mut().into_iter().for_each(|expr| one(expr, context));
-    match plan {
-        Logical::Filter { input, predicate } => {
-            let predicate = predicate.into_iter().filter(|part| !is_true(part)).collect();
-            input.filtered(predicate)
+    plan.bottom_up(&mut |plan| {
+        plan.operator.expressions_mut().into_iter().for_each(|expr| one(expr, &context));
+        if let Operator::Filter(predicate) = &mut plan.operator {
+            predicate.retain(|part| !is_true(part));
+            if predicate.is_empty() {
+                *plan = plan.take_input(0);
+            }
         }
-        plan => plan,
-    }
+    });
 }
 
 /// Folds one expression.

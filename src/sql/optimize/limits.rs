@@ -1,22 +1,24 @@
-//! LIMIT moves below projections, next to the sort that it shortens. Fences go: no rule that they stop comes after this one.
+//! LIMIT moves below computed columns, next to the sort that it shortens. Fences go: no rule that they stop comes after this one.
 
-use super::map_inputs;
-use crate::sql::plan::{expressions::calls_volatile, logical::Logical};
+use super::tree::{Operator, Plan};
+use crate::sql::plan::expressions::calls_volatile;
 
-/// Swaps each limit with the projection below it.
-pub fn rule(mut plan: Logical) -> Logical {
-    while let Logical::Limit { input, limit: None, offset: None } = plan {
-        plan = *input;
-    }
-    let plan = match plan {
-        Logical::Limit { input, limit, offset } => match *input {
+/// Swaps each limit with the computations below it.
+pub fn rule(plan: &mut Plan) {
+    plan.bottom_up(&mut |plan| {
+        if let Operator::Limit { limit: None, offset: None } = plan.operator {
+            *plan = plan.take_input(0);
+        }
+    });
+    plan.top_down(&mut |plan| {
+        if let Operator::Limit { offset, .. } = &plan.operator
+            && let Operator::Compute(expressions) = &plan.inputs[0].operator
             // Rows that OFFSET skips are computed too.
-            Logical::Project { input, expressions } if offset.is_none() || !expressions.iter().any(calls_volatile) => {
-                Logical::Limit { input, limit, offset }.projected(expressions)
-            }
-            input => Logical::Limit { input: Box::new(input), limit, offset },
-        },
-        plan => plan,
-    };
-    map_inputs(plan, &mut rule)
+            && (offset.is_none() || !expressions.iter().any(calls_volatile))
+        {
+            let below = &mut plan.inputs[0];
+            std::mem::swap(&mut plan.operator, &mut below.operator);
+            std::mem::swap(&mut plan.ids, &mut below.ids);
+        }
+    });
 }

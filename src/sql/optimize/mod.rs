@@ -1,10 +1,10 @@
 //! Bound logical plans → physical plans, by rules.
 //!
-//! One rule a file, each from plan to plan and right on its own; [`logical`] gives their order. [`mod@access`] chooses the
-//! key or index of each scan, [`physical`] places operators in fragments below exchanges. Costs come from
-//! [`estimate`]; nothing here reads data.
+//! `import` names the columns of a bound plan by id (`tree`). The rules change that tree, one rule a file and each right on its own;
+//! `Planner::optimized` gives their order. `lower` turns ids back into positions. Then [`mod@access`] chooses the key or index of each
+//! scan, and [`physical`] places operators in fragments below exchanges. Rows come from [`estimate`]; nothing here reads data.
 //!
-//! Invariants: every rule keeps the rows, the columns and their order that a plan puts out. A volatile function is called once
+//! Invariants: every rule keeps the rows of a plan and the columns that are visible above it. A volatile function is called once
 //! for each row of the place where it was written. What a rule copies is bounded, so plans grow no faster than statements.
 
 mod access;
@@ -12,49 +12,91 @@ mod aggregate_subquery;
 mod candidates;
 mod coordinator_calls;
 mod correlated;
+mod correlation;
 mod cost;
+mod eager_aggregation;
+mod equality;
 pub mod estimate;
 mod exists;
 pub(crate) mod expression_index;
 mod field_index;
 mod fold;
 pub(crate) mod implication;
+mod import;
 mod in_subquery;
 mod join_order;
+mod key_transfer;
 mod key_value;
 mod limit_through_join;
+mod limit_through_union;
 mod limits;
-mod merge_projects;
+mod lower;
 mod never_true;
 mod or_factors;
 mod or_restrictions;
 mod order;
-mod outer_join_order;
 mod physical;
-mod prune;
+mod properties;
 mod push_down;
 pub(crate) mod row_bounds;
+mod scalar_subquery;
+mod scan_cost;
 mod selectivity;
+mod semi_to_inner;
 mod substitution;
+mod tree;
 mod unnest;
 mod unnest_lateral;
+mod unused_joins;
 
 use super::{
     expr::{Context, Expr},
-    plan::{Node, estimate::Estimate, logical::Logical, statistics::Statistics},
+    plan::{Gather, Node, estimate::Estimate, expressions::column, logical::Logical, statistics::Statistics},
 };
-use crate::base::fiber;
+use crate::base::{fiber, types::DataType};
+use estimate::{Estimator, Rows};
+use tree::{Id, Operator, Plan};
 
 pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
 pub use cost::POINT as POINT_COST;
-
-pub use physical::{fragment_of_rows, here, narrowed};
+pub use physical::narrowed;
 pub use unnest::rule as join_existence;
+
+/// A plan after all rules, with the rows that are expected of its operators.
+pub struct Optimized {
+    plan: Logical,
+    expected: Rows,
+}
+
+impl std::ops::Deref for Optimized {
+    type Target = Logical;
+
+    fn deref(&self) -> &Logical {
+        &self.plan
+    }
+}
 
 /// The physical plan of a query, to be run by a coordinator.
 pub fn query(plan: Logical, statistics: &dyn Statistics) -> (Node, Estimate) {
-    physical::here(logical(plan, statistics), statistics)
+    here(logical(plan, statistics), statistics)
+}
+
+/// Applies all rules.
+pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Optimized {
+    let mut planner = Planner::new(statistics);
+    let (plan, output) = import::import(plan, &mut planner);
+    planner.optimized(plan, &output)
+}
+
+/// The physical plan, with its rows on the coordinator.
+pub fn here(optimized: Optimized, statistics: &dyn Statistics) -> (Node, Estimate) {
+    physical::planned(optimized.plan, optimized.expected, statistics)
+}
+
+/// The fragment of an UPDATE or DELETE, if the plan is a scan.
+pub fn fragment_of_rows(optimized: Optimized, statistics: &dyn Statistics) -> Option<(Gather, Estimate)> {
+    physical::fragment_of_rows(optimized.plan, statistics)
 }
 
 /// An expression with its constant parts computed.
@@ -63,55 +105,81 @@ pub fn folded(mut expr: Expr) -> Expr {
     expr
 }
 
-/// All rules that keep a plan logical.
-pub fn logical(plan: Logical, statistics: &dyn Statistics) -> Logical {
-    let plan = fold::rule(plan);
-    let plan = unnest_lateral::rule(plan);
-    let plan = or_factors::rule(plan);
-    let plan = correlated::rule(plan);
-    let plan = never_true::rule(plan);
-    let plan = merge_projects::rule(plan);
-    let plan = push_down::rule(plan);
-    let plan = or_restrictions::rule(plan);
-    let plan = outer_join_order::rule(plan, statistics);
-    let plan = join_order::rule(plan, statistics);
-    let plan = push_down::rule(plan);
-    let plan = prune::rule(plan);
-    let plan = merge_projects::rule(plan);
-    let plan = limits::rule(plan);
-    let plan = limit_through_join::rule(plan);
-    coordinator_calls::rule(plan)
+/// What the rules share while they work on one plan.
+struct Planner<'a> {
+    known: &'a dyn Statistics,
+    /// By id.
+    types: Vec<DataType>,
+}
+
+impl<'a> Planner<'a> {
+    fn new(known: &'a dyn Statistics) -> Planner<'a> {
+        Planner { known, types: Vec::new() }
+    }
+
+    fn optimized(&mut self, mut whole: Plan, output: &[Id]) -> Optimized {
+        let plan = &mut whole;
+        fold::rule(plan);
+        unnest_lateral::rule(plan, self);
+        or_factors::rule(plan);
+        correlated::rule(plan, self);
+        never_true::rule(plan, self);
+        push_down::rule(plan);
+        if plan.operators().any(|plan| matches!(plan.operator, Operator::Join { .. })) {
+            unused_joins::rule(plan, output);
+            or_restrictions::rule(plan);
+            key_transfer::rule(plan, self);
+            semi_to_inner::rule(plan, self.known);
+            join_order::rule(plan, self);
+            push_down::rule(plan);
+            eager_aggregation::rule(plan, self);
+        }
+        if plan.operators().any(|plan| matches!(plan.operator, Operator::Limit { .. })) {
+            limits::rule(plan);
+            limit_through_join::rule(plan);
+            limit_through_union::rule(plan);
+        }
+        coordinator_calls::rule(plan, self);
+        Estimator::new(self.known).annotate(plan);
+        let (plan, expected) = lower::lower(whole, output, self);
+        Optimized { plan, expected }
+    }
+
+    /// What is expected of a plan once it is optimized and placed.
+    fn expected(&mut self, plan: Plan, output: &[Id]) -> Estimate {
+        here(self.optimized(plan, output), self.known).1
+    }
+
+    fn new_id(&mut self, data_type: DataType) -> Id {
+        self.types.push(data_type);
+        self.types.len() - 1
+    }
+
+    fn new_ids(&mut self, types: impl IntoIterator<Item = DataType>) -> Vec<Id> {
+        types.into_iter().map(|data_type| self.new_id(data_type)).collect()
+    }
+
+    fn column(&self, id: Id) -> Expr {
+        column(id, self.types[id])
+    }
+
+    /// The column that an expression is, unless it gives that column another type modifier or collation.
+    fn id_of(&self, expr: &Expr) -> Option<Id> {
+        match expr {
+            Expr::Column { position, data_type } if self.types[*position] == *data_type => Some(*position),
+            _ => None,
+        }
+    }
+
+    /// A plan of the same rows with new ids, and the ids that these columns have in it.
+    fn copy(&mut self, plan: &Plan, columns: &[Id]) -> (Plan, Vec<Id>) {
+        let (copy, _) = lower::lower(plan.duplicate(), columns, self);
+        import::import(copy, self)
+    }
 }
 
 /// One step of a recursion over a plan.
 fn descend<T>(step: impl FnOnce() -> T) -> T {
     fiber::charge(200);
     fiber::recurse(step)
-}
-
-/// The direct inputs of a plan, each changed.
-fn map_inputs(plan: Logical, change: &mut dyn FnMut(Logical) -> Logical) -> Logical {
-    let mut change = |input: Logical| descend(|| change(input));
-    let mut each = |input: Box<Logical>| Box::new(change(*input));
-    match plan {
-        Logical::Scan { .. } | Logical::Virtual { .. } | Logical::Values { .. } | Logical::Generate { .. } => plan,
-        Logical::Filter { input, predicate } => Logical::Filter { input: each(input), predicate },
-        Logical::Project { input, expressions } => Logical::Project { input: each(input), expressions },
-        Logical::Aggregate { input, groups, aggregates } => {
-            Logical::Aggregate { input: each(input), groups, aggregates }
-        }
-        Logical::Sort { input, keys } => Logical::Sort { input: each(input), keys },
-        Logical::Limit { input, limit, offset } => Logical::Limit { input: each(input), limit, offset },
-        Logical::Distinct { input } => Logical::Distinct { input: each(input) },
-        Logical::Join { left, right, kind, condition } => {
-            let left = each(left);
-            Logical::Join { left, right: each(right), kind, condition }
-        }
-        Logical::Sequential { input, operation } => Logical::Sequential { input: each(input), operation },
-        Logical::Nested { outer, inner, nesting } => {
-            let outer = each(outer);
-            Logical::Nested { outer, inner: each(inner), nesting }
-        }
-        Logical::Append { inputs } => Logical::Append { inputs: inputs.into_iter().map(change).collect() },
-    }
 }

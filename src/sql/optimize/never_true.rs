@@ -1,6 +1,9 @@
 //! A filter or inner join whose condition is constant false or NULL reads nothing.
 
-use super::map_inputs;
+use super::{
+    Planner,
+    tree::{Id, Operator, Plan},
+};
 use crate::{
     base::value::Value,
     sql::{
@@ -10,14 +13,15 @@ use crate::{
 };
 
 /// Replaces such operators, with all below them, by no rows.
-pub fn rule(plan: Logical) -> Logical {
+pub fn rule(plan: &mut Plan, planner: &Planner<'_>) {
     let is_never_true = |part: &Expr| matches!(part, Expr::Literal { value: Value::Bool(false) | Value::Null, .. });
-    match &plan {
-        Logical::Filter { predicate: list, .. } | Logical::Join { condition: list, kind: JoinKind::Inner, .. }
-            if list.iter().any(is_never_true) =>
+    plan.top_down(&mut |plan| {
+        if let Operator::Filter(list) | Operator::Join { kind: JoinKind::Inner, condition: list } = &plan.operator
+            && list.iter().any(is_never_true)
         {
-            Logical::Values { rows: Vec::new(), types: plan.types() }
+            let ids: Vec<Id> = plan.defined().into_iter().collect();
+            let types = ids.iter().map(|&id| planner.types[id]).collect();
+            *plan = Plan::source(Logical::Values { rows: Vec::new(), types }, ids);
         }
-        _ => map_inputs(plan, &mut rule),
-    }
+    });
 }

@@ -1,24 +1,23 @@
 //! `(a AND b) OR (a AND c)` becomes `a AND (b OR c)`, so that `a` can join two tables or use an index.
 
-use super::map_inputs;
+use super::tree::{Operator, Plan};
 use crate::sql::{
     expr::Expr,
-    plan::{
-        expressions::{conjunction, conjuncts, is_volatile},
-        logical::Logical,
-    },
+    plan::expressions::{conjunction, conjuncts, is_volatile},
 };
 
 /// Conditions of the first branch that are looked for in the others.
 const CANDIDATES_MAX: usize = 32;
 
 /// Factors the conditions of all filters and joins.
-pub fn rule(plan: Logical) -> Logical {
-    let mut plan = map_inputs(plan, &mut rule);
-    if let Logical::Filter { predicate: list, .. } | Logical::Join { condition: list, .. } = &mut plan {
-        *list = std::mem::take(list).into_iter().flat_map(factored).collect();
-    }
-    plan
+pub fn rule(plan: &mut Plan) {
+    plan.bottom_up(&mut |plan| {
+        if let Operator::Filter(list) | Operator::Join { condition: list, .. } = &mut plan.operator
+            && list.iter().any(|part| matches!(part, Expr::Or(_)))
+        {
+            *list = std::mem::take(list).into_iter().flat_map(factored).collect();
+        }
+    });
 }
 
 /// Conditions that together say the same as one.

@@ -1,34 +1,36 @@
 //! A join on `(a.x = 1 AND b.y = 2) OR (a.x = 3 AND b.y = 4)` needs only the rows with `a.x = 1 OR a.x = 3`, and likewise of `b`.
 
-use super::{key_value::is_constant, or_factors::parts, push_down};
-use crate::{
-    base::fiber,
-    sql::{
-        expr::Expr,
-        plan::{JoinKind, expressions::conjunction, logical::Logical},
-    },
+use super::{
+    key_value::is_constant,
+    or_factors::parts,
+    push_down,
+    tree::{Operator, Plan},
+};
+use crate::sql::{
+    expr::Expr,
+    plan::{JoinKind, expressions::conjunction},
 };
 
 /// Branches of an OR up to which it is looked at.
 const BRANCHES_MAX: usize = 32;
 
 /// Adds the conditions that inner joins imply for their sides, and pushes them down.
-pub fn rule(mut plan: Logical) -> Logical {
-    let (mut pending, mut has_added) = (vec![&mut plan], false);
-    while let Some(operator) = pending.pop() {
-        fiber::charge(50);
-        if let Logical::Join { left, kind: JoinKind::Inner, condition, .. } = &mut *operator
+pub fn rule(plan: &mut Plan) {
+    let mut has_added = false;
+    plan.bottom_up(&mut |plan| {
+        if let Operator::Join { kind: JoinKind::Inner, condition } = &mut plan.operator
             && condition.iter().any(|part| matches!(part, Expr::Or(_)))
         {
-            let width = left.width();
-            let of_sides = |part: &Expr| [implied(part, &|at| at < width), implied(part, &|at| at >= width)];
+            let right = plan.inputs[1].defined();
+            let of_sides = |part: &Expr| [false, true].map(|side| implied(part, &|id| right.contains(&id) == side));
             let added: Vec<Expr> = condition.iter().flat_map(of_sides).flatten().collect();
             has_added |= !added.is_empty();
             condition.extend(added);
         }
-        pending.extend(operator.inputs_mut());
+    });
+    if has_added {
+        push_down::rule(plan);
     }
-    if has_added { push_down::rule(plan) } else { plan }
 }
 
 /// What an OR says of the columns of one side, if each branch says something.

@@ -1,18 +1,31 @@
-//! Subqueries in expressions become joins where that costs less than running them.
+//! Subqueries become joins where that costs less than running them.
 //!
 //! This module finds the subqueries and weighs the joins. The rules that make them are [`exists`](super::exists),
-//! [`in_subquery`](super::in_subquery) and [`aggregate_subquery`](super::aggregate_subquery). Each takes the conditions that name
-//! the row around out of the subquery, and joins what is left. A subquery stays if its rows depend on the row around in another way,
-//! as below a LIMIT, or if it has further ones that run for each row.
+//! [`in_subquery`](super::in_subquery), [`scalar_subquery`](super::scalar_subquery) and
+//! [`aggregate_subquery`](super::aggregate_subquery). A subquery stays if [`correlation`](super::correlation) cannot take the outer
+//! row out of it; it then runs once for each distinct combination of outer values.
 
-use super::{aggregate_subquery, cost, descend, estimate, exists, holds_subquery, in_subquery, map_inputs, query};
+use super::{
+    Planner, aggregate_subquery,
+    correlation::Correlation,
+    cost, descend,
+    equality::sides,
+    estimate::Estimator,
+    exists, fold, holds_subquery,
+    import::import,
+    in_subquery,
+    lower::lower,
+    properties::cannot_fail,
+    scalar_subquery,
+    tree::{Id, Operator, Plan},
+};
 use crate::{
     base::limits::PLAN_COPIED_NODES_MAX,
     sql::{
-        expr::{Comparison, Expr},
+        expr::Expr,
         plan::{
-            JoinKind, SubplanRuns,
-            expressions::{any, change, columns, move_columns},
+            JoinKind, SubplanKind, SubplanRuns,
+            expressions::{columns_of, is_volatile},
             logical::{BoundSubplan, Logical, with_plan_stack},
             statistics::Statistics,
         },
@@ -20,275 +33,262 @@ use crate::{
 };
 use std::collections::BTreeSet;
 
-/// Operators and expression nodes of all plans that are copied and planned to weigh a join against its subquery. Each join makes
-/// the next one's left side larger, so this also bounds how much deeper a plan becomes.
-const WEIGHED_NODES_MAX: usize = 5 * PLAN_COPIED_NODES_MAX;
-/// Conditions of one filter after whose join the left side is estimated again, which means planning it.
-const REESTIMATED_JOINS_MAX: usize = 8;
-/// An uncorrelated subquery with more rows is joined: as a list it would be held in memory, and sent with every fragment.
-const LIST_ROWS_MAX: f64 = 10_000.0;
+/// An uncorrelated IN subquery with more rows is joined: as a list it would be held in memory and sent with every fragment, and the
+/// rest of the plan would be chosen for a short one.
+const LIST_ROWS_MAX: f64 = 100.0;
 
 /// A join that can take the place of a subquery.
 pub struct Replacement {
-    pub right: Logical,
+    pub right: Plan,
     pub kind: JoinKind,
     pub condition: Vec<Expr>,
 }
 
-/// A subquery as an expression uses it.
-#[derive(Clone, Copy)]
+/// A subquery as an expression uses it, with ids of the plan around it.
 pub struct Subquery<'a> {
-    pub subplan: &'a BoundSubplan,
-    number: usize,
-    slots: &'a [usize],
-    keys: &'a [Expr],
-    /// Columns of the rows around.
-    pub width: usize,
+    pub kind: SubplanKind,
+    pub plan: Plan,
+    /// Its first column.
+    pub value: Option<Expr>,
+    pub correlation: Correlation<'a>,
 }
 
 /// Goes through a statement's plan, if it has one, and those of its subqueries.
-pub fn rule(plan: Option<&mut Logical>, subplans: &mut [BoundSubplan], known: &dyn Statistics) {
-    if !subplans.iter().any(|subplan| matches!(subplan.runs, SubplanRuns::PerRow | SubplanRuns::Once)) {
+pub fn rule(mut statement: Option<&mut Logical>, subplans: &mut [BoundSubplan], known: &dyn Statistics) {
+    if subplans.iter().all(|subplan| subplan.runs == SubplanRuns::Never) {
         return;
     }
-    let (mut joined, mut budget) = (Vec::new(), WEIGHED_NODES_MAX);
+    let (mut joined, mut budget) = (Vec::new(), PLAN_COPIED_NODES_MAX);
+    let mut unnested = |plan: Logical, subplans: &[BoundSubplan]| {
+        let mut planner = Planner::new(known);
+        let (mut plan, output) = import(plan, &mut planner);
+        fold::rule(&mut plan);
+        Joining { subplans, planner: &mut planner, joined: &mut joined, budget: &mut budget }.plan(&mut plan, false);
+        lower(plan, &output, &planner).0
+    };
     // Those within others come before them.
     for number in 0..subplans.len() {
         let plan = std::mem::replace(&mut subplans[number].plan, Logical::one_row());
-        subplans[number].plan = Joining { subplans, known, joined: &mut joined, budget: &mut budget }.plan(plan, false);
+        subplans[number].plan = unnested(plan, subplans);
     }
-    let statement = plan.map(|plan| {
-        let taken = std::mem::replace(plan, Logical::one_row());
-        *plan = Joining { subplans, known, joined: &mut joined, budget: &mut budget }.plan(taken, false);
-        &*plan
-    });
+    if let Some(plan) = statement.as_deref_mut() {
+        *plan = unnested(std::mem::replace(plan, Logical::one_row()), subplans);
+    }
+    // The outer ones come first, so that a subquery which only a joined one ran is not run either.
     let mut still_run = BTreeSet::new();
-    for plan in subplans.iter().map(|subplan| &subplan.plan).chain(statement) {
-        plan.walk(&mut |part| {
-            if let Expr::Correlated { number, .. } | Expr::Subplan { number, .. } = part {
-                still_run.insert(*number);
+    statement.into_iter().for_each(|plan| add_run(plan, &mut still_run));
+    for number in (0..subplans.len()).rev() {
+        match joined.iter().find(|(own, _)| *own == number).filter(|_| !still_run.contains(&number)) {
+            None => add_run(&subplans[number].plan, &mut still_run),
+            Some((_, slots)) => {
+                for &unused in slots.iter().chain([&number]) {
+                    (subplans[unused].plan, subplans[unused].runs) = (Logical::one_row(), SubplanRuns::Never);
+                }
             }
-        });
-    }
-    for (number, slots) in joined.into_iter().filter(|(number, _)| !still_run.contains(number)) {
-        for unused in slots.into_iter().chain([number]) {
-            (subplans[unused].plan, subplans[unused].runs) = (Logical::one_row(), SubplanRuns::Never);
         }
     }
 }
 
-struct Joining<'a> {
+fn add_run(plan: &Logical, numbers: &mut BTreeSet<usize>) {
+    plan.walk(&mut |part| {
+        if let Expr::Correlated { number, .. } | Expr::Subplan { number, .. } = part {
+            numbers.insert(*number);
+        }
+    });
+}
+
+struct Joining<'a, 'k> {
     subplans: &'a [BoundSubplan],
-    known: &'a dyn Statistics,
+    planner: &'a mut Planner<'k>,
     /// Subqueries in whose place there is a join, with their slots.
     joined: &'a mut Vec<(usize, Vec<usize>)>,
-    /// What is left of [`WEIGHED_NODES_MAX`].
+    /// Nodes that may still be copied and planned to weigh a join. Each join makes the next one's left side larger, so this also
+    /// bounds how much deeper a plan becomes.
     budget: &'a mut usize,
 }
 
-impl Joining<'_> {
+impl Joining<'_, '_> {
     /// With `is_limited`, only the first rows of the plan may be read.
-    fn plan(&mut self, plan: Logical, is_limited: bool) -> Logical {
-        let limits_inputs = match plan {
-            Logical::Limit { limit: Some(_), .. } => true,
-            Logical::Aggregate { .. } => false,
+    fn plan(&mut self, plan: &mut Plan, is_limited: bool) {
+        let limits_inputs = match plan.operator {
+            Operator::Limit { limit: Some(_), .. } => true,
+            Operator::Aggregate { .. } => false,
             _ => is_limited,
         };
-        match map_inputs(plan, &mut |input| self.plan(input, limits_inputs)) {
-            Logical::Filter { input, predicate } => self.filtered(*input, predicate, is_limited),
-            Logical::Join { left, right, kind: JoinKind::Inner, condition } => {
-                let (with_subquery, condition) = condition.into_iter().partition(holds_subquery);
-                self.filtered(
-                    Logical::Join { left, right, kind: JoinKind::Inner, condition },
-                    with_subquery,
-                    is_limited,
-                )
-            }
-            // A join would not keep an order.
-            Logical::Project { input, mut expressions }
-                if !is_limited && expressions.iter().any(holds_subquery) && !is_sorted(&input) =>
-            {
-                self.with_aggregates(*input, &mut expressions).projected(expressions)
-            }
-            plan => plan,
-        }
-    }
-
-    /// The rows for which a condition holds. What needs no subquery is checked before.
-    fn filtered(&mut self, input: Logical, predicate: Vec<Expr>, is_limited: bool) -> Logical {
+        plan.inputs.iter_mut().for_each(|input| descend(|| self.plan(input, limits_inputs)));
+        // A join would not keep an order.
+        let is_sorted = |plan: &Plan| plan.operators().any(|plan| matches!(plan.operator, Operator::Sort(_)));
         let may_join = |part: &Expr| holds_subquery(part) || !is_limited && in_subquery::operands(part).is_some();
-        if !predicate.iter().any(may_join) {
-            return input.filtered(predicate);
-        }
-        let (with_subquery, others): (Vec<Expr>, Vec<Expr>) = predicate.into_iter().partition(may_join);
-        let mut plan = input.filtered(others);
-        let (mut left, mut rows) = (Vec::new(), None);
-        for (place, part) in with_subquery.into_iter().enumerate() {
-            match with_plan_stack(|| self.semi_join(&plan, &mut rows, &part)) {
-                None => left.push(part),
-                Some(Replacement { right, kind, condition }) => {
-                    plan = plan.joined(right, kind, condition);
-                    rows = rows.filter(|_| place >= REESTIMATED_JOINS_MAX);
+        match &mut plan.operator {
+            Operator::Filter(list) | Operator::Join { kind: JoinKind::Inner, condition: list } => {
+                let with_subquery: Vec<Expr> = list.extract_if(.., |part| may_join(part)).collect();
+                if !with_subquery.is_empty() {
+                    with_plan_stack(|| self.filter(plan, with_subquery));
                 }
             }
-        }
-        let (mut later, first): (Vec<Expr>, Vec<Expr>) = left.into_iter().partition(holds_subquery);
-        let kept = columns(plan.types());
-        let plan = self.with_aggregates(plan.filtered(first), &mut later).filtered(later);
-        if plan.width() > kept.len() { plan.projected(kept) } else { plan }
-    }
-
-    /// A join in place of a whole condition, if there can be one and it costs less. `rows` keeps the estimate for the left side
-    /// between calls.
-    fn semi_join(&mut self, left: &Logical, rows: &mut Option<f64>, part: &Expr) -> Option<Replacement> {
-        let (subquery, replacement) = match in_subquery::operands(part) {
-            Some((operand, list)) => {
-                let subquery = subquery_of(self.subplans, list, left, self.budget)?;
-                (subquery, in_subquery::join(operand, subquery)?)
+            Operator::Compute(expressions)
+                if !is_limited && expressions.iter().any(holds_subquery) && !is_sorted(&plan.inputs[0]) =>
+            {
+                with_plan_stack(|| self.join_values(&mut plan.inputs[0], expressions));
             }
-            None => {
-                let (tested, kind) = exists::tested(part)?;
-                let subquery = subquery_of(self.subplans, tested, left, self.budget)?;
-                (subquery, exists::join(subquery, kind)?)
-            }
-        };
-        self.is_chosen(left, rows, subquery, &replacement).then_some(replacement)
-    }
-
-    /// A plan joined with the aggregates that subqueries in some expressions compute, which read them from there then.
-    fn with_aggregates(&mut self, mut plan: Logical, expressions: &mut [Expr]) -> Logical {
-        let (mut open, mut rows): (Vec<&mut Expr>, _) = (expressions.iter_mut().collect(), None);
-        while let Some(part) = open.pop() {
-            if !matches!(part, Expr::Correlated { .. }) {
-                open.extend(part.children_mut());
-                continue;
-            }
-            let chosen = with_plan_stack(|| {
-                let subquery = subquery_of(self.subplans, part, &plan, self.budget)?;
-                let (replacement, value) = aggregate_subquery::join(subquery)?;
-                self.is_chosen(&plan, &mut rows, subquery, &replacement).then_some((replacement, value))
-            });
-            if let Some((Replacement { right, kind, condition }, value)) = chosen {
-                (plan, *part) = (plan.joined(right, kind, condition), value);
-            }
-        }
-        plan
-    }
-
-    /// Whether a join costs less than to run the subquery for the values that its keys have. Notes it if so.
-    fn is_chosen(
-        &mut self,
-        left: &Logical,
-        rows: &mut Option<f64>,
-        subquery: Subquery<'_>,
-        join: &Replacement,
-    ) -> bool {
-        let known = self.known;
-        let is_key = |part: &Expr| match part {
-            Expr::Compare { operator: Comparison::Equal, left, right } => {
-                estimate::of_sides(left, right, subquery.width).is_some()
-            }
-            _ => false,
-        };
-        // Without an equality, a loop would have to hold all of the subquery's rows.
-        if !join.condition.iter().any(is_key) {
-            return false;
-        }
-        let (_, of_right) = query(join.right.clone(), known);
-        let mut left_rows = || *rows.get_or_insert_with(|| query(left.clone(), known).1.rows);
-        let is_cheaper = if subquery.subplan.runs == SubplanRuns::Once {
-            // A list can be looked up in an index of a much larger table, which a semi join would read in full.
-            of_right.rows > LIST_ROWS_MAX && left_rows() < of_right.rows * cost::LOOKUP_ELSEWHERE
-        } else {
-            let left_rows = left_rows();
-            let (_, of_run) = query(subquery.subplan.plan.clone(), known);
-            // A value that comes again is remembered.
-            let different: f64 = subquery.keys.iter().map(|key| estimate::distinct(left, key, known)).product();
-            of_right.cost + of_right.rows * cost::HASHED + left_rows * cost::PROBED
-                < left_rows.min(different) * (of_run.cost + cost::RUN)
-        };
-        self.joined.extend(is_cheaper.then(|| (subquery.number, subquery.slots.to_vec())));
-        is_cheaper
-    }
-}
-
-/// The subquery that an expression over some rows is, unless it is volatile or too much has been weighed.
-fn subquery_of<'a>(
-    subplans: &'a [BoundSubplan],
-    expr: &'a Expr,
-    left: &Logical,
-    budget: &mut usize,
-) -> Option<Subquery<'a>> {
-    let (number, slots, keys) = match expr {
-        Expr::Correlated { number, slots, keys, .. } => (*number, &slots[..], &keys[..]),
-        Expr::Subplan { number, .. } if subplans.get(*number)?.runs == SubplanRuns::Once => (*number, &[][..], &[][..]),
-        _ => return None,
-    };
-    let subplan = subplans.get(number).filter(|subplan| !subplan.is_volatile && *budget > 0)?;
-    *budget = budget.saturating_sub(left.size() + 2 * subplan.plan.size());
-    Some(Subquery { subplan, number, slots, keys, width: left.width() })
-}
-
-fn is_sorted(plan: &Logical) -> bool {
-    let mut is_sorted = false;
-    plan.each_operator(&mut |operator| is_sorted |= matches!(operator, Logical::Sort { .. }));
-    is_sorted
-}
-
-impl Subquery<'_> {
-    /// Whether an expression within it names the row around. What runs for each row in there counts too: it may name the row, and
-    /// would run for rows that meet none.
-    pub fn names_row(&self, expr: &Expr) -> bool {
-        any(expr, &|part| match part {
-            Expr::Subplan { number, .. } => self.slots.contains(number),
-            part => matches!(part, Expr::Correlated { .. }),
-        })
-    }
-
-    /// A part of its plan without the conditions that name the row around, and those; `None` if something else names it.
-    pub fn apart(&self, plan: Logical) -> Option<(Logical, Vec<Expr>)> {
-        let names_row = |expr: &Expr| self.names_row(expr);
-        let (rest, conditions) = pull(plan, &names_row);
-        (!rest.any_expression(&names_row) && !conditions.iter().any(holds_subquery)).then_some((rest, conditions))
-    }
-
-    /// Rewrites an expression within it for the columns of a join.
-    pub fn rebind(&self, expr: &mut Expr) {
-        change(expr, &mut |part| match part {
-            Expr::Column { position, .. } => *position += self.width,
-            Expr::Subplan { number, .. } => {
-                if let Some(place) = self.slots.iter().position(|slot| slot == number) {
-                    *part = self.keys[place].clone();
+            Operator::Lateral(_) if !is_limited => {
+                if let Some(joined) = with_plan_stack(|| self.lateral(plan)) {
+                    *plan = joined;
                 }
             }
             _ => {}
-        });
+        }
+    }
+
+    /// Puts conditions with subqueries on a plan.
+    fn filter(&mut self, plan: &mut Plan, conditions: Vec<Expr>) {
+        let mut left = Vec::new();
+        for part in conditions {
+            match self.semi_join(plan, &part) {
+                None => left.push(part),
+                Some(join) => plan.replace(|plan| plan.joined(join.right, join.kind, join.condition)),
+            }
+        }
+        let (mut later, first): (Vec<Expr>, Vec<Expr>) = left.into_iter().partition(holds_subquery);
+        plan.replace(|plan| plan.filtered(first));
+        self.join_values(plan, &mut later);
+        plan.replace(|plan| plan.filtered(later));
+    }
+
+    /// A join in place of a whole condition, if there can be one and it costs less.
+    fn semi_join(&mut self, left: &Plan, part: &Expr) -> Option<Replacement> {
+        let (tested, join) = match in_subquery::operands(part) {
+            Some((value, list, kind)) => {
+                let subquery = self.subquery(list, left)?;
+                (list, in_subquery::join(value, subquery, kind, self.planner)?)
+            }
+            None => {
+                let (tested, kind) = exists::tested(part)?;
+                let subquery = self.subquery(tested, left)?;
+                (tested, exists::join(subquery, kind, self.planner)?)
+            }
+        };
+        self.is_chosen(left, tested, &join, &[]).then_some(join)
+    }
+
+    /// Joins a plan with what the subqueries in some expressions read, and puts their values over the join in their place.
+    fn join_values(&mut self, plan: &mut Plan, expressions: &mut [Expr]) {
+        let mut open: Vec<(&mut Expr, bool)> = expressions.iter_mut().rev().map(|expr| (expr, false)).collect();
+        while let Some((part, is_guarded)) = open.pop() {
+            if !matches!(part, Expr::Correlated { .. }) {
+                let is_guarded = is_guarded || part.controls_evaluation();
+                open.extend(part.children_mut().into_iter().rev().map(|child| (child, is_guarded)));
+            } else if let Some((join, value)) = self.value_join(plan, part, is_guarded) {
+                plan.replace(|plan| plan.joined(join.right, join.kind, join.condition));
+                *part = value;
+            }
+        }
+    }
+
+    /// With `is_guarded`, the subquery is in a branch that only some rows reach.
+    fn value_join(&mut self, left: &Plan, part: &Expr, is_guarded: bool) -> Option<(Replacement, Expr)> {
+        let subquery = self.subquery(part, left)?;
+        let (join, value) = match subquery.kind {
+            SubplanKind::Exists => exists::marked(subquery, self.planner)?,
+            SubplanKind::Scalar if aggregate_subquery::is_one(&subquery.plan) => {
+                aggregate_subquery::join(left, subquery, self.planner)?
+            }
+            SubplanKind::Scalar => scalar_subquery::join(subquery, self.planner)?,
+            _ => return None,
+        };
+        let is_safe = !is_guarded || join.condition.iter().chain(join.right.expressions()).all(cannot_fail);
+        let read: Vec<Id> = columns_of(&value).into_iter().collect();
+        (is_safe && self.is_chosen(left, part, &join, &read)).then_some((join, value))
+    }
+
+    /// A join in place of a dependent join with an aggregate, if there can be one and it costs less.
+    fn lateral(&mut self, plan: &Plan) -> Option<Plan> {
+        let (Operator::Lateral(lateral), [outer, inner]) = (&plan.operator, &plan.inputs[..]) else { return None };
+        let has_groups = |plan: &Plan| matches!(plan.operator, Operator::Aggregate { .. } | Operator::Distinct);
+        if *self.budget == 0 || !inner.operators().any(has_groups) || inner.expressions().any(is_volatile) {
+            return None;
+        }
+        *self.budget = self.budget.saturating_sub(2 * plan.size());
+        let correlation = Correlation { slots: &lateral.slots, keys: &lateral.keys };
+        let mut core = inner.below_computes().clone();
+        let ids = core.ids.clone();
+        let (join, results) = if aggregate_subquery::is_one(inner) {
+            aggregate_subquery::grouped(outer, core, correlation, self.planner)?
+        } else {
+            let condition = correlation.rebound(correlation.pull_all(&mut core, self.planner)?);
+            (!lateral.is_left).then_some((Replacement { right: core, kind: JoinKind::Inner, condition }, Vec::new()))?
+        };
+        let of_run = self.planner.expected(inner.below_computes().clone(), &ids).cost;
+        if !self.is_cheaper(outer, &join, &join.right.ids, correlation.keys, of_run) {
+            return None;
+        }
+        let mut joined = outer.clone().joined(join.right, join.kind, join.condition);
+        if !results.is_empty() {
+            joined = joined.computed(ids, results);
+        }
+        let mut whole = inner.clone();
+        let mut below = &mut whole;
+        while matches!(below.operator, Operator::Compute(_)) {
+            below.operator.expressions_mut().into_iter().for_each(|expr| correlation.rebind(expr));
+            below = &mut below.inputs[0];
+        }
+        *below = joined;
+        Some(whole)
+    }
+
+    /// The subquery that an expression over some rows is, unless it is volatile or too much has been weighed.
+    fn subquery<'e>(&mut self, expr: &'e Expr, left: &Plan) -> Option<Subquery<'e>> {
+        let (number, correlation) = use_of(expr)?;
+        let subplan = self.subplans.get(number).filter(|subplan| !subplan.is_volatile && *self.budget > 0)?;
+        if matches!(expr, Expr::Subplan { .. }) && subplan.runs != SubplanRuns::Once {
+            return None;
+        }
+        let (plan, output) = import(subplan.plan.clone(), self.planner);
+        *self.budget = self.budget.saturating_sub(2 * (left.size() + plan.size()));
+        let value = output.first().map(|&id| self.planner.column(id));
+        Some(Subquery { kind: subplan.kind, plan, value, correlation })
+    }
+
+    /// Whether a join, of which the columns `read` are read, is better than the subquery `expr`. Notes it if so.
+    fn is_chosen(&mut self, left: &Plan, expr: &Expr, join: &Replacement, read: &[Id]) -> bool {
+        let Some((number, correlation)) = use_of(expr) else { return false };
+        let subplan = &self.subplans[number];
+        let (_, of_run) = super::query(subplan.plan.clone(), self.planner.known);
+        let is_better = match subplan.runs {
+            SubplanRuns::Once => of_run.rows > LIST_ROWS_MAX && has_key(join),
+            _ => self.is_cheaper(left, join, read, correlation.keys, of_run.cost),
+        };
+        self.joined.extend(is_better.then(|| (number, correlation.slots.to_vec())));
+        is_better
+    }
+
+    /// Whether a join costs less than one run for each combination of values that some keys have.
+    fn is_cheaper(&mut self, left: &Plan, join: &Replacement, read: &[Id], keys: &[Expr], of_run: f64) -> bool {
+        if !has_key(join) {
+            return false;
+        }
+        let named: Vec<Id> = keys.iter().flat_map(columns_of).collect();
+        let (mut alone, mut estimator) = (left.clone(), Estimator::new(self.planner.known));
+        estimator.annotate(&mut alone);
+        let different: f64 = keys.iter().map(|key| estimator.distinct(key)).product();
+        let alone = self.planner.expected(alone, &named);
+        let joined = left.clone().joined(join.right.clone(), join.kind, join.condition.clone());
+        let joined = self.planner.expected(joined, &[named.as_slice(), read].concat());
+        joined.cost < alone.cost + alone.rows.min(different) * (of_run + cost::RUN)
     }
 }
 
-/// Takes the conditions that name the row around out of a plan, as conditions over its output.
-fn pull(plan: Logical, names_row: &dyn Fn(&Expr) -> bool) -> (Logical, Vec<Expr>) {
-    match plan {
-        Logical::Filter { input, predicate } => {
-            let (input, mut pulled) = descend(|| pull(*input, names_row));
-            let (named, others) = predicate.into_iter().partition(names_row);
-            pulled.extend::<Vec<Expr>>(named);
-            (input.filtered(others), pulled)
-        }
-        Logical::Join { left, right, kind: JoinKind::Inner, condition } => {
-            let (left, mut pulled) = descend(|| pull(*left, names_row));
-            let (right, mut of_right) = descend(|| pull(*right, names_row));
-            let width = left.width();
-            of_right.iter_mut().for_each(|part| move_columns(part, &|place| place + width));
-            let (named, condition): (Vec<Expr>, Vec<Expr>) = condition.into_iter().partition(names_row);
-            pulled.extend(of_right.into_iter().chain(named));
-            (Logical::Join { left: Box::new(left), right: Box::new(right), kind: JoinKind::Inner, condition }, pulled)
-        }
-        // Their output begins with the left side's columns, and has the right ones, if any, whatever the condition leaves.
-        Logical::Join { left, right, kind: kind @ (JoinKind::Left | JoinKind::Semi | JoinKind::Anti), condition } => {
-            let (left, pulled) = descend(|| pull(*left, names_row));
-            (Logical::Join { left: Box::new(left), right, kind, condition }, pulled)
-        }
-        plan => (plan, Vec::new()),
+/// The subplan that an expression is the value of.
+fn use_of(expr: &Expr) -> Option<(usize, Correlation<'_>)> {
+    match expr {
+        Expr::Correlated { number, slots, keys, .. } => Some((*number, Correlation { slots, keys })),
+        Expr::Subplan { number, .. } => Some((*number, Correlation { slots: &[], keys: &[] })),
+        _ => None,
     }
+}
+
+/// Without an equality, a loop would have to hold all of the subquery's rows.
+fn has_key(join: &Replacement) -> bool {
+    let right = join.right.defined();
+    join.condition.iter().any(|part| sides(part, &right).is_some())
 }

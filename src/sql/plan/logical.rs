@@ -1,7 +1,7 @@
 //! The logical plan: what is to be computed, before it is decided where and how.
 //!
-//! The binder builds it naively (joins as written, filters where they were written); the rules of
-//! [`optimize`](crate::sql::optimize) reshape it and turn it into the physical [`Node`](super::Node).
+//! The binder builds it naively (joins as written, filters where they were written). [`optimize`](crate::sql::optimize) names its
+//! columns by id, reshapes it, and hands it in this form again to the step that makes the physical [`Node`](super::Node).
 
 use super::{
     Generator, JoinKind, SortKey, SubplanKind, SubplanRuns,
@@ -222,13 +222,6 @@ impl Logical {
     /// Operators on the longest path from this one to a leaf.
     pub(crate) fn depth(&self) -> usize {
         self.operators().map(|(_, level)| level).max().unwrap_or(1)
-    }
-
-    /// Operators and expression nodes.
-    pub(crate) fn size(&self) -> usize {
-        let mut nodes = self.operators().count();
-        self.walk(&mut |_| nodes += 1);
-        nodes
     }
 
     /// A clone, with the stack that it needs.

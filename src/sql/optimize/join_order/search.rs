@@ -1,13 +1,14 @@
 //! The cheapest order of joins among all there are: dynamic programming over sets of relations.
 
-use crate::{base::fiber, sql::optimize::cost};
+use super::graph::Graph;
+use crate::{
+    base::fiber,
+    sql::optimize::{cost, equality::operands},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Relations that a condition connects, and the part of their pairs that it keeps.
-pub struct Links {
-    pub relations: BTreeSet<usize>,
-    pub selectivity: f64,
-}
+/// Costs that differ by less are the same but for rounding.
+const SAME_COST: f64 = 1.0 + 1e-9;
 
 /// Which joins are made of which.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,18 +24,18 @@ impl Tree {
         let first = leaves.next().unwrap_or(Tree::Relation(0));
         leaves.fold(first, |joined, next| Tree::Join(Box::new(joined), Box::new(next)))
     }
+}
 
-    /// Its relations from left to right.
-    pub fn leaves(&self) -> Vec<usize> {
-        let (mut leaves, mut pending) = (Vec::new(), vec![self]);
-        while let Some(tree) = pending.pop() {
-            match tree {
-                Tree::Relation(relation) => leaves.push(*relation),
-                Tree::Join(left, right) => pending.extend([&**right, &**left]),
-            }
-        }
-        leaves
-    }
+/// Relations, a bit for each.
+type Set = u32;
+
+fn set_of(relations: &BTreeSet<usize>) -> Set {
+    relations.iter().fold(0, |set, relation| set | (1 << relation))
+}
+
+/// The only relation of a set.
+fn only(set: Set) -> Option<usize> {
+    set.is_power_of_two().then_some(set.trailing_zeros() as usize)
 }
 
 /// The best that is known for a set of relations.
@@ -44,109 +45,156 @@ struct Best {
     products: u32,
     cost: f64,
     rows: f64,
-    /// The left part, a set; the set itself for one relation.
-    left: u32,
+    /// The left part; the set itself for one relation.
+    left: Set,
 }
 
-/// The cheapest tree over relations of these sizes, at most 20 of them.
-pub fn cheapest(sizes: &[f64], links: &[Links]) -> Tree {
-    let count = sizes.len().min(20);
-    let bits = |link: &Links| link.relations.iter().fold(0, |set: u32, relation| set | 1 << relation);
-    // Conditions on the same relations count as one, so the search does not grow with their number.
-    let mut merged: BTreeMap<u32, f64> = BTreeMap::new();
-    links.iter().for_each(|link| *merged.entry(bits(link)).or_insert(1.0) *= link.selectivity);
-    let links: Vec<(u32, f64)> = merged.into_iter().collect();
-    let mut best: Vec<Option<Best>> = vec![None; 1 << count];
-    for set in 1_u32..1 << count {
-        if set.count_ones() == 1 {
-            let rows = sizes[set.trailing_zeros() as usize].max(1.0);
-            best[set as usize] = Some(Best { products: 0, cost: 0.0, rows, left: set });
-            continue;
-        }
-        let rows = rows_of(set, sizes, &links);
-        // Each split once: the part with the lowest relation stands left until costs are compared.
-        let mut left = (set - 1) & set;
-        while left != 0 {
-            fiber::charge(10 + links.len());
-            if left & set & set.wrapping_neg() != 0
-                && let (Some(one), Some(two)) = (best[left as usize], best[(set ^ left) as usize])
-            {
-                let (large, small) = if one.rows >= two.rows { (one, two) } else { (two, one) };
-                let product = !links.iter().any(|(of_link, _)| connects(*of_link, left, set ^ left));
-                let own = if product {
-                    large.rows * small.rows * cost::PAIR
-                } else {
-                    small.rows * cost::HASHED + large.rows * cost::PROBED
-                };
-                let found = Best {
-                    products: one.products + two.products + u32::from(product),
-                    cost: one.cost + two.cost + own + rows * (cost::PASSED + cost::SENT),
-                    rows,
-                    left: if one.rows >= two.rows { left } else { set ^ left },
-                };
-                let better = |known: &Best| (found.products, found.cost) < (known.products, known.cost);
-                if best[set as usize].as_ref().is_none_or(better) {
-                    best[set as usize] = Some(found);
-                }
-            }
-            left = (left - 1) & set;
-        }
+struct Search<'a> {
+    graph: &'a Graph,
+    /// The sets of relations that conditions read, each once, and whether one of those conditions is an equality.
+    connections: Vec<(Set, bool)>,
+    /// By set; `None` if it lacks something that one of its relations needs.
+    best: Vec<Option<Best>>,
+}
+
+/// The cheapest tree over a graph of few relations, and its cost.
+pub fn cheapest(graph: &Graph) -> (Tree, f64) {
+    let mut connections: BTreeMap<Set, bool> = BTreeMap::new();
+    for edge in &graph.edges {
+        *connections.entry(set_of(&edge.relations)).or_default() |= operands(&edge.condition).is_some();
     }
-    tree(((1_u64 << count) - 1) as u32, &best)
+    let all: Set = (1 << graph.nodes.len()) - 1;
+    let mut search = Search { graph, connections: connections.into_iter().collect(), best: vec![None] };
+    for set in 1..=all {
+        let best = search.best_of(set);
+        search.best.push(best);
+    }
+    (search.tree(all), search.best[all as usize].map_or(0.0, |best| best.cost))
 }
 
-fn connects(link: u32, left: u32, right: u32) -> bool {
-    link & left != 0 && link & right != 0 && link & !(left | right) == 0
-}
-
-fn rows_of(set: u32, sizes: &[f64], links: &[(u32, f64)]) -> f64 {
-    let all: f64 =
-        sizes.iter().enumerate().filter(|(relation, _)| set & (1 << relation) != 0).map(|(_, size)| size).product();
-    let inside = links.iter().filter(|(link, _)| link & !set == 0 && link.count_ones() > 1);
-    (all * inside.map(|(_, selectivity)| selectivity).product::<f64>()).max(1.0)
-}
-
-fn tree(set: u32, best: &[Option<Best>]) -> Tree {
-    match best.get(set as usize).copied().flatten() {
-        Some(found) if found.left != set => {
-            Tree::Join(Box::new(tree(found.left, best)), Box::new(tree(set ^ found.left, best)))
+impl Search<'_> {
+    fn best_of(&self, set: Set) -> Option<Best> {
+        if let Some(node) = only(set).map(|place| &self.graph.nodes[place]) {
+            return Some(Best { products: 0, cost: node.cost, rows: node.rows, left: set });
         }
-        _ => Tree::Relation(set.trailing_zeros() as usize),
+        let rows = self.graph.rows(&|place| set & (1 << place) != 0);
+        let mut best: Option<Best> = None;
+        // Each split once, with the lowest relation in `part`. Of equal ones the later wins, which is nearer to the written order.
+        let mut part = (set - 1) & set;
+        while part != 0 {
+            fiber::charge(10 + self.connections.len());
+            if part & set & set.wrapping_neg() != 0
+                && let Some(found) = self.join(part, set ^ part, rows)
+                && best.is_none_or(|best| (found.products, found.cost) <= (best.products, best.cost * SAME_COST))
+            {
+                best = Some(found);
+            }
+            part = (part - 1) & set;
+        }
+        best
+    }
+
+    /// The join of two sets, which has so many rows.
+    fn join(&self, one: Set, other: Set, rows: f64) -> Option<Best> {
+        let (of_one, of_other) = (self.best[one as usize]?, self.best[other as usize]?);
+        let needs = |set: Set| self.graph.nodes[only(set)?].needs.as_ref().map(set_of);
+        let reads_both = |read: Set| read & one != 0 && read & other != 0 && read & !(one | other) == 0;
+        let (left, has_equality) = match (needs(one), needs(other)) {
+            (None, None) => {
+                let connecting = self.connections.iter().filter(|(read, _)| reads_both(*read));
+                (
+                    if of_one.rows >= of_other.rows { one } else { other },
+                    connecting.map(|(_, is_equality)| *is_equality).max(),
+                )
+            }
+            (None, Some(needed)) if needed & !one == 0 => (one, Some(true)),
+            (Some(needed), None) if needed & !other == 0 => (other, Some(true)),
+            _ => return None,
+        };
+        let (small, large) = (of_one.rows.min(of_other.rows), of_one.rows.max(of_other.rows));
+        let own = match has_equality {
+            Some(true) => small * cost::HASHED + large * cost::PROBED,
+            _ => small * large * cost::PAIR,
+        };
+        let by_lookup = |outer: Set, of_outer: Best, inner: Set| {
+            let place = only(inner).filter(|_| needs(outer).is_none())?;
+            Some(of_outer.cost + of_outer.rows * self.graph.lookup(place, &|place| outer & (1 << place) != 0)?)
+        };
+        let lookups = [by_lookup(one, of_one, other), by_lookup(other, of_other, one)];
+        let cheapest = lookups.into_iter().flatten().fold(of_one.cost + of_other.cost + own, f64::min);
+        let products = of_one.products + of_other.products + u32::from(has_equality.is_none());
+        Some(Best { products, cost: cheapest + rows * (cost::PASSED + cost::SENT), rows, left })
+    }
+
+    fn tree(&self, set: Set) -> Tree {
+        match self.best[set as usize] {
+            Some(found) if found.left != set => {
+                Tree::Join(Box::new(self.tree(found.left)), Box::new(self.tree(set ^ found.left)))
+            }
+            _ => Tree::Relation(set.trailing_zeros() as usize),
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::sql::{
+        optimize::{
+            equality::equal,
+            estimate::Link,
+            join_order::graph::{Edge, Node},
+        },
+        plan::expressions::{BOOL, column},
+    };
 
-    fn link(one: usize, two: usize, selectivity: f64) -> Links {
-        Links { relations: [one, two].into(), selectivity }
+    fn graph(sizes: &[f64], edges: &[(usize, usize, f64)]) -> Graph {
+        let node = |&rows: &f64| Node { rows, cost: rows, factor: rows, needs: None, lookups: BTreeMap::new() };
+        let edge = |&(one, other, selectivity): &(usize, usize, f64)| Edge {
+            condition: equal(column(one, BOOL), column(other, BOOL)),
+            relations: [one, other].into(),
+            link: Link { selectivity, columns: None, scans: None },
+        };
+        Graph { nodes: sizes.iter().map(node).collect(), edges: edges.iter().map(edge).collect() }
+    }
+
+    fn shown(tree: &Tree) -> String {
+        match tree {
+            Tree::Relation(place) => place.to_string(),
+            Tree::Join(left, right) => format!("({} {})", shown(left), shown(right)),
+        }
+    }
+
+    fn best(graph: &Graph) -> String {
+        shown(&cheapest(graph).0)
     }
 
     #[test]
     fn a_chain_begins_where_it_is_narrow_and_makes_no_products() {
-        // 0 — 1 — 2 — 3, of which 3 is small.
-        let sizes = [1e6, 1e6, 1e6, 10.0];
-        let links = [link(0, 1, 1e-6), link(1, 2, 1e-6), link(2, 3, 1e-6)];
-        let Tree::Join(left, right) = cheapest(&sizes, &links) else { panic!() };
-        assert_eq!((*left, right.leaves()), (Tree::Relation(0), vec![1, 2, 3]));
+        let chain = graph(&[1e6, 1e6, 1e6, 10.0], &[(0, 1, 1e-6), (1, 2, 1e-6), (2, 3, 1e-6)]);
+        assert_eq!(best(&chain), "(0 (1 (2 3)))");
     }
 
     #[test]
     fn the_small_sides_of_a_star_come_together_only_when_nothing_connects() {
         let sizes = [1e6, 10.0, 20.0];
-        let star = [link(0, 1, 0.001), link(0, 2, 0.05)];
-        assert_eq!(cheapest(&sizes, &star).leaves()[..2], [0, 1]);
-        let Tree::Join(left, right) = cheapest(&sizes, &[]) else { panic!() };
-        assert_eq!((left.leaves().len(), right.leaves().len()), (1, 2));
-        assert_eq!(cheapest(&[5.0], &[]), Tree::Relation(0));
+        assert_eq!(best(&graph(&sizes, &[(0, 1, 0.001), (0, 2, 0.05)])), "((0 1) 2)");
+        assert_eq!(best(&graph(&sizes, &[])), "(0 (2 1))");
+        assert_eq!(best(&graph(&[5.0], &[])), "0");
     }
 
     #[test]
     fn two_joins_are_joined_when_that_keeps_results_small() {
-        let sizes = [1e5, 1e5, 1e5, 1e5];
-        let links = [link(0, 1, 1e-9), link(2, 3, 1e-9), link(1, 2, 1.0)];
-        let Tree::Join(left, right) = cheapest(&sizes, &links) else { panic!() };
-        assert_eq!((left.leaves().len(), right.leaves().len()), (2, 2));
+        let pairs = graph(&[1e5; 4], &[(0, 1, 1e-9), (2, 3, 1e-9), (1, 2, 1.0)]);
+        assert_eq!(best(&pairs), "((0 1) (2 3))");
+    }
+
+    #[test]
+    fn a_semi_join_comes_as_early_as_the_relations_that_it_reads_allow() {
+        let mut graph = graph(&[1e6, 1e6, 100.0], &[(0, 1, 1e-6)]);
+        (graph.nodes[2].needs, graph.nodes[2].factor) = (Some([1].into()), 1e-4);
+        assert_eq!(best(&graph), "(0 (1 2))");
+        graph.nodes[2].needs = Some([0, 1].into());
+        assert_eq!(best(&graph), "((0 1) 2)");
     }
 }

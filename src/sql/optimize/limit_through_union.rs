@@ -1,0 +1,34 @@
+//! ORDER BY with LIMIT over UNION ALL is applied to each input too, where an index may have the order.
+
+use super::{
+    physical::sum_of_limits,
+    push_down::to_source,
+    tree::{Operator, Plan},
+};
+use crate::sql::{expr::Expr, plan::expressions::is_volatile};
+
+/// Inputs of a union up to which each gets a copy of the sort.
+const INPUTS_MAX: usize = 64;
+
+/// Copies each limit with its sort into the union below them.
+pub fn rule(plan: &mut Plan) {
+    plan.bottom_up(&mut |plan| {
+        let Operator::Limit { limit, offset } = &plan.operator else { return };
+        let sort = &mut plan.inputs[0];
+        let Operator::Sort(keys) = &sort.operator else { return };
+        let union = &mut sort.inputs[0];
+        let is_plain = keys.iter().all(|key| matches!(key.expression, Expr::Column { .. }));
+        if let Operator::Append { sources } = &union.operator
+            && is_plain
+            && sources.len() <= INPUTS_MAX
+            && !union.expressions().any(is_volatile)
+            && let Some(most) = sum_of_limits(limit.as_ref(), offset.as_ref())
+        {
+            for (input, source) in union.inputs.iter_mut().zip(sources) {
+                let mut keys = keys.clone();
+                keys.iter_mut().for_each(|key| to_source(&mut key.expression, &union.ids, source));
+                input.replace(|input| input.first_rows(keys, most.clone()));
+            }
+        }
+    });
+}

@@ -1,0 +1,51 @@
+//! What the scans of a plan cost, for rules that choose between plans before the physical planner sees one.
+
+use super::{
+    access::{Access, Wanted, access},
+    cost,
+    order::{Order, order_keys},
+    tree::{Id, Operator, Plan},
+};
+use crate::sql::{
+    expr::Expr,
+    plan::{
+        SortKey, Targets,
+        expressions::{column, move_columns},
+        statistics::Statistics,
+    },
+};
+
+/// The way to the rows of a scan whose columns `fixed` equal some constants, with the first so many wanted in an order.
+fn way(plan: &Plan, fixed: &[Id], order: Option<(&[SortKey], f64)>, known: &dyn Statistics) -> Option<Access> {
+    let Operator::Scan(scan) = &plan.operator else { return None };
+    let position = |id: Id| plan.ids.binary_search(&id).unwrap_or(usize::MAX);
+    let mut filter = scan.filter.clone();
+    filter.iter_mut().for_each(|part| move_columns(part, &position));
+    for &id in fixed {
+        let data_type = scan.table.columns.get(*scan.columns.get(position(id))?)?.data_type;
+        filter.push(super::equality::equal(column(position(id), data_type), Expr::Parameter { number: 0, data_type }));
+    }
+    let mut keys = order.map(|(keys, _)| keys.to_vec()).unwrap_or_default();
+    keys.iter_mut().for_each(|key| move_columns(&mut key.expression, &position));
+    let keys = order_keys(&keys, &scan.columns)?;
+    let order = order.map(|(_, limit)| Order { keys: &keys, limit });
+    Some(access(&scan.table, &scan.columns, filter, Wanted { read: None, order }, known))
+}
+
+/// Of all scans in a plan together.
+pub fn of_all(plan: &Plan, known: &dyn Statistics) -> f64 {
+    plan.operators().filter_map(|plan| way(plan, &[], None, known)).map(|way| way.cost).sum()
+}
+
+/// Of reading the rows of a scan that have one value in each of these columns, as a lookup join weighs it.
+pub fn of_lookup(plan: &Plan, keys: &[Id], known: &dyn Statistics) -> Option<f64> {
+    let way = way(plan.below_computes(), keys, None, known).filter(|_| !keys.is_empty())?;
+    let elsewhere = if matches!(way.targets, Targets::All) { known.cores().saturating_sub(1) } else { 0 };
+    Some(cost::LOOKUP_MARGIN * (way.cost + elsewhere as f64 * cost::SEEK))
+}
+
+/// Of reading all rows of a scan in an order, if an index has that order and is the best way to the first `wanted` rows.
+pub fn in_order(plan: &Plan, keys: &[SortKey], wanted: f64, known: &dyn Statistics) -> Option<f64> {
+    let way = way(plan.below_computes(), &[], Some((keys, wanted)), known)?;
+    way.in_order.map(|_| way.cost)
+}
