@@ -205,6 +205,7 @@ pub enum Bound {
     /// Column = expression (constant for the statement: literals, parameters, stable functions).
     Equal(Expr),
     /// Column IN (…). An expression of an array type stands for its elements.
+    /// Several such bounds with the same array of records stand for its rows: the n-th of them takes the n-th field.
     In(Vec<Expr>),
     /// Lower and upper limit, each with whether it is included.
     Range { low: Option<(Expr, bool)>, high: Option<(Expr, bool)> },

@@ -11,7 +11,7 @@ mod aggregate;
 mod exchange;
 mod join;
 mod lookup;
-pub(crate) mod merge_join;
+mod merge_join;
 mod partitioning;
 mod runtime_filter;
 mod scan;
@@ -79,13 +79,7 @@ impl Placed {
     }
 }
 
-/// The plan with its rows on the coordinator, and what is expected of it.
-pub fn here(plan: Logical, known: &dyn Statistics) -> (Node, Estimate) {
-    let expected = estimate::tree(&plan, known);
-    planned(plan, expected, known)
-}
-
-/// The same for a plan of whose operators so many rows are expected.
+/// The physical plan with its rows on the coordinator, and its estimates. `expected` has the rows of the logical operators.
 pub fn planned(plan: Logical, expected: Rows, known: &dyn Statistics) -> (Node, Estimate) {
     let placed = gathered(placed(plan, expected, known), None);
     (placed.node, placed.estimate)
