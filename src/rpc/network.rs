@@ -3,7 +3,7 @@
 use super::{lock_wait::LockWaitBudget, route::LeaderCache, topology::TopologyCache};
 use crate::{
     base::{
-        features::Build,
+        features::{Build, Feature},
         ids::{NodeId, Seat, ShardId, TabletId},
     },
     cluster::{Member, Topology},
@@ -252,6 +252,10 @@ impl Network {
 }
 
 impl Link for Network {
+    fn is_enabled(&self, feature: Feature) -> bool {
+        self.topology.with(|topology| topology.is_enabled(feature))
+    }
+
     fn name_of(&self, node: NodeId) -> String {
         self.topology().name_of(node)
     }
