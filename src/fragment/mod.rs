@@ -7,6 +7,7 @@ mod brought;
 mod covered;
 mod driver;
 pub(crate) mod exchange;
+pub(crate) mod first;
 pub(crate) mod gauge;
 pub(crate) mod late;
 mod modify;
@@ -19,6 +20,7 @@ mod row;
 mod runner;
 mod scans;
 pub mod scratch;
+pub(crate) mod short;
 mod source;
 mod stream;
 #[cfg(test)]

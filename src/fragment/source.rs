@@ -192,6 +192,11 @@ impl Source {
         self.is_filtered
     }
 
+    /// The tablets that it reads.
+    pub(super) fn parts(&self) -> &[Part] {
+        &self.parts
+    }
+
     /// How many stored rows or index entries were read so far.
     pub(super) fn rows_read(&self) -> usize {
         self.rows_read

@@ -29,7 +29,7 @@ use crate::{
     },
     sql::{
         self,
-        execute::memory::Held,
+        execute::memory::{Budget, Held},
         plan::{Node, expressions::is_volatile},
     },
 };
@@ -126,6 +126,8 @@ enum Source {
     Remote(Remote),
     /// The rows are on another node.
     Distant(Distant),
+    /// All rows have come with the reply to a call.
+    Ready(VecDeque<Batch>, Held),
     /// The next leader is looked for in the reader's task.
     Lost,
     Ended,
@@ -269,6 +271,12 @@ impl FragmentStream {
         FragmentStream { source, context, summary: Summary::default(), rerun: None }
     }
 
+    /// The rows of a short read, which count against `budget` until the end.
+    pub(crate) fn ready(batches: Vec<Batch>, budget: &Budget, context: Arc<sql::expr::Context>) -> FragmentStream {
+        let held = budget.hold_result(batches.iter().map(Batch::bytes).sum());
+        FragmentStream::new(Source::Ready(batches.into(), held), context)
+    }
+
     /// The next batch; `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Batch>> {
         loop {
@@ -285,6 +293,9 @@ impl FragmentStream {
                     Ok(None) => Next::End(Ok(Box::new(driver.take_summary()))),
                     Err(error) => Next::End(Err(error)),
                 },
+                Source::Ready(batches, _) => {
+                    batches.pop_front().map_or_else(|| Next::End(Ok(Box::default())), Next::Batch)
+                }
                 Source::Remote(remote) => poll_fn(|context| remote.poll_next(context)).await,
                 Source::Distant(distant) => poll_fn(|context| distant.poll_next(context)).await,
             };
@@ -334,7 +345,7 @@ impl FragmentStream {
                     stream.end.as_ref()?.as_ref().err().filter(|_| stream.batches.is_empty()).cloned()
                 })?
             }
-            Source::Local(_) | Source::Lost | Source::Ended => None,
+            Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Ended => None,
         };
         error.filter(|error| !self.rerun.as_ref().is_some_and(|rerun| rerun.may_follow(error)))
     }
@@ -345,7 +356,7 @@ impl FragmentStream {
             let next = match &mut stream.source {
                 Source::Remote(remote) => remote.poll_next(context),
                 Source::Distant(distant) => distant.poll_next(context),
-                Source::Local(_) | Source::Lost | Source::Ended => Poll::Pending,
+                Source::Local(_) | Source::Lost | Source::Ready(..) | Source::Ended => Poll::Pending,
             };
             if let Poll::Ready(next) = next {
                 return Poll::Ready(stream.take(next));
@@ -382,7 +393,7 @@ impl FragmentStream {
         if let Source::Distant(distant) = &self.source {
             return distant.is_ready();
         }
-        let Source::Remote(remote) = &self.source else { return false };
+        let Source::Remote(remote) = &self.source else { return matches!(self.source, Source::Ready(..)) };
         let Ok(peer) = remote.fragments.peer(remote.target) else { return true };
         peer.streams.with(remote.number, |stream| !stream.batches.is_empty() || stream.end.is_some()).unwrap_or(true)
     }
@@ -392,6 +403,7 @@ impl FragmentStream {
         let held = |stream: &mut Stream| stream.held.as_ref().map(Held::bytes);
         match &self.source {
             Source::Distant(distant) => distant.held_bytes(),
+            Source::Ready(_, held) => held.bytes(),
             Source::Remote(remote) => {
                 let peer = remote.fragments.peer(remote.target).ok();
                 peer.and_then(|peer| peer.streams.with(remote.number, held)?).unwrap_or(0)

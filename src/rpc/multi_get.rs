@@ -1,14 +1,39 @@
-//! Reads keys of several tablets with one call to each.
+//! Reads of several tablets: of keys with one call to each tablet, and the grouping for one call to each core.
 
 use crate::{
-    base::{ids::TabletId, join::join_all},
+    base::{
+        features::Feature,
+        ids::{Seat, TabletId},
+        join::join_all,
+        position::Intervals,
+        time::Timestamp,
+    },
     error::{Error, Result},
     rpc::{Router, calls},
     txn::ReadView,
 };
 use std::collections::BTreeMap;
 
+/// Tablets, each with the positions to read there.
+type Parts = Vec<(TabletId, Intervals)>;
+
 impl Router {
+    /// Groups tablets by the core that led them when this one last looked; this core comes last, so that it works while the others
+    /// do. Those without a core have to be read one by one: their leader is not known, or calls for several cannot be used now.
+    pub fn by_leader(&self, parts: impl Iterator<Item = (TabletId, Intervals)>) -> Vec<(Option<Seat>, Parts)> {
+        let has_epoch = self.tablets().clock().shared().floor() != Timestamp::MAX;
+        let is_available = has_epoch && self.is_enabled(Feature::BatchedCalls);
+        let own = Seat { node: self.node(), core: self.core() };
+        let mut groups: BTreeMap<(bool, Option<Seat>), Parts> = BTreeMap::new();
+        for (tablet, positions) in parts {
+            let core = self.local_core(tablet).or_else(|| self.tablets().peek(tablet).map(|_| own.core));
+            let seat = core.map(|core| Seat { core, ..own }).or_else(|| self.network()?.usual_leader(tablet));
+            let seat = seat.filter(|_| is_available);
+            groups.entry((seat == Some(own), seat)).or_default().push((tablet, positions));
+        }
+        groups.into_iter().map(|((_, seat), parts)| (seat, parts)).collect()
+    }
+
     /// The values of as many of the first keys as one reply of each tablet covers: all unless the values are long, and at least one.
     pub async fn get_prefix(&self, view: ReadView, keys: &[(TabletId, Vec<u8>)]) -> Result<Vec<Option<Vec<u8>>>> {
         let mut asked: BTreeMap<TabletId, Vec<usize>> = BTreeMap::new();

@@ -91,6 +91,8 @@ impl Request {
             Request::Fragment(FragmentCall::ValidateReads(call)) => call.to,
             Request::Fragment(FragmentCall::ValidateCommit(call)) => call.to,
             Request::Fragment(FragmentCall::ChangeRow(call)) => call.change.time(),
+            Request::Fragment(FragmentCall::ReadShort(call)) => call.request.time(),
+            Request::Fragment(FragmentCall::ScanFirst(call)) => call.view.snapshot,
             Request::Control(_) | Request::Core(_) | Request::Multi(_) => Timestamp::MIN,
         }
     }

@@ -3,7 +3,8 @@
 //! The plan is cut at its exchanges: every `Gather` becomes one fragment per tablet that can have rows, all started at
 //! once; the executor asks for a source when it needs one. A merging exchange holds the head of every stream and gives out
 //! the smallest rows first. While many results wait for their clients, the fragments of an exchange that may send any number of
-//! rows are run one after the other instead. So are those of an ordered scan of a range table, always.
+//! rows are run one after the other instead. So are those of an ordered scan of a range table, always. In a cluster, a
+//! short fragment runs once on each core instead (`starter.rs`).
 
 use super::followers::Followers;
 use super::inner_plan::{InnerPlan, Parent, without_with_rows};
@@ -11,13 +12,13 @@ use super::subplans::Correlated;
 use super::{
     multi::{RowFragment, ScannedReplicas, each_scan},
     stages::StagedGather,
+    starter::{FragmentStarter, is_multi},
     views::ViewScan,
 };
 use crate::{
     base::{
         batch::Batch,
         ids::TabletId,
-        join::try_join_all,
         limits::{EXCHANGES_STARTED_AT_ONCE_MAX, FRAGMENT_BATCHES_MAX, SHORT_BATCH_BYTES},
     },
     catalog::{Catalog, Keyspace},
@@ -28,9 +29,7 @@ use crate::{
         scratch::{Scratch, ScratchFile},
     },
     kv::{ReadSet, Recorder},
-    rpc::FragmentRequest,
     rpc::Reread,
-    shard::Shard,
     sql::{
         self,
         execute::{
@@ -116,52 +115,6 @@ enum Feed {
 enum Later {
     Listed(std::vec::IntoIter<Target>),
     InOrder(OrderedTargets),
-}
-
-/// What all fragments of a query are started with.
-struct FragmentStarter<'a> {
-    shard: &'a Shard,
-    context: &'a Arc<Context>,
-    view: ReadView,
-    watched: bool,
-    followers: Option<&'a Followers>,
-    in_background: bool,
-    deadline: Option<Duration>,
-    access: &'a ReplicaAccess,
-    scanned: &'a ScannedReplicas,
-}
-
-impl FragmentStarter<'_> {
-    async fn start(&self, plan: &Arc<Node>, target: Target) -> Result<FragmentStream> {
-        let (tablet, view) = match self.followers {
-            Some(followers) => Box::pin(followers.route(self.shard.kv(), target.tablet, self.view)).await?,
-            None => (target.tablet, self.view),
-        };
-        let request = FragmentRequest {
-            plan: plan.clone(),
-            context: self.context.clone(),
-            view,
-            positions: target.positions,
-            modify: None,
-            watched: self.watched,
-            in_background: self.in_background,
-            time_left: self.deadline.map(|deadline| deadline.saturating_sub(self.shard.env().now())),
-        };
-        if !is_multi(plan) {
-            return self.shard.fragments().start(tablet, request).await;
-        }
-        // Boxed: every fragment would have to have room for it.
-        Box::pin(async {
-            let seat = self.scanned.choose(self.shard, self.access, plan, target.tablet).await?;
-            self.shard.fragments().start_at(seat, target.tablet, request).await
-        })
-        .await
-    }
-}
-
-/// Whether a fragment runs on the replicas of a multi-leader table.
-fn is_multi(plan: &Node) -> bool {
-    sql::plan::table_of(plan).is_some_and(|table| table.is_multi())
 }
 
 /// Where a query runs.
@@ -450,8 +403,7 @@ impl Query {
                 *feed = Feed::Serial { plan: plan.clone(), stream: None, later: Later::Listed(targets.into_iter()) };
                 continue;
             }
-            let starting = targets.into_iter().map(|target| Box::pin(starter.start(plan, target)));
-            let streams = try_join_all(starting.collect()).await?;
+            let streams = starter.start_all(plan, targets).await?;
             *feed = match merge.take() {
                 Some(keys) if streams.len() > 1 => {
                     let merge = Merge::new(keys, streams.len(), starter.context.clone());
@@ -528,7 +480,7 @@ impl Feed {
                     Later::InOrder(targets) => targets.next(),
                 };
                 let Some(target) = target else { return Ok(None) };
-                *stream = Some(Box::pin(starter.start(plan, target)).await?);
+                *stream = Box::pin(starter.start_all(plan, vec![target])).await?.pop();
             },
             Feed::Streams(streams) => {
                 let batch = FragmentStream::next_of(streams).await?;

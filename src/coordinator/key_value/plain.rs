@@ -1,20 +1,25 @@
 //! The library's calls on `kv.records`, whose keys have no clustering part, for keys of any core or node.
 //!
 //! Gets, and writes to a table without indexes or further columns, go to [`records`] without planning. Other writes are SQL
-//! statements, which maintain the indexes. So is the scan, which merges all buckets within the memory budget of a statement.
+//! statements, which maintain the indexes. So is the scan of a multi-leader table, or without the system tablet.
 
 use crate::{
-    base::{ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, value::Value, write::check_key_bytes},
+    base::{ids::SchemaId, limits::RECORD_KEY_BYTES_MAX, sqlstate::SqlState, value::Value, write::check_key_bytes},
     catalog::Table,
     coordinator::{Coordinator, Fetch, Principal, Session, Started, Startup},
     error::{Error, Result},
-    kv::records::{self, Retry, Scope},
+    kv::{
+        Kv,
+        records::{self, Retry, Scope},
+    },
     sql::expr::functions::quote::identifier,
 };
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 /// How long a statement waits for a lock. It has no client that could cancel it.
 const LOCK_TIMEOUT: &str = "30s";
+/// After so long without an epoch a scan runs as a statement, which can do without the system tablet.
+const EPOCH_WAIT_MAX: Duration = Duration::from_millis(250);
 
 /// A key with its new value; `None` removes it.
 pub type Change = (Vec<u8>, Option<Vec<u8>>);
@@ -51,6 +56,48 @@ impl Coordinator {
     }
 
     /// The first keys from `from` on, `limit` at most, with their values, all at one snapshot.
+    pub async fn scan_keys(&self, from: Vec<u8>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
+        let (kv, mut retry) = (self.shard().kv(), Retry::default());
+        loop {
+            if records::current_layout(kv).await?.is_multi() || !catch_up(kv).await {
+                return Ok(Box::pin(self.first_keys(from, limit)).await?.into_iter().collect());
+            }
+            let layout = records::current_layout(kv).await?;
+            if layout.is_multi() {
+                continue;
+            }
+            match records::ordered::first(kv, &layout, &from, limit).await {
+                Ok(first) => return Ok(first),
+                Err(error) => Box::pin(retry.after(kv, error)).await?,
+            }
+        }
+    }
+
+    /// Replaces the empty built-in table by one that is partitioned by range, unless the table is so already.
+    pub async fn order_keys(&self) -> Result<()> {
+        let (kv, mut retry) = (self.shard().kv(), Retry::default());
+        kv.control().try_refresh_catalog().await;
+        loop {
+            let layout = records::current_layout(kv).await?;
+            if layout.keyspace().partitioner().is_ordered() {
+                return Ok(());
+            }
+            let table = layout.table();
+            let is_unchanged = layout.is_plain() && table.checks.is_empty() && table.triggers.is_empty();
+            if !is_unchanged || !table.foreign_keys.is_empty() || !self.shard().catalog().is_built_in(table) {
+                return Err(cannot_order("was changed or replaced"));
+            }
+            match in_transaction(self, table, replace_by_range_table).await {
+                Ok(true) => return Ok(()),
+                // Another caller may have replaced the table and written to it.
+                Ok(false) if records::current_layout(kv).await?.keyspace().partitioner().is_ordered() => return Ok(()),
+                Ok(false) => return Err(cannot_order("has rows")),
+                Err(error) => retry.after(kv, error).await?,
+            }
+        }
+    }
+
+    /// [`Coordinator::scan_keys`] as a SQL statement.
     pub async fn first_keys(&self, from: Vec<u8>, limit: usize) -> Result<BTreeMap<Vec<u8>, Vec<u8>>> {
         let (kv, mut retry) = (self.shard().kv(), Retry::default());
         let values = vec![Value::Bytea(from.into()), Value::Int8(i64::try_from(limit).unwrap_or(i64::MAX))];
@@ -69,6 +116,42 @@ impl Coordinator {
             }
         }
     }
+}
+
+/// Makes new snapshots see all that was acknowledged; false if the system tablet does not answer.
+async fn catch_up(kv: &Kv) -> bool {
+    let overdue = async {
+        kv.control().without_epoch_for(EPOCH_WAIT_MAX).await;
+        false
+    };
+    !kv.control().clock_may_lag()
+        || Box::pin(futures_lite::future::or(async { kv.catch_up().await.is_ok() }, overdue)).await
+}
+
+/// False if the table has rows, and stays.
+async fn replace_by_range_table(session: &mut Session, table: &str) -> Result<bool> {
+    execute(session, "BEGIN ISOLATION LEVEL READ COMMITTED").await?;
+    execute(session, &format!("LOCK TABLE {table}")).await?;
+    let is_empty =
+        execute(session, &format!("SELECT partition_key, clustering_key FROM {table} LIMIT 1")).await?.is_empty();
+    if is_empty {
+        let columns =
+            "partition_key bytea, clustering_key bytea, value bytea, PRIMARY KEY (partition_key, clustering_key)";
+        execute(session, &format!("DROP TABLE {table}")).await?;
+        execute(session, &format!("CREATE TABLE {table} ({columns}) PARTITION BY RANGE (partition_key)")).await?;
+    }
+    execute(session, "COMMIT").await.map(|_| is_empty)
+}
+
+async fn execute(session: &mut Session, statement: &str) -> Result<Records> {
+    session.prepare("", statement, &[]).await?;
+    run(session, "", Vec::new()).await
+}
+
+fn cannot_order(why: &str) -> Error {
+    Error::new(SqlState::OBJECT_NOT_IN_PREREQUISITE_STATE, format!("the table of the key-value calls {why}")).with_hint(
+        "Copy its rows to a table with the same columns and PARTITION BY RANGE (partition_key), and give that one its name.",
+    )
 }
 
 async fn write_by_sql(coordinator: &Coordinator, table: &Table, changes: &[records::Change<'_>]) -> Result<()> {

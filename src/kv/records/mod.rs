@@ -11,6 +11,7 @@
 
 mod layout;
 mod multi;
+pub(crate) mod ordered;
 mod read;
 mod scan;
 mod write;

@@ -92,7 +92,7 @@ pub async fn first_here(kv: &Kv, from: &[u8], limit: usize, at: Timestamp) -> Re
 }
 
 /// Begins a scan, once it is certain that the tablet is led here and owned the positions at the snapshot.
-async fn open(
+pub(super) async fn open(
     tablet: &Tablet,
     layout: &RecordLayout,
     range: Range<Vec<u8>>,
@@ -113,7 +113,7 @@ async fn open(
     Ok(scan)
 }
 
-async fn visit_rows(
+pub(super) async fn visit_rows(
     tablet: &Tablet,
     mut scan: Scan,
     is_owned: impl Fn(&[u8]) -> bool,

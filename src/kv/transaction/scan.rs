@@ -2,19 +2,22 @@
 //!
 //! Each tablet holds a few ranges of user keys, one for each bucket or range partition. They are read page by page, and the smallest
 //! keys are kept. Once the result is full, its last key bounds all further reads, so a range table is read only as far as needed.
+//! Where every range has to be read, each core first merges all of its own for one call.
 
 use super::all;
 use crate::{
     base::{
-        ids::{IndexId, TabletId},
+        ids::{IndexId, Seat, TabletId},
+        join::join_all,
         key::{self, PREFIX_BYTES, successor},
+        position::Intervals,
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
     kv::{followers::FollowerRoutes, quorum::Quorums},
     rpc::{
         Router,
-        calls::{ScanVersions, Version},
+        calls::{ScanFirst, ScanVersions, Version},
     },
     txn::{ReadView, Span},
 };
@@ -72,6 +75,17 @@ struct Smallest {
 }
 
 impl Smallest {
+    /// Takes the first rows of a source. If it has more, no row behind these belongs to the result.
+    fn add_first(&mut self, rows: Vec<Version>, has_more: bool) {
+        let last = rows.last().filter(|_| has_more).and_then(|((key, _), _)| key.get(PREFIX_BYTES..));
+        if let Some(end) = last.map(successor).filter(|end| self.end.as_ref().is_none_or(|known| end < known)) {
+            let dropped = self.rows.split_off(&end);
+            self.bytes -= dropped.values().map(|((key, value), _)| key.len() + value.len()).sum::<usize>();
+            self.end = Some(end);
+        }
+        rows.into_iter().for_each(|row| self.add(row));
+    }
+
     fn add(&mut self, ((key, value), at): Version) {
         let primary_key = key.get(PREFIX_BYTES..).unwrap_or_default().to_vec();
         if self.end.as_ref().is_some_and(|end| primary_key >= *end) {
@@ -94,12 +108,21 @@ impl Scan<'_> {
     /// The first entries whose key columns are at least `start` and less than `end`, in the order of these columns. Long values end
     /// the result before the limit; the flag says whether more entries may follow.
     pub async fn run(&self, start: &[u8], end: Option<&[u8]>) -> Result<(Vec<Version>, bool)> {
-        let mut cursors = if self.limit == 0 { Vec::new() } else { self.cursors(start) };
         let mut smallest =
             Smallest { rows: BTreeMap::new(), bytes: 0, limit: self.limit, end: end.map(<[u8]>::to_vec) };
         let is_ordered = self.keyspace.partitioner().is_ordered() && self.index == IndexId::PRIMARY;
         let at_once = if is_ordered { 1 } else { RANGES_AT_ONCE };
         let limit = u32::try_from(self.limit).unwrap_or(u32::MAX);
+        let tablets = self.keyspace.tablets();
+        let mut cursors = match self.partition_key {
+            _ if limit == 0 => Vec::new(),
+            Some(partition_key) => vec![self.cursor_at(partition_key, start)],
+            None if is_ordered || self.quorums.is_some() || self.followers.is_some() => self.cursors(tablets, start),
+            None => {
+                let left = Box::pin(self.read_by_core((start, end), limit, &mut smallest)).await;
+                self.cursors(tablets.filter(|(tablet, _)| left.contains(tablet)), start)
+            }
+        };
         loop {
             cursors.retain_mut(|cursor| cursor.narrow(smallest.end.as_deref()));
             let round = cursors.split_off(cursors.len().saturating_sub(at_once));
@@ -119,17 +142,53 @@ impl Scan<'_> {
         }
     }
 
-    /// All ranges from a primary key on, the first one last.
-    fn cursors(&self, start: &[u8]) -> Vec<Cursor> {
-        if let Some(partition_key) = self.partition_key {
-            let position = self.keyspace.partitioner().position(partition_key);
-            let prefix = key::prefix(self.table.storage, self.index, position.bucket());
-            // No key column begins with the greatest byte.
-            let (start, end) = ([&prefix[..], start].concat(), [&prefix[..], &[u8::MAX]].concat());
-            return vec![Cursor { tablet: self.keyspace.tablet_at(&position), start, end }];
+    /// Asks each core for the first entries of all tablets that it leads. Returns the tablets that were not read so.
+    async fn read_by_core(&self, keys: (&[u8], Option<&[u8]>), limit: u32, smallest: &mut Smallest) -> Vec<TabletId> {
+        let parts = self.keyspace.tablets().map(|(tablet, positions)| (tablet, positions.clone()));
+        let (mut groups, mut left) = (self.router.by_leader(parts), Vec::new());
+        while !groups.is_empty() {
+            let round = groups.drain(..groups.len().min(RANGES_AT_ONCE));
+            for reply in
+                join_all(round.map(|(seat, parts)| Box::pin(self.ask_core(seat, parts, keys, limit))).collect()).await
+            {
+                match reply {
+                    Ok((rows, has_more)) => smallest.add_first(rows, has_more),
+                    Err(tablets) => left.extend(tablets),
+                }
+            }
         }
+        left
+    }
+
+    /// The first entries of the tablets of one core and whether more may follow, or else these tablets.
+    async fn ask_core(
+        &self,
+        seat: Option<Seat>,
+        parts: Vec<(TabletId, Intervals)>,
+        (start, end): (&[u8], Option<&[u8]>),
+        limit: u32,
+    ) -> Result<(Vec<Version>, bool), Vec<TabletId>> {
+        let tablets: Vec<TabletId> = parts.iter().map(|(tablet, _)| *tablet).collect();
+        let Some((seat, tablet)) = seat.zip(tablets.first().copied()) else { return Err(tablets) };
+        let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
+        let call =
+            ScanFirst { view: self.view, storage: self.table.storage, index: self.index, parts, start, end, limit };
+        self.router.call_at(seat, tablet, call).await.ok().flatten().ok_or(tablets)
+    }
+
+    /// The range of one partition key, from a primary key on.
+    fn cursor_at(&self, partition_key: &[u8], start: &[u8]) -> Cursor {
+        let position = self.keyspace.partitioner().position(partition_key);
+        let prefix = key::prefix(self.table.storage, self.index, position.bucket());
+        // No key column begins with the greatest byte.
+        let (start, end) = ([&prefix[..], start].concat(), [&prefix[..], &[u8::MAX]].concat());
+        Cursor { tablet: self.keyspace.tablet_at(&position), start, end }
+    }
+
+    /// All ranges of some tablets from a primary key on, the first one last.
+    fn cursors<'p>(&self, tablets: impl Iterator<Item = (TabletId, &'p Intervals)>, start: &[u8]) -> Vec<Cursor> {
         let mut cursors = Vec::new();
-        for (tablet, positions) in self.keyspace.tablets() {
+        for (tablet, positions) in tablets {
             for range in self.keyspace.partitioner().key_ranges(self.table, self.index, positions) {
                 let cursor = Cursor { tablet, start: range.start, end: range.end };
                 cursors.push(Cursor { start: cursor.with_prefix(start).max(cursor.start), ..cursor });

@@ -1,0 +1,89 @@
+//! Short reads: one call runs a fragment over all the tablets that this core leads, and replies with all its rows.
+//!
+//! That saves a stream, an executor and a batch for each tablet. A call can be neither cancelled nor resumed, so it gives up as soon
+//! as it fails or proves long. The caller then starts ordinary fragments, which also report the error.
+
+use super::{
+    owner::{Fragments, TabletContext},
+    position::Part,
+    source::Source,
+};
+use crate::{
+    base::{
+        batch::Batch,
+        ids::TabletId,
+        join::try_join_all,
+        limits::{BATCH_BYTES, BATCH_ROWS},
+        position::Intervals,
+    },
+    error::{Error, Result},
+    rpc::{FragmentRequest, calls::ReadShort},
+    sql::execute::{self, Executor, Step},
+    txn::{ReadView, TableUse},
+};
+use std::time::Duration;
+
+/// It gives up after reading so many stored rows, or after so long, not counting the read barriers.
+const ROWS_READ_MAX: usize = 2 * BATCH_ROWS;
+const TIME_MAX: Duration = Duration::from_millis(250);
+
+/// Handles [`ReadShort`].
+pub(super) async fn read(tablet: TabletContext, call: ReadShort) -> Result<Option<Vec<Batch>>> {
+    let (fragments, mut request) = (&tablet.fragments, call.request);
+    fragments.0.started.update(|count| count + 1);
+    let first = (tablet.id, std::mem::take(&mut request.positions));
+    let Ok(parts) = confirm(fragments, std::iter::once(first).chain(call.others)).await else { return Ok(None) };
+    Ok(fragments.env().timeout(TIME_MAX, run(fragments, parts, &request)).await.and_then(Result::ok).flatten())
+}
+
+/// The parts of a read, once it is certain that this core leads all their tablets.
+pub(super) async fn confirm(
+    fragments: &Fragments,
+    tablets: impl Iterator<Item = (TabletId, Intervals)>,
+) -> Result<Vec<Part>> {
+    let parts = tablets.map(|(id, positions)| Ok(Part::new(fragments.tablet(id)?, positions)));
+    let parts: Vec<Part> = parts.collect::<Result<_>>()?;
+    let replicated = parts.iter().filter(|part| part.tablet.is_replicated());
+    try_join_all(replicated.map(|part| Box::pin(part.tablet.read_barrier())).collect()).await?;
+    for Part { tablet, .. } in &parts {
+        tablet.transactions.check_accepts().map_err(|failure| tablet.error(failure))?;
+    }
+    Ok(parts)
+}
+
+/// Follows the read: fails if the schema was outdated, or a lease has expired meanwhile.
+pub(super) async fn recheck(parts: &[Part], view: &ReadView, scanned: &[TableUse]) -> Result<()> {
+    for Part { tablet, .. } in parts {
+        tablet.transactions.check_schema(view, scanned).await.map_err(|failure| tablet.error(failure))?;
+        tablet.recheck_lease().await?;
+    }
+    Ok(())
+}
+
+async fn run(fragments: &Fragments, parts: Vec<Part>, request: &FragmentRequest) -> Result<Option<Vec<Batch>>> {
+    let FragmentRequest { plan, context, view, .. } = request;
+    let _readers: Vec<_> = parts.iter().map(|part| part.tablet.transactions.add_reader()).collect();
+    let mut executor = Executor::within(plan, context.clone(), fragments.scratch().budget().clone(), None)?;
+    let scan = match executor.sources() {
+        [execute::Source::Scan(scan)] if !scan.table.is_multi() && request.modify.is_none() => scan.clone(),
+        _ => return Err(Error::internal("a fragment is not a short read")),
+    };
+    let scanned = [TableUse::of(&scan.table)];
+    let mut source = Box::new(Source::over(parts, scan, context, *view)?);
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    loop {
+        match fragments.env().run_preemptible(|| executor.next()).await? {
+            Step::Need(number) if source.rows_read() < ROWS_READ_MAX => executor.feed(number, source.next().await?)?,
+            Step::Need(_) | Step::Spill => return Ok(None),
+            Step::Batch(batch) if batch.rows == 0 => fragments.env().yield_if_needed().await,
+            Step::Batch(batch) => {
+                bytes += batch.bytes();
+                if bytes > BATCH_BYTES {
+                    return Ok(None);
+                }
+                batches.push(batch);
+            }
+            Step::Done => return recheck(source.parts(), view, &scanned).await.map(|()| Some(batches)),
+        }
+    }
+}
