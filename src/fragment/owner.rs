@@ -87,6 +87,12 @@ impl Fragments {
                 let validating = super::validate::validate_commit(tablet, call);
                 Handling::pending(validating, |same| Response::Fragment(FragmentReply::ValidateCommit(same)))
             }
+            FragmentCall::ReadShort(call) => Handling::pending(super::short::read(tablet, call), |rows| {
+                Response::Fragment(FragmentReply::ReadShort(rows))
+            }),
+            FragmentCall::ScanFirst(call) => Handling::pending(super::first::scan(tablet, call), |rows| {
+                Response::Fragment(FragmentReply::ScanFirst(rows))
+            }),
             FragmentCall::ChangeRow(calls::ChangeRow { key, change }) => {
                 let Some(modify) = &change.modify else {
                     return Handling::Done(Err(Error::internal("a change of a row has no assignments")));
