@@ -54,10 +54,15 @@ impl Node {
     /// The first keys from `from` on in the order of their bytes, `limit` at most, with their values, all as of one moment.
     pub fn scan(&self, from: impl AsRef<[u8]>, limit: usize) -> Result<Vec<(Vec<u8>, Vec<u8>)>> {
         let from = from.as_ref().to_vec();
-        let first = self.run_on(self.any_core(), move |coordinator| async move {
-            coordinator.count_kv_request(coordinator.first_keys(from, limit)).await
-        })??;
-        Ok(first.into_iter().collect())
+        self.run_on(self.core_for(&from), move |coordinator| async move {
+            coordinator.count_kv_request(coordinator.scan_keys(from, limit)).await
+        })?
+    }
+
+    /// Partitions the keys by range instead of by hash, so that [`Node::scan`] reads only where its keys are. Does nothing if they
+    /// are already; otherwise fails with 55000 if `kv.records` has rows, or anything was added to it.
+    pub fn order_keys(&self) -> Result<()> {
+        self.run_on(self.any_core(), |coordinator| async move { coordinator.order_keys().await })?
     }
 
     /// Begins an optimistic [`Transaction`] over keys, whose snapshot is taken now.

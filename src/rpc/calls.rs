@@ -21,7 +21,8 @@ use crate::{
     base::{
         batch::Batch,
         features::Build,
-        ids::{DatabaseId, NodeId, StorageId, TableId, TabletId, TransactionId},
+        ids::{DatabaseId, IndexId, NodeId, StorageId, TableId, TabletId, TransactionId},
+        position::Intervals,
         time::Timestamp,
     },
     catalog::Catalog,
@@ -46,7 +47,7 @@ use crate::{
         multi::calls::multi_calls,
         reads::{BatchView, TabletKeys, TabletValues},
     },
-    txn::{LockInfo, WaitsFor},
+    txn::{LockInfo, ReadView, WaitsFor},
 };
 use serde::{Deserialize, Serialize};
 use std::{
@@ -94,6 +95,20 @@ family! {
     /// Updates or deletes the row with this user key, and registers the transaction with the tablet. Replies with the summary and
     /// the row of RETURNING.
     36 ChangeRow { key: Vec<u8>, change: Box<FragmentRequest> } -> (Box<Summary>, Option<Batch>), once;
+    /// Runs a fragment that is expected to read few rows over this tablet and `others`, which the same core leads. `None` if that
+    /// fails or takes long: the caller then runs a fragment on each tablet.
+    70 ReadShort { others: Vec<(TabletId, Intervals)>, request: Box<FragmentRequest> } -> Option<Vec<Batch>>, idempotent;
+    /// The first entries of an index whose key columns lie from `start` up to `end`, over all buckets of some tablets that the same
+    /// core leads, and whether more may follow. `None` if that fails: the caller then reads each tablet by itself.
+    71 ScanFirst {
+        view: ReadView,
+        storage: StorageId,
+        index: IndexId,
+        parts: Vec<(TabletId, Intervals)>,
+        start: Vec<u8>,
+        end: Option<Vec<u8>>,
+        limit: u32,
+    } -> Option<(Vec<Version>, bool)>, idempotent;
 }
 
 // The calls that the control plane executes at a tablet's leader. Unless stated otherwise, that is the system tablet.
