@@ -62,6 +62,8 @@ struct Cte {
     is_volatile: bool,
     /// It is written MATERIALIZED.
     is_materialized: bool,
+    /// It is better computed once than for each use, and is not written NOT MATERIALIZED.
+    is_worth_sharing: bool,
     /// The outermost enclosing query whose columns it names, as a place in `Binder::around`.
     correlated_with: Option<usize>,
     /// How many queries enclose its definition.
@@ -83,6 +85,20 @@ impl With {
     pub fn find(&self, name: &str) -> Option<Visible> {
         fiber::charge(5 * self.visible.len());
         self.visible.iter().rfind(|(other, _)| other == name).map(|(_, place)| *place)
+    }
+}
+
+/// Whether the rows of a plan come from an aggregate, which takes much work for few rows.
+fn is_summary(mut plan: &Logical) -> bool {
+    loop {
+        plan = match plan {
+            Logical::Project { input, .. }
+            | Logical::Filter { input, .. }
+            | Logical::Sort { input, .. }
+            | Logical::Limit { input, .. } => input,
+            Logical::Aggregate { .. } => return true,
+            _ => return false,
+        };
     }
 }
 
@@ -136,6 +152,7 @@ impl Binder<'_> {
         let (bound, correlated_with) = self.naming_around(|binder| changed.map_or_else(|| bind(binder, &alias), Ok));
         let (plan, columns) = self.derived(bound?, &alias)?;
         let is_volatile = self.volatile_calls > calls;
+        let is_worth_sharing = materialized.is_none() && is_summary(&plan);
         let plan = if is_volatile || is_materialized { plan.fenced() } else { plan };
         let (number, depth) = (self.subplans.len(), self.around.len());
         self.subplans.push(BoundSubplan { plan, kind: SubplanKind::Array, runs: SubplanRuns::Never, is_volatile });
@@ -145,6 +162,7 @@ impl Binder<'_> {
             columns,
             is_volatile,
             is_materialized,
+            is_worth_sharing,
             correlated_with,
             depth,
             is_used: false,
