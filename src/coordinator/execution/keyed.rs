@@ -261,10 +261,16 @@ impl Run<'_, '_> {
     async fn locate(&mut self, scan: &Scan, key: Option<&Value>) -> Result<Option<(TabletId, Vec<u8>)>> {
         let (table, no_columns) = (&scan.table, Batch { rows: 1, columns: Vec::new() });
         let (columns, mut bounds) = (key_columns(table, IndexId::PRIMARY)?, Vec::with_capacity(scan.bounds.len()));
+        // The key of a lookup by several columns is a record with a field for each.
+        let is_several = scan.bounds.iter().filter(|bound| matches!(bound, Bound::In(_))).count() > 1;
+        let mut fields = match key {
+            Some(Value::Record(fields)) if is_several => fields.iter(),
+            _ => [].iter(),
+        };
         for (bound, column) in scan.bounds.iter().zip(&columns) {
             let value = match bound {
                 Bound::Equal(expr) => self.value(expr, &no_columns).await?,
-                _ => key.cloned().ok_or_else(|| Error::internal("a lookup has no key"))?,
+                _ => fields.next().or(key).cloned().ok_or_else(|| Error::internal("a lookup has no key"))?,
             };
             bounds.push(Bound::Equal(Expr::Literal { value, data_type: column.data_type }));
         }
