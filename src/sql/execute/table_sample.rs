@@ -2,7 +2,7 @@
 
 use super::{
     Step,
-    aggregate::groups::key_hash,
+    aggregate::groups::key_hashes,
     operator::{Environment, Operator},
 };
 use crate::{
@@ -39,11 +39,11 @@ impl Sampling {
         let identity = project(&self.sample.identity, &batch, &environment.context)?;
         let columns: Vec<&Column> = identity.columns.iter().collect();
         let types: Vec<DataType> = self.sample.identity.iter().map(Expr::data_type).collect();
-        let mut scratch = Vec::new();
+        let hashes = key_hashes(&columns, &types, batch.rows, 0);
         let is_kept = |row: usize| {
             let name = match columns.is_empty() {
                 true => self.rows_seen + row as u64,
-                false => key_hash(&columns, &types, row, 0, &mut scratch),
+                false => hashes[row],
             };
             let drawn = hash::bytes([seed.to_le_bytes(), name.to_le_bytes()].as_flattened());
             f64::from((drawn >> 32) as u32) < part * (f64::from(u32::MAX) + 1.0)
