@@ -85,9 +85,10 @@ class Client:
                 return value
 
 
-def start_etcd(folder):
-    members = [(number, free_port('127.0.0.1', socket.SOCK_STREAM), free_port('127.0.0.1', socket.SOCK_STREAM))
-               for number in range(NODES)]
+def start_etcd(folder, ports=None):
+    """`ports` gives two for each member; by default they are free ones."""
+    ports = iter(ports or [free_port('127.0.0.1', socket.SOCK_STREAM) for _ in range(2 * NODES)])
+    members = [(number, next(ports), next(ports)) for number in range(NODES)]
     others = ','.join('m%d=http://127.0.0.1:%d' % (number, peer) for number, _, peer in members)
     processes = []
     for number, port, peer in members:

@@ -75,7 +75,7 @@ class Node:
         self.process = subprocess.Popen([
             self.cluster.binary('distdb'), 'start', '--node-id', self.name, '--data-dir', os.path.join(self.folder, 'data'),
             '--host', self.host, '--port', str(self.port), '--pg-port', str(self.pg_port), '--http-port',
-            str(self.http_port), '--cores', str(self.cluster.cores), '--memory', '512MiB', '--certs-dir', self.cluster.certs,
+            str(self.http_port), '--cores', str(self.cluster.cores), '--memory', self.cluster.memory, '--certs-dir', self.cluster.certs,
             *join, *self.cluster.flags], stdout=log, stderr=log)
 
     def wait(self):
@@ -104,8 +104,8 @@ class Failure(Exception):
 
 
 class Cluster:
-    def __init__(self, folder, binaries, nodes, cores=1, flags=()):
-        self.cores, self.flags = cores, flags
+    def __init__(self, folder, binaries, nodes, cores=1, flags=(), memory='512MiB'):
+        self.cores, self.flags, self.memory = cores, flags, memory
         # Else a single node is a cluster of one.
         self.is_alone = nodes == 1
         self.folder, self.binaries, self.certs = folder, binaries, os.path.join(folder, 'certs')

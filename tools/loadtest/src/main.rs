@@ -132,6 +132,7 @@ async fn run_target(
         cluster.any(async |target| target::divergent::clear(target, &plan).await).await?;
     }
     let set_up_s = begin.elapsed().as_secs_f64();
+    progress.say(&format!("{name}: starting the clients"));
     let outcomes =
         driver::run(&plan, cluster, &driver, stop, &mut |interval, statistics| progress.show(interval, statistics))
             .await?;

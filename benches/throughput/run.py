@@ -1,0 +1,276 @@
+#!/usr/bin/env python3
+"""Measures distdb beside PostgreSQL, RocksDB, etcd and Valkey, and prints rates, p99, CPU time and ratios.
+
+The servers of a row take turns, so that a machine whose speed drifts is fair to all. Servers and clients share the same
+cores. The rows, beside PostgreSQL unless noted:
+
+  load       pgbench -i, in rows
+  read       a point read by 16 clients; all pgbench rows use prepared statements over TCP
+  pipeline   point reads, 32 to a pipeline
+  ordered    WHERE aid >= $1 ORDER BY aid LIMIT 20, on a hash table
+  join       one row joined to one row by key
+  insert     a durable INSERT by 64 clients
+  tpcb       pgbench's TPC-B-like transaction
+  tpcc       TPC-C without think times, all transactions; the consistency conditions are checked after the last turn
+  large      the ordered read at ten times the scale, on a single node
+  library    Node::get, Node::get_many and Node::scan from application threads, beside RocksDB
+  etcd       durable writes by the driver on three nodes, beside three members of etcd
+  valkey     reads and durable writes by the driver on a single node, 128 in flight, beside Valkey
+
+It needs `cargo build --release --workspace`, and micromamba or conda to install the pinned peers from conda-forge.
+"""
+
+import argparse
+import contextlib
+import dataclasses
+import itertools
+import json
+import os
+import shutil
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import clients
+import peers
+import report
+import servers
+from clients import Pgbench, Sample
+from peers import ROOT
+from servers import Failure, Machine, Server
+
+ACCOUNT = "\\set aid random(1, 100000 * :scale)\n"
+READ = ACCOUNT + "SELECT abalance FROM pgbench_accounts WHERE aid = :aid;\n"
+ORDERED = ACCOUNT + "SELECT aid, abalance FROM pgbench_accounts WHERE aid >= :aid ORDER BY aid LIMIT 20;\n"
+JOIN = ACCOUNT + "SELECT abalance, bbalance FROM pgbench_accounts JOIN pgbench_branches USING (bid) WHERE aid = :aid;\n"
+# Those that only read come first.
+SCRIPTS = {
+    "read": ("Point read", Pgbench(READ)),
+    "pipeline": ("Point reads, 32 to a pipeline", Pgbench(f"\\startpipeline\n{READ * 32}\\endpipeline\n", 16, 32, 1)),
+    "ordered": ("Ordered read of 20 rows", Pgbench(ORDERED, logged=0.25)),
+    "join": ("Join by key", Pgbench(JOIN, logged=0.25)),
+    "insert": ("Durable INSERT", Pgbench((ROOT / "benches" / "insert.sql").read_text(), 64, logged=0.25)),
+    "tpcb": ("TPC-B-like", Pgbench(None, logged=1)),
+}
+SQL_ROWS = ["load", *SCRIPTS, "tpcc", "large"]
+ROWS = [*SQL_ROWS, "library", "etcd", "valkey"]
+KEYS = 20_000
+# A turn begins when the servers together use less than this part of a core, or after --settle.
+QUIET_CORES = 0.2
+
+
+class Run:
+    def __init__(self, options: argparse.Namespace, machine: Machine) -> None:
+        self.options, self.machine = options, machine
+        self.results: dict[str, dict[str, list[Sample]]] = {}
+        self.has_failed = False
+        # The servers that are up.
+        self.servers: list[Server] = []
+
+    @contextlib.contextmanager
+    def start(self, peer: contextlib.AbstractContextManager[Server], shapes: list[str]) -> Iterator[None]:
+        """Starts a peer, and distdb in these shapes."""
+        with contextlib.ExitStack() as stack:
+            self.servers = [stack.enter_context(peer)]
+            machine = dataclasses.replace(self.machine, folder=self.machine.new_folder(f"by {self.servers[0].name}"))
+            binaries = {"": self.options.distdb, report.BEFORE: self.options.before}
+            for shape, (suffix, binary) in itertools.product(shapes, binaries.items()):
+                if binary:
+                    self.servers.append(stack.enter_context(servers.distdb(machine, shape + suffix, shape, binary)))
+            yield
+
+    def settle(self) -> None:
+        """Waits for the compactions and checkpoints that the last turn has left."""
+        deadline, step = time.monotonic() + self.options.settle, 0.15
+        while time.monotonic() < deadline:
+            before = sum(server.cpu_seconds() for server in self.servers)
+            time.sleep(step)
+            if sum(server.cpu_seconds() for server in self.servers) - before < QUIET_CORES * step:
+                return
+
+    def fail(self, what: str, failure: Failure) -> None:
+        print(f"FAILED: {what}: {failure}", file=sys.stderr, flush=True)
+        self.has_failed = True
+
+    def each(self, what: str, action: Callable[[Server], object]) -> None:
+        """Prepares every server, outside the measurement."""
+        for server in self.servers:
+            try:
+                action(server)
+            except Failure as failure:
+                self.fail(f"{what}, {server.name}", failure)
+
+    def measure(self, title: str, turn: Callable[[Server, int], Sample]) -> None:
+        """Every other round goes backwards, so that no server always follows the same one."""
+        results: dict[str, list[Sample]] = {server.name: [] for server in self.servers}
+        for number in range(self.options.turns):
+            for server in self.servers[:: -1 if number % 2 else 1]:
+                if len(results[server.name]) < number:
+                    continue
+                self.settle()
+                try:
+                    results[server.name].append(turn(server, number))
+                except Failure as failure:
+                    self.fail(f"{title}, {server.name}", failure)
+                    results[server.name].clear()
+        self.record(title, results)
+
+    def record(self, title: str, results: dict[str, list[Sample]]) -> None:
+        self.results[title] = results
+        print(report.lines(title, results), flush=True)
+        if self.options.json:
+            self.options.json.write_text(json.dumps(self.results, default=dataclasses.asdict, indent=1))
+
+    def pgbench(self, title: str, script: Pgbench, scale: int) -> None:
+        self.measure(title, lambda server, _: script.run(server, scale, self.options.seconds))
+
+    def loadtest(self, server: Server, *arguments: str) -> Sample:
+        return clients.loadtest(self.options.loadtest, server, list(arguments), self.options.seconds)
+
+    def sql_rows(self, rows: list[str]) -> None:
+        scale = self.options.scale
+        scripts = {row: script for row, script in SCRIPTS.items() if row in rows}
+        if "load" in rows:
+            self.measure("`pgbench -i`, rows", lambda server, _: clients.initialize(server, scale))
+        elif scripts:
+            self.each("pgbench -i", lambda server: clients.initialize(server, scale))
+        if scripts:
+            table = "CREATE TABLE bench_insert (id bigint PRIMARY KEY, value text NOT NULL)"
+            self.each("CREATE TABLE", lambda server: clients.sql(server, table))
+            self.each("warming up", lambda server: SCRIPTS["pipeline"][1].run(server, scale, 1))
+        for title, script in scripts.values():
+            self.pgbench(title, script, scale)
+        if "tpcc" in rows:
+            self.measure("TPC-C, transactions", self.tpcc)
+        if "large" in rows:
+            self.servers = [it for it in self.servers if it.name.startswith(("PostgreSQL", "single"))]
+            title, script = SCRIPTS["ordered"]
+            self.each("pgbench -i", lambda server: clients.initialize(server, 10 * scale))
+            self.each("warming up", lambda server: script.run(server, 10 * scale, self.options.seconds))
+            self.pgbench(f"{title}, scale {10 * scale}", script, 10 * scale)
+
+    def tpcc(self, server: Server, turn: int) -> Sample:
+        flags = ["--warehouses", str(self.options.warehouses), "--shrink", str(self.options.shrink), "--keep"]
+        flags += ["--max-tries", "1000", "--seed", str(turn + 1), *(["--reuse"] if turn else [])]
+        flags += ["--no-verify"] if turn < self.options.turns - 1 else []
+        return self.loadtest(server, "tpcc", *server.sql_urls(), *flags)
+
+    def library(self) -> None:
+        options = self.options
+        binary = options.compare or peers.build_compare(options.peers)
+        flags = ["--records", str(options.records), "--cores", str(options.cores)]
+        flags += ["--seconds", str(options.seconds), "--turns", str(options.turns)]
+        tests = {
+            "library": {"read-random": "`Node::get`", "read-100": "`Node::get_many` of 100, keys"},
+            "ordered": {"scan-100": "`Node::scan` of 100 keys"},
+        }
+        for engine, titles in tests.items():
+            named = ["--engines", f"rocksdb,{engine}", "--workloads", ",".join(titles)]
+            turns = clients.compare(binary, self.machine.folder, [*named, *flags])
+            for workload, title in titles.items():
+                self.record(title, {"RocksDB": turns[workload, "rocksdb"], engine: turns[workload, engine]})
+
+    def etcd(self) -> None:
+        def turn(server: Server, _: int) -> Sample:
+            workload = ["insert"] if server.name == "etcd" else ["kv-put", "--rows", str(KEYS)]
+            return self.loadtest(server, *workload, *server.key_value_urls, "--clients", "64")
+
+        with self.start(servers.etcd(self.machine), ["three"]):
+            self.measure("Durable writes by the driver, 64 in flight", turn)
+
+    def valkey(self) -> None:
+        def turn(server: Server, test: str, workload: str) -> Sample:
+            if server.name == "Valkey":
+                return clients.valkey_benchmark(server, test, KEYS, self.options.seconds)
+            return self.loadtest(server, workload, *server.key_value_urls, "--rows", str(KEYS), "--clients", "128")
+
+        with self.start(servers.valkey(self.machine), ["single"]):
+            # The writes leave Valkey the keys that are read.
+            self.measure("Durable writes by the driver, 128 in flight", lambda it, _: turn(it, "set", "kv-put"))
+            self.measure("Reads by the driver, 128 in flight", lambda it, _: turn(it, "get", "kv-get"))
+
+    def postgres(self) -> None:
+        with self.start(servers.postgres(self.machine), self.options.shapes):
+            self.sql_rows(self.options.only)
+
+    def all(self) -> None:
+        print(report.HEAD, flush=True)
+        parts = [(SQL_ROWS, self.postgres), (["library"], self.library), (["etcd"], self.etcd)]
+        for rows, part in [*parts, (["valkey"], self.valkey)]:
+            try:
+                if set(rows) & set(self.options.only):
+                    part()
+            except Failure as failure:
+                self.fail(part.__name__, failure)
+
+
+def positive(text: str) -> int:
+    if not text.isdigit() or int(text) < 1:
+        raise argparse.ArgumentTypeError("give a whole number of at least 1")
+    return int(text)
+
+
+def absolute(text: str) -> Path:
+    return Path(text).resolve()
+
+
+def parse() -> argparse.Namespace:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add, release = parser.add_argument, ROOT / "target" / "release"
+    add("--only", nargs="+", choices=ROWS, default=ROWS, metavar="ROW")
+    shapes = list(servers.SHAPES)
+    add("--shapes", nargs="+", choices=shapes, default=shapes, help="a single node, a cluster of one, three nodes")
+    add("--turns", type=positive, default=5)
+    add("--seconds", type=positive, default=5, help="of each turn")
+    add("--settle", type=float, default=10, help="the most seconds that a turn waits for the servers to be idle")
+    add("--scale", type=positive, default=10, help="of pgbench")
+    add("--warehouses", type=positive, default=4, help="of TPC-C")
+    add("--shrink", type=positive, default=1, help="divides TPC-C's items, customers and orders")
+    add("--records", type=positive, default=1_000_000, help="of the library rows")
+    add("--cores", type=positive, default=2, help="that everything shares")
+    add("--memory-mib", type=positive, default=1024, help="of each node, and PostgreSQL's shared_buffers")
+    add("--distdb", type=absolute, default=release / "distdb")
+    add("--before", type=absolute, help="another distdb binary, which takes turns too (not in the library rows)")
+    add("--loadtest", type=absolute, default=release / "loadtest")
+    add("--compare", type=absolute, help="tools/compare with RocksDB; by default it is built")
+    add("--peers", type=absolute, default=ROOT / "target" / "peers", help="where the peers are, or are installed")
+    add("--folder", type=absolute, default=Path("/var/tmp"), help="for the data; it should be on a real disk")
+    add("--port", type=positive, default=15700, help="the first of the ports that the servers use")
+    add("--json", type=absolute, help="a file for every turn's figures")
+    add("--keep", action="store_true", help="keep data and logs")
+    options = parser.parse_args()
+    loadtest = options.loadtest if {"tpcc", "etcd", "valkey"} & set(options.only) else None
+    for binary in filter(None, [options.distdb, options.before, options.compare, loadtest]):
+        if not os.access(binary, os.X_OK):
+            parser.error(f"{binary} is no program; build it with: cargo build --release --workspace")
+    if options.cores > len(os.sched_getaffinity(0)):
+        parser.error(f"--cores: this machine has {len(os.sched_getaffinity(0))}")
+    if "large" in options.only and "single" not in options.shapes:
+        parser.error("the row large needs the shape single; leave it out with --only")
+    return options
+
+
+def main() -> None:
+    options = parse()
+    peers.install(options.peers, peers.VERSIONS)
+    os.environ["PATH"] = f"{options.peers / 'bin'}{os.pathsep}{os.environ['PATH']}"
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[: options.cores])
+    versions = ", ".join(f"{name} {version}" for name, version in peers.VERSIONS.items())
+    print(f"{options.cores} cores, {options.turns} turns of {options.seconds} s, scale {options.scale}; {versions}\n")
+    folder = Path(tempfile.mkdtemp(prefix="distdb-throughput.", dir=options.folder))
+    folder.chmod(0o755)
+    run = Run(options, Machine(folder, itertools.count(options.port), options.cores, options.memory_mib))
+    try:
+        run.all()
+    finally:
+        if options.keep:
+            print(f"kept: {folder}", file=sys.stderr)
+        else:
+            shutil.rmtree(folder)
+    sys.exit(1 if run.has_failed else 0)
+
+
+if __name__ == "__main__":
+    main()
