@@ -11,7 +11,7 @@ use crate::{
     base::{
         batch::{Batch, Column, ColumnData},
         limits::{BATCH_BYTES, BATCH_ROWS},
-        row,
+        row::{self, PackedColumn},
         types::DataType,
         value::Value,
     },
@@ -211,12 +211,11 @@ impl Stored<'_> {
         selection: Option<&[u32]>,
         mut take: impl FnMut(usize, Column),
     ) -> Result<()> {
-        let picked = |column: &Column| selection.map_or_else(|| column.clone(), |rows| column.take(rows));
         let (mut whole, mut partial) = (Vec::new(), Vec::new());
         for output in outputs {
             match (&*self, output.form) {
                 (Stored::Segment(segment), Some(form)) => match segment.column(output.position, form) {
-                    Some(cached) => take(output.place, picked(&cached)),
+                    Some(cached) => take(output.place, cached.unpack(selection)),
                     None => whole.push(output),
                 },
                 _ => partial.push(output),
@@ -229,20 +228,17 @@ impl Stored<'_> {
             && !segment.take_cached_blocks()
         {
             let _permit = tablet.fragments.scratch().scans().permit().await;
-            Box::pin(segment.load()).await.map_err(|error| tablet.error(error.into()))?;
+            Box::pin(segment.load(partial.is_empty())).await.map_err(|error| tablet.error(error.into()))?;
         }
         let rows = match &*self {
             Stored::Buffer(buffer) => buffer.slices(&buffer.rows),
             Stored::Segment(segment) => segment.values().map_err(|error| tablet.error(error.into()))?,
         };
-        for (output, mut column) in whole.iter().zip(decode(&whole, &rows)?) {
-            take(output.place, picked(&column));
-            if let ColumnData::Text(strings) = &mut column.data {
-                strings.bytes.shrink_to_fit();
-            }
+        for (output, column) in whole.iter().zip(decode(&whole, &rows)?) {
             if let (Stored::Segment(segment), Some(form)) = (&*self, output.form) {
-                segment.cache_column(output.position, form, Rc::new(column));
+                segment.cache_column(output.position, form, Rc::new(PackedColumn::new(&column)));
             }
+            take(output.place, selection.map(|rows| column.take(rows)).unwrap_or(column));
         }
         let columns = decode(&partial, &selected(rows, selection))?;
         partial.iter().zip(columns).for_each(|(output, column)| take(output.place, column));

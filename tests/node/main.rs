@@ -57,6 +57,7 @@ mod multi_leader;
 mod multi_sql;
 mod objects;
 mod operation;
+mod ordered_keys;
 mod partitions;
 mod pipelines;
 mod plans;

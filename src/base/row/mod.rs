@@ -24,11 +24,13 @@ mod columns;
 mod decode;
 mod encode;
 mod marker;
+mod packed;
 
 pub use columns::{decode_columns, decode_rows};
 pub use decode::RowReader;
 pub(crate) use encode::string_bytes;
 pub use encode::{RowEncoder, encode, encode_batch_row};
+pub use packed::PackedColumn;
 
 #[cfg(test)]
 mod tests;

@@ -15,7 +15,7 @@ use super::hints::Hints;
 use super::segment::Outline;
 use super::table::block::{Block, Spot};
 use super::table::filter::Filter;
-use crate::base::batch::Column;
+use crate::base::row::PackedColumn;
 use hashbrown::HashTable;
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -29,7 +29,7 @@ pub enum Content {
     Filter(Rc<Filter>),
     /// Which blocks form a segment, and one decoded column of such a segment.
     Outline(Rc<Outline>),
-    Column(Rc<Column>),
+    Column(Rc<PackedColumn>),
 }
 
 impl Content {
@@ -38,7 +38,7 @@ impl Content {
             Content::Block(block) => block.bytes(),
             Content::Filter(filter) => filter.bytes(),
             Content::Outline(outline) => outline.bytes(),
-            Content::Column(column) => size_of::<Column>() + column.held_bytes() + column.outside_bytes(),
+            Content::Column(column) => column.bytes(),
         }
     }
 }
@@ -161,6 +161,12 @@ impl Cache {
         let inner = &mut *self.0.borrow_mut();
         let slot = inner.slot_of(name)?;
         inner.content(slot)
+    }
+
+    /// Whether what comes in from now on will soon displace something else.
+    pub fn is_nearly_full(&self) -> bool {
+        let inner = self.0.borrow();
+        inner.small.bytes + inner.main.bytes > inner.room_bytes() / 4 * 3
     }
 
     /// Whether something is here. That does not count as a use.

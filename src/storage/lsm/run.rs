@@ -300,7 +300,13 @@ impl RunCursor {
     fn pass(&mut self, outline: Rc<Outline>, blocks: Vec<Rc<Block>>) -> Result<Segment> {
         self.index.seek(&outline.last_key, Timestamp::MIN).map_err(self.index_damage())?;
         self.data.stand_at(&outline.last_key, Timestamp::MIN);
-        Ok(Segment::new(self.tables[self.table].clone(), outline, blocks))
+        let table = self.tables[self.table].clone();
+        let cache = &table.store().memory.cache;
+        if let Some((first, block)) = outline.handles.first().zip(blocks.first()).filter(|_| !self.reading.keep) {
+            cache.insert(table.name(*first), Content::Block(block.clone()));
+        }
+        self.reading.keep = !cache.is_nearly_full();
+        Ok(Segment::new(table, outline, blocks))
     }
 
     fn next_block(&mut self) -> Result<Walk> {

@@ -5,7 +5,8 @@
 //! columns decoded from them, and nothing is ever invalidated: the entries of a removed SSTable age out like its blocks.
 //!
 //! Segments are found by the scans themselves. A new one ends before a block at which a known one begins, so scans that start at
-//! different keys soon share the same segments.
+//! different keys soon share the same segments. Once the cache is nearly full, a scan adds only the first block of each segment to
+//! it, where its cursor stops: the other blocks would push out the columns, which are much smaller.
 
 use super::{
     cache::{Content, Name},
@@ -14,8 +15,8 @@ use super::{
 };
 use crate::{
     base::{
-        batch::Column,
         limits::{BATCH_BYTES, BATCH_ROWS, SHORT_BATCH_BYTES},
+        row::PackedColumn,
         time::Timestamp,
     },
     error::Result,
@@ -99,7 +100,7 @@ impl Segment {
     }
 
     /// The values at a position of its rows, if they are cached in this form. The caller numbers the forms.
-    pub fn column(&self, position: usize, form: u8) -> Option<Rc<Column>> {
+    pub fn column(&self, position: usize, form: u8) -> Option<Rc<PackedColumn>> {
         let memory = &self.table.store().memory;
         let Content::Column(column) = memory.cache.find(self.column_name(position, form)?)? else { return None };
         memory.reads().cached_columns.update(|count| count + 1);
@@ -107,7 +108,7 @@ impl Segment {
     }
 
     /// Offers a column to the cache. It must depend on nothing but the stored rows, the position and the form.
-    pub fn cache_column(&self, position: usize, form: u8, column: Rc<Column>) {
+    pub fn cache_column(&self, position: usize, form: u8, column: Rc<PackedColumn>) {
         let memory = &self.table.store().memory;
         memory.reads().decoded_columns.update(|count| count + 1);
         if let Some(name) = self.column_name(position, form) {
@@ -122,10 +123,11 @@ impl Segment {
         self.blocks.len() == self.outline.handles.len()
     }
 
-    /// Reads the blocks that it lacks.
-    pub async fn load(&mut self) -> Result<()> {
+    /// Reads the blocks that it lacks. If all that is needed of them will be cached as columns, they displace nothing in the cache.
+    pub async fn load(&mut self, is_for_columns: bool) -> Result<()> {
+        let keep = !is_for_columns || !self.table.store().memory.cache.is_nearly_full();
         while !self.take_cached_blocks() {
-            let loaded = self.table.load_data(&self.outline.handles[self.blocks.len()..], true).await?;
+            let loaded = self.table.load_data(&self.outline.handles[self.blocks.len()..], keep).await?;
             self.blocks.extend(loaded);
         }
         Ok(())

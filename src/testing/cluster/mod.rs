@@ -58,6 +58,8 @@ mod roles_tests;
 #[cfg(test)]
 mod scale_tests;
 #[cfg(test)]
+mod scan_tests;
+#[cfg(test)]
 mod serializable_tests;
 #[cfg(test)]
 mod stale_catalog_tests;

@@ -11,6 +11,7 @@ mod memory;
 mod model;
 mod sample;
 mod seek;
+pub(crate) mod segments;
 mod settle;
 
 use super::manifest::edit::TableMeta;

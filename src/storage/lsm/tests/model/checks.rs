@@ -224,6 +224,16 @@ impl World {
         let mut cursor = self.lsm.cursor(view.clone(), range.clone(), direction);
         let mut found = Vec::new();
         while cursor.next().await.unwrap() {
+            if cursor.is_at_segment() && !self.random.one_in(4) {
+                let mut segment = match cursor.take_known_segment().unwrap() {
+                    Some(segment) => segment,
+                    None => cursor.take_new_segment().await.unwrap(),
+                };
+                segment.load(self.random.one_in(2)).await.unwrap();
+                self.drained += segment.rows();
+                found.extend(segment.values().unwrap().iter().map(|value| value.to_vec()));
+                continue;
+            }
             found.push(cursor.value().to_vec());
             let mut values = Vec::new();
             cursor.drain(self.random.below(40) as usize, &mut values).unwrap();
