@@ -22,6 +22,17 @@ fn lookups_read_few_rows(client: &mut Client) {
     assert_eq!(rows(client, page), ["1|2", "2|3", "3|4", "4|5", "5|6"]);
 }
 
+fn ordered_sides_are_merged(client: &mut Client) {
+    let is_merged = |client: &mut Client, query: &str| {
+        rows(client, &format!("EXPLAIN (COSTS OFF) {query}")).iter().any(|line| line.contains("Merge Cond"))
+    };
+    let join = "SELECT c.id, p.code FROM child c JOIN parent p ON c.id = p.id";
+    assert!(is_merged(client, &format!("{join} ORDER BY p.id DESC")));
+    assert!(is_merged(client, &format!("{join} ORDER BY c.id LIMIT 2000")));
+    assert!(!is_merged(client, &format!("{join} ORDER BY c.n")) && !is_merged(client, join));
+    assert_eq!(rows(client, &format!("{join} ORDER BY p.id DESC"))[..2], ["3999|4000", "3998|3999"]);
+}
+
 /// Each transaction reads through a lookup the row that the other one changes.
 fn lookups_count_as_reads(first: &mut Client, second: &mut Client) {
     let read =
@@ -50,14 +61,34 @@ fn endless_work_is_stopped(client: &mut Client) {
     client.batch_execute("RESET statement_timeout").unwrap();
 }
 
+/// Each query works on 100 MB, which is several times the statement memory of the node.
 fn memory_is_bounded(client: &mut Client) {
-    let wide = "(SELECT n, repeat(n::text, 100000) AS t FROM generate_series(1000, 1999) n) w";
-    let counted = |call: &str| format!("SELECT count(t), max(c) FROM (SELECT t, {call} OVER () AS c FROM {wide}) x");
-    assert_eq!(state(client, &counted("count(*)")), "53200");
-    assert_eq!(rows(client, &counted("row_number()")), ["1000|1000"]);
-    let doubling =
-        "WITH RECURSIVE t (s) AS (SELECT repeat('x', 100000) UNION ALL SELECT s FROM t, (VALUES (1), (2)) v)";
-    assert_eq!(state(client, &format!("{doubling} SELECT count(*) FROM t")), "53200");
+    let wide = "(SELECT n, repeat(n::text, 25000) AS t FROM generate_series(1000, 1999) n)";
+    let counted = |call: &str| format!("SELECT count(t), max(c) FROM (SELECT t, {call} OVER () AS c FROM {wide} w) x");
+    let recursive = |union: &str| {
+        let term = "SELECT n + 1000, t FROM r WHERE n < 2000";
+        format!("WITH RECURSIVE r AS ({wide} {union} {term}) SELECT count(t) / 2, count(*) / 2 FROM r")
+    };
+    for query in [
+        counted("count(*)"),
+        counted("row_number()"),
+        recursive("UNION ALL"),
+        recursive("UNION"),
+        format!("WITH w AS MATERIALIZED {wide} SELECT (SELECT count(t) FROM w), count(t) FROM w"),
+        format!("SELECT count(s), count(*) FROM (SELECT string_agg(t, '' ORDER BY n) AS s FROM {wide} w GROUP BY n) x"),
+    ] {
+        assert_eq!(rows(client, &query), ["1000|1000"], "{query}");
+    }
+    let doubling = |term: &str| {
+        let first = "SELECT repeat('x', 100000)";
+        format!("WITH RECURSIVE t (s) AS ({first} UNION ALL ({term})) SELECT count(*) FROM t")
+    };
+    let term = "SELECT s FROM t, (VALUES (1), (2)) v";
+    // A term with a LIMIT must see a whole iteration at once.
+    assert_eq!(state(client, &doubling(&format!("{term} LIMIT 1000000"))), "53200");
+    client.batch_execute("SET temp_file_limit = '20MB'").unwrap();
+    assert_eq!(state(client, &doubling(term)), "53400");
+    client.batch_execute("RESET temp_file_limit").unwrap();
 }
 
 #[test]
@@ -76,6 +107,7 @@ fn operators_of_the_coordinator() {
         .unwrap();
     client.batch_execute("ANALYZE").unwrap();
     lookups_read_few_rows(&mut client);
+    ordered_sides_are_merged(&mut client);
     lookups_count_as_reads(&mut client, &mut other);
     endless_work_is_stopped(&mut client);
     memory_is_bounded(&mut client);

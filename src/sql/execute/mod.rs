@@ -19,6 +19,8 @@
 mod aggregate;
 mod append;
 mod apply;
+#[cfg(test)]
+mod budget_tests;
 mod distinct;
 mod filter;
 mod generate;

@@ -252,7 +252,7 @@ fn joins_of_parts_give_what_joins_in_memory_give() {
 }
 
 #[test]
-fn a_key_of_too_many_rows_ends_a_join() {
+fn a_key_of_too_many_rows_is_joined_in_passes() {
     let types = kinds(&[TypeKind::Int8, TypeKind::Text]);
     let row = |key: i64| vec![Value::Int8(key), Value::text("x".repeat(100))];
     let left: Vec<Row> = (0..100).map(row).collect();
@@ -261,11 +261,7 @@ fn a_key_of_too_many_rows_ends_a_join() {
     let plan = hash_join(&types, JoinKind::Inner, &[0], None);
     let sources: [(&[DataType], &[Row]); 2] = [(&types, &left), (&types, &right)];
     let context = Context { memory_bytes_max: 1 << 20, ..tiny() };
-    let error = run_within(&plan, &sources, BATCH_ROWS, context, Budget::unlimited()).err().unwrap();
-    assert_eq!(error.state().as_str(), "53200");
-    assert!(error.detail().unwrap().contains("same key") && error.hint().is_some());
-    // With memory for that key it goes, although the operator wants to put rows aside.
-    let ran = run_within(&plan, &sources, BATCH_ROWS, tiny(), Budget::unlimited()).unwrap();
+    let ran = run_within(&plan, &sources, BATCH_ROWS, context, Budget::unlimited()).unwrap();
     assert!(ran.blocks > 0);
     assert_eq!(ran.rows.len(), 18_000 + 10);
 }

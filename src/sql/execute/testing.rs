@@ -127,6 +127,11 @@ impl<'a> Runner<'a> {
         Ok(true)
     }
 
+    /// Blocks that were written, and neither read for the last time nor discarded.
+    pub fn unread_blocks(&self) -> usize {
+        self.kept.len()
+    }
+
     fn carry_out(&mut self) {
         let work = self.executor.take_work();
         assert!(!work.is_empty(), "there is nothing to do");

@@ -2,8 +2,8 @@
 //!
 //! Inlining is the rule: rows stream, and conditions reach indexes. A query is materialized, that is run once with its rows kept
 //! in memory or a temporary file, when computing it for each use could be observed (it is volatile) or MATERIALIZED forbids that,
-//! or when inlining would make the plan too large
-//! or too deep. So queries that each read the previous one twice cost time and memory linear in their number.
+//! when it is an aggregate that is used repeatedly, or when inlining would make the plan too large or too deep.
+//! So queries that each read the previous one twice cost time and memory linear in their number.
 
 use super::{Cte, With};
 use crate::{
@@ -130,6 +130,7 @@ impl Expansion<'_> {
         let is_materialized = cte.correlated_with.is_none()
             && (copies_too_much
                 || ((cte.is_volatile || cte.is_materialized) && (uses > 1 || is_used_per_row))
+                || (uses > 1 && cte.is_worth_sharing)
                 || (uses > 1 && size.relations.saturating_mul(uses) > limits::CTE_COPIED_RELATIONS_MAX)
                 || size.depth > limits::CTE_INLINED_DEPTH_MAX);
         if !is_materialized {
