@@ -1,137 +1,74 @@
 #!/usr/bin/env python3
-"""Runs TPC-H's 22 queries on distdb, PostgreSQL and DuckDB in turns, and compares their answers and times.
+"""Measures distdb's queries beside PostgreSQL's and DuckDB's, and fails if an answer differs.
 
-    benches/tpch/run.py 127.0.0.1:5433 127.0.0.1:5432 --scale 0.1
+    benches/tpch/run.py target/dist/distdb /usr/lib/postgresql/18/bin --scale 0.1
 
-Both servers get a database `tpch`; DuckDB runs in this process, in memory. It needs cargo, psycopg 3 and the duckdb package.
-The figures are not official TPC-H results.
+tpch    TPC-H's 22 queries on all three in turns. The figures are not official TPC-H results
+beside  the latency of point reads while another session runs those queries
+short   the servers' CPU time for three short queries, at two table sizes
+join    a large join on two nodes against one, with a core each
+
+It starts the servers itself; DuckDB runs in this process, in memory. It needs cargo, psycopg 3 and the duckdb package.
 """
 import argparse
-import math
-import re
-import statistics
 import subprocess
 import sys
 import tempfile
-import time
-from collections.abc import Callable
-from decimal import Decimal
 from pathlib import Path
-from typing import Any
 
-import duckdb
-import psycopg
+import aims
+import queries
+from servers import Launcher
 
-HERE = Path(__file__).resolve().parent
-SCHEMA = (HERE / 'schema.sql').read_text()
-TABLES = re.findall(r'CREATE TABLE (\w+)', SCHEMA)
-# Without it PostgreSQL takes hours for queries 17 and 20.
-INDEX = 'CREATE INDEX lineitem_part ON lineitem (l_partkey, l_suppkey)'
-# The parameters of the specification's validation run, and the number of rows that it asks for.
-PARAMETERS = [
-    '90', '15|BRASS|EUROPE', 'BUILDING|1995-03-15', '1993-07-01', 'ASIA|1994-01-01', '1994-01-01|0.06|24', 'FRANCE|GERMANY',
-    'BRAZIL|AMERICA|ECONOMY ANODIZED STEEL', 'green', '1993-10-01', 'GERMANY|{fraction:.10f}', 'MAIL|SHIP|1994-01-01',
-    'special|requests', '1995-09-01', '1996-01-01', 'Brand#45|MEDIUM POLISHED|49|14|23|45|19|3|36|9', 'Brand#23|MED BOX', '300',
-    'Brand#12|Brand#23|Brand#34|1|10|20', 'forest|1994-01-01|CANADA', 'SAUDI ARABIA', '13|31|23|29|30|18|17']
-LIMITS = {2: 100, 3: 10, 10: 20, 18: 100, 21: 100}
-
-Rows = list[tuple[Any, ...]]
-Engine = Callable[[str], Rows]
+PARTS = ('tpch', 'beside', 'short', 'join')
 
 
-def query_text(folder: Path, number: int, scale: float) -> str:
-    values = PARAMETERS[number - 1].format(fraction=0.0001 / scale).split('|')
-    text = (folder / f'{number}.sql').read_text().replace(':s', '').replace('day (3)', 'day')
-    parts = re.sub(r':(\d+)', lambda found: values[int(found[1]) - 1], text).split(';')
-    # Query 15 creates a view, which a WITH query replaces.
-    if view := re.match(r'(?s)\s*create view (\w+ \(.*?\)) as(.*)', parts[0]):
-        return f'with {view[1]} as ({view[2]}) {parts[1]}'
-    return parts[0] + (f' limit {LIMITS[number]}' if number in LIMITS else '')
-
-
-def server(address: str, folder: Path, timeout: int) -> Engine:
-    host, _, port = address.rpartition(':')
-    options = f'host={host} port={port} user=postgres dbname='
-    with psycopg.connect(options + 'postgres', autocommit=True) as first:
-        first.execute('DROP DATABASE IF EXISTS tpch')
-        first.execute('CREATE DATABASE tpch')
-    connection = psycopg.connect(options + 'tpch', autocommit=True, prepare_threshold=None)
-    connection.execute(SCHEMA.encode())
-    for table in TABLES:
-        command = f"COPY {table} FROM STDIN (DELIMITER '|')".encode()
-        with connection.cursor().copy(command) as copy, (folder / f'{table}.tbl').open('rb') as file:
-            while block := file.read(1 << 20):
-                copy.write(block)
-    for statement in (INDEX, 'VACUUM ANALYZE', "SET work_mem = '64MB'", f"SET statement_timeout = '{timeout}s'"):
-        connection.execute(statement.encode())
-    return lambda text: connection.execute(text.encode()).fetchall()
-
-
-def embedded(folder: Path) -> Engine:
-    connection = duckdb.connect()
-    connection.execute(SCHEMA)
-    for table in TABLES:
-        connection.execute(f"COPY {table} FROM '{folder / table}.tbl' (DELIMITER '|', HEADER false)")
-    return lambda text: connection.execute(text).fetchall()
-
-
-def is_close(left: Any, right: Any) -> bool:
-    """DuckDB divides decimals as floats."""
-    are_numbers = all(isinstance(value, int | float | Decimal) for value in (left, right))
-    return math.isclose(left, right, rel_tol=1e-9) if are_numbers else bool(left == right)
-
-
-def is_same(left: Rows, right: Rows) -> bool:
-    return len(left) == len(right) and all(all(map(is_close, one, other)) for one, other in zip(left, right, strict=True))
-
-
-def measure(engines: dict[str, Engine], text: str, turns: int) -> tuple[dict[str, float], str]:
-    """The median time of each engine, and what is wrong with the answers. A query that fails counts as infinitely slow."""
-    times: dict[str, list[float]] = {name: [] for name in engines}
-    answers, problems = {}, {}
-    for _ in range(turns):
-        for name, engine in engines.items():
-            began = time.perf_counter()
-            try:
-                if name not in problems:
-                    answers[name] = engine(text)
-            except psycopg.Error as error:
-                problems[name] = f'{name}: {error}'
-            times[name].append(math.inf if name in problems else time.perf_counter() - began)
-    for name, rows in answers.items():
-        if 'PostgreSQL' in answers and not is_same(rows, answers['PostgreSQL']):
-            problems[name] = f'{name} has another answer than PostgreSQL'
-    return {name: statistics.median(each) for name, each in times.items()}, '; '.join(problems.values())
+def tpch(launcher: Launcher, options: argparse.Namespace) -> bool:
+    with tempfile.TemporaryDirectory(dir='/var/tmp') as name, launcher.single() as distdb, distdb.connect() as session:
+        folder, target = Path(name), queries.HERE.parents[1] / 'target/tpch'
+        built = ['cargo', 'run', '-q', '--release', '--manifest-path', str(queries.HERE / 'Cargo.toml'), '--target-dir', str(target), '--']
+        subprocess.run([*([options.generator] if options.generator else built), str(options.scale), name], check=True)
+        texts = [queries.query_text(folder, number, options.scale) for number in range(1, 23)]
+        print('loading…', file=sys.stderr)
+        engines, are_same = {'distdb': queries.load(session, folder, options.timeout)}, True
+        if 'tpch' in options.only:
+            with launcher.postgresql() as postgres, postgres.connect() as other:
+                engines |= {'PostgreSQL': queries.load(other, folder, options.timeout), 'DuckDB': queries.embedded(folder)}
+                print(f'scale {options.scale}, PostgreSQL {other.info.parameter_status("server_version")}, DuckDB {queries.DUCKDB_VERSION}')
+                are_same = queries.compare(engines, texts, options.turns)
+        if 'beside' in options.only:
+            aims.reads_beside(distdb, texts, options.seconds)
+    return are_same
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument('distdb', metavar='DISTDB_HOST:PORT')
-    parser.add_argument('postgres', metavar='POSTGRES_HOST:PORT')
-    parser.add_argument('--scale', type=float, default=0.1, help='1 is about a gigabyte (default 0.1)')
-    parser.add_argument('--turns', type=int, default=3, help='runs of each query; the median counts (default 3)')
-    parser.add_argument('--timeout', type=int, default=120, help='seconds for one query (default 120)')
+    parser.add_argument('distdb', type=Path, help='the distdb program')
+    parser.add_argument('postgres', type=Path, help="the folder of PostgreSQL's initdb and postgres")
+    parser.add_argument('--only', type=lambda text: text.split(','), default=PARTS, help=f'some of {",".join(PARTS)}')
+    parser.add_argument('--scale', type=float, default=0.1, help='of TPC-H; 1 is about a gigabyte (default 0.1)')
+    parser.add_argument('--turns', type=int, default=3, help='runs of each long query; the median counts (default 3)')
+    parser.add_argument('--timeout', type=int, default=120, help='seconds for one TPC-H query (default 120)')
+    parser.add_argument('--seconds', type=float, default=15, help='of point reads beside TPC-H (default 15)')
+    parser.add_argument('--short-rows', type=int, default=20_000, help='the smaller size for short queries (default 20000)')
+    parser.add_argument('--short-runs', type=int, default=1000, help='runs of each short query in a turn (default 1000)')
+    parser.add_argument('--join-rows', type=int, default=1_000_000, help='of each side of the large join (default 1000000)')
+    parser.add_argument('--memory', type=int, default=2048, help='MiB for each server (default 2048)')
+    parser.add_argument('--port', type=int, default=21000, help='the first of 480 ports for the servers (default 21000)')
+    parser.add_argument('--generator', help='a built tpch-data program, in place of cargo')
     options = parser.parse_args()
-    if is_same([(Decimal('1.01'), 'a')], [(1.0, 'a')]):
-        sys.exit('the comparison of answers has missed a difference')
-    with tempfile.TemporaryDirectory() as name:
-        folder = Path(name)
-        generate = ['cargo', 'run', '-q', '--release', '--manifest-path', str(HERE / 'Cargo.toml'), '--target-dir']
-        subprocess.run([*generate, str(HERE.parents[1] / 'target/tpch'), '--', str(options.scale), name], check=True)
-        print('loading…', file=sys.stderr)
-        engines = {'distdb': server(options.distdb, folder, options.timeout),
-                   'PostgreSQL': server(options.postgres, folder, options.timeout), 'DuckDB': embedded(folder)}
-        texts = [query_text(folder, number, options.scale) for number in range(1, 23)]
-    print('query' + ''.join(f'{name:>12}' for name in engines) + '   (ms)')
-    results = []
-    for number, text in enumerate(texts, 1):
-        times, problem = measure(engines, text, options.turns)
-        results.append((times, problem))
-        print(f'{number:5}' + ''.join(f'{1000 * seconds:12.1f}' for seconds in times.values()), problem, flush=True)
-    for peer in ('PostgreSQL', 'DuckDB'):
-        ratios = [times['distdb'] / times[peer] for times, _ in results if math.isfinite(times[peer])]
-        print(f'distdb / {peer}: geometric mean {statistics.geometric_mean(ratios):.2f}, worst {max(ratios):.1f}')
-    return 1 if any(problem for _, problem in results) else 0
+    if unknown := set(options.only) - set(PARTS):
+        parser.error(f'--only has no part {min(unknown)}')
+    launcher = Launcher(options.distdb.resolve(), options.postgres.resolve(), options.port, options.memory)
+    is_right = True
+    if {'tpch', 'beside'} & set(options.only):
+        is_right &= tpch(launcher, options)
+    if 'short' in options.only:
+        with launcher.single() as distdb, launcher.postgresql() as postgres:
+            is_right &= aims.short_queries({'distdb': distdb, 'PostgreSQL': postgres}, options.short_rows, options.short_runs)
+    if 'join' in options.only:
+        is_right &= aims.large_join(launcher, options.join_rows, options.turns)
+    return 0 if is_right else 1
 
 
 if __name__ == '__main__':

@@ -77,9 +77,45 @@ pub fn check_room(times: usize, count: usize, context: &Context) -> Result<()> {
 
 /// All combinations of values that the bounds allow, in key order; `None` if there is none.
 pub fn spans(bounds: &[PlanBound], columns: &[KeyColumn], context: &Context) -> Result<Option<Vec<Span>>> {
-    let mut spans = vec![Span { equal: Vec::new(), next: None }];
+    let Some(rows) = bounds.iter().zip(columns).find_map(|(bound, column)| key_rows(bound, column)) else {
+        return spans_of_row(bounds, columns, &[], context);
+    };
+    let Value::Array(rows) = expr::constant(rows, context)? else { return Ok(None) };
+    let mut spans = Vec::new();
+    for row in &rows.values {
+        if let Value::Record(fields) = row {
+            spans.extend(spans_of_row(bounds, columns, fields, context)?.into_iter().flatten());
+            check_room(1, spans.len(), context)?;
+        }
+    }
+    spans.sort_unstable_by(|one, other| one.equal.cmp(&other.equal));
+    spans.dedup_by(|one, other| one.equal == other.equal);
+    Ok((!spans.is_empty()).then_some(spans))
+}
+
+/// The array of records of which a bound takes a field: the keys of a lookup by several columns.
+fn key_rows<'b>(bound: &'b PlanBound, column: &KeyColumn) -> Option<&'b Expr> {
+    let PlanBound::In(list) = bound else { return None };
+    let [rows @ Expr::Subplan { data_type, .. }] = list.as_slice() else { return None };
+    (data_type.array && data_type.kind == TypeKind::Record && !column.data_type.kind.is_row()).then_some(rows)
+}
+
+/// The spans for one of those records, if there are any.
+fn spans_of_row(
+    bounds: &[PlanBound],
+    columns: &[KeyColumn],
+    fields: &[Value],
+    context: &Context,
+) -> Result<Option<Vec<Span>>> {
+    let (mut spans, mut fields) = (vec![Span { equal: Vec::new(), next: None }], fields.iter());
     for (place, (bound, column)) in bounds.iter().zip(columns).enumerate() {
         match bound {
+            PlanBound::In(_) if key_rows(bound, column).is_some() => {
+                let Some(bytes) = fields.next().and_then(|field| encode_value(field, column).value()) else {
+                    return Ok(None);
+                };
+                spans.iter_mut().for_each(|span| span.equal.extend_from_slice(&bytes));
+            }
             PlanBound::Equal(expression) => {
                 let Some(bytes) = encode(expression, column, context)?.value() else { return Ok(None) };
                 spans.iter_mut().for_each(|span| span.equal.extend_from_slice(&bytes));

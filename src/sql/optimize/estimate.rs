@@ -337,8 +337,3 @@ pub fn stored<'k>(table: &Table, column: usize, known: &'k dyn Statistics) -> Op
 pub fn selectivity(filter: &[Expr], table: &Table, columns: &[usize], known: &dyn Statistics) -> f64 {
     selectivity::of_all(filter, &|position| stored(table, *columns.get(position)?, known))
 }
-
-/// Rows that each operator of a plan puts out.
-pub fn tree(plan: &Logical, known: &dyn Statistics) -> Rows {
-    super::logical(plan.clone(), known).expected
-}

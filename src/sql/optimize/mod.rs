@@ -30,6 +30,7 @@ mod key_value;
 mod limit_through_join;
 mod limit_through_union;
 mod limits;
+mod lookup_keys;
 mod lower;
 mod never_true;
 mod or_factors;

@@ -5,23 +5,21 @@
 
 use super::{Place, Placed, gathered, join::equi_keys, project, scan, sort};
 use crate::{
-    base::{ids::IndexId, limits::BATCH_ROWS, types::DataType},
+    base::{ids::IndexId, limits::BATCH_ROWS},
     sql::{
-        expr::{Comparison, Expr, function::Function},
+        expr::Expr,
         optimize::{
             access::{Wanted, access},
-            candidates::ARRAY_GUESS,
             cost, descend,
             estimate::Rows,
             key_value::{column_of, key_value},
+            lookup_keys::{Key, Target},
         },
         plan::{
-            Bound, JoinKind, Node, SortKey, Targets,
+            JoinKind, Node, SortKey, Targets,
             coordinated::{Lookup, Nesting},
             estimate::Estimate,
-            expressions::{
-                BOOL, column, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute,
-            },
+            expressions::{column, conjunction, free_slot, is_volatile, move_columns, needs_coordinator, substitute},
             logical::{Logical, scan_types},
             statistics::Statistics,
         },
@@ -29,8 +27,10 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Lookups must be expected to cost so many times less than a scan: they cost much more when the estimate is too low.
-const MARGIN: f64 = 2.0;
+pub use crate::sql::optimize::lookup_keys::is_among;
+
+/// The cost up to which a table is read whole for each batch, if only so a join can keep an order and stop early.
+const REREAD_COST_MAX: f64 = BATCH_ROWS as f64;
 
 /// A join as it was written, with the rows that are expected of it and of its sides.
 pub struct Join<'a> {
@@ -54,12 +54,12 @@ pub struct Choice {
 impl Join<'_> {
     /// The cheaper of the lookups that cost less than reading their side, if there is one.
     pub fn choose(&self, known: &dyn Statistics) -> Option<Choice> {
-        let each = (0..2).filter_map(|outer| self.starting_from(outer, self.side_rows[outer], known));
+        let each = (0..2).filter_map(|outer| self.starting_from(outer, self.side_rows[outer], 0.0, known));
         each.min_by(|one, other| one.cost.total_cmp(&other.cost))
     }
 
-    /// A lookup for so many rows of one side, if it costs less than reading the other side.
-    fn starting_from(&self, outer: usize, outer_rows: f64, known: &dyn Statistics) -> Option<Choice> {
+    /// A lookup for so many rows of one side, if it costs less than reading the other side. Stopping early saves `saved` more.
+    fn starting_from(&self, outer: usize, outer_rows: f64, saved: f64, known: &dyn Statistics) -> Option<Choice> {
         let kind = match (self.kind, outer) {
             (JoinKind::Inner, _) | (JoinKind::Left | JoinKind::Semi | JoinKind::Anti, 0) => self.kind,
             (JoinKind::Right, 1) => JoinKind::Left,
@@ -80,31 +80,39 @@ impl Join<'_> {
         let fragments = (outer_rows / BATCH_ROWS as f64).ceil() * cores * cost::FRAGMENT;
         // One row joined to one row by key is read without fragments, for much less than these estimates.
         let is_one = self.side_rows[outer] <= 1.0 && starts_from_key(self.sides[outer], known);
-        if !is_one && MARGIN * (fragments + outer_rows * cost::POINT) >= scan_cost {
+        let pays = |own: f64| cost::LOOKUP_MARGIN * own < scan_cost + saved;
+        if !is_one && !pays(fragments + scan_cost.min(outer_rows * cost::POINT)) {
             return None;
         }
 
         let (keys, rest) = equi_keys(self.condition_from(outer), self.sides[outer].width());
         let (slot, types) = (free_slot(repeated()), scan_types(table, columns, false));
-        let by_key = |(of_outer, of_inner): &(Expr, Expr)| {
+        let key = |(of_outer, of_inner): &(Expr, Expr)| {
             let mut of_inner = of_inner.clone();
             projection.into_iter().for_each(|expressions| substitute(&mut of_inner, expressions));
             let position = column_of(&of_inner)?;
             let data_type = *types.get(position).filter(|_| !of_outer.data_type().array)?;
-            let key = key_value(of_outer, data_type, true)?;
-            let filter = [filter.clone(), vec![is_among(column(position, data_type), slot)]].concat();
-            let way = access(table, columns, filter.clone(), Wanted::default(), known);
-            let seeks_elsewhere = if matches!(way.targets, Targets::All) { (cores - 1.0) * cost::SEEK } else { 0.0 };
-            let cost = fragments + outer_rows * (way.cost / ARRAY_GUESS + seeks_elsewhere);
-            let is_point = is_one && way.index == IndexId::PRIMARY && way.bounds.len() == table.key_positions().count();
-            let pays = is_point || MARGIN * cost < scan_cost;
-            (pays && way.bounds.iter().any(|bound| reads_slot(bound, slot))).then_some((cost, key, filter))
+            Some(Key { column: column(position, data_type), value: key_value(of_outer, data_type, true)? })
         };
-        let (cost, key, filter) = keys.iter().filter_map(by_key).min_by(|one, other| one.0.total_cmp(&other.0))?;
-        let (table, columns) = (table.clone(), columns.clone());
+        let target = Target { table, columns, filter, with_key: *with_key, slot, known };
+        let batches = (outer_rows / BATCH_ROWS as f64).ceil();
+        let weighed = target.ways(&keys.iter().filter_map(key).collect::<Vec<_>>()).into_iter().filter_map(|way| {
+            let seeks_elsewhere =
+                if matches!(way.access.targets, Targets::All) { (cores - 1.0) * cost::SEEK } else { 0.0 };
+            let own = match way.cost_per_key {
+                Some(cost) => fragments + outer_rows * (cost + seeks_elsewhere),
+                None if saved > 0.0 && scan_cost <= REREAD_COST_MAX => fragments + batches * scan_cost,
+                None => return None,
+            };
+            let has_whole_key =
+                way.access.index == IndexId::PRIMARY && way.access.bounds.len() == table.key_positions().count();
+            ((is_one && has_whole_key && way.cost_per_key.is_some()) || pays(own)).then_some((own, way))
+        });
+        let (cost, way) = weighed.min_by(|one, other| one.0.total_cmp(&other.0))?;
+        let (key, inner) = (way.key, scan::through(table.clone(), columns.clone(), *with_key, way.access));
         let inner = match projection {
-            None => scan::placed(table, columns, filter, *with_key, known),
-            Some(expressions) => project(scan::placed(table, columns, filter, *with_key, known), expressions.clone()),
+            None => inner,
+            Some(expressions) => project(inner, expressions.clone()),
         };
         let (residual, order, first_rows) = (conjunction(rest), Vec::new(), BATCH_ROWS);
         let lookup = Lookup { slot, key, kind, keys, residual, order, first_rows };
@@ -133,17 +141,6 @@ fn starts_from_key(plan: &Logical, known: &dyn Statistics) -> bool {
         Logical::Join { left, right, .. } => descend(|| starts_from_key(left, known) || starts_from_key(right, known)),
         _ => false,
     }
-}
-
-/// `operand = ANY (slot)`
-pub fn is_among(operand: Expr, slot: usize) -> Expr {
-    let array = Expr::Subplan { number: slot, data_type: DataType { array: true, ..operand.data_type() } };
-    let function = Function::Quantified { comparison: Comparison::Equal, all: false };
-    Expr::Call { function, arguments: vec![operand, array], data_type: BOOL }
-}
-
-fn reads_slot(bound: &Bound, slot: usize) -> bool {
-    matches!(bound, Bound::In(values) if matches!(values[..], [Expr::Subplan { number, .. }] if number == slot))
 }
 
 impl Choice {
@@ -189,7 +186,7 @@ pub fn in_order(
             let join = Join { sides, kind: *kind, condition, rows: expected.rows, side_rows };
             let (outer, keys) = side_of(keys, left.width())?;
             let needed = (wanted * side_rows[outer] / join.rows.max(1.0)).min(side_rows[outer]).max(1.0);
-            let mut choice = join.starting_from(outer, needed, known)?;
+            let mut choice = join.starting_from(outer, needed, (side_rows[outer] - needed) * cost::ROW, known)?;
             let ordered = sort::streamed_by_index(sides[outer], &keys, needed, known)
                 .or_else(|| descend(|| in_order(sides[outer], &expected.inputs[outer], &keys, needed, known)))?;
             (choice.lookup.order, choice.lookup.first_rows) = (keys, needed.ceil() as usize);

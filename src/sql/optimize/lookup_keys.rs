@@ -1,0 +1,129 @@
+//! The ways in which an index lookup join can find the rows for a batch of keys.
+//!
+//! The keys arrive in a slot as an array. For one column that is a condition like any other. For several columns the array holds
+//! records, and each bound of the scan takes the next field (see [`spans`](crate::sql::spans)).
+
+use super::{
+    access::{Access, Wanted, access},
+    candidates::ARRAY_GUESS,
+    equality::equal,
+};
+use crate::{
+    base::{
+        ids::IndexId,
+        types::{DataType, TypeKind},
+    },
+    catalog::Table,
+    sql::{
+        expr::{Comparison, Expr, function::Function},
+        plan::{
+            Bound, Pruning, Targets,
+            expressions::{BOOL, any},
+            statistics::Statistics,
+        },
+    },
+};
+use std::{collections::BTreeSet, sync::Arc};
+
+/// A column of the scan, and the value over the outer row, of the same type, that it must equal.
+pub struct Key {
+    pub column: Expr,
+    pub value: Expr,
+}
+
+/// The scan whose rows are looked up.
+pub struct Target<'a> {
+    pub table: &'a Arc<Table>,
+    pub columns: &'a [usize],
+    pub filter: &'a [Expr],
+    pub with_key: bool,
+    /// Gets the keys. The filter reads neither this slot nor a later one.
+    pub slot: usize,
+    pub known: &'a dyn Statistics,
+}
+
+/// A scan that reads at least the rows with the keys in the slot.
+pub struct Way {
+    pub access: Access,
+    /// What goes into the slot for an outer row.
+    pub key: Expr,
+    /// `None` if no index serves the keys.
+    pub cost_per_key: Option<f64>,
+}
+
+impl Target<'_> {
+    /// The way by each key alone, and the one by several together if there is one.
+    pub fn ways(&self, keys: &[Key]) -> Vec<Way> {
+        keys.iter().map(|key| self.by_one(key)).chain(self.by_several(keys)).collect()
+    }
+
+    fn access(&self, conditions: Vec<Expr>) -> Access {
+        let read: BTreeSet<usize> = (0..self.columns.len()).collect();
+        let wanted = Wanted { read: (!self.with_key).then_some(&read), order: None };
+        access(self.table, self.columns, [self.filter.to_vec(), conditions].concat(), wanted, self.known)
+    }
+
+    fn by_one(&self, key: &Key) -> Way {
+        let access = self.access(vec![is_among(key.column.clone(), self.slot)]);
+        let reads_slot = |bound: &Bound| matches!(bound, Bound::In(values) if matches!(values[..], [Expr::Subplan { number, .. }] if number == self.slot));
+        let cost_per_key = access.bounds.iter().any(reads_slot).then_some(access.cost / ARRAY_GUESS);
+        Way { access, key: key.value.clone(), cost_per_key }
+    }
+
+    /// Plans a read of one combination, with a slot for each key, and puts the array in the place of those slots.
+    fn by_several(&self, keys: &[Key]) -> Option<Way> {
+        let has_rows = keys.iter().any(|key| key.column.data_type().kind.is_row());
+        if keys.len() < 2 || has_rows || !self.known.has_application_sql() {
+            return None;
+        }
+        let is_fixed = |(number, key): (usize, &Key)| {
+            equal(key.column.clone(), Expr::Subplan { number, data_type: key.column.data_type() })
+        };
+        let mut access = self.access((self.slot..).zip(keys).map(is_fixed).collect());
+        // The join checks them again.
+        access.filter.retain(|part| !self.reads_key(part));
+        let fields = self.take_fields(&mut access.bounds).filter(|fields| fields.len() > 1)?;
+        let pruning = match &access.targets {
+            Targets::PartitionOf(_) => {
+                let bounds = access.bounds.iter().take(self.table.partition_positions().count()).cloned().collect();
+                Some(Pruning { table: self.table.clone(), index: IndexId::PRIMARY, bounds })
+            }
+            Targets::Matching(pruning) => {
+                let mut pruning = Pruning::clone(pruning);
+                self.take_fields(&mut pruning.bounds).is_some_and(|own| fields.starts_with(&own)).then_some(pruning)
+            }
+            _ => None,
+        };
+        access.targets = pruning.map_or(Targets::All, |pruning| Targets::Matching(Arc::new(pruning)));
+        let (key, cost) = (Expr::Row(fields.iter().map(|&place| keys[place].value.clone()).collect()), access.cost);
+        Some(Way { access: Access { point: false, ..access }, key, cost_per_key: Some(cost) })
+    }
+
+    fn reads_key(&self, expr: &Expr) -> bool {
+        any(expr, &|part| matches!(part, Expr::Subplan { number, .. } if *number >= self.slot))
+    }
+
+    /// Has the bounds that equal a key read the array instead. Gives those keys in order; `None` if a bound converts one.
+    fn take_fields(&self, bounds: &mut [Bound]) -> Option<Vec<usize>> {
+        let mut fields = Vec::new();
+        for bound in bounds {
+            match bound {
+                Bound::Equal(Expr::Subplan { number, .. }) if *number >= self.slot => {
+                    fields.push(*number - self.slot);
+                    let data_type = DataType::array_of(TypeKind::Record);
+                    *bound = Bound::In(vec![Expr::Subplan { number: self.slot, data_type }]);
+                }
+                Bound::Equal(value) if self.reads_key(value) => return None,
+                _ => {}
+            }
+        }
+        Some(fields)
+    }
+}
+
+/// `operand = ANY (slot)`
+pub fn is_among(operand: Expr, slot: usize) -> Expr {
+    let array = Expr::Subplan { number: slot, data_type: DataType { array: true, ..operand.data_type() } };
+    let function = Function::Quantified { comparison: Comparison::Equal, all: false };
+    Expr::Call { function, arguments: vec![operand, array], data_type: BOOL }
+}
