@@ -8,11 +8,15 @@ use crate::{
 };
 
 /// The extensions that exist: name, version and comment. `plpgsql` is always installed, and has no row.
-pub const EXTENSIONS: [(&str, &str, &str); 5] = [
+pub const EXTENSIONS: [(&str, &str, &str); 9] = [
+    ("btree_gin", "1.3", "plain data types in GIN indexes"),
+    ("btree_gist", "1.7", "plain data types in GiST indexes"),
     ("citext", "1.6", "data type for case-insensitive character strings"),
     ("pg_stat_statements", "1.10", "track planning and execution statistics of all SQL statements executed"),
+    ("pg_trgm", "1.6", "similarity of texts by their trigrams"),
     ("pgcrypto", "1.3", "cryptographic functions"),
     ("plpgsql", "1.0", "PL/pgSQL procedural language"),
+    ("unaccent", "1.1", "removal of accents"),
     ("uuid-ossp", "1.1", "generate universally unique identifiers (UUIDs)"),
 ];
 
@@ -34,7 +38,7 @@ impl CatalogEdit for CreateExtension {
         let (name, database) = (&self.name, edit.session.database);
         let Some((_, version, comment)) = EXTENSIONS.into_iter().find(|(known, ..)| known == name) else {
             return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, format!("extension \"{name}\" is not available"))
-                .with_hint("The extensions are citext, pg_stat_statements, pgcrypto, plpgsql and uuid-ossp."));
+                .with_hint(format!("The extensions are {}.", EXTENSIONS.map(|(known, ..)| known).join(", "))));
         };
         if name == "plpgsql" || edit.catalog.has_extension(database, name) {
             let error = Error::new(SqlState::DUPLICATE_OBJECT, format!("extension \"{name}\" already exists"));

@@ -51,6 +51,7 @@ const MODULES: &[&[Entry]] = &[
     functions::sequences::ENTRIES,
     functions::series::ENTRIES,
     functions::statistics::ENTRIES,
+    functions::text_search::ENTRIES,
     functions::unicode::ENTRIES,
     functions::user_types::ENTRIES,
 ];

@@ -35,6 +35,7 @@ pub(crate) mod series;
 pub mod session;
 pub(crate) mod statistics;
 pub mod strings;
+pub(crate) mod text_search;
 pub(crate) mod unicode;
 pub(crate) mod user_types;
 

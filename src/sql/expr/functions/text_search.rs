@@ -1,0 +1,100 @@
+//! The functions of the extensions `pg_trgm` and `unaccent`, which applications use for fuzzy search.
+
+use super::{Call, append, text};
+use crate::{
+    base::{fiber, sqlstate::SqlState, value::Value},
+    error::{Error, Result},
+    sql::expr::{
+        kinds::{BOOL, FLOAT4, TEXT},
+        registry::{Entry, operator, scalar},
+    },
+};
+use unicode_normalization::{UnicodeNormalization, char::is_combining_mark};
+
+pub(crate) const ENTRIES: &[Entry] = &[
+    scalar("similarity", &[TEXT, TEXT], FLOAT4, |_, it| similarity(it).map(Value::Float4)).of_extension("pg_trgm"),
+    operator("<->", &[TEXT, TEXT], FLOAT4, |_, it| Ok(Value::Float4(1.0 - similarity(it)?))).of_extension("pg_trgm"),
+    operator("%", &[TEXT, TEXT], BOOL, is_similar).stable().on_coordinator().of_extension("pg_trgm"),
+    scalar("unaccent", &[TEXT], TEXT, unaccent).stable().of_extension("unaccent"),
+];
+
+const THRESHOLD_SETTING: &str = "pg_trgm.similarity_threshold";
+const DEFAULT_THRESHOLD: f64 = 0.3;
+/// A trigram takes 12 bytes, so this bounds the memory of a call.
+const TEXT_BYTES_MAX: usize = 1 << 20;
+
+/// The distinct trigrams of a text's words, in order. A word is padded with two spaces before it and one behind.
+fn trigrams(source: &str) -> Result<Vec<[char; 3]>> {
+    if source.len() > TEXT_BYTES_MAX {
+        return Err(Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "text is too long for a trigram comparison")
+            .with_hint("Compare at most 1 MiB, for example with left()."));
+    }
+    let mut found = Vec::new();
+    for word in source.split(|it: char| !it.is_alphanumeric()).filter(|word| !word.is_empty()) {
+        fiber::charge(10);
+        let mut window = [' '; 3];
+        for next in word.chars().flat_map(char::to_lowercase).chain([' ']) {
+            window = [window[1], window[2], next];
+            found.push(window);
+        }
+    }
+    found.sort_unstable();
+    found.dedup();
+    Ok(found)
+}
+
+/// The share of all trigrams that both texts have.
+fn similarity(arguments: &[Value]) -> Result<f32> {
+    let (left, right) = (trigrams(text(arguments, 0)?)?, trigrams(text(arguments, 1)?)?);
+    let common = left.iter().filter(|trigram| right.binary_search(trigram).is_ok()).count();
+    Ok(common as f32 / (left.len() + right.len() - common).max(1) as f32)
+}
+
+fn is_similar(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let threshold = match call.context.setting(THRESHOLD_SETTING).filter(|value| !value.is_empty()) {
+        None => DEFAULT_THRESHOLD,
+        Some(value) => value.parse::<f64>().ok().filter(|it| (0.0..=1.0).contains(it)).ok_or_else(|| {
+            let message = format!("invalid value for parameter \"{THRESHOLD_SETTING}\": \"{value}\"");
+            Error::new(SqlState::INVALID_PARAMETER_VALUE, message).with_hint("Set it to a number from 0 to 1.")
+        })?,
+    };
+    Ok(Value::Bool(f64::from(similarity(arguments)?) >= threshold))
+}
+
+/// Latin letters that Unicode does not decompose.
+const SPELLINGS: [(char, &str); 16] = [
+    ('Æ', "AE"),
+    ('Ð', "D"),
+    ('Ø', "O"),
+    ('Þ', "TH"),
+    ('ß', "ss"),
+    ('æ', "ae"),
+    ('ð', "d"),
+    ('ø', "o"),
+    ('þ', "th"),
+    ('Đ', "D"),
+    ('đ', "d"),
+    ('ı', "i"),
+    ('Ł', "L"),
+    ('ł', "l"),
+    ('Œ', "OE"),
+    ('œ', "oe"),
+];
+
+/// Marks are removed only from Latin and Greek letters: in other scripts they make another letter.
+fn unaccent(_: &Call<'_>, arguments: &[Value]) -> Result<Value> {
+    let mut plain = String::new();
+    for character in text(arguments, 0)?.chars() {
+        if let Some((_, spelling)) = SPELLINGS.iter().find(|(letter, _)| *letter == character) {
+            append(&mut plain, spelling)?;
+        } else if matches!(character, 'À'..='Ͽ' | 'Ḁ'..='ῼ') {
+            append(
+                &mut plain,
+                &std::iter::once(character).nfd().filter(|it| !is_combining_mark(*it)).collect::<String>(),
+            )?;
+        } else {
+            append(&mut plain, character.encode_utf8(&mut [0; 4]))?;
+        }
+    }
+    Ok(Value::text(plain))
+}
