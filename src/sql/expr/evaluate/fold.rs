@@ -15,7 +15,7 @@ use crate::{
     error::Result,
     sql::expr::{
         Context, Expr,
-        function::{self, Volatility},
+        function::{self, Function, Volatility},
     },
 };
 
@@ -154,12 +154,20 @@ fn folded_bytes_max(expr: &Expr) -> usize {
     }
 }
 
+fn call_volatility(function: Function, result: DataType) -> Volatility {
+    match function {
+        // Only their overloads that give `timestamptz` depend on the session.
+        Function::Add | Function::Subtract if result.kind != TypeKind::Timestamptz => Volatility::Immutable,
+        _ => function::volatility(function),
+    }
+}
+
 fn own_volatility(expr: &Expr) -> Volatility {
     match expr {
-        Expr::Call { function, .. } => function::volatility(*function),
+        Expr::Call { function, data_type, .. } => call_volatility(*function, *data_type),
         Expr::Chain { links, .. } => links
             .iter()
-            .map(|(function, _)| function::volatility(*function))
+            .map(|&(function, result)| call_volatility(function, result))
             .fold(Volatility::Immutable, Volatility::max),
         Expr::Parameter { .. } | Expr::Subplan { .. } => Volatility::Stable,
         // It has effects on nothing, but may neither be computed twice nor move to another place of the plan.
