@@ -18,7 +18,7 @@ fn scans_in_order(nodes: &Nodes) {
         // The calls do not see these.
         nodes.sql(r"INSERT INTO kv.records SELECT '\x00000005', g::text::bytea, '' FROM generate_series(1, 50) g");
         nodes.any().order_keys().unwrap();
-        for (from, limit) in [(0, 600), (0, 0), (3, 5), (250, 300), (256, 1), (599, 9), (100, usize::MAX)] {
+        for (from, limit) in [(0usize, 600), (0, 0), (3, 5), (250, 300), (256, 1), (599, 9), (100, usize::MAX)] {
             let expected = &records[from..records.len().min(from.saturating_add(limit))];
             for node in &nodes.all {
                 assert!(node.scan(&records[from].0, limit).unwrap() == expected, "{limit} from {from}");
