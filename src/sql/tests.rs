@@ -294,6 +294,7 @@ scripts!(
     indexes,
     inserts,
     subqueries,
+    rules,
     partitions
 );
 

@@ -23,8 +23,8 @@ pub const CHECK: f64 = 0.05;
 pub const MERGE: f64 = 0.2;
 /// A fragment and its answer.
 pub const FRAGMENT: f64 = 10.0;
-/// Setting up one run of a subquery, and waiting for it.
-pub const RUN: f64 = 50.0;
+/// Setting up a scan in one run of a subquery, and waiting for it.
+pub const RUN: f64 = 200.0;
 /// A row on its way from a fragment.
 pub const SENT: f64 = 0.3;
 /// Comparing two rows in a sort.

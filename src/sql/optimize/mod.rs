@@ -14,6 +14,7 @@ mod coordinator_calls;
 mod correlated;
 mod correlation;
 mod cost;
+mod date_bounds;
 mod eager_aggregation;
 mod equality;
 pub mod estimate;
@@ -121,6 +122,7 @@ impl<'a> Planner<'a> {
     fn optimized(&mut self, mut whole: Plan, output: &[Id]) -> Optimized {
         let plan = &mut whole;
         fold::rule(plan);
+        date_bounds::rule(plan);
         unnest_lateral::rule(plan, self);
         or_factors::rule(plan);
         correlated::rule(plan, self);

@@ -191,6 +191,11 @@ fn of(part: &Expr, known: Known<'_, '_>) -> f64 {
         Expr::Call {
             function: Function::Quantified { comparison: Comparison::Equal, all: false }, arguments, ..
         } => any_of(arguments, known).unwrap_or(UNKNOWN),
+        Expr::Call {
+            function: Function::Quantified { comparison: Comparison::NotEqual, all: true },
+            arguments,
+            ..
+        } => 1.0 - any_of(arguments, known).unwrap_or(UNKNOWN),
         Expr::Call { .. } => tried(part, known).unwrap_or(MATCH),
         _ => tried(part, known).unwrap_or(UNKNOWN),
     }

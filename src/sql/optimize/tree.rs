@@ -102,6 +102,16 @@ impl Operator {
         }
     }
 
+    /// The conditions of a scan, a filter or a join.
+    pub fn conditions_mut(&mut self) -> &mut [Expr] {
+        match self {
+            Operator::Scan(Scan { filter: list, .. })
+            | Operator::Filter(list)
+            | Operator::Join { condition: list, .. } => list,
+            _ => &mut [],
+        }
+    }
+
     pub fn expressions_mut(&mut self) -> Vec<&mut Expr> {
         match self {
             Operator::Scan(Scan { filter: list, .. })

@@ -274,7 +274,8 @@ impl Joining<'_, '_> {
         let alone = self.planner.expected(alone, &named);
         let joined = left.clone().joined(join.right.clone(), join.kind, join.condition.clone());
         let joined = self.planner.expected(joined, &[named.as_slice(), read].concat());
-        joined.cost < alone.cost + alone.rows.min(different) * (of_run + cost::RUN)
+        let scans = join.right.operators().filter(|plan| plan.inputs.is_empty()).count() as f64;
+        joined.cost < alone.cost + alone.rows.min(different) * (of_run + scans * cost::RUN)
     }
 }
 
