@@ -303,7 +303,7 @@ impl Groups {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::{generate::Generator, value::Value};
+    use crate::base::{generate::Generator, types::TypeKind, value::Value};
     use std::collections::BTreeMap;
 
     /// Numbers agree with a naive map, for every kind of table.
