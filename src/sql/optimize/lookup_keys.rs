@@ -25,6 +25,8 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
+const RECORD: DataType = DataType::of(TypeKind::Record);
+
 /// A column of the scan, and the value over the outer row, of the same type, that it must equal.
 pub struct Key {
     pub column: Expr,
@@ -70,6 +72,24 @@ impl Target<'_> {
         Way { access, key: key.value.clone(), cost_per_key }
     }
 
+    /// The read by the whole primary key, if there is one, however small the table is: for an outer side of one row.
+    pub fn by_point(&self, key: &Key) -> Option<Way> {
+        let data_type = key.column.data_type();
+        let mut access = self.access(vec![equal(key.column.clone(), Expr::Subplan { number: self.slot, data_type })]);
+        access.filter.retain(|part| !self.reads_key(part));
+        if !access.point || self.take_fields(&mut access.bounds, data_type)?.len() != 1 {
+            return None;
+        }
+        let targets = Targets::Matching(Arc::new(self.pruning_of_point(&access)));
+        let cost_per_key = Some(access.cost);
+        Some(Way { access: Access { point: false, targets, ..access }, key: key.value.clone(), cost_per_key })
+    }
+
+    fn pruning_of_point(&self, access: &Access) -> Pruning {
+        let bounds = access.bounds.iter().take(self.table.partition_positions().count()).cloned().collect();
+        Pruning { table: self.table.clone(), index: IndexId::PRIMARY, bounds }
+    }
+
     /// Plans a read of one combination, with a slot for each key, and puts the array in the place of those slots.
     fn by_several(&self, keys: &[Key]) -> Option<Way> {
         let has_rows = keys.iter().any(|key| key.column.data_type().kind.is_row());
@@ -82,15 +102,14 @@ impl Target<'_> {
         let mut access = self.access((self.slot..).zip(keys).map(is_fixed).collect());
         // The join checks them again.
         access.filter.retain(|part| !self.reads_key(part));
-        let fields = self.take_fields(&mut access.bounds).filter(|fields| fields.len() > 1)?;
+        let fields = self.take_fields(&mut access.bounds, RECORD).filter(|fields| fields.len() > 1)?;
         let pruning = match &access.targets {
-            Targets::PartitionOf(_) => {
-                let bounds = access.bounds.iter().take(self.table.partition_positions().count()).cloned().collect();
-                Some(Pruning { table: self.table.clone(), index: IndexId::PRIMARY, bounds })
-            }
+            Targets::PartitionOf(_) => Some(self.pruning_of_point(&access)),
             Targets::Matching(pruning) => {
                 let mut pruning = Pruning::clone(pruning);
-                self.take_fields(&mut pruning.bounds).is_some_and(|own| fields.starts_with(&own)).then_some(pruning)
+                self.take_fields(&mut pruning.bounds, RECORD)
+                    .is_some_and(|own| fields.starts_with(&own))
+                    .then_some(pruning)
             }
             _ => None,
         };
@@ -104,13 +123,13 @@ impl Target<'_> {
     }
 
     /// Has the bounds that equal a key read the array instead. Gives those keys in order; `None` if a bound converts one.
-    fn take_fields(&self, bounds: &mut [Bound]) -> Option<Vec<usize>> {
+    fn take_fields(&self, bounds: &mut [Bound], element: DataType) -> Option<Vec<usize>> {
         let mut fields = Vec::new();
         for bound in bounds {
             match bound {
                 Bound::Equal(Expr::Subplan { number, .. }) if *number >= self.slot => {
                     fields.push(*number - self.slot);
-                    let data_type = DataType::array_of(TypeKind::Record);
+                    let data_type = DataType { array: true, ..element };
                     *bound = Bound::In(vec![Expr::Subplan { number: self.slot, data_type }]);
                 }
                 Bound::Equal(value) if self.reads_key(value) => return None,

@@ -96,7 +96,9 @@ impl Join<'_> {
         };
         let target = Target { table, columns, filter, with_key: *with_key, slot, known };
         let batches = (outer_rows / BATCH_ROWS as f64).ceil();
-        let weighed = target.ways(&keys.iter().filter_map(key).collect::<Vec<_>>()).into_iter().filter_map(|way| {
+        let usable: Vec<Key> = keys.iter().filter_map(key).collect();
+        let points = usable.iter().filter(|_| is_one).filter_map(|key| target.by_point(key));
+        let weighed = target.ways(&usable).into_iter().chain(points).filter_map(|way| {
             let seeks_elsewhere =
                 if matches!(way.access.targets, Targets::All) { (cores - 1.0) * cost::SEEK } else { 0.0 };
             let own = match way.cost_per_key {
