@@ -25,7 +25,7 @@ const OUTBOXES_MAX: usize = 512;
 /// Statements with exchanges that run at once in a whole cluster, about. Each already keeps all cores busy.
 const STATEMENTS_MAX: usize = 24;
 /// A statement goes ahead if no other has finished for this long: those that run may be idle cursors.
-const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(2);
+const ADMISSION_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// See the module.
 #[derive(Default)]
