@@ -58,6 +58,7 @@ impl Client {
                 Operation::Insert => self.insert(&session).await?,
                 Operation::Update => self.update(&session).await?,
                 Operation::Read => self.read(&session).await?,
+                Operation::ReadMany => self.read_many(&session).await?,
                 Operation::Scan => self.scan(&session).await?,
                 Operation::ReadUpdate => {
                     let key = self.read_next(&session).await?;
@@ -68,6 +69,11 @@ impl Client {
             session.rest().await;
         }
         Ok(self.tally)
+    }
+
+    /// The most rows of one request.
+    pub fn rows(&self) -> usize {
+        self.workload.rows
     }
 
     fn is_over(&self) -> bool {
@@ -142,6 +148,17 @@ impl Client {
     async fn read<S: Session>(&mut self, session: &S) -> Result<u64> {
         self.read_next(session).await?;
         Ok(1)
+    }
+
+    async fn read_many<S: Session>(&mut self, session: &S) -> Result<u64> {
+        let keys: Vec<Key> = (0..self.rows()).map(|_| self.next_key()).collect();
+        let mut right = 0;
+        session
+            .get_many(&keys, |key, value| right += usize::from(rows::is_value_of(key, value, self.value_bytes)))
+            .await?;
+        self.tally.wrong += (keys.len() - right) as u64;
+        self.tally.bytes_read += (right * (KEY_BYTES + self.value_bytes)) as u64;
+        Ok(keys.len() as u64)
     }
 
     async fn read_next<S: Session>(&mut self, session: &S) -> Result<Key> {

@@ -46,9 +46,9 @@ pub fn run(options: &Options) -> Result<bool> {
 }
 
 fn run_in(options: &Options, folder: &Path) -> Result<bool> {
-    let workloads = options.workloads();
+    let (workloads, runs) = (options.workloads(), options.runs());
     let mut trials: Vec<Trial> = options.engines.iter().map(|engine| first(options, folder, *engine)).collect();
-    let progress = ProgressBar::new((workloads.len() * trials.len()) as u64);
+    let progress = ProgressBar::new((runs.len() * trials.len()) as u64);
     progress
         .set_style(ProgressStyle::with_template("{spinner} {pos}/{len} {msg}  {elapsed_precise}, about {eta} left")?);
     progress.enable_steady_tick(Duration::from_millis(200));
@@ -61,7 +61,7 @@ fn run_in(options: &Options, folder: &Path) -> Result<bool> {
         }
     }
     progress.suspend(|| print!("\n{}", report::HEAD));
-    for workload in &workloads {
+    for workload in &runs {
         for trial in &mut trials {
             progress.set_message(format!("{} on {}", workload.name, trial.engine));
             if workload.memory != Memory::Cold || trial.engine.has_cache() {
@@ -73,7 +73,7 @@ fn run_in(options: &Options, folder: &Path) -> Result<bool> {
         }
     }
     progress.finish_and_clear();
-    let ratios: Vec<Ratio> = workloads.iter().flat_map(|workload| ratios::of(workload, &outcomes)).collect();
+    let ratios: Vec<Ratio> = workloads.iter().flat_map(|workload| ratios::of(workload, &medians(&outcomes))).collect();
     if !ratios.is_empty() {
         print!("\n{}", report::ratios(&ratios));
     }
@@ -83,6 +83,17 @@ fn run_in(options: &Options, folder: &Path) -> Result<bool> {
         fs::write(file, serde_json::to_string_pretty(&stored)?)?;
     }
     Ok(outcomes.iter().all(|outcome| outcome.wrong == 0))
+}
+
+/// For each workload and engine, the turn with the median speed.
+fn medians(outcomes: &[Outcome]) -> Vec<Outcome> {
+    let mut sorted = outcomes.to_vec();
+    sorted.sort_by(|left, right| {
+        let by_speed = left.operations_per_second.total_cmp(&right.operations_per_second);
+        (&left.workload, left.engine).cmp(&(&right.workload, right.engine)).then(by_speed)
+    });
+    let turns = sorted.chunk_by(|left, right| left.workload == right.workload && left.engine == right.engine);
+    turns.map(|turns| turns[turns.len() / 2].clone()).collect()
 }
 
 /// What an engine begins with.

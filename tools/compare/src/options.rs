@@ -5,7 +5,7 @@ use crate::{
     rows::VALUE_BYTES_MIN,
     workload::{WORKLOADS, Workload},
 };
-use clap::{Parser, ValueEnum, builder::PossibleValuesParser, builder::TypedValueParser};
+use clap::{Parser, builder::PossibleValuesParser, builder::TypedValueParser};
 use std::path::PathBuf;
 
 const EXAMPLES: &str = "\
@@ -30,8 +30,8 @@ What is not the same:
 #[derive(Debug, Parser)]
 #[command(name = "compare", after_help = EXAMPLES, after_long_help = format!("{}\n{EXAMPLES}", workloads()))]
 pub struct Options {
-    /// Engines to run, separated by commas [default: all]
-    #[arg(long, value_enum, value_delimiter = ',', hide_default_value = true, default_values_t = Name::value_variants().to_vec())]
+    /// Engines to run, separated by commas [default: all but library and ordered]
+    #[arg(long, value_enum, value_delimiter = ',', hide_default_value = true, default_values_t = Name::usual())]
     pub engines: Vec<Name>,
 
     /// Workloads to run, separated by commas; --help says what they do [default: all]
@@ -50,6 +50,9 @@ pub struct Options {
     #[arg(long, default_value_t = 5.0, value_parser = seconds)]
     pub seconds: f64,
 
+    /// How often the engines take turns in each workload that only reads; --json has every turn
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
+    pub turns: u16,
     /// Cores that each engine may use
     #[arg(long, default_value_t = 2, value_parser = cores)]
     pub cores: usize,
@@ -76,6 +79,12 @@ impl Options {
             self.workloads.is_empty() || is_named || loads && self.workloads.iter().any(|named| !named.fills())
         };
         WORKLOADS.iter().filter(|workload| is_wanted(workload)).collect()
+    }
+
+    /// The same with each as often as it runs.
+    pub fn runs(&self) -> Vec<&'static Workload> {
+        let times = |workload: &Workload| if workload.writes() { 1 } else { usize::from(self.turns) };
+        self.workloads().into_iter().flat_map(|workload| std::iter::repeat_n(workload, times(workload))).collect()
     }
 }
 

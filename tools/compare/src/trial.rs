@@ -12,7 +12,7 @@ use crate::engines::rocksdb::RocksDb;
 use crate::{
     Result,
     client::Client,
-    engines::{Engine, Name, Settings, distdb::Distdb},
+    engines::{Engine, Name, Settings, distdb::Distdb, library::Library},
     outcome::Outcome,
     requests::{self, Places},
     rows::KEY_BYTES,
@@ -51,6 +51,8 @@ impl Trial {
         system::keep_to(self.cores)?;
         match self.engine {
             Name::Distdb => self.on::<Distdb>(),
+            Name::Library => self.on::<Library<false>>(),
+            Name::Ordered => self.on::<Library<true>>(),
             #[cfg(feature = "rocksdb")]
             Name::Rocksdb => self.on::<RocksDb>(),
             #[cfg(feature = "fjall")]

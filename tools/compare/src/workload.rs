@@ -8,6 +8,8 @@
 pub enum Operation {
     /// Read a row.
     Read,
+    /// Read [`Workload::rows`] rows by their keys.
+    ReadMany,
     /// Write a new version of a row that is there.
     Update,
     /// Write a row that is not there.
@@ -64,7 +66,7 @@ pub struct Workload {
     /// Kinds of requests and how often each comes, in percent.
     pub operations: &'static [(Operation, u32)],
     pub choice: Choice,
-    /// Rows of one write or scan.
+    /// Rows of one write, scan or batch of reads.
     pub rows: usize,
     /// Requests under way at once; one for each core if it does not matter.
     pub clients: Option<usize>,
@@ -123,6 +125,13 @@ pub const WORKLOADS: &[Workload] = &[
         about: "read rows; all are in the cache",
         wanted: Some(2.0),
         wanted_of_lmdb: Some(0.8),
+        ..READING
+    },
+    Workload {
+        name: "read-100",
+        about: "the same, 100 rows with each request",
+        rows: 100,
+        operations: &[(Operation::ReadMany, 100)],
         ..READING
     },
     Workload {
@@ -238,7 +247,9 @@ impl Workload {
 
     /// Whether it changes anything.
     pub fn writes(&self) -> bool {
-        self.operations.iter().any(|(operation, _)| !matches!(operation, Operation::Read | Operation::Scan))
+        self.operations
+            .iter()
+            .any(|(operation, _)| !matches!(operation, Operation::Read | Operation::ReadMany | Operation::Scan))
     }
 }
 

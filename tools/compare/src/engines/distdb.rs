@@ -17,6 +17,12 @@ pub struct Distdb {
     durability: Durability,
 }
 
+impl Distdb {
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+}
+
 impl Engine for Distdb {
     fn open(settings: &Settings) -> Result<Distdb> {
         let config = NodeConfig {

@@ -7,6 +7,7 @@ pub mod distdb;
 pub mod fjall;
 #[cfg(any(feature = "fjall", feature = "rocksdb"))]
 mod handover;
+pub mod library;
 #[cfg(feature = "lmdb")]
 pub mod lmdb;
 #[cfg(feature = "redb")]
@@ -36,6 +37,10 @@ use std::{
 #[serde(rename_all = "lowercase")]
 pub enum Name {
     Distdb,
+    /// distdb through `Node::get` and the like; only when it is named
+    Library,
+    /// The same with the key-value table in key order
+    Ordered,
     #[cfg(feature = "rocksdb")]
     Rocksdb,
     #[cfg(feature = "fjall")]
@@ -58,9 +63,14 @@ pub enum Family {
 }
 
 impl Name {
+    /// Those that run unless others are named. The library's calls sync every write, so they do not compare in most workloads.
+    pub fn usual() -> Vec<Name> {
+        Name::value_variants().iter().copied().filter(|name| !matches!(name, Name::Library | Name::Ordered)).collect()
+    }
+
     pub fn family(self) -> Family {
         match self {
-            Name::Distdb => Family::Own,
+            Name::Distdb | Name::Library | Name::Ordered => Family::Own,
             #[cfg(feature = "rocksdb")]
             Name::Rocksdb => Family::Lsm,
             #[cfg(feature = "fjall")]
@@ -79,7 +89,7 @@ impl Name {
 
     /// Whether it reads past the page cache when it is told to.
     pub fn has_direct_io(self) -> bool {
-        self == Name::Distdb || self.is_yardstick()
+        self.family() == Family::Own || self.is_yardstick()
     }
 
     /// Whether it is the one whose costs distdb must not exceed: RocksDB.
@@ -174,6 +184,14 @@ pub trait Engine: Sized + Sync {
 pub trait Session {
     /// Gives the value of a key to `read`, if there is one.
     async fn get(&self, key: &Key, read: impl FnOnce(&[u8])) -> Result<()>;
+
+    /// The same for several keys. An engine that runs on the caller's thread reads them one by one.
+    async fn get_many(&self, keys: &[Key], mut read: impl FnMut(&Key, &[u8])) -> Result<()> {
+        for key in keys {
+            self.get(key, |value| read(key, value)).await?;
+        }
+        Ok(())
+    }
 
     /// Writes rows, all or nothing.
     async fn write(&self, rows: &[Row]) -> Result<()>;
