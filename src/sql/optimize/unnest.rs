@@ -16,7 +16,7 @@ use super::{
     in_subquery,
     lower::lower,
     properties::cannot_fail,
-    scalar_subquery,
+    scalar_subquery, scan_cost,
     tree::{Id, Operator, Plan},
 };
 use crate::{
@@ -110,8 +110,13 @@ struct Joining<'a, 'k> {
 impl Joining<'_, '_> {
     /// With `is_limited`, only the first rows of the plan may be read.
     fn plan(&mut self, plan: &mut Plan, is_limited: bool) {
-        let limits_inputs = match plan.operator {
+        let known = self.planner.known;
+        let limits_inputs = match &plan.operator {
             Operator::Limit { limit: Some(_), .. } => true,
+            // It reads all its rows, unless an index has the order.
+            Operator::Sort(keys) => {
+                is_limited && plan.operators().any(|scan| scan_cost::in_order(scan, keys, 1.0, known).is_some())
+            }
             Operator::Aggregate { .. } => false,
             _ => is_limited,
         };
