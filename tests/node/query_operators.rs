@@ -72,6 +72,7 @@ fn memory_is_bounded(client: &mut Client) {
     for query in [
         counted("count(*)"),
         counted("row_number()"),
+        format!("SELECT left(percentile_disc(0) WITHIN GROUP (ORDER BY t), 4), count(*) FROM {wide} w"),
         recursive("UNION ALL"),
         recursive("UNION"),
         format!("WITH w AS MATERIALIZED {wide} SELECT (SELECT count(t) FROM w), count(t) FROM w"),

@@ -1,7 +1,8 @@
 //! `function(direct arguments) WITHIN GROUP (ORDER BY keys)`.
 //!
 //! The aggregate itself is `array_agg(ROW(keys) ORDER BY keys)`, and the function is computed of that array. The direct arguments
-//! thus stand outside any aggregate, where they can only use grouped columns.
+//! thus stand outside any aggregate, where they can only use grouped columns. For `mode`, and for percentiles of constant
+//! fractions, the aggregate keeps only the keys that the function will read, so that a group need not fit in memory.
 
 use super::{
     Binder,
@@ -24,7 +25,7 @@ use crate::{
             registry::{self, Kind},
             resolve::{Failure, select},
         },
-        plan::SortKey,
+        plan::{SortKey, expressions::any},
     },
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -34,6 +35,23 @@ struct Finalizer {
     function: Function,
     arguments: Vec<Expr>,
     data_type: DataType,
+}
+
+/// The aggregate that collects what a function reads of the sorted keys, its arguments, and a row like those in its array.
+fn collecting(name: &str, direct: &[Expr], keys: &[SortKey]) -> (AggregateFunction, Vec<Expr>, Expr) {
+    let keys: Vec<Expr> = keys.iter().map(|key| key.expression.clone()).collect();
+    let varies = |part: &Expr| {
+        !matches!(part, Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Cast { .. } | Expr::Array { .. })
+    };
+    match (name, direct) {
+        ("mode", []) => (AggregateFunction::ModeKey, keys.clone(), Expr::Row(keys)),
+        ("percentile_cont" | "percentile_disc", [fractions]) if !any(fractions, &varies) => {
+            let number = literal(Value::Int8(0), TypeKind::Int8);
+            let row = Expr::Row([&keys[..], &[number.clone(), number]].concat());
+            (AggregateFunction::PercentileKeys, [&keys[..], direct].concat(), row)
+        }
+        _ => (AggregateFunction::ArrayAgg, vec![Expr::Row(keys.clone())], Expr::Row(keys)),
+    }
 }
 
 impl Binder<'_> {
@@ -57,7 +75,7 @@ impl Binder<'_> {
         if self.aggregates.as_ref().map(Vec::len) != calls_before {
             return Err(self.misplaced(scope.clause, span));
         }
-        let mut finalizer = None;
+        let mut finalizer: Option<Finalizer> = None;
         let collected = self.within_aggregate(name, scope, span, |binder| {
             let mut keys = Vec::new();
             for key in within_group {
@@ -67,14 +85,14 @@ impl Binder<'_> {
                 binder.require_ordering(expression.data_type(), key.expr.start())?;
                 keys.push(SortKey { expression, descending, nulls_first });
             }
-            finalizer = Some(binder.finalizer(name, direct, &mut keys, span)?);
+            let direct = &finalizer.insert(binder.finalizer(name, direct, &mut keys, span)?).arguments;
             let filter =
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
-            let row = Expr::Row(keys.iter().map(|key| key.expression.clone()).collect());
+            let (function, arguments, row) = collecting(name, direct, &keys);
             Ok(Aggregate {
-                function: AggregateFunction::ArrayAgg,
+                function,
                 data_type: DataType { array: true, ..row.data_type() },
-                arguments: vec![row],
+                arguments,
                 distinct: false,
                 filter: filter.transpose()?,
                 order_by: keys,

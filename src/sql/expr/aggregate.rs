@@ -45,6 +45,11 @@ pub enum AggregateFunction {
     VarianceSample,
     /// An entry of the [`registry`].
     Registered(Registered),
+    /// Of a sorted key and constant fractions: the keys that those percentiles read, each in a record with its rank and the number of
+    /// keys. It has no name in SQL.
+    PercentileKeys,
+    /// Likewise the most frequent key, as an array of one record.
+    ModeKey,
 }
 
 use AggregateFunction as A;
@@ -180,7 +185,7 @@ pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<AggregateF
 impl AggregateFunction {
     /// Whether its result may depend on the order of the rows.
     pub fn depends_on_order(self) -> bool {
-        matches!(self, A::StringAgg | A::ArrayAgg | A::Registered(_))
+        matches!(self, A::StringAgg | A::ArrayAgg | A::Registered(_) | A::PercentileKeys | A::ModeKey)
     }
 }
 
@@ -202,7 +207,7 @@ impl Aggregate {
             A::Average | A::StddevPopulation | A::StddevSample | A::VariancePopulation | A::VarianceSample => {
                 DataType::of(TypeKind::Record)
             }
-            A::StringAgg | A::ArrayAgg | A::Registered(_) => self.data_type,
+            A::StringAgg | A::ArrayAgg | A::Registered(_) | A::PercentileKeys | A::ModeKey => self.data_type,
         }
     }
 }

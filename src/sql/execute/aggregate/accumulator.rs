@@ -11,6 +11,7 @@ use super::{
     flags::{Bits, Flags},
     moments::{FloatMoments, NumericMoments},
     numeric_extremes::NumericExtremes,
+    ordered_set::OrderedSets,
     registered::RegisteredStates,
     sums::{Counts, FloatSums, IntervalSums, NumericSums, WholeSums},
 };
@@ -45,6 +46,7 @@ pub(super) enum Accumulator {
     StringAgg(StringAgg),
     ArrayAgg(ArrayAgg),
     Registered(RegisteredStates),
+    OrderedSets(OrderedSets),
 }
 
 /// Calls the same method of whichever accumulator it is.
@@ -67,6 +69,7 @@ macro_rules! each {
             Accumulator::StringAgg($inner) => $call,
             Accumulator::ArrayAgg($inner) => $call,
             Accumulator::Registered($inner) => $call,
+            Accumulator::OrderedSets($inner) => $call,
         }
     };
 }
@@ -116,6 +119,8 @@ impl Accumulator {
             }
             (A::StringAgg, _) => Accumulator::StringAgg(StringAgg::new(result)),
             (A::ArrayAgg, _) => Accumulator::ArrayAgg(ArrayAgg::new(argument.is_some_and(|data_type| data_type.array))),
+            (A::PercentileKeys, _) => Accumulator::OrderedSets(OrderedSets::percentiles(result)),
+            (A::ModeKey, _) => Accumulator::OrderedSets(OrderedSets::mode(argument.ok_or_else(unknown)?, result)),
             (A::Registered(found), _) => match found.0.kernel {
                 Kernel::Aggregate(kernel) => Accumulator::Registered(RegisteredStates::new(kernel, result)),
                 Kernel::Scalar(_) | Kernel::Table(_) => return Err(unknown()),
@@ -174,6 +179,7 @@ impl Accumulator {
             Accumulator::StringAgg(inner) => inner.release(start, end),
             Accumulator::ArrayAgg(inner) => inner.release(start, end),
             Accumulator::Registered(inner) => inner.release(start, end),
+            Accumulator::OrderedSets(inner) => inner.release(start, end),
             _ => {}
         }
     }

@@ -21,6 +21,7 @@ pub(super) mod groups;
 pub(crate) mod key_words;
 mod moments;
 pub(crate) mod numeric_extremes;
+pub(crate) mod ordered_set;
 mod registered;
 pub(crate) mod slots;
 mod state;

@@ -28,7 +28,7 @@ use crate::{
             sort::Sort,
             spill::Usage,
         },
-        expr::{Aggregate, Expr, select},
+        expr::{Aggregate, Expr, function::AggregateFunction, select},
         plan::{SortKey, expressions::column},
     },
 };
@@ -79,6 +79,7 @@ struct Distinct {
 impl State {
     pub fn new(aggregate: &Aggregate) -> Result<State> {
         let types = || std::iter::once(GROUP_NUMBER).chain(aggregate.arguments.iter().map(Expr::data_type));
+        let is_sorted = !aggregate.order_by.is_empty() || aggregate.function == AggregateFunction::PercentileKeys;
         let distinct = || Distinct {
             types: types().collect(),
             seen: Groups::set(types().collect()),
@@ -89,7 +90,7 @@ impl State {
         Ok(State {
             accumulator: Accumulator::new(aggregate)?,
             distinct: aggregate.distinct.then(distinct),
-            deferred: (!aggregate.order_by.is_empty()).then(|| Deferred::new(aggregate)),
+            deferred: is_sorted.then(|| Deferred::new(aggregate)),
             aggregate: aggregate.clone(),
         })
     }
@@ -114,6 +115,9 @@ impl State {
         let values = evaluate_at_once(self.aggregate.arguments.iter().chain(keys), batch, &context)?;
         if self.distinct.is_none() && self.deferred.is_none() {
             return self.accumulator.update(&groups, &values);
+        }
+        if let (Accumulator::OrderedSets(sets), Some(keys)) = (&mut self.accumulator, values.first()) {
+            sets.announce(&groups, keys);
         }
         let numbers = ColumnData::Int8(groups.iter().map(|&group| i64::from(group)).collect());
         let mut columns = vec![Column { data: numbers, nulls: None }];

@@ -189,16 +189,13 @@ impl Call<'_> {
     }
 
     async fn state_of_each_page(&self, aggregate: &Aggregate) -> Result<Column> {
-        let (adder, mut all) = (self.over_frames(aggregate), Vec::new());
+        let (adder, mut all) = (self.over_frames(aggregate), Column::new(aggregate.state_type()));
         for number in 0..self.pages.count() {
             let (page, mut state) = (self.pages.page(number).await, adder.states(1)?);
             adder.extend(&mut state, &page, 0..page.rows, self.context)?;
-            match all.first_mut() {
-                None => all.push(state.partial()?),
-                Some(column) => Column::append(column, &state.partial()?),
-            }
+            all.append(&state.partial()?);
         }
-        Ok(Column::concat(&all))
+        Ok(all)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Ordered-set aggregates.
 //!
 //! The binder collects the sorted keys of a group into an array of rows (`bind/ordered_set.rs`). The kernels here get the direct
-//! arguments and then that array, which is NULL for a group without rows.
+//! arguments and then that array, which is NULL for a group without rows. For a percentile the array may have only the rows that
+//! are read, each with its rank and the number of all.
 
 use super::Call;
 use crate::{
@@ -55,20 +56,52 @@ fn values(arguments: &[Value]) -> Vec<&Value> {
     rows(arguments).filter_map(<[Value]>::first).filter(|value| !value.is_null()).collect()
 }
 
-type Pick = fn(&Call<'_>, &[&Value], f64) -> Result<Value>;
+/// The keys of a group that are not NULL, or some of them.
+struct Sorted<'a> {
+    count: usize,
+    /// With their ranks, from 0.
+    keys: Vec<(usize, &'a Value)>,
+}
+
+impl<'a> Sorted<'a> {
+    fn of(arguments: &'a [Value]) -> Sorted<'a> {
+        let mut sorted = Sorted { count: 0, keys: Vec::new() };
+        for row in rows(arguments) {
+            match row {
+                [key, Value::Int8(rank), Value::Int8(count)] => {
+                    sorted.keys.push((*rank as usize, key));
+                    sorted.count = *count as usize;
+                }
+                [key] if !key.is_null() => {
+                    sorted.keys.push((sorted.count, key));
+                    sorted.count += 1;
+                }
+                _ => {}
+            }
+        }
+        sorted
+    }
+
+    fn get(&self, rank: usize) -> Result<&'a Value> {
+        let place = self.keys.binary_search_by_key(&rank, |key| key.0);
+        place.map(|place| self.keys[place].1).map_err(|_| Error::internal("the key of a percentile was not collected"))
+    }
+}
+
+type Pick = fn(&Call<'_>, &Sorted<'_>, f64) -> Result<Value>;
 
 fn percentiles(call: &Call<'_>, arguments: &[Value], pick: Pick) -> Result<Value> {
-    let sorted = values(arguments);
+    let sorted = Sorted::of(arguments);
     let one = |fraction: &Value| match *fraction {
         Value::Float8(fraction) if !(0.0..=1.0).contains(&fraction) => {
             let message = format!("percentile value {fraction} is not between 0 and 1");
             Err(Error::new(SqlState::NUMERIC_VALUE_OUT_OF_RANGE, message))
         }
-        Value::Float8(fraction) if !sorted.is_empty() => pick(call, &sorted, fraction),
+        Value::Float8(fraction) if sorted.count > 0 => pick(call, &sorted, fraction),
         _ => Ok(Value::Null),
     };
     match arguments.first() {
-        Some(Value::Array(fractions)) if !sorted.is_empty() => {
+        Some(Value::Array(fractions)) if sorted.count > 0 => {
             let values = ArrayBuilder::collect(fractions.values.iter().map(one))?;
             Ok(Value::Array(Arc::new(Array { dimensions: fractions.dimensions.clone(), values })))
         }
@@ -76,14 +109,14 @@ fn percentiles(call: &Call<'_>, arguments: &[Value], pick: Pick) -> Result<Value
     }
 }
 
-fn discrete(_: &Call<'_>, sorted: &[&Value], fraction: f64) -> Result<Value> {
-    let rank = (fraction * sorted.len() as f64).ceil() as usize;
-    Ok(sorted[rank.clamp(1, sorted.len()) - 1].clone())
+fn discrete(_: &Call<'_>, sorted: &Sorted<'_>, fraction: f64) -> Result<Value> {
+    let rank = (fraction * sorted.count as f64).ceil() as usize;
+    sorted.get(rank.clamp(1, sorted.count) - 1).cloned()
 }
 
-fn interpolated(call: &Call<'_>, sorted: &[&Value], fraction: f64) -> Result<Value> {
-    let exact = fraction * (sorted.len() - 1) as f64;
-    let (low, high, weight) = (sorted[exact.floor() as usize], sorted[exact.ceil() as usize], exact.fract());
+fn interpolated(call: &Call<'_>, sorted: &Sorted<'_>, fraction: f64) -> Result<Value> {
+    let exact = fraction * (sorted.count - 1) as f64;
+    let (low, high, weight) = (sorted.get(exact.floor() as usize)?, sorted.get(exact.ceil() as usize)?, exact.fract());
     match (low, high) {
         _ if weight == 0.0 => Ok(low.clone()),
         (Value::Float8(low), Value::Float8(high)) => Ok(Value::Float8(low + weight * (high - low))),

@@ -21,7 +21,7 @@ use crate::{
             estimate::Rows,
         },
         plan::{
-            JoinKind, Node, SortKey, Targets,
+            Bound, JoinKind, Node, SortKey, Targets,
             estimate::Estimate,
             expressions::{conjunction, needs_coordinator, substitute},
             logical::Logical,
@@ -55,8 +55,12 @@ pub fn unordered(join: &Join<'_>, known: &dyn Statistics) -> Option<Placed> {
     let read = |side: usize, order: &[SortKey]| sort::by_index(join.sides[side], order, f64::INFINITY, known);
     let (keys, left, right) = sorted_sides(keys, 0, read)?;
     let cores = known.cores() as f64;
-    let is_one_stream = |side: &Placed| {
-        matches!(side.place, Place::Fragment(Part { targets: Targets::PartitionOf(_) | Targets::InOrder { .. }, .. }))
+    let is_one_stream = |side: &Placed| match &side.place {
+        Place::Fragment(Part { targets: Targets::Matching(pruning), .. }) => {
+            pruning.bounds.iter().all(|bound| matches!(bound, Bound::Equal(_)))
+        }
+        Place::Fragment(part) => matches!(part.targets, Targets::PartitionOf(_) | Targets::InOrder { .. }),
+        Place::Here => false,
     };
     let are_streams = is_one_stream(&left) && is_one_stream(&right);
     let pays = match runs_in_fragments(&left, &right, &keys, known) {
