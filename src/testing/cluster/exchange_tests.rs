@@ -119,7 +119,9 @@ fn a_lost_node_gives_an_error_or_the_whole_result() {
         let took = env.now() - began;
         for round in 0..12 {
             let (victim, is_in_block) = (&machines.all[1 + round % 2], round % 4 != 3);
-            with_mode(&mut session, MODES[round / 2 % 2], if is_in_block { "BEGIN" } else { "SELECT" }).await.unwrap();
+            with_mode(&mut session, MODES[round / 2 % 2], if is_in_block { "BEGIN" } else { "SELECT 1" })
+                .await
+                .unwrap();
             let failing = async {
                 env.sleep(took * round as u32 / 12).await;
                 match round % 3 {
