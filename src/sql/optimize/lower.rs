@@ -85,6 +85,12 @@ fn kept<T>(items: Vec<T>, ids: &[Id], wanted: &BTreeSet<Id>) -> (Vec<T>, Vec<Id>
     items.into_iter().zip(ids.iter().copied()).filter(|(_, id)| wanted.contains(id)).unzip()
 }
 
+/// For an operator that takes its columns in any order: this is that of the scans, which then need no projection.
+fn ascending(mut ids: Vec<Id>) -> Vec<Id> {
+    ids.sort_unstable();
+    ids
+}
+
 fn set_of(ids: &[Id]) -> BTreeSet<Id> {
     ids.iter().copied().collect()
 }
@@ -165,7 +171,7 @@ impl Lowering<'_> {
             Operator::Limit { limit, offset } => limited(self.plan(next(), wanted), limit, offset, rows),
             Operator::Distinct => self.exactly(next(), &ids).under(rows, |input| Logical::Distinct { input }),
             Operator::Join { kind, mut condition } => {
-                let (left, right) = self.sides(next(), next(), &with_read(wanted, &condition));
+                let (left, right) = self.sides(next(), next(), &ascending(with_read(wanted, &condition)));
                 self.place(&[left.ids.as_slice(), right.ids.as_slice()].concat(), &mut condition);
                 let shown = if matches!(kind, JoinKind::Semi | JoinKind::Anti) { left.ids.len() } else { usize::MAX };
                 let mut joined = left.beside(right, rows, |left, right| left.joined(right, kind, condition));
@@ -173,12 +179,12 @@ impl Lowering<'_> {
                 joined
             }
             Operator::Lateral(mut lateral) => {
-                let (outer, inner) = self.sides(next(), next(), &with_read(wanted, &lateral.keys));
+                let (outer, inner) = self.sides(next(), next(), &ascending(with_read(wanted, &lateral.keys)));
                 self.place(&outer.ids, &mut lateral.keys);
                 outer.beside(inner, rows, |outer, inner| outer.nested(inner, Nesting::Lateral(lateral)))
             }
             Operator::Sequential(mut operation) => {
-                let mut read = with_read(wanted, operation.expressions());
+                let mut read = ascending(with_read(wanted, operation.expressions()));
                 read.retain(|id| !ids.contains(id));
                 let below = self.plan(next(), &read);
                 self.place(&below.ids, operation.expressions_mut());
@@ -242,7 +248,8 @@ impl Lowering<'_> {
     ) -> Lowered {
         let (aggregates, results) = kept(aggregates, &ids.split_off(groups.len()), &set_of(wanted));
         ids.extend(results);
-        let below = self.plan(input, &with_read(&[], groups.iter().chain(aggregates.iter().flat_map(of_aggregate))));
+        let read = with_read(&[], groups.iter().chain(aggregates.iter().flat_map(of_aggregate)));
+        let below = self.plan(input, &ascending(read));
         let mut lowered = below.under(rows, |input| Logical::Aggregate { input, groups, aggregates });
         self.place(&lowered.ids, lowered.plan.expressions_mut());
         Lowered { ids, ..lowered }
