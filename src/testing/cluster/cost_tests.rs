@@ -80,11 +80,11 @@ fn assert_budgets(shape: Shape, budgets: [Budget; 5]) {
 #[test]
 fn statements_on_a_single_node_stay_within_their_budgets() {
     let budgets = [
-        [0.7, 1.4, 0.05, 0.0],
-        [1.1, 4.2, 0.05, 0.0],
-        [1.4, 2.8, 0.05, 0.0],
-        [0.7, 1.4, 1.05, 0.0],
-        [5.5, 11.0, 2.2, 0.0],
+        [0.65, 1.3, 0.05, 0.0],
+        [1.1, 3.2, 0.05, 0.0],
+        [1.3, 4.0, 0.05, 0.0],
+        [0.65, 1.3, 1.05, 0.0],
+        [4.5, 9.0, 2.0, 0.0],
     ];
     assert_budgets(Shape::Single { cores: 2 }, budgets);
 }
@@ -92,11 +92,11 @@ fn statements_on_a_single_node_stay_within_their_budgets() {
 #[test]
 fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
     let budgets = [
-        [0.7, 1.4, 0.05, 0.05],
-        [2.1, 6.0, 0.05, 1.05],
-        [2.4, 4.8, 0.05, 1.05],
-        [0.7, 1.4, 1.05, 0.05],
-        [9.0, 18.0, 4.0, 2.0],
+        [0.65, 1.3, 0.05, 0.1],
+        [1.1, 3.2, 0.05, 0.1],
+        [1.3, 4.0, 0.05, 0.1],
+        [0.65, 1.3, 1.05, 0.1],
+        [4.7, 9.5, 2.0, 0.1],
     ];
     assert_budgets(Shape::Cluster { nodes: 1, cores: 2 }, budgets);
 }
@@ -104,11 +104,11 @@ fn statements_in_a_cluster_of_one_stay_within_their_budgets() {
 #[test]
 fn statements_on_three_nodes_stay_within_their_budgets() {
     let budgets = [
-        [0.9, 6.0, 0.05, 0.05],
-        [3.1, 40.0, 0.05, 1.05],
-        [2.6, 20.0, 0.05, 1.05],
-        [0.9, 10.0, 3.2, 0.05],
-        [14.0, 90.0, 12.0, 2.0],
+        [0.85, 3.5, 0.1, 0.2],
+        [2.3, 22.0, 0.1, 1.25],
+        [2.6, 22.0, 0.1, 1.25],
+        [0.9, 7.0, 3.2, 0.2],
+        [7.2, 59.0, 13.6, 1.3],
     ];
     assert_budgets(Shape::Cluster { nodes: 3, cores: 1 }, budgets);
 }

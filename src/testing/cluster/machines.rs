@@ -273,9 +273,10 @@ impl Machines {
 }
 
 impl Machine {
-    /// What its node is called.
+    /// What its node is called. Founders are numbered in the order of their names, so each digit has its own `n`.
     pub fn name(&self) -> String {
-        format!("n{}", self.id)
+        let number = self.id.to_string();
+        "n".repeat(number.len()) + &number
     }
 
     /// Whether it may run.
