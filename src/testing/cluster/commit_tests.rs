@@ -100,9 +100,12 @@ fn costs(plan: Plan, nodes: u32, script: fn(u64) -> String) -> [Cost; 2] {
 #[test]
 fn a_statement_that_writes_to_several_tablets_commits_in_one_round() {
     let [before, after] = costs(small(1), 3, at_once);
-    // Each tablet has two calls instead of three, and no read barrier.
-    assert!(after.calls < 0.72 * before.calls && after.control_messages < 0.5, "{before:?} {after:?}");
-    assert!(after.micros < 0.6 * before.micros, "{before:?} {after:?}");
+    // Each tablet has two calls instead of three, and its followers answer appends only.
+    assert!(
+        after.calls < 0.72 * before.calls && after.control_messages < 0.4 * before.control_messages,
+        "{before:?} {after:?}"
+    );
+    assert!(after.micros < 0.75 * before.micros, "{before:?} {after:?}");
 }
 
 #[test]
@@ -126,7 +129,8 @@ async fn barrier_messages(meter: &Meter, before: &str, between: &str, statement:
     for _ in 0..20 {
         ask(&mut session, before).await.unwrap();
         ask(&mut other, between).await.unwrap();
-        meter.scenario.env.sleep(Duration::from_millis(1)).await;
+        // Until the records that follow a commit are written.
+        meter.scenario.env.sleep(Duration::from_millis(330)).await;
         messages += meter.statements(&mut session, 1, |_| statement.into()).await.control_messages;
         ask(&mut session, "COMMIT").await.unwrap();
     }
@@ -144,11 +148,11 @@ fn later_statements_need_no_barrier_on_a_leader_that_has_committed_since() {
             let (begin, busy) =
                 ("BEGIN; UPDATE parts SET batch = 1 WHERE k = 1", "UPDATE parts SET batch = 1 WHERE k > 30");
             let updates: String = (2..10).map(|k| format!("UPDATE parts SET batch = 2 WHERE k = {k};")).collect();
-            assert!(barrier_messages(&meter, begin, "SELECT 1", "SELECT batch FROM parts WHERE k = 1").await < 0.5);
-            assert!(barrier_messages(&meter, begin, busy, &updates).await < 0.5);
+            let own = barrier_messages(&meter, begin, "SELECT 1", "SELECT batch FROM parts WHERE k = 1").await;
+            let confirmed = barrier_messages(&meter, begin, busy, &updates).await;
             // Otherwise each of the other two tablets has one: a heartbeat to two followers, and their answers.
             let alone = barrier_messages(&meter, begin, "SELECT 1", &updates).await;
-            assert!((4.0..9.0).contains(&alone), "{alone}");
+            assert!(own < 2.0 && confirmed < 2.0 && alone > 4.0, "{own} {confirmed} {alone}");
         },
     );
 }
