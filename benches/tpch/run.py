@@ -54,7 +54,7 @@ def main() -> int:
     parser.add_argument('--short-runs', type=int, default=1000, help='runs of each short query in a turn (default 1000)')
     parser.add_argument('--join-rows', type=int, default=1_000_000, help='of each side of the large join (default 1000000)')
     parser.add_argument('--memory', type=int, default=2048, help='MiB for each server (default 2048)')
-    parser.add_argument('--port', type=int, default=21000, help='the first of 480 ports for the servers (default 21000)')
+    parser.add_argument('--port', type=int, default=21000, help='the first of 300 ports for the servers (default 21000)')
     parser.add_argument('--generator', help='a built tpch-data program, in place of cargo')
     options = parser.parse_args()
     if unknown := set(options.only) - set(PARTS):

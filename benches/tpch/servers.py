@@ -45,8 +45,8 @@ class Launcher:
         self.numbers = count()
 
     def ports(self) -> int:
-        """The first of a block of 80 unused ports."""
-        port = self.first_port + 80 * next(self.numbers)
+        """The first of a block of 50 unused ports."""
+        port = self.first_port + 50 * next(self.numbers)
         with socket.socket() as probe:
             probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             probe.bind(('127.0.0.1', port))
