@@ -53,7 +53,7 @@ fn endless_work_is_stopped(client: &mut Client) {
     for query in [
         "WITH RECURSIVE t (n) AS (SELECT 1 UNION ALL SELECT n FROM t) SELECT count(*) FROM t",
         "SELECT count(*) FROM parent, generate_series(id, 2000000000)",
-        "SELECT count(*) FROM child a, LATERAL (SELECT max(b.n + a.id) FROM child b) x",
+        "SELECT sum(m) FROM child a, LATERAL (SELECT max(b.n + a.id) FROM child b) x (m)",
         "SELECT count(s) FROM (SELECT string_agg('', '') OVER (ROWS 30000 PRECEDING) FROM generate_series(1, 60000)) x (s)",
     ] {
         assert_eq!(state(client, query), "57014", "{query}");
