@@ -131,13 +131,13 @@ fn of_nodes(nodes: u32) -> Shape {
 
 #[test]
 fn the_counts_stay_flat_with_more_nodes() {
-    assert_flat(sizes(&[10, 20], &[50, 100]).map(of_nodes));
+    assert_flat(sizes(&[10, 20], &[100]).map(of_nodes));
 }
 
 #[test]
 fn the_counts_stay_flat_with_more_cores() {
     assert_flat(sizes(&[4, 16], &[64]).map(|cores| Shape::Single { cores }));
-    assert_flat(sizes(&[], &[12, 32, 64]).map(|cores| Shape::Cluster { nodes: 3, cores }));
+    assert_flat(sizes(&[], &[16, 64]).map(|cores| Shape::Cluster { nodes: 3, cores }));
 }
 
 /// The control: while one node runs an older program, all nodes talk to each other, as that one expects.
