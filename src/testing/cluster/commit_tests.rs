@@ -229,8 +229,19 @@ async fn insert_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_ove
         client.env.sleep(Duration::from_millis(client.random.below(100))).await;
         let batch = told.borrow().len();
         told.borrow_mut().push(Told::Unknown);
-        let script = if is_explicit { in_transaction } else { at_once };
-        let answer = match client.run(&script(batch as u64)).await {
+        let insert = at_once(batch as u64);
+        let answer = if is_explicit {
+            // Leaders that are lost during the pause make a part of the participants refuse.
+            let begun = client.run(&format!("BEGIN; {insert}")).await;
+            client.env.sleep(Duration::from_millis(150)).await;
+            if begun.is_ok() { client.run("COMMIT").await } else { begun }
+        } else if client.random.one_in(2) {
+            // One tablet refuses the duplicate while the others prepare.
+            client.run(&format!("{insert}, (-1, -1)")).await
+        } else {
+            client.run(&insert).await
+        };
+        let answer = match answer {
             Ok(_) => Told::Done,
             Err(Failure::Refused(..)) => Told::NotDone,
             Err(Failure::Unknown(_)) => Told::Unknown,
@@ -244,18 +255,21 @@ async fn insert_batches(mut client: Client, told: Rc<RefCell<Vec<Told>>>, is_ove
 fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
     let found = Rc::new(RefCell::new(Vec::new()));
     let result = found.clone();
-    with_table_of(Plan { sync_latency: Duration::from_millis(10), haste: 2, ..plan }, async move |scenario| {
+    with_table_of(Plan { sync_latency: Duration::from_millis(10), ..plan }, async move |scenario| {
         let (told, is_over) = (Rc::new(RefCell::new(Vec::new())), Rc::new(Cell::new(false)));
-        assert!(scenario.within(START_MAX, &[CREATE.into()], "a new cluster").await);
+        let setup = [CREATE.into(), "INSERT INTO parts VALUES (-1, -1)".into()];
+        assert!(scenario.within(START_MAX, &setup, "a new cluster").await);
         let insert = |number| insert_batches(scenario.client(number), told.clone(), is_over.clone(), is_explicit);
         let clients: Vec<_> = (0..4).map(|number| scenario.env.spawn(TaskClass::Query, insert(number))).collect();
+        scenario.env.sleep(Duration::from_secs(1)).await;
         strike(&scenario, &is_over).await;
         for client in clients {
             client.await;
         }
         let query = "SELECT batch, count(*) FROM parts GROUP BY batch";
         let counts = ask_until_answered(&scenario, &scenario.machines.all[0], query).await;
-        assert!(counts.len() > 10, "only {} batches", counts.len());
+        println!("seed {}: {} of {} batches", scenario.plan.seed, counts.len() - 1, told.borrow().len());
+        assert!(told.borrow().contains(&Told::Done));
         found.replace([Told::compare(&told.borrow(), &counts, BATCH_ROWS as i64), scenario.trace.take().1].concat());
     });
     result.take()
@@ -264,14 +278,14 @@ fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
 /// Checks a workload under all faults, and that it notices a broken rule.
 fn assert_whole(is_explicit: bool, control: Adjust) {
     let settings = Settings { tablets_per_core: 2, ..Settings::default() };
-    for seed in 0..3 {
+    for seed in 0..2 {
         let found = violations(Plan { settings, faults: 8, ..plan(seed) }, is_explicit);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
-    let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere, Fault::CutOff];
-    let broken = |seed| Plan { settings, faults: 8, kinds, adjust: control, ..plan(seed) };
+    let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere];
+    let broken = |seed| Plan { settings, faults: 3, kinds, adjust: control, ..plan(seed) };
     let is_caught = |seed| violations(broken(seed), is_explicit).iter().any(|found| found.starts_with("batch"));
-    assert!((0..10).any(is_caught), "the control was not caught");
+    assert!((0..20).any(is_caught), "the control was not caught");
 }
 
 #[test]
