@@ -50,12 +50,12 @@ pub fn decode_rows(
     wanted: &[(DataType, Value)],
     columns: &mut [Column],
 ) -> Result<()> {
-    let Some(&last) = positions.last() else { return Ok(()) };
+    let needed = positions.last().map_or(0, |last| last + 1);
     let is_ascending = positions.is_sorted_by(|one, next| one < next);
     let mut places = [0; CHUNK_ROWS];
     for rows in rows.chunks(CHUNK_ROWS) {
         let places = &mut places[..rows.len()];
-        if !is_ascending || begin(rows, places, last).is_none() {
+        if !is_ascending || begin(rows, places, needed).is_none() {
             rows.iter().try_for_each(|row| decode_columns(row, positions, wanted, columns))?;
             continue;
         }
@@ -72,10 +72,10 @@ pub fn decode_rows(
     Ok(())
 }
 
-/// Finds column 0 of all rows; `None` unless each has the column `last`.
-fn begin(rows: &[&[u8]], places: &mut [usize], last: usize) -> Option<()> {
+/// Finds column 0 of all rows; `None` unless each has `needed` columns.
+fn begin(rows: &[&[u8]], places: &mut [usize], needed: usize) -> Option<()> {
     for (row, place) in rows.iter().zip(places) {
-        let (cursor, ..) = head(row).filter(|(_, stored, _)| last < *stored)?;
+        let (cursor, ..) = head(row).filter(|(_, stored, _)| needed <= *stored)?;
         *place = cursor.at;
     }
     Some(())
