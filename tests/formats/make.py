@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application]
+"""Makes the fixtures of the format that a build writes: make.py DISTDB [single] [cluster] [application] [ingested]
 
 Each is FORMAT-KIND.tar.xz beside this file: data folders as kill -9 left them, and expected.json with the flags to start them
 and what they must hold. tests/node/formats.rs opens them all. Make those of a format once, before its first release; never replace
@@ -116,13 +116,23 @@ def fill_application(node):
     return queries.splitlines()
 
 
+def fill_ingested(node: Node) -> list[str]:
+    """Bulk loads, whose SSTables the feature batched_calls puts into the logs of a cluster. One is rolled back."""
+    load = "INSERT INTO loaded SELECT g, g % 7, repeat('name ', 150) || g FROM generate_series({}, {}) g;"
+    node.sql("CREATE TABLE loaded (id int PRIMARY KEY, part int, name text) PARTITION BY RANGE (id);")
+    node.sql(f"{load.format(1, 1000)} CREATE INDEX ON loaded (part, name);")
+    node.sql(f"BEGIN; {load.format(1001, 1500)} ROLLBACK; {load.format(2001, 2500)}")
+    digest = "count(*), md5(string_agg(id || name, ',' ORDER BY id))"
+    return [f"SELECT {digest} FROM loaded WHERE {condition}" for condition in ["true", "part = 3", "id = 2345"]]
+
+
 def format_of(folder):
     with open(os.path.join(folder, "data1", "NODE")) as label:
         return int(re.search(r"(?m)^format = (\d+)", label.read())[1])
 
 
 def start(binary, folder, kind):
-    if kind != "cluster":
+    if kind not in ("cluster", "ingested"):
         return [Node(binary, folder, 1, 2, ["--port", str(FIRST_PORT)])]
     lasting = ["--certs-dir", "certs", "--days", "36000"]
     subprocess.run([binary, "cert", "init", *lasting], cwd=folder, check=True)
@@ -149,14 +159,15 @@ def make(binary, kind):
             archive = os.path.join(HERE, f"{format}-{kind}.tar.xz")
             if os.path.exists(archive):
                 sys.exit(f"{archive} exists; remove it only if no release has written its format")
-            texts = fill_application(nodes[0]) if kind == "application" else fill(nodes[0], format)
+            special = {"application": fill_application, "ingested": fill_ingested}.get(kind)
+            texts = special(nodes[0]) if special else fill(nodes[0], format)
             queries = [{"sql": sql, "rows": nodes[0].sql(sql)} for sql in texts]
         finally:
             for node in nodes:
                 node.process.kill()
             for node in nodes:
                 node.process.wait()
-        records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1 and kind != "application"]
+        records = [[key.hex(), value.hex()] for key, value in sorted(RECORDS.items()) if format > 1 and not special]
         with open(os.path.join(folder, "expected.json"), "w") as file:
             json.dump(
                 {"nodes": [node.description for node in nodes], "queries": queries, "records": records}, file, indent=1
@@ -166,7 +177,7 @@ def make(binary, kind):
 
 
 if __name__ == "__main__":
-    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster", "application"}:
+    if len(sys.argv) < 2 or not set(sys.argv[2:]) <= {"single", "cluster", "application", "ingested"}:
         sys.exit(__doc__)
-    for kind in sys.argv[2:] or ["single", "cluster", "application"]:
+    for kind in sys.argv[2:] or ["single", "cluster", "application", "ingested"]:
         make(os.path.abspath(sys.argv[1]), kind)
