@@ -152,7 +152,9 @@ mod tests {
             assert_eq!(block_on(answer), Some(7));
             sender.join().unwrap();
         }
-        assert_eq!(block_on(oneshot::<u8>().1), None);
+        let (promise, answer) = oneshot::<u8>();
+        drop(promise);
+        assert_eq!(block_on(answer), None);
     }
 
     #[test]
