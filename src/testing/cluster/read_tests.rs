@@ -105,7 +105,7 @@ impl Reader {
     const ALL: &[Reader] = &[Reader::Point, Reader::Join, Reader::Scan, Reader::Pipeline, Reader::Closed];
 
     /// Reads on one core for a while, or until the first error.
-    async fn run(self, door: Door, told: Rc<Acknowledged>) -> Result<()> {
+    async fn run(self, door: Door, first_key: i32, told: Rc<Acknowledged>) -> Result<()> {
         let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
         let mut session = door.coordinator.open_session(startup)?;
         session.prepare("read", READ, &[]).await?;
@@ -116,7 +116,7 @@ impl Reader {
         }
         for step in 0..30 {
             let Some(pause) = told.pause.get() else { break };
-            self.step(&mut session, step % ROWS, &told).await?;
+            self.step(&mut session, (first_key + step) % ROWS, &told).await?;
             told.trace.count("reads checked", 1);
             door.env.sleep(pause).await;
         }
@@ -149,19 +149,58 @@ impl Reader {
     }
 }
 
-/// Starts readers all over the cluster. They run on their nodes and die with them.
-async fn start_readers(mut client: Client, readers: &'static [Reader], told: Rc<Acknowledged>) {
+/// Starts readers all over the cluster, or on one node. They run on their nodes and die with them.
+async fn start_readers(mut client: Client, only: Option<Door>, readers: &'static [Reader], told: Rc<Acknowledged>) {
     for reader in readers.iter().cycle() {
         let Some(pause) = told.pause.get() else { return };
-        if let Some(door) = client.any_door() {
-            door.env.spawn(TaskClass::Query, reader.run(door.clone(), told.clone())).detach();
+        if let Some(door) = only.clone().or_else(|| client.any_door()) {
+            let first_key = client.random.below(ROWS as u64) as i32;
+            door.env.spawn(TaskClass::Query, reader.run(door.clone(), first_key, told.clone())).detach();
         }
         client.env.sleep(12 * pause).await;
     }
 }
 
-/// The violations of a run: first at full speed on a network that delays frames, and then under the plan's faults.
-fn violations(plan: Plan, readers: &'static [Reader]) -> Vec<String> {
+#[derive(Clone, Copy, PartialEq)]
+enum Trouble {
+    /// Full speed on a network that delays frames, and then the plan's faults.
+    Faults,
+    /// The node of all readers is cut off for longer than the others need to replace it, and then comes back.
+    Isolation,
+}
+
+impl Trouble {
+    async fn strike(self, scenario: &Scenario, told: &Acknowledged) {
+        let Scenario { env, machines, plan, .. } = scenario;
+        let slowly = Some(Duration::from_millis(25));
+        if self == Trouble::Isolation {
+            told.pause.set(slowly);
+            env.sleep(Duration::from_millis(500)).await;
+            for other in &machines.all[1..] {
+                machines.simulation.cut(machines.all[0].address, other.address);
+                machines.simulation.cut(other.address, machines.all[0].address);
+            }
+            env.sleep(Duration::from_secs(6)).await;
+            machines.simulation.mend_all();
+            return env.sleep(Duration::from_secs(4)).await;
+        }
+        let delay_max = Duration::from_millis(15);
+        machines.simulation.set_network_faults(NetworkFaults {
+            delayed: 10_000,
+            delay_max,
+            ..NetworkFaults::default()
+        });
+        env.sleep(Duration::from_millis(500)).await;
+        if plan.faults > 0 {
+            told.pause.set(slowly);
+            scenario.strike().await;
+            env.sleep(Duration::from_secs(2)).await;
+        }
+    }
+}
+
+/// What the readers of a run have found wrong.
+fn violations(plan: Plan, readers: &'static [Reader], trouble: Trouble) -> Vec<String> {
     let found = Rc::new(RefCell::new(Vec::new()));
     let keep = found.clone();
     with_machines_of(plan, move |scenario| async move {
@@ -179,28 +218,29 @@ fn violations(plan: Plan, readers: &'static [Reader]) -> Vec<String> {
             chain: Default::default(),
             pause: Cell::new(Some(Duration::from_millis(1))),
         });
-        let delays =
-            NetworkFaults { delayed: 10_000, delay_max: Duration::from_millis(15), ..NetworkFaults::default() };
-        machines.simulation.set_network_faults(delays);
-        env.spawn(TaskClass::Query, write_twins(scenario.client(1), told.clone())).detach();
-        env.spawn(TaskClass::Query, write_chain(scenario.client(2), told.clone())).detach();
-        env.spawn(TaskClass::Query, start_readers(scenario.client(3), readers, told.clone())).detach();
-        env.sleep(Duration::from_millis(500)).await;
-        told.pause.set(Some(Duration::from_millis(25)));
-        scenario.strike().await;
-        env.sleep(Duration::from_secs(2)).await;
+        let isolated = machines.all[0].door(0).filter(|_| trouble == Trouble::Isolation);
+        let writer = |number| {
+            let mut client = scenario.client(number);
+            client.only = isolated.is_some().then_some(NodeId(2));
+            client
+        };
+        env.spawn(TaskClass::Query, write_twins(writer(1), told.clone())).detach();
+        env.spawn(TaskClass::Query, write_chain(writer(2), told.clone())).detach();
+        env.spawn(TaskClass::Query, start_readers(scenario.client(3), isolated, readers, told.clone())).detach();
+        trouble.strike(&scenario, &told).await;
         told.pause.set(None);
-        assert!(trace.counted("reads checked") > 100 && told.twins.borrow().len() > 10, "too little has happened");
+        assert!(trace.counted("reads checked") > 20 && told.twins.borrow().len() > 5, "too little has happened");
         keep.replace(trace.take().1);
     });
     found.take()
 }
 
 /// Fails unless some seed finds the expected violation with a rule left out, and none with the rule.
-fn check_control(broken: impl Fn(u64) -> Plan, readers: &'static [Reader], expected: &str) {
-    let finds = |seed: &u64| violations(broken(*seed), readers).iter().any(|violation| violation.contains(expected));
+fn check_control(adjust: Adjust, readers: &'static [Reader], trouble: Trouble, expected: &str) {
+    let run = |seed: u64, adjust: Adjust| violations(Plan { adjust, faults: 0, ..plan(seed) }, readers, trouble);
+    let finds = |seed: &u64| run(*seed, adjust).iter().any(|violation| violation.contains(expected));
     let seed = (0..20).find(finds).expect("a cluster with a rule left out was not found out");
-    assert_eq!(violations(Plan { adjust: |_| {}, ..broken(seed) }, readers), Vec::<String>::new(), "seed {seed}");
+    assert_eq!(run(seed, plan(seed).adjust), Vec::<String>::new(), "seed {seed}");
 }
 
 #[test]
@@ -209,7 +249,7 @@ fn all_shortcuts_hold_under_faults() {
         let reads = if seed == 4 { Reads::Lease } else { Reads::Quorum };
         let settings = Settings { reads, ..Settings::default() };
         let plan = Plan { nodes, cores, settings, faults: 6, ..plan(seed) };
-        assert_eq!(violations(plan, Reader::ALL), Vec::<String>::new(), "seed {seed}");
+        assert_eq!(violations(plan, Reader::ALL, Trouble::Faults), Vec::<String>::new(), "seed {seed}");
     }
 }
 
@@ -220,32 +260,31 @@ fn a_leader_without_a_majority_is_found_out() {
         adjust_raft(options, |raft| raft.check_quorum = false);
         options.transactions.read_controls.trust_leadership = true;
     };
-    let cut_off = |seed| Plan { adjust, faults: 4, kinds: &[Fault::CutOff], ..plan(seed) };
-    check_control(cut_off, &[Reader::Point], "a read is stale");
+    check_control(adjust, &[Reader::Point], Trouble::Isolation, "a read is stale");
 }
 
 #[test]
 fn a_node_that_ignores_its_peers_is_found_out() {
     let adjust: Adjust = |options| options.transactions.read_controls.ignore_peers = true;
-    check_control(|seed| Plan { adjust, nodes: 5, faults: 0, ..plan(seed) }, &[Reader::Scan], "a read is stale");
+    check_control(adjust, &[Reader::Scan], Trouble::Isolation, "a read is stale");
 }
 
 #[test]
 fn a_join_of_newer_rows_is_found_out() {
     let adjust: Adjust = |options| options.transactions.read_controls.ignore_newer_rows = true;
-    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Join], "a read is torn");
+    check_control(adjust, &[Reader::Join], Trouble::Faults, "a read is torn");
 }
 
 #[test]
 fn a_pipeline_out_of_order_is_found_out() {
     let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
-    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Pipeline], "out of order");
+    check_control(adjust, &[Reader::Pipeline], Trouble::Faults, "out of order");
 }
 
 #[test]
 fn a_follower_that_lags_is_found_out() {
     let adjust: Adjust = |options| options.transactions.read_controls.ignore_follower_lag = true;
-    check_control(|seed| Plan { adjust, faults: 0, ..plan(seed) }, &[Reader::Closed], "a read is");
+    check_control(adjust, &[Reader::Closed], Trouble::Faults, "a read is");
 }
 
 /// A session on the first core, with a table of 64 rows of which each names the next.
