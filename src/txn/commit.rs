@@ -234,6 +234,10 @@ impl Transactions {
         let open = state.take_open(transaction).ok_or_else(gone)?;
         drop(state);
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();
+        if versions.is_empty() && open.spills > 0 {
+            // All its versions were rolled back, and a commit record names its transaction only through one that it keeps.
+            self.tell_replicas_of_abort(transaction);
+        }
         let changes = open.buffer.into_writes();
         if changes.is_empty() && versions.is_empty() && !self.must_prove(&open.locked) {
             // Nothing is left to make durable.

@@ -380,7 +380,8 @@ impl Transactions {
     pub fn abort_open(&self, transaction: TransactionId) {
         let Some(open) = self.0.state.borrow_mut().take_open(transaction) else { return };
         Counters::count(&self.0.statistics.aborted);
-        if open.spilled.is_empty() {
+        // Replicas also have the versions of statements that were rolled back.
+        if open.spilled.is_empty() && open.spills == 0 {
             return;
         }
         let versions: Vec<Timestamp> = open.spilled.iter().map(|(_, version)| *version).collect();

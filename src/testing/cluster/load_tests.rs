@@ -141,6 +141,26 @@ fn a_replica_that_was_down_gets_a_load_from_the_log_or_in_a_snapshot() {
     }
 }
 
+#[test]
+fn followers_drop_the_sstables_of_loads_that_were_rolled_back() {
+    with_table_of(small(1), async |Scenario { env, machines, .. }| {
+        let session = &mut session(&machines.all[0]);
+        // On one tablet, so that its commit has no prepare.
+        ask(session, &format!("{CREATE} PARTITION BY RANGE (k)")).await.unwrap();
+        env.sleep(BALANCED).await;
+        let entries = || machines.all.iter().map(|machine| shard(machine).tablets().tree_statistics().entries);
+        for end in ["ROLLBACK", "COMMIT"] {
+            ask(session, "BEGIN; SAVEPOINT empty").await.unwrap();
+            copy(session, 0..2000).await.unwrap();
+            env.sleep(Duration::from_secs(1)).await;
+            assert!(entries().all(|entries| entries >= 2000));
+            ask(session, &format!("ROLLBACK TO empty; {end}")).await.unwrap();
+            env.sleep(Duration::from_secs(25)).await;
+            assert!(entries().all(|entries| entries < 500), "{end}: {:?}", Vec::from_iter(entries()));
+        }
+    });
+}
+
 /// The rows of a COPY during which all tablets are handed to the last machine.
 fn rows_after_a_handover(adjust: Adjust) -> i64 {
     let rows = Rc::new(Cell::new(0));
