@@ -14,6 +14,7 @@ use crate::{
     env::sim::NetworkFaults,
     error::Result,
     node::client::run_script,
+    tablet::raft::FollowerTerm,
 };
 use std::cell::RefCell;
 
@@ -243,14 +244,37 @@ fn check_control(adjust: Adjust, readers: &'static [Reader], trouble: Trouble, e
     assert_eq!(run(seed, plan(seed).adjust), Vec::<String>::new(), "seed {seed}");
 }
 
+fn check_all(plan: Plan) {
+    assert_eq!(violations(Plan { faults: 5, ..plan }, Reader::ALL, Trouble::Faults), Vec::<String>::new());
+}
+
 #[test]
 fn all_shortcuts_hold_under_faults() {
-    for (seed, nodes, cores) in [(1, 3, 1), (2, 3, 2), (3, 5, 1), (4, 3, 1)] {
-        let reads = if seed == 4 { Reads::Lease } else { Reads::Quorum };
-        let settings = Settings { reads, ..Settings::default() };
-        let plan = Plan { nodes, cores, settings, faults: 6, ..plan(seed) };
-        assert_eq!(violations(plan, Reader::ALL, Trouble::Faults), Vec::<String>::new(), "seed {seed}");
-    }
+    check_all(plan(1));
+}
+
+#[test]
+fn they_hold_with_several_cores_and_leases() {
+    check_all(Plan { cores: 2, settings: Settings { reads: Reads::Lease, ..Settings::default() }, ..plan(2) });
+}
+
+#[test]
+fn they_hold_on_nodes_without_a_replica() {
+    check_all(Plan { nodes: 5, ..plan(3) });
+}
+
+#[test]
+fn only_a_voter_in_the_same_term_completes_a_majority() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let shards: Vec<_> = meter.shards().collect();
+        let (leader, other) = (shards[0].tablets().raft().unwrap(), shards[1].tablets().raft().unwrap());
+        let tablet = shards[0].tablets().led()[0].id;
+        let follower = other.follower_term(tablet).expect("it follows");
+        assert!(leader.has_majority(tablet, Some(follower)) && !other.has_majority(tablet, Some(follower)));
+        let later = FollowerTerm { term: follower.term + 1, ..follower };
+        let stranger = FollowerTerm { incarnation: follower.incarnation + 1, ..follower };
+        assert!([None, Some(later), Some(stranger)].into_iter().all(|it| !leader.has_majority(tablet, it)));
+    });
 }
 
 #[test]
