@@ -131,7 +131,8 @@ fn of_nodes(nodes: u32) -> Shape {
 
 #[test]
 fn the_counts_stay_flat_with_more_nodes() {
-    assert_flat(sizes(&[10, 20], &[100]).map(of_nodes));
+    // Eleven is the smallest number of nodes at which each has six neighbours.
+    assert_flat(sizes(&[11, 22], &[100]).map(of_nodes));
 }
 
 #[test]
@@ -245,6 +246,8 @@ fn a_node_that_is_cut_off_from_its_neighbours_keeps_its_snapshot() {
         let Scenario { env, machines, .. } = &meter.scenario;
         let reader = meter.door(9, 0).coordinator.shard().clone();
         let snapshot = reader.begin_snapshot();
+        // Moves the clocks past the snapshot.
+        meter.door(0, 0).coordinator.shard().control().catch_up().await.unwrap();
         let neighbours = reader.router().topology().neighbours(NodeId(10));
         assert!(neighbours.len() < 9);
         for machine in machines.all.iter().filter(|machine| neighbours.contains(&machine.id)) {
