@@ -47,6 +47,12 @@ pub fn rule(plan: &mut Plan, planner: &Planner<'_>) {
 }
 
 fn reorder(plan: &mut Plan, goal: Option<Goal<'_>>, planner: &Planner<'_>) {
+    // It stays on top, where it gets only the rows that the limit leaves.
+    if goal.is_some_and(|goal| is_limited_left_join(plan, goal)) {
+        descend(|| reorder(&mut plan.inputs[0], goal, planner));
+        descend(|| reorder(&mut plan.inputs[1], None, planner));
+        return;
+    }
     if is_group(plan) {
         let mut group = Group::default();
         group.collect(std::mem::take(plan));
@@ -64,6 +70,16 @@ fn reorder(plan: &mut Plan, goal: Option<Goal<'_>>, planner: &Planner<'_>) {
         _ => None,
     };
     plan.inputs.iter_mut().for_each(|input| descend(|| reorder(input, below, planner)));
+}
+
+/// Whether [`limit_through_join`](super::limit_through_join) can limit the left side of a plan.
+fn is_limited_left_join(plan: &Plan, goal: Goal<'_>) -> bool {
+    matches!(plan.operator, Operator::Join { kind: JoinKind::Left, .. }) && {
+        let right = plan.inputs[1].defined();
+        goal.keys
+            .iter()
+            .all(|key| matches!(key.expression, Expr::Column { position, .. } if !right.contains(&position)))
+    }
 }
 
 /// The inputs that belong to the same group as the operator; none if it is a relation of a group.
