@@ -45,3 +45,12 @@ pub fn sort(rows: f64, limit: f64) -> f64 {
     let kept = rows.min(limit);
     rows * COMPARISON * (kept + 2.0).log2() + kept * SORTED
 }
+
+/// The cost from which on a scan reads mostly decoded columns of SSTables, and how many times cheaper those rows are.
+const LONG_SCAN: f64 = 10_000.0;
+const COLUMNAR_GAIN: f64 = 25.0;
+
+/// What a scan in key order costs in comparison with lookups, which gain nothing from columns.
+pub fn long_scan(cost: f64) -> f64 {
+    cost.min(LONG_SCAN + (cost - LONG_SCAN).max(0.0) / COLUMNAR_GAIN)
+}

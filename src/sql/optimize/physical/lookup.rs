@@ -75,7 +75,8 @@ impl Join<'_> {
         if table.is_multi() || repeated().any(|expr| is_volatile(expr) || needs_coordinator(expr)) {
             return None;
         }
-        let scan_cost = access(table, columns, filter.clone(), Wanted::default(), known).cost;
+        let whole = access(table, columns, filter.clone(), Wanted::default(), known);
+        let scan_cost = if whole.index == IndexId::PRIMARY { cost::long_scan(whole.cost) } else { whole.cost };
         let cores = known.cores() as f64;
         let fragments = (outer_rows / BATCH_ROWS as f64).ceil() * cores * cost::FRAGMENT;
         // One row joined to one row by key is read without fragments, for much less than these estimates.
