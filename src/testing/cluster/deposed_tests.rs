@@ -8,15 +8,17 @@ use super::{
 };
 use crate::{
     base::{
-        ids::TabletId,
+        ids::{IndexId, TabletId},
         time::Timestamp,
         write::{Write, WriteKind},
     },
     error::{Effect, Result},
     rpc::calls,
-    txn::Decision,
+    storage::lsm::{self, Direction},
+    txn::{Decision, ReadView},
 };
 use futures_lite::future::zip;
+use std::ops::Bound;
 
 /// Runs a test once the first machine hears nobody and is heard by nobody, and others lead in its place. It gets one of its tablets.
 fn with_deposed<F: Future<Output = ()> + 'static>(test: impl FnOnce(Scenario, TabletId) -> F + 'static) {
@@ -100,5 +102,32 @@ fn it_does_not_say_that_a_row_is_there_which_was_deleted() {
             let refused = ask(session, &format!("INSERT INTO late VALUES ({key})")).await.unwrap_err();
             assert_eq!(refused.state(), SqlState::CANNOT_CONNECT_NOW, "{refused:?}");
         }
+    });
+}
+
+/// Short SQL scans confirm the leadership by the same code.
+#[test]
+fn it_serves_no_scan_of_several_tablets() {
+    with_deposed(|Scenario { machines, .. }, _| async move {
+        let shard = shard(&machines.all[0]);
+        let (snapshot, catalog, router) = (shard.begin_snapshot(), shard.catalog(), shard.router());
+        let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
+        let (view, storage) = (ReadView::at(snapshot.timestamp()), table.storage);
+        let all = catalog.keyspace(table.keyspace).unwrap().tablets().map(|(id, owned)| (id, owned.clone()));
+        let (seat, parts) = router.by_leader(all).pop().expect("the group of this core");
+
+        // The control: without the barrier it would find rows that were deleted.
+        let mut stale = 0;
+        for (id, _) in &parts {
+            let (start, end) = lsm::storage_range(storage);
+            let (tablet, rows) = (shard.tablets().get(*id).unwrap(), (Bound::Included(start), Bound::Excluded(end)));
+            let mut scan = tablet.transactions.scan(view, rows, Direction::Forward).await;
+            stale += usize::from(matches!(scan.next().await, Ok(true)));
+        }
+        assert!(stale > 0);
+
+        let (first, index) = (parts[0].0, IndexId::PRIMARY);
+        let call = calls::ScanFirst { view, storage, index, parts, start: Vec::new(), end: None, limit: 5 };
+        assert_eq!(router.call_at(seat.unwrap(), first, call).await.unwrap(), None);
     });
 }
