@@ -7,7 +7,7 @@ use super::{
     Planner,
     correlation::{Correlation, peel},
     equality::equal,
-    properties::{cannot_fail, is_repeatable},
+    properties::{cannot_fail, groups_cannot_fail, is_repeatable},
     push_down::refuses_nulls,
     substitution::Definitions,
     tree::{Id, Operator, Plan},
@@ -45,8 +45,8 @@ pub fn grouped(
     planner: &mut Planner<'_>,
 ) -> Option<(Replacement, Vec<Expr>)> {
     let Operator::Aggregate { groups, aggregates } = &plan.operator else { return None };
-    let is_plain = |expr: &Expr| cannot_fail(expr) && !correlation.is_read_by(expr);
-    if !groups.is_empty() || !plan.operator.expressions().into_iter().all(is_plain) {
+    let reads_outer_row = plan.operator.expressions().into_iter().any(|expr| correlation.is_read_by(expr));
+    if !groups.is_empty() || reads_outer_row || !groups_cannot_fail(&plan.operator) {
         return None;
     }
     plan.ids = planner.new_ids(aggregates.iter().map(|call| call.data_type));

@@ -8,7 +8,7 @@ use super::{
     equality::{equal, operands},
     holds_subquery,
     key_value::column_of,
-    properties::cannot_fail,
+    properties::{cannot_fail, groups_cannot_fail},
     substitution::Definitions,
     tree::{Operator, Plan},
 };
@@ -105,7 +105,7 @@ impl Correlation<'_> {
     /// Has an aggregate or DISTINCT group by what conditions below it compare. Gives the conditions over its output.
     pub fn through_groups(&self, plan: &mut Plan, below: Vec<Expr>, planner: &mut Planner<'_>) -> Option<Vec<Expr>> {
         // The groups that no outer row asks for are computed too.
-        if !plan.operator.expressions().into_iter().all(cannot_fail) {
+        if !groups_cannot_fail(&plan.operator) {
             return None;
         }
         let mut above = Vec::new();

@@ -5,7 +5,7 @@ use super::{
     Planner,
     equality::key_of,
     estimate::Estimator,
-    properties::{cannot_fail, is_unique},
+    properties::{groups_cannot_fail, is_unique},
     tree::{Id, Operator, Plan},
 };
 use crate::{
@@ -29,7 +29,8 @@ const JOINED_MIN: f64 = 0.5;
 pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
     plan.bottom_up(&mut |plan| {
         for side in [1, 0] {
-            if let Some(keys) = keys(plan, side).filter(|keys| pays(&mut plan.inputs[0], side, keys, planner)) {
+            if let Some(keys) = keys(plan, side, planner).filter(|keys| pays(&mut plan.inputs[0], side, keys, planner))
+            {
                 plan.replace(|plan| aggregated_first(plan, side, keys, planner));
                 return;
             }
@@ -38,7 +39,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
 }
 
 /// The columns by which one side of the join below an aggregate can be aggregated.
-fn keys(plan: &Plan, side: usize) -> Option<BTreeSet<Id>> {
+fn keys(plan: &Plan, side: usize, planner: &Planner<'_>) -> Option<BTreeSet<Id>> {
     let Operator::Aggregate { groups, aggregates } = &plan.operator else { return None };
     let join = &plan.inputs[0];
     let Operator::Join { kind, condition } = &join.operator else { return None };
@@ -48,14 +49,15 @@ fn keys(plan: &Plan, side: usize) -> Option<BTreeSet<Id>> {
         _ => false,
     };
     let own = join.inputs[side].defined();
-    let is_own = |expr: &Expr| cannot_fail(expr) && columns_of(expr).is_subset(&own);
+    let is_own = |expr: &Expr| columns_of(expr).is_subset(&own);
     let plain = |group: &Expr| if let Expr::Column { position, .. } = group { Some(*position) } else { None };
     let is_possible = is_possible
         && !groups.is_empty()
         && !condition.is_empty()
+        && groups_cannot_fail(&plan.operator)
         && aggregates.iter().flat_map(of_aggregate).all(is_own)
         && groups.iter().all(|group| plain(group).is_some_and(|id| !own.contains(&id)))
-        && is_unique(&join.inputs[1 - side], &groups.iter().filter_map(plain).collect());
+        && is_unique(&join.inputs[1 - side], &groups.iter().filter_map(plain).collect(), planner.known);
     is_possible.then(|| condition.iter().map(|part| key_of(part, &own)).collect())?
 }
 

@@ -46,7 +46,7 @@ pub fn marked(subquery: Subquery<'_>, planner: &mut Planner<'_>) -> Option<(Repl
     let defined = join.right.defined();
     let keys: Vec<Option<Id>> = join.condition.iter().map(|part| key_of(part, &defined)).collect();
     let marker = planner.column(keys.iter().flatten().copied().next()?);
-    if !matches_once(&join.right, &join.condition) {
+    if !matches_once(&join.right, &join.condition, planner.known) {
         let keys: BTreeSet<Id> = keys.into_iter().collect::<Option<_>>()?;
         join.right.replace(|right| right.under(Operator::Distinct, keys.into_iter().collect()));
     }

@@ -129,7 +129,7 @@ impl<'a> Planner<'a> {
         never_true::rule(plan, self);
         push_down::rule(plan);
         if plan.operators().any(|plan| matches!(plan.operator, Operator::Join { .. })) {
-            unused_joins::rule(plan, output);
+            unused_joins::rule(plan, output, self.known);
             or_restrictions::rule(plan);
             key_transfer::rule(plan, self);
             semi_to_inner::rule(plan, self.known);

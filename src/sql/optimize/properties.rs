@@ -10,11 +10,15 @@ use crate::{
         types::{DataType, TypeKind},
     },
     sql::{
-        expr::{Expr, function::Function},
+        expr::{
+            Expr,
+            function::{AggregateFunction, Function},
+        },
         plan::{
             JoinKind,
             expressions::{any, is_volatile, needs_coordinator},
             logical::Logical,
+            statistics::Statistics,
         },
     },
 };
@@ -26,24 +30,24 @@ const KEY_DEPTH_MAX: usize = 8;
 const REPEATED_SIZE_MAX: usize = 1000;
 
 /// Whether no two rows of a plan have the same values in these columns. NULLs count as the same.
-pub fn is_unique(plan: &Plan, columns: &BTreeSet<Id>) -> bool {
-    is_unique_within(plan, columns.clone(), KEY_DEPTH_MAX)
+pub fn is_unique(plan: &Plan, columns: &BTreeSet<Id>, known: &dyn Statistics) -> bool {
+    is_unique_within(plan, columns.clone(), KEY_DEPTH_MAX, known)
 }
 
 /// Whether each row of the other side of a join matches at most one row of this side.
-pub fn matches_once(side: &Plan, condition: &[Expr]) -> bool {
+pub fn matches_once(side: &Plan, condition: &[Expr], known: &dyn Statistics) -> bool {
     let defined = side.defined();
-    is_unique(side, &condition.iter().filter_map(|part| key_of(part, &defined)).collect())
+    is_unique(side, &condition.iter().filter_map(|part| key_of(part, &defined)).collect(), known)
 }
 
-fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize) -> bool {
+fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize, known: &dyn Statistics) -> bool {
     let Some(depth) = depth.checked_sub(1) else { return false };
     fiber::charge(100 + 20 * columns.len());
     if let Operator::Filter(list) | Operator::Scan(Scan { filter: list, .. }) = &plan.operator {
         columns.extend(list.iter().filter_map(with_constant).map(|(id, _)| id));
     }
     match &plan.operator {
-        Operator::Scan(scan) => has_key(scan, &plan.ids, &columns),
+        Operator::Scan(scan) => has_key(scan, &plan.ids, &columns, known),
         Operator::Aggregate { groups, .. } => plan.ids[..groups.len()].iter().all(|id| columns.contains(id)),
         Operator::Distinct => plan.ids.iter().all(|id| columns.contains(id)),
         Operator::Filter(_)
@@ -51,16 +55,16 @@ fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize) -> boo
         | Operator::Sort(_)
         | Operator::Limit { .. }
         | Operator::Join { kind: JoinKind::Semi | JoinKind::Anti, .. } => {
-            is_unique_within(&plan.inputs[0], columns, depth)
+            is_unique_within(&plan.inputs[0], columns, depth, known)
         }
         Operator::Join { kind: kind @ (JoinKind::Inner | JoinKind::Left), condition } => {
             // The columns tell the row of one side, and with the join's keys that of the other.
             let starting_from = |first: usize| {
                 let other = &plan.inputs[1 - first];
-                is_unique_within(&plan.inputs[first], columns.clone(), depth) && {
+                is_unique_within(&plan.inputs[first], columns.clone(), depth, known) && {
                     let defined = other.defined();
                     let keys = condition.iter().filter_map(|part| key_of(part, &defined));
-                    is_unique_within(other, keys.chain(columns.iter().copied()).collect(), depth)
+                    is_unique_within(other, keys.chain(columns.iter().copied()).collect(), depth, known)
                 }
             };
             starting_from(0) || (*kind == JoinKind::Inner && starting_from(1))
@@ -69,7 +73,7 @@ fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize) -> boo
     }
 }
 
-fn has_key(scan: &Scan, ids: &[Id], columns: &BTreeSet<Id>) -> bool {
+fn has_key(scan: &Scan, ids: &[Id], columns: &BTreeSet<Id>, known: &dyn Statistics) -> bool {
     let table = &scan.table;
     let is_among = |stored: usize| {
         let id = scan.columns.binary_search(&stored).ok().map(|place| ids[place]);
@@ -79,7 +83,9 @@ fn has_key(scan: &Scan, ids: &[Id], columns: &BTreeSet<Id>) -> bool {
         return true;
     }
     let is_key = |stored: usize| is_among(stored) && table.columns[stored].not_null;
-    let mut unique = table.indexes.iter().filter(|index| index.is_immediate() && index.is_plain());
+    // A snapshot from before an index was built may have duplicates.
+    let mut unique =
+        table.indexes.iter().filter(|index| index.is_immediate() && index.is_plain() && known.is_filled(index));
     !table.is_multi()
         && unique.any(|index| index.field().is_none() && index.columns.iter().all(|part| is_key(part.column.0.into())))
 }
@@ -123,6 +129,22 @@ pub fn cannot_fail(expr: &Expr) -> bool {
         }
         _ => true,
     })
+}
+
+/// The same for an aggregate or DISTINCT, and groups that the query as written would not compute.
+pub fn groups_cannot_fail(operator: &Operator) -> bool {
+    if let Operator::Aggregate { aggregates, .. } = operator {
+        // Such as `json_object_agg` of a NULL key, and `array_agg` of arrays that differ in length.
+        let may_refuse = aggregates.iter().any(|call| match call.function {
+            AggregateFunction::Registered(_) => true,
+            AggregateFunction::ArrayAgg => call.arguments.iter().any(|argument| argument.data_type().array),
+            _ => false,
+        });
+        if may_refuse {
+            return false;
+        }
+    }
+    operator.expressions().into_iter().all(cannot_fail)
 }
 
 fn is_widening(from: DataType, to: DataType) -> bool {

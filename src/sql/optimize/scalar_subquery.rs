@@ -18,7 +18,7 @@ pub fn join(subquery: Subquery<'_>, planner: &mut Planner<'_>) -> Option<(Replac
     let (mut right, mut value, correlation) = (subquery.plan, subquery.value?, subquery.correlation);
     peel(&mut right, &mut value);
     let condition = correlation.rebound(correlation.pull_all(&mut right, planner)?);
-    if needs_coordinator(&value) || !matches_once(&right, &condition) {
+    if needs_coordinator(&value) || !matches_once(&right, &condition, planner.known) {
         return None;
     }
     if !matches!(value, Expr::Column { .. }) {

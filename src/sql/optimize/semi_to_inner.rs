@@ -24,7 +24,7 @@ pub fn rule(plan: &mut Plan, known: &dyn Statistics) {
         if condition.iter().any(is_volatile) {
             return;
         }
-        if matches_once(right, condition) {
+        if matches_once(right, condition, known) {
             *kind = JoinKind::Inner;
         } else if let Some(keys) = keys_to_look_up(left, right, condition, known) {
             right.replace(|right| right.under(Operator::Distinct, keys.into_iter().collect()));
