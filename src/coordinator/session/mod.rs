@@ -287,9 +287,13 @@ impl Session {
 
     /// How many reads [`Session::expect_reads`] takes before this portal is started: none unless it is a plain read by key.
     pub fn reads_expected_max(&self, portal: &str) -> usize {
+        let room = self.state.ahead.room(&self.connection);
+        if room == 0 {
+            return 0;
+        }
         let portal = self.portals.get(portal).filter(|portal| portal.values.is_some() && portal.suspended.is_none());
         let is_read = portal.is_some_and(|portal| plain_read(&portal.prepared.plan().last()).is_some());
-        if is_read { self.state.ahead.room(&self.connection) } else { 0 }
+        if is_read { room } else { 0 }
     }
 
     /// The prepared statement of this name, if it is a plain read by key.
