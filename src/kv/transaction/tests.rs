@@ -171,17 +171,22 @@ fn a_snapshot_is_refreshed_only_if_its_reads_are_unchanged() {
 }
 
 #[test]
-fn only_the_writes_of_one_tablet_commit_in_one_hop() {
+fn a_small_batch_commits_in_one_hop_unless_a_key_is_locked() {
     with_table(Partitioner::Range, |t| async move {
-        for (numbers, commits) in [([1, 30], false), ([1, 60], true)] {
+        let mut holder = t.begin();
+        t.put(&mut holder, &[31], "held").await.unwrap();
+        for (numbers, commits) in [([1, 60], true), ([2, 30], true), ([3, 31], false)] {
             let mut transaction = t.begin();
             let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
             for number in numbers {
                 batch.push(Write { key: t.key(number), kind: WriteKind::Put(b"a".into()) }).unwrap();
             }
             assert_eq!(transaction.try_commit_with(&mut batch).await.unwrap(), commits);
-            assert_eq!(t.committed(1).await.is_some(), commits);
+            for number in numbers {
+                assert_eq!(t.committed(number).await.is_some(), commits);
+            }
         }
+        holder.rollback().await;
     });
 }
 

@@ -1,7 +1,7 @@
 //! The shortcuts of transactions in a cluster: the calls that they save, and that they keep transactions whole under faults.
 
 use super::{
-    cost::{Cost, Meter, Shape, with_meter_on},
+    cost::{Cost, Shape, with_meter_on},
     statement_tests::{BALANCED, ask, session, shard},
     tests::{adjust_raft, key_in, led, plan, with_table_of},
     workload::{number, read},
@@ -12,9 +12,11 @@ use crate::{
         features::{Feature, Features},
         ids::{TabletId, TransactionId},
         limits::ABORTED_REMEMBERED_MAX,
+        value::Value,
         write::{Write, WriteKind},
     },
     rpc::calls,
+    sql::modify::Layout,
     txn::{Broken, Outcome, ReadView},
 };
 use std::cell::RefCell;
@@ -123,38 +125,38 @@ fn participants_on_one_core_share_their_calls() {
     assert!(after.calls < before.calls - 2.0, "{before:?} {after:?}");
 }
 
-/// The messages that confirm leaders while a statement runs, in the mean.
-async fn barrier_messages(meter: &Meter, before: &str, between: &str, statement: &str) -> f64 {
-    let (mut session, mut other, mut messages) = (meter.session(0, 0), meter.session(0, 0), 0.0);
-    for _ in 0..20 {
-        ask(&mut session, before).await.unwrap();
-        ask(&mut other, between).await.unwrap();
-        // Until the records that follow a commit are written.
-        meter.scenario.env.sleep(Duration::from_millis(330)).await;
-        messages += meter.statements(&mut session, 1, |_| statement.into()).await.control_messages;
-        ask(&mut session, "COMMIT").await.unwrap();
-    }
-    messages / 20.0
+/// Whether a machine leads the tablet of a row of `parts`.
+fn leads_row(machine: &Machine, k: i32) -> bool {
+    let catalog = shard(machine).catalog();
+    let table = catalog.tables().find(|table| table.name == "parts").expect("it was made");
+    let layout = Layout::new(table, catalog.keyspace(table.keyspace).expect("it has one"));
+    let tablet = catalog.tablet_of_key(&layout.row_key(&[Value::Int4(k), Value::Null], 0).expect("it is short"));
+    led(machine).iter().any(|(led, _)| Some(*led) == tablet)
 }
 
+/// The leader is cut off from its followers before the later statements, so that no barrier could pass.
 #[test]
 fn later_statements_need_no_barrier_on_a_leader_that_has_committed_since() {
-    with_meter_on(
-        small(1),
-        Shape::Cluster { nodes: 3, cores: 1 },
-        |_| {},
-        |meter| async move {
-            meter.setup(&[CREATE, "INSERT INTO parts SELECT generate_series(1, 60), 0"]).await;
-            let (begin, busy) =
-                ("BEGIN; UPDATE parts SET batch = 1 WHERE k = 1", "UPDATE parts SET batch = 1 WHERE k > 30");
-            let updates: String = (2..10).map(|k| format!("UPDATE parts SET batch = 2 WHERE k = {k};")).collect();
-            let own = barrier_messages(&meter, begin, "SELECT 1", "SELECT batch FROM parts WHERE k = 1").await;
-            let confirmed = barrier_messages(&meter, begin, busy, &updates).await;
-            // Otherwise each of the other two tablets has one: a heartbeat to two followers, and their answers.
-            let alone = barrier_messages(&meter, begin, "SELECT 1", &updates).await;
-            assert!(own < 2.0 && confirmed < 2.0 && alone > 4.0, "{own} {confirmed} {alone}");
-        },
-    );
+    with_table_of(small(1), async |Scenario { env, machines, .. }| {
+        env.sleep(BALANCED).await;
+        let first = &machines.all[0];
+        let (mut writer, mut other) = (session(first), session(first));
+        ask(&mut writer, CREATE).await.unwrap();
+        ask(&mut writer, "INSERT INTO parts SELECT generate_series(1, 90), 0").await.unwrap();
+        let (near, far): (Vec<i32>, Vec<i32>) = (1..=45).partition(|k| leads_row(first, *k));
+        let update = |k: i32| format!("UPDATE parts SET batch = batch + 1 WHERE k = {k}");
+        let later = format!("{}; SELECT batch FROM parts WHERE k = {}", update(near[0]), near[1]);
+        for (between, is_confirmed) in [("UPDATE parts SET batch = 1 WHERE k > 45", true), ("SELECT 1", false)] {
+            ask(&mut writer, &format!("BEGIN; {}", update(far[0]))).await.unwrap();
+            ask(&mut other, between).await.unwrap();
+            for follower in &machines.all[1..] {
+                machines.simulation.cut(first.address, follower.address);
+            }
+            assert_eq!(ask(&mut writer, &later).await.is_ok(), is_confirmed, "after {between}");
+            machines.simulation.mend_all();
+            ask(&mut writer, "ROLLBACK").await.unwrap();
+        }
+    });
 }
 
 /// Whether a deposed leader answers a read and a later write of a transaction that began after its deposition.
