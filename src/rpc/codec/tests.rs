@@ -1,7 +1,7 @@
 use super::{testing::*, *};
 use crate::{
     base::{
-        batch::Column,
+        batch::{Column, ColumnData},
         generate::Generator,
         ids::{ShardId, TabletId},
         limits,
@@ -34,6 +34,15 @@ fn same_again<T: Message>(message: &T) -> Vec<u8> {
     encode(&decode::<T>(&bytes, Some(&catalog)).unwrap(), Some(&catalog), &mut again).unwrap();
     assert_eq!(bytes.len(), again.len());
     bytes
+}
+
+/// Makes a batch what it arrives as: the bytes of a NUMERIC column with nothing but NULLs do not tell its type.
+fn forget_type_of_null_numbers(batch: &mut Batch) {
+    for column in &mut batch.columns {
+        if matches!(column.data, ColumnData::Decimal(_)) && column.values().all(|value| value.is_null()) {
+            column.data = ColumnData::Values(vec![Value::Null; batch.rows]);
+        }
+    }
 }
 
 #[test]
@@ -77,9 +86,13 @@ fn requests_and_answers_come_back() {
                 _ => {}
             }
         }
-        for response in responses(random) {
+        for mut response in responses(random) {
             let catalog = Arc::default();
-            assert_eq!(shown(&through(&response, &catalog).unwrap()), shown(&response));
+            let arrived = through(&response, &catalog).unwrap();
+            if let Ok(Response::Fragment(calls::FragmentReply::ChangeRow((_, Some(row))))) = &mut response {
+                forget_type_of_null_numbers(row);
+            }
+            assert_eq!(shown(&arrived), shown(&response));
         }
         let end = Ok(Box::new(summary()));
         assert_eq!(shown(&through(&end, &Arc::default()).unwrap()), shown(&end));
@@ -113,19 +126,10 @@ fn batches_of_all_types_come_back() {
     for seed in 0..300 {
         let random = &mut Generator::new(seed);
         let rows = [0, 1, 7, 8, 9, 100][random.below(6)];
-        let sent = batch(random, rows);
+        let mut sent = batch(random, rows);
         let arrived = through(&sent, &Arc::default()).unwrap();
-        assert_eq!((arrived.rows, arrived.columns.len()), (sent.rows, sent.columns.len()));
-        for (arrived, sent) in arrived.columns.iter().zip(&sent.columns) {
-            // The bytes of a NUMERIC column with nothing but NULLs do not tell its type.
-            if matches!(sent.data, crate::base::batch::ColumnData::Decimal(_))
-                && sent.values().all(|value| value.is_null())
-            {
-                assert_eq!((arrived.len(), &arrived.nulls), (sent.len(), &sent.nulls), "seed {seed}");
-            } else {
-                assert_eq!(shown(arrived), shown(sent), "seed {seed}");
-            }
-        }
+        forget_type_of_null_numbers(&mut sent);
+        assert_eq!(shown(&arrived), shown(&sent), "seed {seed}");
     }
     let counted = Batch { rows: 1024, columns: Vec::new() };
     assert_eq!(through(&counted, &Arc::default()).unwrap().rows, 1024);
