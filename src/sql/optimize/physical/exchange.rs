@@ -197,7 +197,9 @@ impl Join<'_> {
     pub fn choose(&self, alternative: Alternative, known: &dyn Statistics) -> Option<Strategy> {
         let [left, right] = self.sides.map(Placed::rows);
         let pairs = if self.keys.is_empty() { left * right * cost::PAIR } else { 0.0 };
-        let prices = Prices::of(&self.sides, left + right + pairs, known)?;
+        // Few rows may come of a long scan, which every fragment would repeat.
+        let repeated = if matches!(alternative, Alternative::Brought) { self.sides[1].estimate.cost } else { 0.0 };
+        let prices = Prices::of(&self.sides, left + right + pairs + repeated, known)?;
         let mut strategies = self.repartitions(&prices);
         let splits = matches!(self.kind, JoinKind::Inner | JoinKind::Left | JoinKind::Semi | JoinKind::Anti);
         if splits && is_spread(self.sides[0]) && right <= BROADCAST_ROWS_MAX {
@@ -224,7 +226,8 @@ impl Join<'_> {
         // The coordinator sends its rows before the consumers start, so they must be the fewer.
         let can_send =
             |side: usize| is_spread(self.sides[side]) || self.sides[side].rows() <= self.sides[1 - side].rows();
-        if all.is_empty() || !prices.is_forced() && !(can_send(0) && can_send(1)) {
+        let is_allowed = prices.is_forced() || (0..2).all(can_send);
+        if all.is_empty() || !is_allowed {
             return Vec::new();
         }
         let mut strategies = vec![Strategy::Repartition { keys: all.clone(), staying: None, filtered: None }];
