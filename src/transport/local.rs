@@ -212,9 +212,13 @@ impl Local {
 
     /// The core to connect to. A node serves a client on the core that the client has connected to.
     fn landing(&self, target: ShardId, cores: usize) -> ShardId {
+        let (own, cores) = (self.options.core, u16::try_from(cores).unwrap_or(u16::MAX));
         match self.options.role {
             Role::Client => target,
-            _ => landing(self.options.core, target, u16::try_from(cores).unwrap_or(u16::MAX)),
+            // The replicas of a tablet mostly lie on cores with the same number. So a block of cores connects to the same block of
+            // the peer, and these reach each other directly; otherwise a few cores would pass on all of Raft's messages.
+            _ if self.options.cores >= cores => landing(ShardId(own.0 / limits::LINKS_PER_PEER_MAX), target, cores),
+            _ => landing(own, target, cores),
         }
     }
 

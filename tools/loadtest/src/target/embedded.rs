@@ -38,7 +38,7 @@ struct Running {
 /// A client of it.
 pub enum Session {
     Rows(store::Session),
-    Statements(statements::Session),
+    Statements(Box<statements::Session>),
 }
 
 impl Embedded {
@@ -102,7 +102,7 @@ impl Embedded {
             return Ok(Session::Rows(running.store.session(plan)));
         }
         let client: Client = running.node.client().map_err(failure)?;
-        Ok(Session::Statements(statements::Session::new(client, plan)))
+        Ok(Session::Statements(Box::new(statements::Session::new(client, plan))))
     }
 }
 
