@@ -172,7 +172,9 @@ fn plans(node: &Node, names: &BTreeSet<String>) {
     }
     assert_eq!(find(&plan["Subplans"][0], "Scan")["Actual Total Rows"], 400, "{plan}");
 
-    let plan = explain("SELECT (SELECT tag FROM notes WHERE id = 100 + g) FROM generate_series(1, 3) g");
+    // Its LIMIT keeps it from becoming a join.
+    let plan =
+        explain("SELECT (SELECT tag FROM notes WHERE id >= 100 + g ORDER BY id LIMIT 1) FROM generate_series(1, 3) g");
     assert_eq!(plan["Subplans"][0]["Actual Loops"], 3, "{plan}");
     let plan = explain("UPDATE notes SET tag = 'one' WHERE id = 100");
     assert_eq!(sum(list(&find(&plan, "Scan")["Tablets"]), "Rows"), 1, "{plan}");
