@@ -236,8 +236,12 @@ impl Node {
     /// The most memory that it has had at once.
     pub fn resident_bytes_max(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("a running process");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("a figure");
-        line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+        let bytes = |name: &str| {
+            let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a figure");
+            line.trim().trim_end_matches(" kB").parse::<u64>().expect("a number") << 10
+        };
+        // The program's own code is no part of `--memory`, and its size depends on the build.
+        bytes("VmHWM:").saturating_sub(bytes("RssFile:"))
     }
 
     /// Whether the process still runs.

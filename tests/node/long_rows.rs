@@ -17,7 +17,7 @@ pub fn start_small(folder: &Folder) -> Node {
 
 pub fn assert_within_memory(node: &Node) {
     let most = node.resident_bytes_max() as usize / MIB;
-    assert!(most < 128 + 64, "{most} MiB");
+    assert!(most < 128 + 48, "{most} MiB");
 }
 
 /// The error of a COPY FROM with this data.
