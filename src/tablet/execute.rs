@@ -54,26 +54,7 @@ impl Tablet {
         let transactions = &self.transactions;
         let done = |reply| Started::Done(Ok(reply));
         Ok(match request {
-            TabletRequest::Get(ref call) if self.may_read_at_once(&call.view, &call.key) => {
-                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec)? {
-                    Look::Value(value) => done(TabletReply::Get(Lookup::Committed(value))),
-                    Look::Own(value) => done(TabletReply::Get(Lookup::Own(value))),
-                    Look::Wait(_) | Look::Read => Started::Waiting(request),
-                }
-            }
-            // No other leader can change what the transaction itself has written, so that needs no barrier.
-            TabletRequest::Get(ref call) if self.is_replicated() && call.view.transaction.is_some() => {
-                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec) {
-                    Ok(Look::Own(value)) => done(TabletReply::Get(Lookup::Own(value))),
-                    _ => Started::Waiting(request),
-                }
-            }
-            TabletRequest::GetVersion(ref call) if self.may_read_at_once(&call.view, &call.key) => {
-                match transactions.look_version(&call.view, &call.key)? {
-                    Some(version) => done(TabletReply::GetVersion(version.map(copy))),
-                    None => Started::Waiting(request),
-                }
-            }
+            TabletRequest::Get(_) | TabletRequest::GetVersion(_) => self.start_get(request)?,
             TabletRequest::BufferWrites(call) => {
                 let writer = transactions.begin(call.transaction, call.statement, call.snapshot, call.lock_timeout)?;
                 Started::Writing((writer, call.snapshot), call.writes, call.tables)
@@ -119,6 +100,36 @@ impl Tablet {
             TabletRequest::InstallLeaderCatalog(call) => {
                 transactions.install_catalog(call.catalog);
                 done(TabletReply::InstallLeaderCatalog(()))
+            }
+            other => Started::Waiting(other),
+        })
+    }
+
+    /// Answers a point read at once where it needs no disk, lock wait or read barrier.
+    #[inline]
+    fn start_get(&self, request: TabletRequest) -> Result<Started, Failure> {
+        let transactions = &self.transactions;
+        let done = |reply| Started::Done(Ok(reply));
+        Ok(match request {
+            TabletRequest::Get(ref call) if self.may_read_at_once(&call.view, &call.key) => {
+                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec)? {
+                    Look::Value(value) => done(TabletReply::Get(Lookup::Committed(value))),
+                    Look::Own(value) => done(TabletReply::Get(Lookup::Own(value))),
+                    Look::Wait(_) | Look::Read => Started::Waiting(request),
+                }
+            }
+            // No other leader can change what the transaction itself has written, so that needs no barrier.
+            TabletRequest::Get(ref call) if self.is_replicated() && call.view.transaction.is_some() => {
+                match transactions.look_with(&call.view, &call.key, <[u8]>::to_vec) {
+                    Ok(Look::Own(value)) => done(TabletReply::Get(Lookup::Own(value))),
+                    _ => Started::Waiting(request),
+                }
+            }
+            TabletRequest::GetVersion(ref call) if self.may_read_at_once(&call.view, &call.key) => {
+                match transactions.look_version(&call.view, &call.key)? {
+                    Some(version) => done(TabletReply::GetVersion(version.map(copy))),
+                    None => Started::Waiting(request),
+                }
             }
             other => Started::Waiting(other),
         })
