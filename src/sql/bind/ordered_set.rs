@@ -1,15 +1,16 @@
 //! `function(direct arguments) WITHIN GROUP (ORDER BY keys)`.
 //!
 //! The aggregate itself is `array_agg(ROW(keys) ORDER BY keys)`, and the function is computed of that array. The direct arguments
-//! thus stand outside any aggregate, where they can only use grouped columns. For `mode`, and for percentiles of constant
-//! fractions, the aggregate keeps only the keys that the function will read, so that a group need not fit in memory.
+//! thus stand outside any aggregate, where they can only use grouped columns. Where each row of a group can compute them too, the
+//! aggregate keeps only what the function will read, so that a group need not fit in memory.
 
 use super::{
     Binder,
     arguments::literal,
-    call::CallParts,
+    call::{AGGREGATE_BASE, CallParts},
     position::Start,
     scope::{Clause, Scope},
+    set_calls::has_set_call,
 };
 use crate::{
     base::{
@@ -25,7 +26,10 @@ use crate::{
             registry::{self, Kind},
             resolve::{Failure, select},
         },
-        plan::{SortKey, expressions::any},
+        plan::{
+            SortKey,
+            expressions::{any, is_volatile, needs_coordinator},
+        },
     },
 };
 use sqlparser::{ast, tokenizer::Span};
@@ -37,24 +41,46 @@ struct Finalizer {
     data_type: DataType,
 }
 
-/// The aggregate that collects what a function reads of the sorted keys, its arguments, and a row like those in its array.
-fn collecting(name: &str, direct: &[Expr], keys: &[SortKey]) -> (AggregateFunction, Vec<Expr>, Expr) {
-    let keys: Vec<Expr> = keys.iter().map(|key| key.expression.clone()).collect();
-    let varies = |part: &Expr| {
-        !matches!(part, Expr::Literal { .. } | Expr::Parameter { .. } | Expr::Cast { .. } | Expr::Array { .. })
-    };
-    match (name, direct) {
-        ("mode", []) => (AggregateFunction::ModeKey, keys.clone(), Expr::Row(keys)),
-        ("percentile_cont" | "percentile_disc", [fractions]) if !any(fractions, &varies) => {
-            let number = literal(Value::Int8(0), TypeKind::Int8);
-            let row = Expr::Row([&keys[..], &[number.clone(), number]].concat());
-            (AggregateFunction::PercentileKeys, [&keys[..], direct].concat(), row)
+/// The aggregate that collects what a function reads of the sorted keys. `direct` is `None` if it cannot have those arguments.
+fn collecting(name: &str, direct: Option<&[Expr]>, mut order_by: Vec<SortKey>, filter: Option<Expr>) -> Aggregate {
+    let keys: Vec<Expr> = order_by.iter().map(|key| key.expression.clone()).collect();
+    let number = literal(Value::Int8(0), TypeKind::Int8);
+    let array_of = |fields: Vec<Expr>| DataType { array: true, ..Expr::Row(fields).data_type() };
+    let (function, arguments, data_type) = match (name, direct) {
+        ("mode", _) => (AggregateFunction::ModeKey, keys.clone(), array_of(keys)),
+        (_, None) => (AggregateFunction::ArrayAgg, vec![Expr::Row(keys.clone())], array_of(keys)),
+        ("percentile_cont" | "percentile_disc", Some(fractions)) => {
+            let fields = [&keys[..], &[number.clone(), number], fractions].concat();
+            (AggregateFunction::PercentileKeys, [&keys[..], fractions].concat(), array_of(fields))
         }
-        _ => (AggregateFunction::ArrayAgg, vec![Expr::Row(keys.clone())], Expr::Row(keys)),
-    }
+        (_, Some(direct)) => {
+            // Only counting different keys needs them in order.
+            if name != "dense_rank" {
+                order_by.clear();
+            }
+            let counts = Expr::Row(vec![number; 4]).data_type();
+            (AggregateFunction::HypotheticalPosition, [&keys[..], direct].concat(), counts)
+        }
+    };
+    Aggregate { function, arguments, distinct: false, filter, order_by, data_type }
 }
 
 impl Binder<'_> {
+    /// Whether the direct arguments have their value for the group in each of its rows, so that the aggregate may compute them.
+    fn is_same_in_rows(&self, direct: &[Expr], keys: &[SortKey]) -> bool {
+        let reads = |test: &dyn Fn(&Expr) -> bool| direct.iter().any(|argument| any(argument, test));
+        let is_column = |part: &Expr| matches!(part, Expr::Column { .. });
+        let is_call = |part: &Expr| matches!(part, Expr::Column { position, .. } if *position >= AGGREGATE_BASE);
+        // What the arguments name decides which query an aggregate belongs to, unless its keys are of this one.
+        let is_own = keys.iter().any(|key| any(&key.expression, &is_column));
+        let may_move = !is_own && reads(&|part| is_column(part) || matches!(part, Expr::Subplan { .. }));
+        // A grouping set makes NULLs of columns that have values in its rows.
+        let may_be_nulled = self.select.has_grouping_sets && reads(&is_column);
+        let must_stay =
+            |argument: &Expr| is_volatile(argument) || needs_coordinator(argument) || has_set_call(argument);
+        !(may_move || may_be_nulled || direct.iter().any(must_stay) || reads(&is_call))
+    }
+
     pub(super) fn ordered_set_call(
         &mut self,
         name: &str,
@@ -88,15 +114,8 @@ impl Binder<'_> {
             let direct = &finalizer.insert(binder.finalizer(name, direct, &mut keys, span)?).arguments;
             let filter =
                 parts.filter.map(|it| binder.condition(it, "FILTER", Scope { clause: Clause::Filter, ..scope }));
-            let (function, arguments, row) = collecting(name, direct, &keys);
-            Ok(Aggregate {
-                function,
-                data_type: DataType { array: true, ..row.data_type() },
-                arguments,
-                distinct: false,
-                filter: filter.transpose()?,
-                order_by: keys,
-            })
+            let direct = binder.is_same_in_rows(direct, &keys).then_some(&direct[..]);
+            Ok(collecting(name, direct, keys, filter.transpose()?))
         })?;
         let Some(Finalizer { function, mut arguments, data_type }) = finalizer else { return Ok(collected) };
         arguments.push(collected);

@@ -32,6 +32,10 @@ impl Binder<'_> {
         self.read.clear();
         self.aggregates = Some(Vec::new());
         self.select.subqueries = select.is_grouped.then(Vec::new);
+        let is_sets =
+            |it: &ast::Expr| matches!(it, ast::Expr::Rollup(_) | ast::Expr::Cube(_) | ast::Expr::GroupingSets(_));
+        self.select.has_grouping_sets =
+            matches!(select.group_by, ast::GroupByExpr::Expressions(trees, _) if trees.iter().any(is_sets));
         self.open_windows(select.windows, &namespace)?;
         let mut outputs = self.outputs(select.items, &namespace, Clause::Select)?;
         outputs.extend(carried(&namespace));

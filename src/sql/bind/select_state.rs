@@ -34,6 +34,8 @@ pub(super) struct SelectState {
     /// With GROUP BY: the correlated subqueries so far by their text, so that one can be recognized as a group.
     pub subqueries: Option<Vec<(String, Expr)>>,
     pub has_set_calls: bool,
+    /// GROUP BY has ROLLUP, CUBE or GROUPING SETS.
+    pub has_grouping_sets: bool,
     /// VALUES may call set-returning functions: it is the only row of an INSERT.
     pub values_allow_sets: bool,
 }

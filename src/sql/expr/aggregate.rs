@@ -45,11 +45,13 @@ pub enum AggregateFunction {
     VarianceSample,
     /// An entry of the [`registry`].
     Registered(Registered),
-    /// Of a sorted key and constant fractions: the keys that those percentiles read, each in a record with its rank and the number of
-    /// keys. It has no name in SQL.
+    /// Of a sorted key and the group's fractions: the keys that those percentiles read, each in a record with its rank, the number of
+    /// keys and, in the first, the fractions. It has no name in SQL.
     PercentileKeys,
     /// Likewise the most frequent key, as an array of one record.
     ModeKey,
+    /// Of keys and the direct arguments of a hypothetical-set aggregate: the counts that place that row in the group, as a record.
+    HypotheticalPosition,
 }
 
 use AggregateFunction as A;
@@ -185,7 +187,10 @@ pub fn resolve(name: &str, arguments: &[DataType]) -> Result<Resolved<AggregateF
 impl AggregateFunction {
     /// Whether its result may depend on the order of the rows.
     pub fn depends_on_order(self) -> bool {
-        matches!(self, A::StringAgg | A::ArrayAgg | A::Registered(_) | A::PercentileKeys | A::ModeKey)
+        matches!(
+            self,
+            A::StringAgg | A::ArrayAgg | A::Registered(_) | A::PercentileKeys | A::ModeKey | A::HypotheticalPosition
+        )
     }
 }
 
@@ -207,7 +212,12 @@ impl Aggregate {
             A::Average | A::StddevPopulation | A::StddevSample | A::VariancePopulation | A::VarianceSample => {
                 DataType::of(TypeKind::Record)
             }
-            A::StringAgg | A::ArrayAgg | A::Registered(_) | A::PercentileKeys | A::ModeKey => self.data_type,
+            A::StringAgg
+            | A::ArrayAgg
+            | A::Registered(_)
+            | A::PercentileKeys
+            | A::ModeKey
+            | A::HypotheticalPosition => self.data_type,
         }
     }
 }

@@ -9,6 +9,7 @@ use super::{
     collect::{ArrayAgg, StringAgg},
     extremes::{Extremes, TextExtremes, WordExtremes},
     flags::{Bits, Flags},
+    hypothetical::Positions,
     moments::{FloatMoments, NumericMoments},
     numeric_extremes::NumericExtremes,
     ordered_set::OrderedSets,
@@ -47,6 +48,7 @@ pub(super) enum Accumulator {
     ArrayAgg(ArrayAgg),
     Registered(RegisteredStates),
     OrderedSets(OrderedSets),
+    Positions(Positions),
 }
 
 /// Calls the same method of whichever accumulator it is.
@@ -70,6 +72,7 @@ macro_rules! each {
             Accumulator::ArrayAgg($inner) => $call,
             Accumulator::Registered($inner) => $call,
             Accumulator::OrderedSets($inner) => $call,
+            Accumulator::Positions($inner) => $call,
         }
     };
 }
@@ -121,6 +124,7 @@ impl Accumulator {
             (A::ArrayAgg, _) => Accumulator::ArrayAgg(ArrayAgg::new(argument.is_some_and(|data_type| data_type.array))),
             (A::PercentileKeys, _) => Accumulator::OrderedSets(OrderedSets::percentiles(result)),
             (A::ModeKey, _) => Accumulator::OrderedSets(OrderedSets::mode(argument.ok_or_else(unknown)?, result)),
+            (A::HypotheticalPosition, _) => Accumulator::Positions(Positions::new(aggregate)),
             (A::Registered(found), _) => match found.0.kernel {
                 Kernel::Aggregate(kernel) => Accumulator::Registered(RegisteredStates::new(kernel, result)),
                 Kernel::Scalar(_) | Kernel::Table(_) => return Err(unknown()),
@@ -180,6 +184,7 @@ impl Accumulator {
             Accumulator::ArrayAgg(inner) => inner.release(start, end),
             Accumulator::Registered(inner) => inner.release(start, end),
             Accumulator::OrderedSets(inner) => inner.release(start, end),
+            Accumulator::Positions(inner) => inner.release(start, end),
             _ => {}
         }
     }

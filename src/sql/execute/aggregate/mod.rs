@@ -18,6 +18,7 @@ mod extremes;
 mod flags;
 pub(crate) mod frames;
 pub(super) mod groups;
+mod hypothetical;
 pub(crate) mod key_words;
 mod moments;
 pub(crate) mod numeric_extremes;

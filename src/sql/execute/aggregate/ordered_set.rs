@@ -29,12 +29,13 @@ struct Group {
     seen: usize,
     /// The ranks that are still wanted, from 0, the next one last.
     ranks: Vec<usize>,
-    /// Records of a key, its rank and the number of keys. For `mode`, the first keys of the longest run and of the latest one.
+    /// Records of a key, its rank, the number of keys, and in the first one the fractions. For `mode`, the first keys of the longest
+    /// run and of the latest one.
     picked: Vec<Value>,
 }
 
 impl OrderedSets {
-    /// Its arguments are the key, and a fraction or an array of them that is the same for all rows.
+    /// Its arguments are the key, and a fraction or an array of them that is the same for all rows of a group.
     pub fn percentiles(result: DataType) -> OrderedSets {
         OrderedSets { mode_of: None, result, groups: Vec::new(), held: 0 }
     }
@@ -67,11 +68,14 @@ impl OrderedSets {
                 self.held += bytes_of(&group.picked);
                 continue;
             }
+            let mut fractions = Value::Null;
             if group.seen == 0 {
-                group.ranks = ranks_of(&arguments.get(1).ok_or_else(bad_state)?.value(row), group.count);
+                fractions = arguments.get(1).ok_or_else(bad_state)?.value(row);
+                group.ranks = ranks_of(&fractions, group.count);
             }
             if group.ranks.pop_if(|rank| *rank == group.seen).is_some() {
-                let fields = [keys.value(row), Value::Int8(group.seen as i64), Value::Int8(group.count as i64)];
+                let fields =
+                    [keys.value(row), Value::Int8(group.seen as i64), Value::Int8(group.count as i64), fractions];
                 let record = Value::Record(fields.into());
                 self.held += bytes_of(std::slice::from_ref(&record));
                 group.picked.push(record);

@@ -2,7 +2,7 @@
 //!
 //! The binder collects the sorted keys of a group into an array of rows (`bind/ordered_set.rs`). The kernels here get the direct
 //! arguments and then that array, which is NULL for a group without rows. For a percentile the array may have only the rows that
-//! are read, each with its rank and the number of all.
+//! are read, each with its rank and the number of all. A hypothetical-set aggregate may get its finished [`Position`] instead.
 
 use super::Call;
 use crate::{
@@ -61,14 +61,17 @@ struct Sorted<'a> {
     count: usize,
     /// With their ranks, from 0.
     keys: Vec<(usize, &'a Value)>,
+    /// Those for which the keys were picked. They were computed from one row of the group, and equal keys may be written differently.
+    fractions: Option<&'a Value>,
 }
 
 impl<'a> Sorted<'a> {
     fn of(arguments: &'a [Value]) -> Sorted<'a> {
-        let mut sorted = Sorted { count: 0, keys: Vec::new() };
+        let mut sorted = Sorted { count: 0, keys: Vec::new(), fractions: None };
         for row in rows(arguments) {
             match row {
-                [key, Value::Int8(rank), Value::Int8(count)] => {
+                [key, Value::Int8(rank), Value::Int8(count), fractions] => {
+                    sorted.fractions.get_or_insert(fractions);
                     sorted.keys.push((*rank as usize, key));
                     sorted.count = *count as usize;
                 }
@@ -100,7 +103,7 @@ fn percentiles(call: &Call<'_>, arguments: &[Value], pick: Pick) -> Result<Value
         Value::Float8(fraction) if sorted.count > 0 => pick(call, &sorted, fraction),
         _ => Ok(Value::Null),
     };
-    match arguments.first() {
+    match sorted.fractions.or(arguments.first()) {
         Some(Value::Array(fractions)) if sorted.count > 0 => {
             let values = ArrayBuilder::collect(fractions.values.iter().map(one))?;
             Ok(Value::Array(Arc::new(Array { dimensions: fractions.dimensions.clone(), values })))
@@ -143,41 +146,52 @@ fn mode(call: &Call<'_>, arguments: &[Value]) -> Result<Value> {
 }
 
 /// Where a hypothetical row would stand in the group.
-#[derive(Default)]
-struct Position {
+#[derive(Clone, Default)]
+pub(crate) struct Position {
     before: i64,
+    /// It means nothing unless the rows came in order.
     distinct_before: i64,
     peers: i64,
     rows: i64,
+    /// The keys of the latest row that comes before it.
+    previous: Vec<Value>,
 }
 
 impl Position {
-    /// For each key the arguments have its value, whether it descends, and whether its NULLs come first.
     fn of(call: &Call<'_>, arguments: &[Value]) -> Position {
-        let (keys, _) = arguments.as_chunks::<3>();
-        let order = |left: &[Value], right: &[Value]| {
-            let of_key = |(number, [_, descends, nulls_first]): (usize, &[Value; 3])| {
-                let (order, is_reversed) = match (&left[number], &right[number]) {
-                    (left, right) if left.is_null() || right.is_null() => {
-                        (left.is_null().cmp(&right.is_null()), nulls_first)
-                    }
-                    (left, right) => (left.compare_as(right, call.types[3 * number]), descends),
-                };
-                if is_reversed.as_bool() == Some(true) { order.reverse() } else { order }
-            };
-            keys.iter().enumerate().map(of_key).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
-        };
-        let hypothetical: Vec<Value> = keys.iter().map(|[value, ..]| value.clone()).collect();
-        let (mut position, mut previous) = (Position::default(), None);
-        for row in rows(arguments) {
-            let place = order(row, &hypothetical);
-            position.rows += 1;
-            position.peers += i64::from(place.is_eq());
-            position.before += i64::from(place.is_lt());
-            let is_new = previous.replace(row).is_none_or(|previous| order(previous, row).is_ne());
-            position.distinct_before += i64::from(place.is_lt() && is_new);
+        if let Some(Value::Record(counts)) = arguments.last()
+            && let [Value::Int8(before), Value::Int8(distinct_before), Value::Int8(peers), Value::Int8(rows)] =
+                counts[..]
+        {
+            return Position { before, distinct_before, peers, rows, previous: Vec::new() };
         }
+        let mut position = Position::default();
+        rows(arguments).for_each(|row| position.add(row, arguments, call.types));
         position
+    }
+
+    /// Counts a row of the group. For each of its keys the `direct` arguments, which have the given types, are the hypothetical value,
+    /// whether the key descends, and whether its NULLs come first.
+    pub(crate) fn add(&mut self, row: &[Value], direct: &[Value], types: &[DataType]) {
+        let (keys, _) = direct.as_chunks::<3>();
+        let place = order(row, keys.iter().map(|[value, ..]| value), keys, types);
+        self.rows += 1;
+        self.peers += i64::from(place.is_eq());
+        if place.is_lt() {
+            self.distinct_before += i64::from(self.before == 0 || order(row, &self.previous, keys, types).is_ne());
+            self.before += 1;
+            row.clone_into(&mut self.previous);
+        }
+    }
+
+    /// The counts as a record.
+    pub(crate) fn counts(&self) -> Value {
+        Value::Record([self.before, self.distinct_before, self.peers, self.rows].map(Value::Int8).into())
+    }
+
+    /// Memory held outside of it.
+    pub(crate) fn heap_bytes(&self) -> usize {
+        self.previous.iter().map(|value| size_of::<Value>() + value.heap_bytes()).sum()
     }
 
     fn percent_rank(&self) -> Value {
@@ -187,4 +201,24 @@ impl Position {
     fn cumulative_share(&self) -> Value {
         Value::Float8((self.before + self.peers + 1) as f64 / (self.rows + 1) as f64)
     }
+}
+
+/// The order of two rows of keys; see [`Position::add`].
+fn order<'a>(
+    left: &[Value],
+    right: impl IntoIterator<Item = &'a Value>,
+    keys: &[[Value; 3]],
+    types: &[DataType],
+) -> Ordering {
+    for (number, ((left, right), [_, descends, nulls_first])) in left.iter().zip(right).zip(keys).enumerate() {
+        let (order, is_reversed) = if left.is_null() || right.is_null() {
+            (left.is_null().cmp(&right.is_null()), nulls_first)
+        } else {
+            (left.compare_as(right, types[3 * number]), descends)
+        };
+        if order.is_ne() {
+            return if is_reversed.as_bool() == Some(true) { order.reverse() } else { order };
+        }
+    }
+    Ordering::Equal
 }
