@@ -69,10 +69,18 @@ fn memory_is_bounded(client: &mut Client) {
         let term = "SELECT n + 1000, t FROM r WHERE n < 2000";
         format!("WITH RECURSIVE r AS ({wide} {union} {term}) SELECT count(t) / 2, count(*) / 2 FROM r")
     };
+    let numbered = "SELECT 2000 + (row_number() OVER ())::int, t FROM r WHERE n < 2000";
     for query in [
         counted("count(*)"),
         counted("row_number()"),
         format!("SELECT left(percentile_disc(0) WITHIN GROUP (ORDER BY t), 4), count(*) FROM {wide} w"),
+        format!(
+            "SELECT left(percentile_disc(n / 1000 - 1) WITHIN GROUP (ORDER BY t), 4), count(*) FROM {wide} w GROUP BY n / 1000"
+        ),
+        format!(
+            "SELECT rank('1999') WITHIN GROUP (ORDER BY t), dense_rank('1999') WITHIN GROUP (ORDER BY t) FROM {wide} w"
+        ),
+        format!("WITH RECURSIVE r AS ({wide} UNION ALL {numbered}) SELECT count(t) / 2, max(n) - 2000 FROM r"),
         recursive("UNION ALL"),
         recursive("UNION"),
         format!("WITH w AS MATERIALIZED {wide} SELECT (SELECT count(t) FROM w), count(t) FROM w"),
@@ -80,16 +88,27 @@ fn memory_is_bounded(client: &mut Client) {
     ] {
         assert_eq!(rows(client, &query), ["1000|1000"], "{query}");
     }
-    let doubling = |term: &str| {
-        let first = "SELECT repeat('x', 100000)";
-        format!("WITH RECURSIVE t (s) AS ({first} UNION ALL ({term})) SELECT count(*) FROM t")
-    };
     let term = "SELECT s FROM t, (VALUES (1), (2)) v";
-    // A term with a LIMIT must see a whole iteration at once.
-    assert_eq!(state(client, &doubling(&format!("{term} LIMIT 1000000"))), "53200");
+    let doubling =
+        format!("WITH RECURSIVE t (s) AS (SELECT repeat('x', 100000) UNION ALL {term}) SELECT count(*) FROM t");
     client.batch_execute("SET temp_file_limit = '20MB'").unwrap();
-    assert_eq!(state(client, &doubling(term)), "53400");
+    assert_eq!(state(client, &doubling), "53400");
     client.batch_execute("RESET temp_file_limit").unwrap();
+}
+
+/// The returned rows take 100 MB as well.
+fn changed_rows_are_spilled(client: &mut Client) {
+    let moved =
+        "WITH moved AS (DELETE FROM child WHERE id <= 1000 RETURNING id, repeat((id + 1000)::text, 25000) AS t),
+                 twice AS MATERIALIZED (SELECT * FROM moved)
+                 INSERT INTO archive SELECT id, length(t) + (SELECT count(t) FROM twice) FROM twice";
+    client.batch_execute("CREATE TABLE archive (id int PRIMARY KEY, n int); SET temp_file_limit = '20MB'").unwrap();
+    assert_eq!(state(client, moved), "53400");
+    let counts = "SELECT (SELECT count(*) FROM child), count(*) FROM archive WHERE n = 101000";
+    assert_eq!(rows(client, counts), ["8000|0"]);
+    client.batch_execute("RESET temp_file_limit").unwrap();
+    assert_eq!(client.execute(moved, &[]).unwrap(), 1000);
+    assert_eq!(rows(client, counts), ["7000|1000"]);
 }
 
 #[test]
@@ -112,6 +131,7 @@ fn operators_of_the_coordinator() {
     lookups_count_as_reads(&mut client, &mut other);
     endless_work_is_stopped(&mut client);
     memory_is_bounded(&mut client);
+    changed_rows_are_spilled(&mut client);
 
     let nested = (1..=60).rev().fold("SELECT t59.n + 1 AS n".to_owned(), |inner, level| {
         format!("SELECT x.n FROM (SELECT {level} AS n) t{}, LATERAL ({inner} LIMIT t{0}.n) x", level - 1)

@@ -295,7 +295,7 @@ impl Query {
 
     /// The next batch of a source that runs other queries.
     async fn ask(&mut self, source: usize, core: &Rc<Core>) -> Result<Option<Batch>> {
-        let parent = Box::new(Parent {
+        let mut parent = Box::new(Parent {
             context: self.context.clone(),
             fragment_context: self.fragment_context.clone(),
             view: self.view,
@@ -308,7 +308,12 @@ impl Query {
         });
         match (&mut self.feeds[source], self.executor.asked(source)) {
             (Feed::Staged(staged), _) => Box::pin(staged.next(&parent, core)).await,
-            (Feed::Inner(inner), asked) => inner.next(asked, &parent, core).await,
+            (Feed::Inner(inner), asked) => {
+                if let Some(rows) = asked.as_ref().and_then(|_| self.scratch.take_work_table(source)) {
+                    inner.add_work_table(rows, &mut parent);
+                }
+                inner.next(asked, &parent, core).await
+            }
             (Feed::Subquery(subquery), Some(asked)) => subquery.values(asked, &parent, core).await.map(Some),
             _ => Err(Error::internal("a subquery was not asked anything")),
         }

@@ -12,7 +12,7 @@ use crate::{
     kv::Recorder,
     sql::{
         execute::{Clock, Measurements, SubplanMeasurements},
-        expr::{Context, Expr},
+        expr::{Context, Expr, context::SpilledRows},
         plan::{Generator, Node},
     },
     txn::ReadView,
@@ -94,6 +94,11 @@ impl InnerPlan {
     pub fn new(plan: Arc<Node>, slots: Vec<usize>) -> InnerPlan {
         let (measured, subplans) = (Measurements::default(), SubplanMeasurements::new());
         InnerPlan { plan, slots, running: None, measured, subplans }
+    }
+
+    /// Has the run of a recursive term that `parent` starts read these rows after those in its slot.
+    pub fn add_work_table(&self, rows: SpilledRows, parent: &mut Parent) {
+        Arc::make_mut(&mut parent.context).spilled_rows.extend(self.slots.first().map(|slot| (*slot, rows)));
     }
 
     /// The next rows of the current run, or of a new one if the slots are `asked` to have a row of values. It is boxed because

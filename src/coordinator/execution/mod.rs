@@ -30,6 +30,7 @@ pub(crate) mod statistics_views;
 pub mod subplans;
 pub(crate) mod utility;
 mod views;
+pub(crate) mod with_rows;
 pub mod write;
 
 use crate::{

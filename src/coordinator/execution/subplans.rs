@@ -2,7 +2,7 @@
 //! its snapshot, and an error of theirs waits until a row needs the value; the others when the plan around them asks for their values, once for each combination of the values that they
 //! name, or for each row if they are volatile.
 
-use super::{Execution, gather::Query, inner_plan::Parent, sample::catalog_with_sizes};
+use super::{Execution, gather::Query, inner_plan::Parent, sample::catalog_with_sizes, with_rows::WithRows};
 use crate::{
     base::{
         batch::{Batch, Column},
@@ -14,7 +14,6 @@ use crate::{
     },
     coordinator::state::{cluster_activity::role_of, shared::Core},
     error::{Error, Result},
-    fragment::scratch::shared::SharedWriter,
     rpc::Stop,
     sql::{
         execute::SubplanMeasurements,
@@ -27,8 +26,6 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, rc::Rc, sync::Arc};
 
 /// The part of an executor's memory that remembered values of one subquery may take.
 const REMEMBERED_PART: usize = 8;
-/// The part of a core's budget that the rows of one WITH query may take before further ones are spilled.
-const WITH_ROWS_PART: usize = 8;
 
 /// The context of a statement's run, with the values of its subqueries.
 pub async fn statement_context(
@@ -69,36 +66,26 @@ async fn run_once(
     context: &mut Arc<Context>,
 ) -> Result<Value> {
     let view = execution.read_view();
-    let mut overflow = SharedWriter::new(execution.connection.core.shard.scratch(), context.temporary_bytes_max);
-    let value = run_subplan(execution, (number, subplan), context, view, Some(&mut overflow)).await?;
-    if let Some(rows) = overflow.finish() {
-        Arc::make_mut(context).spilled_rows.push((number, rows));
-    }
-    Ok(value)
+    run_once_at(execution, number, subplan, context, view).await
 }
 
-/// The value of an uncorrelated subquery that reads what a view shows.
+/// The value of an uncorrelated subquery that reads what a view shows. The context gets the spilled rows of a WITH query.
 pub async fn run_once_at(
     execution: &mut Execution<'_>,
     number: usize,
     subplan: &Subplan,
-    context: &Arc<Context>,
+    context: &mut Arc<Context>,
     view: ReadView,
-) -> Result<Value> {
-    run_subplan(execution, (number, subplan), context, view, None).await
-}
-
-async fn run_subplan(
-    execution: &mut Execution<'_>,
-    (number, subplan): (usize, &Subplan),
-    context: &Arc<Context>,
-    view: ReadView,
-    overflow: Option<&mut SharedWriter>,
 ) -> Result<Value> {
     let clock = execution.state.watch.as_ref().map(|watch| watch.clock.clone());
     let mut query = execution.query_at(&subplan.plan, context.clone(), view, clock)?;
     let (cancel, core) = (execution.connection.cancel.clone(), execution.connection.core.clone());
-    let value = execution.hosted(value_of(&mut query, subplan.kind, overflow, &core, context)).await?;
+    let value = if subplan.kind == SubplanKind::Rows {
+        let rows = execution.hosted(rows_of(&mut query, &core, context)).await?;
+        rows.finish(number, context).0
+    } else {
+        execution.hosted(value_of(&mut query, subplan.kind, &core, context)).await?
+    };
     if let Some(watch) = &mut execution.state.watch {
         let measured = cancel.race(async { Ok(query.measurements(&mut watch.subplans).await) }).await?;
         watch.subplans.insert(number, measured);
@@ -112,22 +99,19 @@ pub fn depends_on_data(error: &Error) -> bool {
     matches!(error.state().as_str().get(..2), Some("21" | "22")) || error.state() == SqlState::UNDEFINED_OBJECT
 }
 
-/// What the rows of a subquery add up to. Those of a WITH query that do not fit in memory go to `overflow`.
-async fn value_of(
-    query: &mut Query,
-    kind: SubplanKind,
-    mut overflow: Option<&mut SharedWriter>,
-    core: &Rc<Core>,
-    context: &Context,
-) -> Result<Value> {
+async fn rows_of(query: &mut Query, core: &Rc<Core>, context: &Context) -> Result<WithRows> {
+    let mut rows = WithRows::new(core.shard.scratch(), context);
+    while let Some(records) = query.next(core).await? {
+        rows.push(&records).await?;
+    }
+    Ok(rows)
+}
+
+/// What the rows of a subquery add up to.
+async fn value_of(query: &mut Query, kind: SubplanKind, core: &Rc<Core>, context: &Context) -> Result<Value> {
     let mut values = Vec::new();
     let mut held = core.shard.scratch().budget().hold(0);
-    let room = context.work_memory_bytes.min(core.shard.scratch().budget().limit() / WITH_ROWS_PART);
     while let Some(batch) = query.next(core).await? {
-        if let Some(overflow) = overflow.as_mut().filter(|_| kind == SubplanKind::Rows && held.bytes() > room) {
-            overflow.push(&batch).await?;
-            continue;
-        }
         match kind {
             SubplanKind::Exists if batch.rows > 0 => return query.note_seen(core).await.map(|()| Value::Bool(true)),
             SubplanKind::Exists => {}
@@ -242,7 +226,7 @@ impl Correlated {
     async fn run(&mut self, key: Vec<Value>, parent: &Parent, core: &Rc<Core>) -> Result<Value> {
         let Subplan { plan, kind, .. } = plan_of(&parent.context, self.number)?;
         let mut query = parent.child(plan, self.slots.iter().copied().zip(key), core)?;
-        let value = value_of(&mut query, *kind, None, core, &parent.context).await?;
+        let value = value_of(&mut query, *kind, core, &parent.context).await?;
         if parent.clock.is_some() {
             let measured = Box::pin(query.measurements(&mut self.measured)).await;
             self.measured.entry(self.number).or_default().add(measured);

@@ -27,14 +27,18 @@ use crate::{
     },
     env::{Buffer, Env, File, OpenOptions, TaskClass},
     error::{Error, Result},
-    sql::execute::{
-        Executor,
-        memory::{Budget, Held},
-        spill::{BlockId, Work},
+    sql::{
+        execute::{
+            Executor,
+            memory::{Budget, Held},
+            spill::{BlockId, Work},
+        },
+        expr::context::SpilledRows,
     },
 };
+use shared::SharedWriter;
 use space::Space;
-use std::{cell::Cell, path::PathBuf, rc::Rc};
+use std::{cell::Cell, collections::BTreeMap, path::PathBuf, rc::Rc};
 
 /// The temporary files of a core, and the memory of its statements. Clones share it.
 #[derive(Clone)]
@@ -108,6 +112,7 @@ impl Scratch {
             space: Space::default(),
             bytes_max,
             held,
+            work_tables: BTreeMap::new(),
         }
     }
 }
@@ -121,6 +126,8 @@ pub struct ScratchFile {
     bytes_max: u64,
     /// Memory of `blocks`.
     held: Held,
+    /// By source: what is spilled of the rows that the next run of a recursive term reads.
+    work_tables: BTreeMap<usize, SharedWriter>,
 }
 
 struct Open {
@@ -155,6 +162,10 @@ impl ScratchFile {
                 Work::ReadShared(block, file) => {
                     executor.put_found(block, self.scratch.0.shared_files.read(file, block.index).await?)
                 }
+                Work::WriteWorkTable(source, bytes) => {
+                    let new = || SharedWriter::new(&self.scratch, self.bytes_max);
+                    Box::pin(self.work_tables.entry(source).or_insert_with(new).push_encoded(&bytes)).await?;
+                }
                 Work::Read(block) => {
                     let bytes = self.read(block).await?;
                     executor.put_found(block, bytes);
@@ -164,6 +175,11 @@ impl ScratchFile {
         let took = began.map(|began| env.now().saturating_sub(began));
         executor.work_done(took.unwrap_or_default());
         Ok(())
+    }
+
+    /// The spilled rows of the work table of a source whose next run begins.
+    pub(crate) fn take_work_table(&mut self, source: usize) -> Option<SpilledRows> {
+        self.work_tables.remove(&source)?.finish()
     }
 
     /// Stores a block.

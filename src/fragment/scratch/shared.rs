@@ -1,4 +1,4 @@
-//! Temporary files that several executors of one core read: the rows of a materialized WITH query that do not fit in memory.
+//! Temporary files that several executors of one core read: the rows of a WITH query that do not fit in memory.
 //!
 //! The statement's context names the file by a number. Contexts go to other threads and files cannot, so a task of this core holds
 //! the file until the last copy of the context is dropped.
@@ -46,7 +46,11 @@ impl SharedWriter {
     pub async fn push(&mut self, batch: &Batch) -> Result<()> {
         let mut bytes = Vec::new();
         batch.encode(&mut bytes);
-        self.file.write(BlockId { run: 0, index: self.blocks }, &bytes).await?;
+        self.push_encoded(&bytes).await
+    }
+
+    pub(super) async fn push_encoded(&mut self, bytes: &[u8]) -> Result<()> {
+        self.file.write(BlockId { run: 0, index: self.blocks }, bytes).await?;
         self.blocks += 1;
         Ok(())
     }

@@ -56,7 +56,11 @@ impl Generate {
     }
 
     fn next_spilled(&mut self, environment: &mut Environment) -> Result<Step> {
-        let Generator::Rows(Expr::Subplan { number, .. }) = &self.generator else { return Ok(Step::Done) };
+        let (Generator::Rows(Expr::Subplan { number, .. }) | Generator::WorkTable(Expr::Subplan { number, .. })) =
+            &self.generator
+        else {
+            return Ok(Step::Done);
+        };
         let spilled = environment.context.spilled_rows.iter().find(|(of, _)| of == number);
         let Some((_, spilled)) = spilled else { return Ok(Step::Done) };
         let reader = self.reader.get_or_insert_default();

@@ -250,8 +250,8 @@ impl Operator {
         let inner = Inner { source, types: super::output_types(plan) };
         match nesting.clone() {
             Nesting::Lateral(lateral) => Operator::Lateral(Box::new(LateralJoin::new(outer, inner, lateral))),
-            Nesting::Recursive { slot, is_distinct } => {
-                Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, (plan, slot), is_distinct)))
+            Nesting::Recursive { is_distinct, .. } => {
+                Operator::Recursive(Box::new(RecursiveUnion::new(outer, inner, is_distinct)))
             }
             Nesting::RuntimeFilter(filter) => {
                 Operator::Filtered(Box::new(FilteredJoin::new(outer, super::output_types(outer_plan), inner, filter)))

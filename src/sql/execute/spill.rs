@@ -32,8 +32,10 @@ pub enum Work {
     Peek(BlockId),
     /// They are not needed any more.
     Discard(BlockId),
-    /// Give the block of this index from the file of a materialized WITH query, which has this number.
+    /// Give the block of this index from the file of a materialized WITH query or of a work table, which has this number.
     ReadShared(BlockId, u64),
+    /// Add a block to the work table that the next run of this source reads.
+    WriteWorkTable(usize, Vec<u8>),
 }
 
 /// What operators want to have done, and what was done.
@@ -110,16 +112,29 @@ impl Spill {
 
     /// Adds rows to a run.
     pub fn write(&mut self, run: &mut Run, batch: &Batch, memory: &mut Memory) {
-        let number = self.number_of(run);
+        let (number, bytes) = (self.number_of(run), self.encoded(batch, memory));
+        run.rows += batch.rows as u64;
+        run.bytes += bytes.len() as u64;
+        self.work.push(Work::Write(BlockId { run: number, index: run.written }, bytes));
+        run.written += 1;
+    }
+
+    /// Adds records to the work table that the next run of a source reads. Gives the bytes that are written.
+    pub fn write_work_table(&mut self, source: usize, records: &Batch, memory: &mut Memory) -> u64 {
+        let bytes = self.encoded(records, memory);
+        let written = bytes.len() as u64;
+        self.work.push(Work::WriteWorkTable(source, bytes));
+        written
+    }
+
+    /// The bytes of a block, which count as memory until the driver has written them.
+    fn encoded(&mut self, batch: &Batch, memory: &mut Memory) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(batch.bytes() + batch.bytes() / 8);
         batch.encode(&mut bytes);
         fiber::charge(bytes.len());
-        run.rows += batch.rows as u64;
-        run.bytes += bytes.len() as u64;
         self.leaving_bytes += bytes.len();
         memory.add(bytes.len());
-        self.work.push(Work::Write(BlockId { run: number, index: run.written }, bytes));
-        run.written += 1;
+        bytes
     }
 
     /// The next batch of a run.
@@ -136,7 +151,7 @@ impl Spill {
         self.fetch(BlockId { run: number, index }, Work::Peek)
     }
 
-    /// A batch from the file of a materialized WITH query. `reader` names the requests of one operator.
+    /// A batch from the file of a materialized WITH query or of a work table. `reader` names the requests of one operator.
     pub fn read_shared(&mut self, reader: &mut Run, file: u64, blocks: u32) -> Result<Fetched> {
         if reader.read >= blocks {
             return Ok(Fetched::End);

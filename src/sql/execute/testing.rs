@@ -144,7 +144,7 @@ impl<'a> Runner<'a> {
                 Work::Read(block) => self.executor.put_found(block, self.kept.remove(&block).unwrap()),
                 Work::Peek(block) => self.executor.put_found(block, self.kept[&block].clone()),
                 Work::Discard(block) => assert!(self.kept.remove(&block).is_some(), "a block is freed twice"),
-                Work::ReadShared(..) => panic!("these plans have no WITH query"),
+                Work::ReadShared(..) | Work::WriteWorkTable(..) => panic!("these plans have no WITH query"),
             }
         }
         self.executor.work_done(Duration::ZERO);

@@ -11,7 +11,12 @@ use super::{
     triggers::begin_change,
 };
 use crate::{
-    base::{batch::Batch, ids::TableId, sqlstate::SqlState, value::Value},
+    base::{
+        batch::{Batch, Column, ColumnData},
+        ids::TableId,
+        sqlstate::SqlState,
+        value::Value,
+    },
     catalog::trigger::TriggerEvent,
     coordinator::{
         dml::insert::InsertInput,
@@ -19,6 +24,7 @@ use crate::{
             Execution,
             kept::Kept,
             subplans::{depends_on_data, run_once_at},
+            with_rows::WithRows,
         },
     },
     error::{Error, Result},
@@ -67,7 +73,7 @@ async fn run_parts(execution: &mut Execution<'_>, run: &mut Run, plan: &WritePla
     }
     let mut input = open(execution, run, &plan.input, true).await?;
     let result = match &plan.change {
-        Some(change) => run_change(execution, run, change, (&plan.input, &mut input)).await?,
+        Some(change) => run_change(execution, run, change, (&plan.input, &mut input), None).await?,
         None => {
             let (mut rows, mut kept) = (0, Kept::counted(execution.connection.core.shard.scratch().budget()));
             while let Some(batch) = input.next(execution).await? {
@@ -86,19 +92,17 @@ async fn run_step(execution: &mut Execution<'_>, run: &mut Run, step: &PreludeSt
     let PreludeStep { number, subplan, change } = step;
     let value = if let Some(change) = change {
         let mut input = open(execution, run, &subplan.plan, false).await?;
-        let (_, mut returned) = run_change(execution, run, change, (&subplan.plan, &mut input)).await?;
+        let mut rows = WithRows::new(execution.connection.core.shard.scratch(), &run.scope.context);
+        run_change(execution, run, change, (&subplan.plan, &mut input), Some(&mut rows)).await?;
         run.pipeline.output.flush(execution).await?;
         run.pipeline.output.renumber(execution);
         run.pipeline.output.retries_duplicates = false;
         run.changed.insert(change.rules.table.id);
-        let mut records = Vec::new();
-        while let Some(batch) = returned.pop() {
-            run.held.grow(batch.bytes() + batch.rows * (batch.columns.len() + 1) * size_of::<Value>())?;
-            records.extend((0..batch.rows).map(|row| record(&batch, row)));
-        }
-        Value::array(records)
+        let (records, held) = rows.finish(*number, &mut run.scope.context);
+        run.held.change(run.held.bytes() + held.bytes());
+        records
     } else {
-        match run_once_at(execution, *number, subplan, &run.scope.context, run.scope.view).await {
+        match run_once_at(execution, *number, subplan, &mut run.scope.context, run.scope.view).await {
             Err(error) if depends_on_data(&error) => {
                 Arc::make_mut(&mut run.scope.context).subplan_errors.push((*number, error));
                 Value::Null
@@ -123,11 +127,13 @@ async fn open<'p>(execution: &mut Execution<'_>, run: &Run, plan: &'p Node, is_m
     Ok(InsertInput::Query(Some(Box::new(query))))
 }
 
+/// The rows that a WITH query returns go to `with_rows`, and not into the result.
 async fn run_change(
     execution: &mut Execution<'_>,
     run: &mut Run,
     change: &Change,
     (plan, input): (&Node, &mut InsertInput<'_>),
+    mut with_rows: Option<&mut WithRows>,
 ) -> Result<(u64, Kept)> {
     let Run { pipeline, scope, .. } = run;
     let mut origin = run.origin;
@@ -170,8 +176,19 @@ async fn run_change(
                 push_returned(execution, program, input_of(program, &rows, shown), scope, &mut returned).await?;
             }
         }
+        if let Some(with_rows) = &mut with_rows {
+            Box::pin(move_returned(&mut returned, with_rows)).await?;
+        }
     }
     Ok((count, returned))
+}
+
+async fn move_returned(returned: &mut Kept, to: &mut WithRows) -> Result<()> {
+    while let Some(batch) = returned.pop() {
+        let records = ColumnData::Values((0..batch.rows).map(|row| record(&batch, row)).collect());
+        to.push(&Batch::from_columns(vec![Column { data: records, nulls: None }])).await?;
+    }
+    Ok(())
 }
 
 /// One stage for each action.
