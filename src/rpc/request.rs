@@ -101,6 +101,7 @@ impl Request {
     pub(super) fn writer(&self) -> Option<TransactionId> {
         match self {
             Request::Tablet(TabletRequest::BufferWrites(call)) => Some(call.transaction),
+            Request::Tablet(TabletRequest::PrepareWrites(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::Load(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockKeys(call)) => Some(call.transaction),
             Request::Tablet(TabletRequest::LockTableShared(call)) => Some(call.transaction),

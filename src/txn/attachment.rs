@@ -165,6 +165,18 @@ impl Retained {
         }
     }
 
+    /// Drops decided provisional versions from the list when the tree does not hold them any more.
+    pub fn forget_provisional(&self, lsm: &Lsm) {
+        let provisional = &self.retention.provisional;
+        let decided: Vec<Timestamp> =
+            provisional.borrow().iter().filter(|(_, state)| *state != Resolution::Open).map(|it| it.0).collect();
+        if decided.is_empty() {
+            return;
+        }
+        let (held, mut provisional) = (lsm.provisionals(), provisional.borrow_mut());
+        decided.into_iter().filter(|version| !held.contains(version)).for_each(|version| provisional.remove(version));
+    }
+
     /// Records from here on are needed to open the tree again; `None`: none of those so far.
     pub fn needed_from(&self, lsm: &Lsm) -> Option<LogPosition> {
         // What the tree on disk does not have begins where the last flush stood. If a transaction had prepared by then that has

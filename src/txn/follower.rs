@@ -138,6 +138,7 @@ impl Follower {
     /// Housekeeping, to be called now and then: lets the tree forget what nobody reads any more.
     pub fn tick(&self) {
         self.retained.move_horizon();
+        self.retained.forget_provisional(&self.lsm);
     }
 
     /// See [`Transactions::limit_horizon`].
@@ -333,6 +334,10 @@ impl Follower {
                 None => drop(transactions.abandon(|_, _| true)),
             }
             transactions.settle();
+            // Followers may have versions of an inherited transaction that it has rolled back, and must be told of its end.
+            for owner in open.values() {
+                transactions.0.state.borrow_mut().open.entry(*owner).and_modify(|open| open.spills += 1);
+            }
             let is_lost = |transaction: &TransactionId| !transactions.0.state.borrow().open.contains_key(transaction);
             let orphans: BTreeSet<TransactionId> = open.into_values().filter(is_lost).collect();
             orphans.into_iter().for_each(|orphan| transactions.tell_replicas_of_abort(orphan));

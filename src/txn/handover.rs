@@ -73,6 +73,7 @@ impl Drop for Pause {
 impl Transactions {
     /// Refuses new statements and commits for now. Reads and the ends of transactions go on.
     pub fn pause(&self) -> Pause {
+        self.forget_collected();
         self.0.handover.pause.borrow_mut().get_or_insert_default();
         Pause(self.clone())
     }

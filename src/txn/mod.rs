@@ -79,6 +79,8 @@ mod sequencer;
 mod spill;
 mod state;
 mod step_down;
+#[cfg(test)]
+mod takeover_tests;
 mod two_phase;
 mod unlocked;
 mod waits;
@@ -428,14 +430,11 @@ impl Transactions {
     pub fn tick(&self) {
         // A commit whose caller was dropped while it waited has nobody else to apply it.
         self.apply_durable();
-        if self.check_accepts().is_ok() {
-            let forgettable = std::mem::take(&mut self.0.state.borrow_mut().forgettable);
-            self.forget(&forgettable);
-        }
+        self.forget_collected();
         // Decisions that nothing came after.
         self.0.journal.write_out();
         self.0.retained.move_horizon();
-        self.forget_provisional();
+        self.0.retained.forget_provisional(&self.0.lsm);
         // The record buffer would otherwise stay as large as the longest row ever written.
         self.0.record.borrow_mut().clear();
         self.0.record.borrow_mut().shrink_to(2 * limits::TRANSACTION_BUFFER_BYTES_MAX);
@@ -455,22 +454,6 @@ impl Transactions {
     /// Fails further reads of a [`Follower::reader`] whose tree is replaced.
     pub fn close_reader(&self) {
         self.0.closed.set(true);
-    }
-
-    /// Drops provisional versions from the list when no table holds them any more.
-    fn forget_provisional(&self) {
-        let provisional = &self.0.retained.retention.provisional;
-        if provisional.borrow().is_empty() {
-            return;
-        }
-        let held = self.0.lsm.provisionals();
-        let decided: Vec<Timestamp> = {
-            let provisional = provisional.borrow();
-            let decided = provisional.iter().filter(|(_, state)| *state != crate::storage::lsm::Resolution::Open);
-            decided.map(|(version, _)| version).filter(|version| !held.contains(version)).collect()
-        };
-        let mut provisional = provisional.borrow_mut();
-        decided.into_iter().for_each(|version| provisional.remove(version));
     }
 
     /// Fails once the replica leads no more ([`Transactions::step_down`]).

@@ -9,10 +9,11 @@
 use super::gate::Gate;
 use crate::{
     base::{
-        ids::{StorageId, TransactionId},
+        ids::{IndexId, StorageId, TransactionId},
         key,
         time::Timestamp,
     },
+    catalog::SYSTEM_STORAGE,
     storage::lsm::DeletedRange,
 };
 use std::{
@@ -47,6 +48,10 @@ impl Hasher for Identity {
 /// A map whose keys are hashes.
 pub type HashedMap<V> = hashbrown::HashMap<u64, V, BuildHasherDefault<Identity>>;
 
+/// Stands for all storages, in a large transaction that is known only from its prepare record. The catalog cannot list them: the
+/// transaction may have created some.
+pub const ANY_STORAGE: StorageId = StorageId(u32::MAX);
+
 /// A transaction that is committing.
 pub struct Pending {
     /// Its commit timestamp is at least this; exactly this once it is final.
@@ -55,7 +60,7 @@ pub struct Pending {
     pub prepared: bool,
     /// Its id, if it has one: a reader within the transaction does not wait for it.
     pub transaction: Option<TransactionId>,
-    /// The storages it writes, ascending: scans wait by storage.
+    /// The storages it writes, ascending, or just [`ANY_STORAGE`]: scans wait by storage.
     pub storages: Vec<StorageId>,
     /// Whether some of its keys are not in the table, because they were spilled: then point readers wait by storage, too.
     pub spilled: bool,
@@ -63,6 +68,12 @@ pub struct Pending {
     pub range: Option<Rc<DeletedRange>>,
     /// Opens when its writes are applied, or dropped.
     pub done: Gate,
+}
+
+impl Pending {
+    fn may_write(&self, storage: StorageId) -> bool {
+        self.storages.binary_search(&storage).is_ok() || self.storages == [ANY_STORAGE]
+    }
 }
 
 /// One or more holders of a key; nearly always one.
@@ -174,10 +185,14 @@ impl PendingTable {
         if exact.is_some() || self.spilled == 0 {
             return exact;
         }
-        let storage = key::split(key).map(|(storage, ..)| storage)?;
+        let (storage, index, ..) = key::split(key)?;
+        // Resolving a transaction needs leaders, and so the epochs and the topology, which no large transaction writes.
+        let is_control_row = storage == SYSTEM_STORAGE && index != IndexId::PRIMARY;
         let spilled = |pending: &&Rc<Pending>| {
             let may_have = pending.range.as_ref().is_none_or(|range| range.has(key));
-            pending.spilled && may_have && pending.storages.binary_search(&storage).is_ok()
+            let may_write =
+                if is_control_row { pending.storages.contains(&storage) } else { pending.may_write(storage) };
+            pending.spilled && may_have && may_write
         };
         self.all.values().filter(spilled).find(|pending| matters(pending))
     }
@@ -190,8 +205,7 @@ impl PendingTable {
         contains: impl Fn(u64) -> bool,
         matters: impl Fn(&Pending) -> bool,
     ) -> Option<&Rc<Pending>> {
-        let touches =
-            |pending: &Pending| storages.iter().any(|storage| pending.storages.binary_search(storage).is_ok());
+        let touches = |pending: &Pending| storages.iter().any(|storage| pending.may_write(*storage));
         let spilled = self.all.values().find(|pending| pending.spilled && touches(pending) && matters(pending));
         spilled.or_else(|| {
             let held = self.keys.iter().filter(|(hash, _)| contains(**hash));
@@ -211,7 +225,7 @@ impl PendingTable {
 
     /// A pending transaction that touches `storage` and fulfils `matters`.
     pub fn on_storage(&self, storage: StorageId, matters: impl Fn(&Pending) -> bool) -> Option<&Rc<Pending>> {
-        self.all.values().find(|pending| pending.storages.binary_search(&storage).is_ok() && matters(pending))
+        self.all.values().find(|pending| pending.may_write(storage) && matters(pending))
     }
 }
 
@@ -229,7 +243,7 @@ pub fn storages_of<'k>(keys: impl Iterator<Item = &'k [u8]>, known: &[StorageId]
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::base::ids::{IndexId, PartitionId};
+    use crate::base::ids::PartitionId;
 
     fn user_key(storage: u32, name: &str) -> Vec<u8> {
         let mut bytes = key::prefix(StorageId(storage), IndexId::PRIMARY, PartitionId(0)).to_vec();

@@ -13,16 +13,12 @@ use super::{
     attachment::Attachment,
     follower::Found,
     gate::Gate,
-    pending::{Pending, storages_of},
+    pending::{ANY_STORAGE, Pending, storages_of},
     record::Decision,
     row_locks::pending_keys,
 };
 use crate::{
-    base::{
-        hash::HashSet,
-        ids::{StorageId, TransactionId},
-        time::Timestamp,
-    },
+    base::{hash::HashSet, ids::TransactionId, time::Timestamp},
     error::Result,
     storage::{
         log::{Log, LogPosition},
@@ -45,10 +41,10 @@ impl Transactions {
     ) {
         self.0.state.borrow_mut().decided = decided;
         for (transaction, found) in prepared {
-            let mut storages = storages_of(pending_keys(&found.changes, &found.locked), &[]);
-            if !found.versions.is_empty() {
-                storages = self.all_storages();
-            }
+            let storages = match found.versions.is_empty() {
+                true => storages_of(pending_keys(&found.changes, &found.locked), &[]),
+                false => vec![ANY_STORAGE],
+            };
             let pending = Rc::new(Pending {
                 proposed: found.proposed,
                 prepared: true,
@@ -60,14 +56,6 @@ impl Transactions {
             });
             self.add_prepared(pending, found);
         }
-    }
-
-    /// After a restart it is not known which storages a spilled transaction wrote; nothing is served before it is decided.
-    fn all_storages(&self) -> Vec<StorageId> {
-        let catalog = self.0.catalog.borrow();
-        let mut storages: Vec<StorageId> = catalog.tables().map(|table| table.storage).collect();
-        storages.sort_unstable();
-        storages
     }
 
     /// Prepared transactions without a decision.

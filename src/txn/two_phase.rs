@@ -266,9 +266,21 @@ impl Transactions {
         }
     }
 
-    /// The same for one transaction, with the next tick.
+    /// The same for one transaction, with the next tick. A leader that is handing over may have no next tick, and nobody else would
+    /// ever tell its successor.
     pub fn forget_soon(&self, transaction: TransactionId) {
         self.0.state.borrow_mut().forgettable.push(transaction);
+        if self.is_paused() {
+            self.forget_collected();
+        }
+    }
+
+    /// Forgets the transactions that were given to [`Transactions::forget_soon`].
+    pub(super) fn forget_collected(&self) {
+        if self.check_leads().is_ok() {
+            let collected = std::mem::take(&mut self.0.state.borrow_mut().forgettable);
+            self.forget(&collected);
+        }
     }
 
     /// What became of a transaction here. One that is not prepared is rolled back, so that `Unknown` stays true.
