@@ -11,6 +11,19 @@ run() { cargo test --workspace --profile checked --test "$@" --show-output; }
 export DISTDB_THOROUGH=1
 status=0
 
+# Commits in one round, bulk loads and read shortcuts under faults, from a seed on and for so many seconds. A process runs few
+# seeds, because a simulated node that was switched off leaves memory behind.
+shortcuts() {
+  local seed=$1 until=$((SECONDS + $2)) tests=(whole_under_faults durable_under_faults shortcuts_hold_under_faults)
+  while ((SECONDS < until)); do
+    if ! DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --quiet --workspace --profile checked --lib -- "${tests[@]}"; then
+      echo "Again: DISTDB_SEEDS=$seed..$((seed + 8)) cargo test --profile checked --lib -- ${tests[*]}"
+      return 1
+    fi
+    seed=$((seed + 8))
+  done
+}
+
 case "${1:-30}" in
   --brief)
     # Each change gets fresh seeds, and the same sources get the same verdict.
@@ -28,7 +41,8 @@ case "${1:-30}" in
     minutes=${1:-30} now=$(date +%s)
     DISTDB_CRASH_SEED=$now DISTDB_CRASH_SECONDS=$((minutes * 15)) DISTDB_CRASH_POINTS=100000000 \
       DISTDB_IO_ERRORS=$((minutes * 60)) DISTDB_DAMAGES=$((minutes * 60)) run crash -- --skip cluster || status=1
-    DISTDB_CLUSTER_SECONDS=$((minutes * 30)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
+    DISTDB_CLUSTER_SECONDS=$((minutes * 24)) DISTDB_CLUSTER_LARGE_EVERY=10 run crash -- cluster || status=1
+    shortcuts $((now * 10000)) $((minutes * 10)) || status=1
     DISTDB_GENERATOR_FIRST=$now DISTDB_GENERATOR_SEEDS=$((minutes * 60)) run node -- generator::no_statement || status=1
     # Up to 100 nodes and 64 cores. These take a fixed time.
     DISTDB_LARGE=1 cargo test --workspace --profile checked --lib -- --show-output scale_tests || status=1

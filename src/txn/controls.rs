@@ -7,6 +7,8 @@ pub enum Broken {
     UnshippedSstables,
     /// An elected replica serves before it has written the SSTables that it was sent.
     ServesBeforeIngestion,
+    /// A follower takes SSTables however many it has yet to write.
+    UnboundedIngestion,
     /// A handover leaves out the rows that a running load has not installed yet.
     ForgottenLoads,
     /// A leader skips the read barrier of a transaction however long ago a quorum has heard from it.

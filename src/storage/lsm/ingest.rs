@@ -8,6 +8,7 @@
 
 use super::{
     Bulk, Lsm,
+    engine::Engine,
     file::Store,
     manifest::edit::TableMeta,
     memtable::{MemoryCursor, Memtable},
@@ -136,11 +137,20 @@ fn damaged(what: &str) -> Error {
     Error::corrupt(format!("an SSTable in the log is damaged: {what}"))
 }
 
-/// The versions whose rows are only in SSTables that have no files yet.
-fn unreadable(snapshot: &Snapshot) -> impl Iterator<Item = Timestamp> + '_ {
+/// The memtables that stand for SSTables which were built elsewhere, and have no files yet.
+fn unwritten(snapshot: &Snapshot) -> impl Iterator<Item = &Rc<Memtable>> {
     let memtables = snapshot.sealed.iter().map(|sealed| &sealed.memtable);
-    let waiting = memtables.filter(|memtable| memtable.bulk().is_none() && !memtable.sstables().is_empty());
-    waiting.flat_map(|memtable| memtable.provisionals())
+    memtables.filter(|memtable| memtable.bulk().is_none() && !memtable.sstables().is_empty())
+}
+
+/// The versions whose rows are only in those.
+fn unreadable(snapshot: &Snapshot) -> impl Iterator<Item = Timestamp> + '_ {
+    unwritten(snapshot).flat_map(|memtable| memtable.provisionals())
+}
+
+fn unwritten_bytes(engine: &Engine) -> usize {
+    let snapshot = engine.current();
+    unwritten(&snapshot).map(|memtable| memtable.bytes()).sum()
 }
 
 impl Lsm {
@@ -196,6 +206,14 @@ impl Lsm {
             _ => None,
         };
         unreadable(&snapshot).filter_map(committed_at).min()
+    }
+
+    /// Whether this tree has SSTables without files, and those of all trees of the core take more memory than memtables may. The
+    /// owner must then get no more of them: [`Lsm::ingest`] cannot wait.
+    pub fn is_behind_on_ingestion(&self) -> bool {
+        let engine = self.engine();
+        let of_core = || engine.store.memory.trees().iter().map(|tree| unwritten_bytes(tree)).sum::<usize>();
+        unwritten_bytes(engine) > 0 && of_core() > engine.options.memtable_bytes * engine.options.memtables_max
     }
 
     /// Waits until the rows of all SSTables can be read. Fails while the disk is full.

@@ -184,7 +184,7 @@ impl SharedMemory {
         trees.push(Rc::downgrade(engine));
     }
 
-    fn trees(&self) -> Vec<Rc<Engine>> {
+    pub(super) fn trees(&self) -> Vec<Rc<Engine>> {
         self.trees.borrow().iter().filter_map(Weak::upgrade).filter(|engine| !engine.closing.get()).collect()
     }
 

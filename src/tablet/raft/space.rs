@@ -159,12 +159,19 @@ impl Replicas {
         2 * seats.iter().filter(|seat| self.is_disk_full(seat.node)).count() < seats.len()
     }
 
-    /// Whether a follower may take these entries from its leader.
+    /// Whether a follower may take these entries from its leader. It also drops them while its disk, though not full, is far
+    /// behind with the files of a bulk load.
     pub(super) fn takes_entries(&self, replica: &Replica, entries: &[Entry]) -> bool {
+        let has_data = entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_)));
+        if has_data
+            && replica.lsm().is_some_and(|lsm| lsm.is_behind_on_ingestion())
+            && self.0.common.options.broken != Some(txn::Broken::UnboundedIngestion)
+        {
+            return false;
+        }
         if entries.is_empty() || !self.0.log.is_full() && !replica.is_stalled() {
             return true;
         }
-        let has_data = entries.iter().any(|entry| matches!(entry.payload, Payload::Command(_)));
         !replica.is_stalled() && (!has_data || self.0.log.leaves_reserve(entries.iter().map(Entry::size).sum()))
     }
 

@@ -15,11 +15,12 @@ use crate::{
         value::Value,
         write::{Write, WriteKind},
     },
+    coordinator::{PartitionAction, TableName},
     rpc::calls,
     sql::modify::Layout,
     txn::{Broken, Outcome, ReadView},
 };
-use std::cell::RefCell;
+use std::{cell::RefCell, ops::Range};
 
 /// Three nodes of one core and one tablet each.
 pub(super) fn small(seed: u64) -> Plan {
@@ -40,9 +41,47 @@ pub(super) async fn ask_until_answered(scenario: &Scenario, machine: &Machine, q
     rows.iter().map(|row| (0..row.len()).map(|column| number(row, column)).collect()).collect()
 }
 
-/// Runs the plan's faults, stops the clients, and waits until every node serves again.
-pub(super) async fn strike(scenario: &Scenario, is_over: &Cell<bool>) {
+/// The seeds of a workload under faults: these, or those that `DISTDB_SEEDS=100..200` names.
+pub(super) fn seeds(usual: Range<u64>) -> Range<u64> {
+    let Ok(seeds) = std::env::var("DISTDB_SEEDS") else { return usual };
+    let (first, end) = seeds.split_once("..").expect("DISTDB_SEEDS is a range");
+    first.parse().expect("a number")..end.parse().expect("a number")
+}
+
+/// Three nodes under eight faults. With an odd seed, tablets and partitions are split, merged and moved meanwhile.
+pub(super) fn with_faults(seed: u64) -> Plan {
+    Plan { faults: 8, errands: Vec::new(), restarts: Vec::new(), repartitions: seed % 2 == 1, ..small(seed) }
+}
+
+/// Splits, merges or rebalances the partitions of a table now and then. Many attempts are refused.
+async fn repartition(env: Env, machines: Rc<Machines>, table: &'static str, mut random: Random) {
+    loop {
+        env.sleep(Duration::from_millis(random.below(2000))).await;
+        let Some(door) = machines.all[random.below(machines.all.len() as u64) as usize].door(0) else { continue };
+        let pid = random.below(2) as usize;
+        let action = match random.below(5) {
+            0..2 => PartitionAction::Split { pid, key: None },
+            2..4 => PartitionAction::Merge { pids: [pid, pid + 1] },
+            _ => PartitionAction::Rebalance,
+        };
+        let coordinator = door.coordinator.clone();
+        let acting = async move { drop(coordinator.partitions().run(&TableName::table(table), action, false).await) };
+        door.env.spawn(TaskClass::Query, acting).detach();
+    }
+}
+
+/// Runs the plan's faults and its changes of a table's partitions, stops the clients, and waits until every node serves again.
+pub(super) async fn strike(scenario: &Scenario, table: &'static str, is_over: &Cell<bool>) {
+    let Scenario { env, machines, plan, .. } = scenario;
+    let reshaping = plan.repartitions.then(|| {
+        let tablets = faults::reshape(env.clone(), machines.clone(), Random::new(plan.seed, 3));
+        let partitions = repartition(env.clone(), machines.clone(), table, Random::new(plan.seed, 15));
+        [env.spawn(TaskClass::Query, tablets), env.spawn(TaskClass::Query, partitions)]
+    });
     scenario.strike().await;
+    for task in reshaping.into_iter().flatten() {
+        task.cancel().await;
+    }
     is_over.set(true);
     let probe = ["SELECT count(*) FROM late".to_string()];
     assert!(scenario.within(HEALED_MAX, &probe, "after all has healed, everything").await);
@@ -264,38 +303,54 @@ fn violations(plan: Plan, is_explicit: bool) -> Vec<String> {
         let insert = |number| insert_batches(scenario.client(number), told.clone(), is_over.clone(), is_explicit);
         let clients: Vec<_> = (0..4).map(|number| scenario.env.spawn(TaskClass::Query, insert(number))).collect();
         scenario.env.sleep(Duration::from_secs(1)).await;
-        strike(&scenario, &is_over).await;
+        strike(&scenario, "parts", &is_over).await;
         for client in clients {
             client.await;
         }
         let query = "SELECT batch, count(*) FROM parts GROUP BY batch";
         let counts = ask_until_answered(&scenario, &scenario.machines.all[0], query).await;
         println!("seed {}: {} of {} batches", scenario.plan.seed, counts.len() - 1, told.borrow().len());
-        assert!(told.borrow().contains(&Told::Done));
+        assert!(told.borrow().contains(&Told::Done) || scenario.plan.outage_after.is_some());
         found.replace([Told::compare(&told.borrow(), &counts, BATCH_ROWS as i64), scenario.trace.take().1].concat());
     });
     result.take()
 }
 
-/// Checks a workload under all faults, and that it notices a broken rule.
-fn assert_whole(is_explicit: bool, control: Adjust) {
-    let settings = Settings { tablets_per_core: 2, ..Settings::default() };
-    for seed in 0..2 {
-        let found = violations(Plan { settings, faults: 8, ..plan(seed) }, is_explicit);
+/// Each core then leads several participants.
+fn with_more_tablets(plan: Plan) -> Plan {
+    Plan { settings: Settings { tablets_per_core: 2, ..Settings::default() }, ..plan }
+}
+
+fn assert_whole(is_explicit: bool) {
+    for seed in seeds(0..2) {
+        let found = violations(with_more_tablets(with_faults(seed)), is_explicit);
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
+}
+
+fn assert_caught(is_explicit: bool, control: Adjust) {
     let kinds = &[Fault::PowerLost, Fault::PowerLostEverywhere];
-    let broken = |seed| Plan { settings, faults: 3, kinds, adjust: control, ..plan(seed) };
+    let broken = |seed| with_more_tablets(Plan { faults: 3, kinds, adjust: control, ..plan(seed) });
     let is_caught = |seed| violations(broken(seed), is_explicit).iter().any(|found| found.starts_with("batch"));
     assert!((0..20).any(is_caught), "the control was not caught");
 }
 
 #[test]
 fn commits_in_one_round_are_whole_under_faults() {
-    assert_whole(false, |options| options.transactions.broken = Some(Broken::PreparesAlone));
+    assert_whole(false);
+}
+
+#[test]
+fn a_prepare_that_names_no_other_participant_is_caught() {
+    assert_caught(false, |options| options.transactions.broken = Some(Broken::PreparesAlone));
 }
 
 #[test]
 fn commits_by_core_are_whole_under_faults() {
-    assert_whole(true, |options| options.transactions.broken = Some(Broken::DecidesForOthers));
+    assert_whole(true);
+}
+
+#[test]
+fn a_core_that_decides_for_others_is_caught() {
+    assert_caught(true, |options| options.transactions.broken = Some(Broken::DecidesForOthers));
 }

@@ -1,7 +1,7 @@
 //! Bulk loads in a cluster, whose SSTables travel in the log: what they cost, and that they outlast faults.
 
 use super::{
-    commit_tests::{Told, ask_until_answered, small, strike, without_batched_calls},
+    commit_tests::{Told, ask_until_answered, seeds, small, strike, with_faults, without_batched_calls},
     cost::{Shape, with_meter_on},
     statement_tests::{BALANCED, ask, session, shard},
     tests::{led, with_table_of},
@@ -47,6 +47,12 @@ async fn count(scenario: &Scenario, machine: &Machine) -> i64 {
 
 fn tiny_sstables(options: &mut Options) {
     options.replication.iter_mut().for_each(|replication| replication.lsm.table_bytes = 1 << 10);
+}
+
+/// Followers may then be behind by all files of a load.
+fn tiny_sstables_in_ample_memory(options: &mut Options) {
+    tiny_sstables(options);
+    options.replication.iter_mut().for_each(|replication| replication.lsm.memtables_max = 1000);
 }
 
 /// The bytes that a node's log takes for each row of a COPY and of a CREATE INDEX.
@@ -96,11 +102,11 @@ fn rows_after_a_failover(adjust: Adjust) -> i64 {
 
 #[test]
 fn a_new_leader_has_all_rows_of_an_acknowledged_load() {
-    assert_eq!(rows_after_a_failover(tiny_sstables), 6000);
+    assert_eq!(rows_after_a_failover(tiny_sstables_in_ample_memory), 6000);
     // The controls.
     assert!(rows_after_a_failover(|options| options.transactions.broken = Some(Broken::UnshippedSstables)) < 6000);
     let serves_early: Adjust = |options| {
-        tiny_sstables(options);
+        tiny_sstables_in_ample_memory(options);
         options.transactions.broken = Some(Broken::ServesBeforeIngestion);
     };
     assert!(rows_after_a_failover(serves_early) < 6000);
@@ -108,14 +114,49 @@ fn a_new_leader_has_all_rows_of_an_acknowledged_load() {
 
 /// Makes the other machines give up their tablets to one, and counts the rows there.
 async fn count_led_by(scenario: &Scenario, leader: &Machine) -> i64 {
-    for machine in &scenario.machines.all {
-        let replicas = shard(machine).tablets().raft().unwrap().all();
-        replicas.iter().for_each(|replica| replica.must_yield.set(machine.id != leader.id));
-    }
-    while scenario.machines.all.iter().any(|machine| machine.id != leader.id && !led(machine).is_empty()) {
+    loop {
+        // Again each time: a split may have made new replicas.
+        for machine in &scenario.machines.all {
+            let replicas = shard(machine).tablets().raft().unwrap().all();
+            replicas.iter().for_each(|replica| replica.must_yield.set(machine.id != leader.id));
+        }
+        if scenario.machines.all.iter().all(|machine| machine.id == leader.id || led(machine).is_empty()) {
+            break;
+        }
         scenario.env.sleep(Duration::from_millis(100)).await;
     }
     count(scenario, leader).await
+}
+
+/// The most memory that the memtables of the slowest follower take during some loads.
+fn peak_of_a_slow_follower(adjust: Adjust) -> u64 {
+    const LOADS: u64 = 8;
+    let peak = Rc::new(Cell::new(0));
+    let result = peak.clone();
+    with_table_of(Plan { adjust, sync_latency: Duration::from_millis(20), ..small(1) }, async move |scenario| {
+        let Scenario { env, machines, .. } = &scenario;
+        let (fast, slow, session) = (&machines.all[0], &machines.all[2], &mut session(&machines.all[0]));
+        ask(session, CREATE).await.unwrap();
+        count_led_by(&scenario, fast).await;
+        for load in 0..LOADS {
+            copy(session, load * 1000..(load + 1) * 1000).await.unwrap();
+            env.sleep(Duration::from_millis(100)).await;
+            peak.set(peak.get().max(shard(slow).tablets().tree_statistics().memtable_bytes));
+        }
+        assert_eq!(count_led_by(&scenario, slow).await, LOADS as i64 * 1000);
+    });
+    result.get()
+}
+
+#[test]
+fn a_follower_with_a_slow_disk_takes_no_more_sstables_than_it_has_memory_for() {
+    let control: Adjust = |options| {
+        tiny_sstables(options);
+        options.transactions.broken = Some(Broken::UnboundedIngestion);
+    };
+    let (bounded, unbounded) = (peak_of_a_slow_follower(tiny_sstables), peak_of_a_slow_follower(control));
+    println!("{bounded} bytes, against {unbounded}");
+    assert!(3 * bounded < 2 * unbounded, "{bounded} {unbounded}");
 }
 
 #[test]
@@ -239,19 +280,26 @@ fn violations(plan: Plan) -> Vec<String> {
         assert!(scenario.within(START_MAX, &[CREATE.into()], "a new cluster").await);
         let loading = load_batches(scenario.client(1), told.clone(), is_over.clone());
         let loading = scenario.env.spawn(TaskClass::Query, loading);
-        strike(&scenario, &is_over).await;
+        strike(&scenario, "loads", &is_over).await;
         loading.await;
         for machine in &scenario.machines.all {
             count_led_by(&scenario, machine).await;
             let before = told.borrow().clone();
+            // An update that follows a load in its transaction has changed all its rows.
+            let updated = "SELECT batch, count(*) FROM loads WHERE v = 'w' GROUP BY batch";
+            let updated = ask_until_answered(&scenario, machine, updated).await;
+            let partly = updated.iter().filter(|row| row[1] != ROWS as i64);
+            found.borrow_mut().extend(partly.map(|row| format!("batch {} has {} updated rows", row[0], row[1])));
             for condition in ["k >= 0", "batch BETWEEN 0 AND 1000"] {
                 let query = format!("SELECT batch, count(*) FROM loads WHERE {condition} GROUP BY batch");
                 let counts = ask_until_answered(&scenario, machine, &query).await;
                 found.borrow_mut().extend(Told::compare(&before, &counts, ROWS as i64));
             }
         }
-        println!("{:?}", told.borrow());
-        assert!(told.borrow().contains(&Told::Done));
+        let done = told.borrow().iter().filter(|told| **told == Told::Done).count();
+        println!("seed {}: {done} of {} loads", scenario.plan.seed, told.borrow().len());
+        // Long runs meet seeds whose faults let no load through.
+        assert!(done > 0 || scenario.plan.seed >= 1000);
         found.borrow_mut().extend(scenario.trace.take().1);
     });
     result.take()
@@ -259,11 +307,14 @@ fn violations(plan: Plan) -> Vec<String> {
 
 #[test]
 fn loads_are_whole_and_durable_under_faults() {
-    for seed in 0..4 {
-        let found = violations(Plan { adjust: tiny_sstables, faults: 8, haste: 2, ..small(seed) });
+    for seed in seeds(0..4) {
+        let found = violations(Plan { adjust: tiny_sstables, haste: 2, ..with_faults(seed) });
         assert!(found.is_empty(), "seed {seed}: {found:#?}");
     }
-    // The control.
+}
+
+#[test]
+fn sstables_that_only_the_leader_has_are_caught() {
     let adjust: Adjust = |options| options.transactions.broken = Some(Broken::UnshippedSstables);
     assert!(!violations(Plan { adjust, faults: 2, kinds: &[Fault::ProcessKilled], ..small(0) }).is_empty());
 }
