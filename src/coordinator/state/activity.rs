@@ -146,6 +146,16 @@ impl SessionActivity {
         }
     }
 
+    /// `None` for a session of the library.
+    pub fn client_address(&self) -> Option<std::net::SocketAddr> {
+        self.client.remote.parse().ok()
+    }
+
+    /// The start of the running statement, without passwords.
+    pub fn statement_text(&self) -> Option<String> {
+        self.statement.borrow().as_ref().map(|running| without_passwords(&running.text))
+    }
+
     pub fn is_active(&self) -> bool {
         self.is_active.get()
     }
@@ -238,6 +248,11 @@ impl Activity {
     pub(super) fn add_writes(&self, counts: Vec<(StorageId, Counts)>) {
         let mut writes = self.writes.borrow_mut();
         counts.into_iter().for_each(|(storage, counts)| writes.entry(storage).or_default().add(counts));
+    }
+
+    /// Forgets the writes to the other storages.
+    pub fn retain_writes(&self, is_needed: impl Fn(StorageId) -> bool) {
+        self.writes.borrow_mut().retain(|storage, _| is_needed(*storage));
     }
 
     /// Zeroes the counters of a database and of its tables.
