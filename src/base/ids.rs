@@ -122,6 +122,28 @@ impl TabletId {
     }
 }
 
+/// The oids of temporary objects. Each session numbers its own, so they mean nothing outside of it.
+pub(crate) const TEMPORARY_OIDS: std::ops::Range<u32> = (7 << 26)..(8 << 26);
+
+impl TableId {
+    /// Whether it is a table of one session, which the shared catalog does not have.
+    #[inline]
+    pub(crate) fn is_temporary(self) -> bool {
+        TEMPORARY_OIDS.contains(&self.0)
+    }
+}
+
+impl StorageId {
+    /// The first storage of temporary tables.
+    pub(crate) const FIRST_TEMPORARY: StorageId = StorageId(1 << 31);
+
+    /// Whether it holds the rows of a temporary table.
+    #[inline]
+    pub(crate) fn is_temporary(self) -> bool {
+        self >= StorageId::FIRST_TEMPORARY
+    }
+}
+
 impl IndexId {
     /// The primary key: the rows themselves.
     pub const PRIMARY: IndexId = IndexId(0);

@@ -34,6 +34,8 @@ pub(crate) mod sequence_blocks;
 mod statistics;
 mod stored;
 mod stored_sql;
+mod temporary;
+pub(crate) mod temporary_rows;
 pub(crate) mod trigger;
 pub(crate) mod user_type;
 mod verifier;
@@ -49,7 +51,6 @@ pub use edges::{Edge, Node, Part, PartKind, key_constraint_oid};
 pub use index::{Index, IndexColumn, IndexExpression, IndexMethod, IndexState, KeyExpression, KeyOptions};
 pub use keyspace::{Keyspace, Partition, Partitioning, Placement, Replication, ReplicationMode};
 pub use multi::{HiddenColumn, MultiOptions};
-pub use objects::TEMPORARY_PREFIX;
 pub use partitioner::Partitioner;
 #[cfg(test)]
 pub use records::without_records;
@@ -62,6 +63,8 @@ pub use sequence::{OwnedBy, Sequence, SequenceOptions, SequenceValue};
 pub use statistics::{ColumnStatistics, TableStatistics};
 pub use stored::{SYSTEM_PREFIX, differences, from_rows, header_key};
 pub use stored_sql::{Meanings, NamedObject, StoredLiteral, StoredSql};
+pub use temporary::{TEMPORARY_PREFIX, TEMPORARY_SCHEMA, TemporaryCounters, temporary_alias};
+pub use temporary_rows::TEMPORARY_KEYSPACE;
 pub use trigger::{Trigger, TriggerEvent, TriggerFiring, TriggerTiming};
 pub use user_type::{Domain, DomainCheck, TypeDefinition, UserType};
 pub use verifier::Verifier;
@@ -125,6 +128,9 @@ pub struct Catalog {
     /// Derived: how many tables each keyspace has, and how many keyspaces have rows in each tablet or are moving some there.
     keyspace_tables: Map<KeyspaceId, usize>,
     tablet_keyspaces: Map<TabletId, usize>,
+    /// Derived from the default keyspace.
+    temporary_keyspace: Option<Arc<Keyspace>>,
+    overlay: temporary::Overlay,
 }
 
 /// What a relation name stands for.
@@ -263,10 +269,10 @@ impl Catalog {
 
     /// A keyspace by id.
     pub fn keyspace(&self, id: KeyspaceId) -> Option<&Arc<Keyspace>> {
-        self.keyspaces.get(&id)
+        if id == TEMPORARY_KEYSPACE { self.temporary_keyspace.as_ref() } else { self.keyspaces.get(&id) }
     }
 
-    /// All keyspaces.
+    /// All keyspaces that are stored, which that of temporary tables is not.
     pub fn keyspaces(&self) -> impl Iterator<Item = &Arc<Keyspace>> {
         self.keyspaces.values()
     }
@@ -352,10 +358,16 @@ impl Catalog {
         Some(keyspace.tablet_at(&Position::hashed(bucket, 0)))
     }
 
-    /// The keyspace and position of a row or index entry; `None` if this catalog does not have its table or index.
+    /// The keyspace and position of a row or index entry; `None` if this catalog does not have its table or index. For a
+    /// temporary table they are those of its bucket's anchor.
     #[inline]
     pub fn position_of_key<'k>(&self, key: &'k [u8]) -> Option<(&Keyspace, Position<'k>)> {
-        let table = self.table_of_storage(key::split(key)?.0)?;
+        let (storage, _, bucket, _) = key::split(key)?;
+        if storage.is_temporary() {
+            let default = self.keyspaces.get(&SQL_KEYSPACE)?;
+            return Some((default, temporary_rows::anchor(default, bucket)));
+        }
+        let table = self.table_of_storage(storage)?;
         let keyspace = self.keyspaces.get(&table.keyspace)?;
         Some((keyspace, keyspace.partitioner().position_of_key(table, key)?))
     }
@@ -363,6 +375,7 @@ impl Catalog {
     /// Whether a key belongs to a table or index that was created after this version of the catalog.
     pub fn is_older_than_key(&self, key: &[u8]) -> bool {
         key::split(key).is_some_and(|(storage, index, ..)| match self.table_of_storage(storage) {
+            _ if storage.is_temporary() => false,
             Some(table) => index >= table.next_index,
             None => storage >= self.storages_end().max(FIRST_USER_STORAGE),
         })
@@ -424,6 +437,9 @@ impl Catalog {
     /// Adds or replaces a keyspace.
     pub fn put_keyspace(&mut self, keyspace: Keyspace) {
         self.remove_keyspace(keyspace.id);
+        if keyspace.id == SQL_KEYSPACE {
+            self.temporary_keyspace = Some(Arc::new(temporary_rows::temporary_keyspace(&keyspace)));
+        }
         tablets_of(&keyspace).into_iter().for_each(|tablet| count_up(&mut self.tablet_keyspaces, tablet));
         self.keyspaces.insert(keyspace.id, Arc::new(keyspace));
     }
@@ -518,12 +534,6 @@ impl Catalog {
         self.storages.remove(&table.storage);
         count_down(&mut self.keyspace_tables, table.keyspace);
     }
-}
-
-/// The schema that a qualifier means: `pg_temp` is the session's temporary schema, which is in its search path.
-pub fn temporary_alias<'n>(schema: &'n str, search_path: &'n [String]) -> &'n str {
-    let own = || search_path.iter().find(|name| name.starts_with(TEMPORARY_PREFIX));
-    if schema == "pg_temp" { own().map_or(schema, String::as_str) } else { schema }
 }
 
 /// The tablet of the system keyspace.

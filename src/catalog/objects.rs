@@ -15,9 +15,6 @@ use crate::base::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// What the names of temporary schemas begin with.
-pub const TEMPORARY_PREFIX: &str = "pg_temp_";
-
 /// The row of an object. The names of the variants are stored.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) enum Entry {
@@ -187,16 +184,6 @@ impl Catalog {
         members.sort_unstable();
         members.dedup();
         members
-    }
-
-    /// Whether a schema holds the temporary objects of a session.
-    pub fn is_temporary(&self, schema: SchemaId) -> bool {
-        self.schema(schema).is_some_and(|schema| schema.name.starts_with(TEMPORARY_PREFIX))
-    }
-
-    /// The temporary schemas of all sessions.
-    pub fn temporary_schemas(&self) -> impl Iterator<Item = &Arc<super::Schema>> {
-        self.schemas.values().filter(|schema| schema.name.starts_with(TEMPORARY_PREFIX))
     }
 
     /// What an OID stands for, if that has an owner.

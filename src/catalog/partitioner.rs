@@ -126,7 +126,7 @@ impl Partitioner {
     }
 
     /// The buckets that have any of these positions, ascending.
-    fn buckets_of(&self, positions: &Intervals) -> Vec<u16> {
+    pub(super) fn buckets_of(&self, positions: &Intervals) -> Vec<u16> {
         let last_bucket = self.buckets() - 1;
         if last_bucket == 0 {
             return if positions.is_empty() { Vec::new() } else { vec![0] };

@@ -70,10 +70,7 @@ impl Catalog {
         let table = self.user_tables().next().map(|table| format!("table \"{}\"", table.name));
         let database = self.databases().find(|database| !["distdb", "postgres"].contains(&database.name.as_str()));
         let schema = self.schemas.values().find(|schema| {
-            schema.name != "public"
-                && !self.is_temporary(schema.id)
-                && !self.is_built_in_schema(schema.id)
-                && !self.is_divergent_ops_schema(schema)
+            schema.name != "public" && !self.is_built_in_schema(schema.id) && !self.is_divergent_ops_schema(schema)
         });
         let object = self.objects.entries.iter().find_map(|(oid, _)| self.object(*oid));
         table

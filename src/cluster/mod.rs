@@ -298,6 +298,11 @@ struct Token {
 }
 
 impl Topology {
+    /// Whether a node is no member and never will be. One that has joined since this version is not known to have left.
+    pub fn has_left(&self, node: NodeId) -> bool {
+        node.0 < self.next_node && !self.members.contains_key(&node)
+    }
+
     /// A new cluster before its nodes have met: `copies` replicas of each tablet, as far as there are nodes, spread over nodes
     /// and their cores. The others come with further nodes.
     pub fn first(members: Vec<Member>, tablets: impl IntoIterator<Item = TabletId>, copies: usize) -> Topology {

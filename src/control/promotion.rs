@@ -3,7 +3,10 @@
 use super::{oracle, topology};
 use crate::{
     base::time::Timestamp,
-    catalog::{self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX, sequence_blocks::Counter},
+    catalog::{
+        self, CLUSTER_SYSTEM_TABLET, SYSTEM_KEYSPACE, SYSTEM_PREFIX, sequence_blocks::Counter,
+        temporary_rows::StorageBlock,
+    },
     cluster::Topology,
     error::{Error, Result},
 };
@@ -15,7 +18,10 @@ pub struct SystemRows(pub BTreeMap<Vec<u8>, Vec<u8>>);
 impl SystemRows {
     /// Whether a row of a single node's first tablet belongs to the system tablet, and not to the tablet itself.
     pub fn includes(key: &[u8]) -> bool {
-        key.starts_with(&SYSTEM_PREFIX) || key == topology::row_key() || Counter::id_of(key).is_some()
+        key.starts_with(&SYSTEM_PREFIX)
+            || key == topology::row_key()
+            || Counter::id_of(key).is_some()
+            || key.starts_with(&StorageBlock::count_key())
     }
 
     /// The stored topology. A single node has one only once a setting was changed.

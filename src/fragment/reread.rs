@@ -38,6 +38,10 @@ impl TabletContext {
                     for source in executor.sources() {
                         // Rows that were brought from other cores are not compared.
                         let execute::Source::Scan(scan) = source else { return Ok(false) };
+                        // No other transaction writes to it.
+                        if scan.table.storage.is_temporary() {
+                            continue;
+                        }
                         if catalog.table_of_storage(scan.table.storage).is_none() {
                             return Ok(false);
                         }

@@ -102,7 +102,8 @@ impl OpCounts {
 
     /// Counts `weight` operations on one row.
     pub fn record_weighted(&self, catalog: &Catalog, table: &Table, row_key: &[u8], weight: u64) {
-        let Some(keyspace) = catalog.keyspace(table.keyspace) else { return };
+        // The partitions of a temporary table cannot be split.
+        let Some(keyspace) = catalog.keyspace(table.keyspace).filter(|_| !table.id.is_temporary()) else { return };
         let Some(position) = keyspace.partitioner().position_of_key(table, row_key) else { return };
         let mut tables = self.tables.borrow_mut();
         // Dropped tables go whenever the map is about to grow, which bounds it.

@@ -313,6 +313,11 @@ impl Shard {
         }
     }
 
+    /// The storages of the node's temporary tables.
+    pub(crate) fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
+        self.tablets().clock().shared().temporary_storages()
+    }
+
     /// The core calls that concern its sessions.
     fn session_call(&self, request: CoreRequest) -> Result<CoreReply> {
         Ok(match request {
@@ -323,6 +328,10 @@ impl Shard {
             CoreRequest::VoidSequenceBlock(call) => {
                 self.tablets().clock().shared().sequence_blocks().void((call.oid, call.generation), call.epoch);
                 CoreReply::VoidSequenceBlock(())
+            }
+            CoreRequest::FindUnusedStorages(mut call) => {
+                call.storages.retain(|storage| !self.temporary_storages().is_in_use(*storage));
+                CoreReply::FindUnusedStorages(call.storages)
             }
             CoreRequest::ListLocks(_) => CoreReply::ListLocks(self.kv().report_locks()),
             CoreRequest::Notify(call) => {

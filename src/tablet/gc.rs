@@ -1,7 +1,8 @@
 //! Garbage collection of dropped tables, truncated tables and dropped indexes; and of old versions on request.
 //!
 //! Each LSM tree is compared with the catalog, whether its tablet is led here or elsewhere. So a schema change need not notify
-//! the trees, and neither a crash nor a lagging replica keeps rows for ever.
+//! the trees, and neither a crash nor a lagging replica keeps rows for ever. The catalog has no temporary tables: those that are
+//! gone are found by asking their nodes (`coordinator/jobs/temporary.rs`).
 //!
 //! Invariant: nothing is removed while an open snapshot may read it. A reader of a table that is dropped meanwhile reads to the end.
 
@@ -65,6 +66,11 @@ impl TabletSet {
         Ok(())
     }
 
+    /// The storages of temporary tables that SSTables of this core have rows of.
+    pub fn temporary_storages(&self) -> BTreeSet<StorageId> {
+        self.trees().iter().flat_map(Lsm::storages).filter(|storage| storage.is_temporary()).collect()
+    }
+
     /// Tells every tree what no snapshot can read any more, and records what is to follow.
     fn mark_dropped(&self, found: &mut Dropped) {
         let horizon = self.clock().shared().horizon();
@@ -88,7 +94,8 @@ impl TabletSet {
     /// What the catalog does not have any more: storages that trees have data of, and all indexes there ever were.
     fn without_owner(&self, trees: &[Lsm]) -> BTreeSet<Part> {
         let catalog = self.catalog();
-        let storages = trees.iter().flat_map(Lsm::storages).filter(|storage| catalog.is_gone(*storage));
+        let is_gone = |storage: &StorageId| catalog.is_gone(*storage) || self.is_unused(*storage);
+        let storages = trees.iter().flat_map(Lsm::storages).filter(is_gone);
         let indexes =
             catalog.tables().flat_map(|table| table.dropped_indexes().map(|index| (table.storage, Some(index))));
         storages.map(|storage| (storage, None)).chain(indexes).collect()

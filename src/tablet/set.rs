@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     base::{
-        ids::{ShardId, TabletId},
+        ids::{ShardId, StorageId, TabletId},
         sqlstate::SqlState,
         time::Timestamp,
     },
@@ -24,7 +24,7 @@ use crate::{
     },
     txn::{self, Common, Failure, Sequencer, Transactions},
 };
-use std::{rc::Rc, sync::Arc};
+use std::{cell::RefCell, collections::BTreeSet, rc::Rc, sync::Arc};
 
 /// The settings of a [`TabletSet`].
 pub struct Options {
@@ -56,6 +56,8 @@ struct Inner {
     modes: Vec<Replication>,
     multi: Multi,
     scrub: Scrub,
+    /// Storages of temporary tables that no session has any more.
+    unused_storages: RefCell<BTreeSet<StorageId>>,
 }
 
 impl TabletSet {
@@ -69,7 +71,17 @@ impl TabletSet {
         let modes = Replication::recover(common, raft, log.clone(), own.clone(), recovered).await?;
         let storage = modes.first().cloned().ok_or_else(|| Error::internal("a core has no replication mode"))?;
         let multi = Multi::new(storage, clock.sequencer.clone(), index_key, controls);
-        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub: Scrub::default() })))
+        let (scrub, unused_storages) = Default::default();
+        Ok(TabletSet(Rc::new(Inner { core, env, clock, log, own, modes, multi, scrub, unused_storages })))
+    }
+
+    /// Lets garbage collection take the rows of these temporary storages.
+    pub fn set_unused_storages(&self, storages: BTreeSet<StorageId>) {
+        self.0.unused_storages.replace(storages);
+    }
+
+    pub(super) fn is_unused(&self, storage: StorageId) -> bool {
+        self.0.unused_storages.borrow().contains(&storage)
     }
 
     /// Closes the trees and the log. The next start rolls back what is still open.

@@ -24,7 +24,7 @@ use crate::{
         time::Timestamp,
         write::Write,
     },
-    catalog::Catalog,
+    catalog::{Catalog, SQL_KEYSPACE, TEMPORARY_KEYSPACE},
     error::Result,
     storage::lsm::{Lsm, View},
 };
@@ -116,9 +116,14 @@ impl Transactions {
     pub async fn check_scan(&self, view: &ReadView, keyspace: KeyspaceId, wanted: &Intervals) -> Result<bool, Failure> {
         self.check_own_writes(view)?;
         let Some(ownership) = self.ownership(view).await? else { return Ok(false) };
-        match ownership.since(keyspace, view.snapshot) {
+        let is_temporary = keyspace == TEMPORARY_KEYSPACE;
+        match ownership.since(if is_temporary { SQL_KEYSPACE } else { keyspace }, view.snapshot) {
             _ if ownership.is_unreadable() => Err(moved()),
             None => Ok(false),
+            // Its buckets move whole, so their key ranges have no strays.
+            Some([then, ..]) if is_temporary => {
+                self.0.catalog.borrow().covers_temporary(&then.owned, wanted).then_some(false).ok_or_else(moved)
+            }
             Some([then, ..]) if then.owned.covers(wanted) => Ok(then.owned != *wanted || !then.strays.is_empty()),
             Some(_) => Err(moved()),
         }
@@ -218,7 +223,9 @@ impl Transactions {
     }
 
     pub(super) fn keyspace_of(&self, storage: StorageId) -> Option<KeyspaceId> {
-        self.0.catalog.borrow().table_of_storage(storage).map(|table| table.keyspace)
+        let keyspace = self.0.catalog.borrow().table_of_storage(storage).map(|table| table.keyspace);
+        // Temporary rows move with the default keyspace.
+        keyspace.or(storage.is_temporary().then_some(SQL_KEYSPACE))
     }
 
     /// The open transactions that have written to a keyspace here, and that a move of its partitions might abort.

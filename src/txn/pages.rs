@@ -12,10 +12,11 @@ use crate::{
         ids::{IndexId, PartitionId, StorageId},
         key,
         limits::{PARTITION_PAGE_BYTES, PARTITION_PAGE_KEYS_MAX},
+        position::Position,
         time::Timestamp,
         write::{Write, WriteKind},
     },
-    catalog::{Catalog, RECORDS_STORAGE},
+    catalog::{Catalog, Keyspace, RECORDS_STORAGE},
 };
 use serde::{Deserialize, Serialize};
 use std::ops::Range;
@@ -144,6 +145,13 @@ fn next_range(catalog: &Catalog, span: &Span, key: &[u8]) -> Result<Option<Range
     }
     let Some((storage, index, ..)) = key::split(key) else { return Ok(None) };
     let seek = |start: Vec<u8>| start.clone()..start;
+    if storage.is_temporary() {
+        // A whole bucket is wanted, or none of it.
+        let is_wanted =
+            |(keyspace, at): (&Keyspace, Position<'_>)| keyspace.id == span.keyspace && span.positions.contains(&at);
+        let (bucket, is_wanted) = (&key[..key::PREFIX_BYTES], catalog.position_of_key(key).is_some_and(is_wanted));
+        return Ok(key::prefix_end(bucket).map(|end| if is_wanted { bucket.to_vec()..end } else { seek(end) }));
+    }
     let next_storage = || storage.0.checked_add(1).map(|next| seek(index_start(StorageId(next), IndexId::PRIMARY)));
     let table = catalog.table_of_storage(storage).filter(|table| table.keyspace == span.keyspace);
     let Some((table, keyspace)) = table.zip(catalog.keyspace(span.keyspace)) else { return Ok(next_storage()) };

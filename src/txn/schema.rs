@@ -81,7 +81,8 @@ impl Transactions {
         }
         let state = self.0.state.borrow();
         let is_valid = |used: &TableUse| {
-            catalog.table(used.table).is_some_and(|table| table.version == used.version)
+            used.table.is_temporary()
+                || catalog.table(used.table).is_some_and(|table| table.version == used.version)
                 || state.superseded.0.iter().any(|(old, until)| old == used && view.snapshot < *until)
         };
         match schema.table.iter().chain(scanned).find(|used| !is_valid(used)) {

@@ -46,6 +46,7 @@ pub struct Sequencer {
     waits: Waits,
     newest_catalog: super::NewestCatalog,
     sequence_blocks: crate::catalog::sequence_blocks::SequenceBlocks,
+    temporary_storages: crate::catalog::temporary_rows::TemporaryStorages,
 }
 
 impl Sequencer {
@@ -95,6 +96,7 @@ impl Sequencer {
             peers_version: AtomicU64::new(0),
             waits: Waits::default(),
             newest_catalog: Default::default(),
+            temporary_storages: Default::default(),
             sequence_blocks: Default::default(),
         }
     }
@@ -102,6 +104,11 @@ impl Sequencer {
     /// The values of sequences that the node has reserved.
     pub(crate) fn sequence_blocks(&self) -> &crate::catalog::sequence_blocks::SequenceBlocks {
         &self.sequence_blocks
+    }
+
+    /// The storages of the node's temporary tables.
+    pub(crate) fn temporary_storages(&self) -> &crate::catalog::temporary_rows::TemporaryStorages {
+        &self.temporary_storages
     }
 
     /// The newest catalog that any core of the node has installed.

@@ -20,7 +20,7 @@ use crate::{
         time::Timestamp,
     },
     catalog::{self, Catalog, Keyspace, SYSTEM_PREFIX, Sequence, Table},
-    coordinator::{execution::sequences::value_for_backup, state::temporary::drop_schema},
+    coordinator::execution::sequences::value_for_backup,
     error::{Error, Result},
     kv::{
         Kv,
@@ -232,12 +232,8 @@ async fn read_catalog(kv: &Kv, snapshot: Timestamp) -> Result<(Catalog, Vec<u8>)
     Ok((catalog::from_rows(rows)?, encoded))
 }
 
-/// Leaves out temporary objects, and lets each sequence begin where it stands now, which is past all of its values in the
-/// snapshot. Gives the rows of that catalog.
+/// Lets each sequence begin where it stands now, which is past all of its values in the snapshot. Gives the rows of that catalog.
 async fn prepare_for_restore(shard: &Shard, catalog: &mut Catalog) -> Result<Vec<u8>> {
-    for schema in Vec::from_iter(catalog.temporary_schemas().cloned()) {
-        drop_schema(catalog, &schema)?;
-    }
     for sequence in Vec::from_iter(catalog.sequences().cloned()) {
         let initial = value_for_backup(shard, &sequence).await?;
         // No counter has the new generation, wherever the backup is restored.

@@ -42,12 +42,14 @@ pub fn adopt(execution: &mut Execution<'_>, object: Object) -> Result<()> {
 pub fn check_type_usage(execution: &Execution<'_>, before: &Catalog) -> Result<()> {
     let catalog = execution.connection.catalog();
     let role = execution.connection.actor(&catalog).role;
-    // Without a change of its own the session may be looking at what others have committed meanwhile.
-    if catalog.roles().is_superuser(role) || execution.connection.catalog_change().is_none() {
+    if catalog.roles().is_superuser(role) {
         return Ok(());
     }
+    // Without the lock of the catalog the session may be looking at what others have committed meanwhile.
+    let is_outdated = before.version() != catalog.version();
+    let followed = is_outdated.then(|| catalog.without_overlay().with_overlay_of(before));
     catalog
-        .types_used_since(before)
+        .types_used_since(followed.as_ref().unwrap_or(before))
         .into_iter()
         .try_for_each(|oid| catalog.require(role, Object::Type(oid), Privileges::USAGE))
 }

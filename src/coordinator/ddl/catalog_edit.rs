@@ -69,11 +69,19 @@ async fn edit_and_fill<T>(
             super::temporary::create_schema(execution).await?;
             continue;
         }
-        // Its CREATE TABLE locks the catalog itself, and only for a moment.
+        // Its CREATE TABLE makes the change.
         if effects.fill.as_ref().is_some_and(|fill| fill.is_temporary(&before)) {
             return finish(execution, effects, parameters).await.map(|rows| (value, rows));
         }
-        lock(execution, &before, &tables, &mut locked).await?;
+        if execution.connection.catalog_change().is_none() && needs_no_lock(&before, &after, &effects)? {
+            // What it has skipped may be in a catalog that this node has not received yet.
+            if !effects.notices.is_empty() {
+                execution.connection.refresh_catalog().await?;
+            }
+            execution.connection.begin_definition_of(true).await?;
+        } else {
+            lock(execution, &before, &tables, &mut locked).await?;
+        }
         if execution.connection.catalog().version() != before.version() {
             continue;
         }
@@ -82,6 +90,19 @@ async fn edit_and_fill<T>(
         return finish(execution, effects, parameters).await.map(|rows| (value, rows));
     }
     Err(catalog_keeps_changing())
+}
+
+/// Whether an edit concerns temporary objects alone, or has skipped its work, as DROP TABLE IF EXISTS before CREATE TEMP TABLE does.
+fn needs_no_lock(before: &Catalog, after: &Catalog, effects: &Effects) -> Result<bool> {
+    let (may_skip, locks_shared) = (!effects.notices.is_empty(), effects.locks.iter().any(|it| !it.is_temporary()));
+    if locks_shared
+        || effects.fill.is_some()
+        || effects.script.is_some()
+        || !(may_skip || before.has_temporary_schema())
+    {
+        return Ok(false);
+    }
+    Ok(after.has_only_temporary_changes(before)?.unwrap_or(may_skip || effects.creates_temporary))
 }
 
 async fn attempt<T>(

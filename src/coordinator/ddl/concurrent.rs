@@ -41,7 +41,8 @@ pub fn is_possible(execution: &Execution<'_>, table: &Table, index: &Index) -> b
     let connection = &*execution.connection;
     let has_changes = connection.kv().is_some_and(|open| !open.participants().is_empty())
         || connection.transaction.as_ref().is_some_and(|open| !open.deferred.is_empty())
-        || connection.catalog_change().is_some_and(|change| change.base != change.current);
+        || connection.temporary.is_changed()
+        || connection.catalog_change().is_some_and(|change| *change.base != change.current.without_overlay());
     !has_changes
         && index.method.has_entries()
         && !index.deferral.is_deferrable()
@@ -56,7 +57,7 @@ pub async fn lock(execution: &mut Execution<'_>, id: TableId) -> Result<()> {
         let tablets = execution.connection.catalog().tablets();
         execution.connection.begin_statement();
         execution.connection.lock_table(id).await?;
-        execution.connection.begin_definition().await?;
+        execution.connection.begin_definition_of(id.is_temporary()).await?;
         if execution.connection.catalog().tablets() == tablets {
             return Ok(());
         }
@@ -83,6 +84,7 @@ async fn build(execution: &mut Execution<'_>, id: TableId, index: Index, replace
     let (before, name) = (execution.connection.catalog(), index.name.clone());
     let oid = declare_index(execution, id, Index { state: IndexState::Building, ..index })?;
     require_application_sql(execution, &before)?;
+    super::temporary::check_no_permanent_users(execution)?;
     execution.connection.commit().await?;
     let error = match backfill(execution, id, oid).await {
         Ok(()) => match conclude(execution, id, oid, Outcome::Valid { replaces }).await {
@@ -132,7 +134,7 @@ async fn conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome:
 async fn try_to_conclude(execution: &mut Execution<'_>, id: TableId, oid: u32, outcome: Outcome) -> Result<()> {
     lock(execution, id).await?;
     let table = current_table(execution, id)?;
-    let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution)?));
+    let (place, completed) = (place_of(&table, oid)?, Some(next_oid(execution, &table)?));
     match outcome {
         // REINDEX has completed it meanwhile.
         Outcome::Invalid if table.indexes[place].state == IndexState::Valid => {}

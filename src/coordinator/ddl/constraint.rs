@@ -46,7 +46,7 @@ pub fn set_primary_key(
         prepare_key_column(table, ColumnId(position as u16));
         table.columns[position].not_null = true;
     }
-    let key = PrimaryKey::new(name, next_oid(execution)?, column_ids(positions));
+    let key = PrimaryKey::new(name, next_oid(execution, table)?, column_ids(positions));
     table.primary_key = Some(PrimaryKey { include: column_ids(include), ..key });
     Ok(())
 }
@@ -200,7 +200,7 @@ pub async fn add_check(
         ),
         (None, _) => free_constraint_name(execution, table, &[], "check"),
     };
-    let (oid, validated) = (next_oid(execution)?, validate || rows == Rows::None);
+    let (oid, validated) = (next_oid(execution, table)?, validate || rows == Rows::None);
     let check = CheckConstraint { oid, name, expression, columns, validated };
     change_table(execution, table.id, |table| push_check(table, check))?;
     if validate && rows == Rows::Some { dml::validate_check(execution, table.id, oid).await } else { Ok(()) }
@@ -230,7 +230,7 @@ pub async fn add_foreign_key(
         None => free_constraint_name(execution, child, &written.columns, "fkey"),
     };
     let mut key = ForeignKey {
-        oid: next_oid(execution)?,
+        oid: next_oid(execution, child)?,
         name,
         columns: referenced_columns(child, &written.columns)?,
         parent: parent.id,

@@ -20,9 +20,12 @@ pub fn current_table(execution: &Execution<'_>, id: TableId) -> Result<Arc<Table
     table.ok_or_else(|| Error::new(SqlState::UNDEFINED_TABLE, "the table does not exist any more"))
 }
 
-/// A storage that nobody knows of if the transaction rolls back.
-pub fn new_storage(execution: &mut Execution<'_>) -> Result<StorageId> {
-    Ok(execution.connection.catalog_mut()?.next_storage())
+/// A storage for a table, which is never used again if the transaction rolls back.
+pub async fn new_storage(execution: &mut Execution<'_>, table: TableId) -> Result<StorageId> {
+    match table.is_temporary() {
+        true => Box::pin(super::temporary::new_storage(execution.connection)).await,
+        false => Ok(execution.connection.catalog_mut()?.next_storage()),
+    }
 }
 
 /// Puts a changed description in place of the old one.
@@ -73,8 +76,9 @@ pub fn check_writers_cope(catalog: &Catalog, table: &Table) -> Result<()> {
         .with_hint("Use an ordinary table with replication = 'raft'."))
 }
 
-pub fn next_oid(execution: &mut Execution<'_>) -> Result<u32> {
-    Ok(execution.connection.catalog_mut()?.next_oid())
+/// An oid for a part of a table.
+pub fn next_oid(execution: &mut Execution<'_>, table: &Table) -> Result<u32> {
+    Ok(execution.connection.catalog_mut()?.next_oid_in(table.schema))
 }
 
 /// Binds stored SQL, or checks new SQL, against the transaction's catalog. It can be cancelled.

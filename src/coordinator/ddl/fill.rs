@@ -131,7 +131,7 @@ pub async fn rewrite(execution: &mut Execution<'_>, old: &Arc<Table>, assignment
             .with_detail("It changes a key or a type, or adds a default that is long or differs from row to row.")
             .with_hint("Add a column without a default, then set the default and fill the column with UPDATE."));
     }
-    let storage = new_storage(execution)?;
+    let storage = new_storage(execution, old.id).await?;
     let new = change_table(execution, old.id, |table| table.storage = storage)?;
     each_row(execution, (old, &new), assignments).await.map_err(|error| match error.column() {
         Some(column) if error.state() == SqlState::NOT_NULL_VIOLATION => contains_nulls(&new, column),

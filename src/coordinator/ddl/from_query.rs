@@ -82,7 +82,7 @@ async fn replace_rows(execution: &mut Execution<'_>, id: TableId) -> Result<Opti
         Some(view) => Some(open_definition(execution, view).await?),
         None => None,
     };
-    let storage = new_storage(execution)?;
+    let storage = new_storage(execution, id).await?;
     let table = replace_table(execution, Table { storage, ..Table::clone(&table) })?;
     let Some(rows) = rows else { return Ok(None) };
     let count = load(execution, &Table { indexes: Vec::new(), ..Table::clone(&table) }, rows).await?;

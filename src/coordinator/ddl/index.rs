@@ -74,7 +74,7 @@ pub fn declare_index(execution: &mut Execution<'_>, id: TableId, index: Index) -
     if index.method.has_entries() {
         index.columns.iter().for_each(|part| prepare_key_column(&mut table, part.column));
     }
-    let (number, oid) = (next_number(&mut table)?, next_oid(execution)?);
+    let (number, oid) = (next_number(&mut table)?, next_oid(execution, &table)?);
     table.indexes.push(Index { id: number, oid, ..index });
     replace_table(execution, table).map(|_| oid)
 }
@@ -130,9 +130,10 @@ async fn fill_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Res
 pub async fn rebuild_index(execution: &mut Execution<'_>, id: TableId, oid: u32) -> Result<()> {
     let mut table = Table::clone(&*current_table(execution, id)?);
     let (place, number) = (place_of(&table, oid)?, next_number(&mut table)?);
+    let completed = next_oid(execution, &table)?;
     let index = &mut table.indexes[place];
     let old = std::mem::replace(&mut index.id, number);
-    (index.state, index.completed) = (IndexState::Valid, Some(next_oid(execution)?));
+    (index.state, index.completed) = (IndexState::Valid, Some(completed));
     replace_table(execution, table)?;
     repoint_foreign_keys(execution, id, old, number).await?;
     fill_index(execution, id, oid).await

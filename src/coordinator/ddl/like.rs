@@ -54,7 +54,7 @@ pub async fn copy(
     for check in source.checks.iter().filter(|_| options.constraints) {
         require_free_constraint(&table, &check.name)?;
         let copy = CheckConstraint {
-            oid: next_oid(execution)?,
+            oid: next_oid(execution, &table)?,
             name: check.name.clone(),
             expression: check.expression.with_row_columns(|column| columns.moved(column)),
             columns: check.columns.iter().map(|column| columns.moved(*column)).collect(),

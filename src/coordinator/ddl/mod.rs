@@ -3,7 +3,8 @@
 //! A statement changes a copy of the catalog that belongs to its transaction; the commit makes it everybody's (see
 //! `kv/transaction/catalog_change.rs`). Each existing table that is changed is fenced on every core: writers that have begun finish first, others wait
 //! and are planned anew. The catalog has a fence as well, so one transaction at a time changes it (`kv/transaction/table_lock.rs`). New storages
-//! are filled under the same transaction: a crash or a rollback leaves nothing behind.
+//! are filled under the same transaction: a crash or a rollback leaves nothing behind. A statement on temporary objects alone
+//! takes no lock, and changes only its session's catalog (`temporary.rs`).
 
 mod access;
 mod alter;
@@ -47,27 +48,6 @@ use table::{create_table, truncate};
 
 /// Carries out a DDL statement with the values of its parameters; gives the command tag.
 pub async fn run_define_with(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
-    if execution.connection.temporary.has_abandoned() {
-        Box::pin(temporary::drop_abandoned(execution)).await?;
-    }
-    let statement = plan.statement(execution.connection).await?;
-    if let Define::CreateTable(create) = as_define(&statement)?
-        && temporary::is_skipped(execution, create)
-    {
-        let message = format!("relation \"{}\" already exists, skipping", create.name);
-        skipping(execution, SqlState::DUPLICATE_TABLE, message);
-        return Ok("CREATE TABLE".into());
-    }
-    if let Define::CreateTable(create) = as_define(&statement)?
-        && temporary::is_created_apart(execution, create)
-        && let Some(tag) = Box::pin(temporary::create_table_apart(execution, plan)).await?
-    {
-        return Ok(tag);
-    }
-    run_in_transaction(execution, plan, values).await
-}
-
-async fn run_in_transaction(execution: &mut Execution<'_>, plan: &CachedPlan, values: &[Value]) -> Result<String> {
     let statement = lock_for(execution, plan).await?;
     let define = as_define(&statement)?;
     let (before, mut tag) = (execution.connection.catalog(), tag_of(define).to_owned());
@@ -82,7 +62,7 @@ async fn run_in_transaction(execution: &mut Execution<'_>, plan: &CachedPlan, va
         Define::CreateSchema { name, if_not_exists, owner } => create_schema(execution, name, *if_not_exists, *owner)?,
         Define::CreateTable(create) => {
             create_table(execution, create).await?;
-            temporary::note_created(execution, create, before.oids_end());
+            temporary::note_created(execution, create, &before);
         }
         Define::Truncate { tables, cascaded, restart_identity } => {
             truncate(execution, tables, *cascaded, *restart_identity).await?
@@ -98,7 +78,9 @@ async fn run_in_transaction(execution: &mut Execution<'_>, plan: &CachedPlan, va
     }
     if !matches!(define, Define::Edit(_)) {
         access::check_type_usage(execution, &before)?;
+        temporary::follow_others(execution, &before)?;
     }
+    temporary::check_no_permanent_users(execution)?;
     access::check_readable_by_all_nodes(execution)?;
     require_application_sql(execution, &before)?;
     access::audit(execution, define, plan.parsed());
@@ -127,8 +109,13 @@ async fn lock_for(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Ar
         for &table in &tables {
             execution.connection.lock_table(table).await?;
         }
-        execution.connection.begin_definition().await?;
-        // From here on it stays as it is.
+        let only_temporary = match define {
+            Define::CreateTable(create) => catalog.is_temporary(create.schema),
+            Define::Access(_) | Define::DropDatabase { .. } => false,
+            _ => !tables.is_empty() && tables.iter().all(|table| table.is_temporary()),
+        };
+        execution.connection.begin_definition_of(only_temporary).await?;
+        // Under the lock it stays as it is from here on.
         let current = execution.connection.catalog();
         if current.version() == catalog.version() {
             return Ok(statement);
@@ -157,7 +144,8 @@ fn check_not_built_in(define: &Define, catalog: &Catalog) -> Result<()> {
 /// older builds refuse.
 fn require_application_sql(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
     let catalog = execution.connection.catalog();
-    if !catalog.has_application_sql() && catalog.needs_application_sql(before) {
+    let is_shared = execution.connection.catalog_change().is_some();
+    if is_shared && !catalog.has_application_sql() && catalog.needs_application_sql(before) {
         execution.connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
         execution.connection.catalog_mut()?.mark_application_sql();
     }

@@ -220,7 +220,7 @@ async fn recheck_foreign_keys(
             execution.connection.lock_table(other).await?;
             change_table(execution, other, |_| ())?;
             if key.validated && *impact == Impact::Rows {
-                execution.connection.begin_definition().await?;
+                execution.connection.begin_definition_of(id.is_temporary()).await?;
                 dml::validate_foreign_key(execution, id, key.oid).await?;
             }
         }

@@ -39,11 +39,14 @@ pub async fn create_table(execution: &mut Execution<'_>, create: &CreateTable) -
         let error = Error::new(SqlState::DUPLICATE_OBJECT, format!("type \"{}\" already exists", create.name));
         return Err(error.with_hint("A table has a type of the same name, so choose a name that no type has."));
     }
-    let mut table = descriptor(execution, create)?;
+    let mut table = descriptor(execution, create).await?;
     let id = table.id;
     quorums::check(execution, &table, &create.placement.replication)?;
     // Last of what the options decide, so that a statement that is refused for them creates no tablets.
-    table.keyspace = keyspace::for_table(execution, &table, &create.placement).await?;
+    table.keyspace = match id.is_temporary() {
+        true => super::temporary::keyspace_for(create)?,
+        false => keyspace::for_table(execution, &table, &create.placement).await?,
+    };
     replace_table(execution, table)?;
     super::access::adopt(execution, crate::catalog::Object::Table(id))?;
     execution.connection.open_transaction().kv.note_new_table(id);
@@ -79,9 +82,9 @@ async fn complete_columns(execution: &mut Execution<'_>, id: TableId, columns: &
 }
 
 /// The description of a new table with its columns and primary key, before its first version.
-fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Result<Table> {
-    let storage = new_storage(execution)?;
-    let id = TableId(execution.connection.catalog_mut()?.next_oid());
+async fn descriptor(execution: &mut Execution<'_>, create: &CreateTable) -> Result<Table> {
+    let id = TableId(execution.connection.catalog_mut()?.next_oid_in(create.schema));
+    let storage = new_storage(execution, id).await?;
     let mut table = Table {
         version: 0,
         kind: create.kind,
@@ -125,7 +128,7 @@ pub async fn truncate(
         Box::pin(dml::fire_truncate_triggers(execution, id, true)).await?;
     }
     for &id in tables {
-        let storage = new_storage(execution)?;
+        let storage = new_storage(execution, id).await?;
         change_table(execution, id, |table| table.storage = storage)?;
         if restart_identity {
             sequence::restart_owned(execution, id)?;

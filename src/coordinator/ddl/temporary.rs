@@ -1,121 +1,108 @@
-//! Creates a session's temporary schema, and empties it on DISCARD and at commits (see `state/temporary.rs`).
+//! What DDL does differently for temporary objects, and how DISCARD and commits drop or empty them (see `state/temporary.rs`).
 
 use super::catalog_edit::edit_catalog;
 use crate::{
-    base::{features::Feature, ids::SchemaId, sqlstate::SqlState},
-    catalog::{Node, Object, Relation, Schema},
+    base::{
+        features::Feature,
+        ids::{KeyspaceId, StorageId},
+        sqlstate::SqlState,
+        write::{Write, WriteKind},
+    },
+    catalog::{
+        Catalog, Engine, Node, Object, Placement, Relation, TEMPORARY_KEYSPACE, TEMPORARY_SCHEMA,
+        temporary_rows::StorageBlock,
+    },
     coordinator::{
-        execution::{Execution, nested, plan::CachedPlan},
-        state::{connection::Connection, temporary::CATALOG_WAIT, transaction::SessionTransaction},
+        execution::{Execution, nested, sequences::before_retry},
+        state::{cancel::Cancel, connection::Connection, shared::Core},
     },
     error::{Effect, Error, Result},
+    kv::{Transaction, WriteBatch},
     sql::{
         define::{CreateTable, OnCommit},
-        edit::MISSING_TEMPORARY_SCHEMA,
         names::quote,
     },
 };
+use std::time::Duration;
 
-/// Whether IF NOT EXISTS finds a temporary relation. No other session changes those, so that needs no lock.
-pub(super) fn is_skipped(execution: &Execution<'_>, create: &CreateTable) -> bool {
-    let catalog = execution.connection.catalog();
-    create.if_not_exists
-        && catalog.is_temporary(create.schema)
-        && catalog.relation(create.schema, &create.name).is_some()
-}
+/// How long a reservation of storages waits for that of another core.
+const RESERVATION_WAIT: Duration = Duration::from_secs(5);
 
-/// Whether a table is created in a transaction of its own, so that a longer one does not hold the lock of the catalog for it.
-pub(super) fn is_created_apart(execution: &Execution<'_>, create: &CreateTable) -> bool {
-    let connection = &*execution.connection;
-    (create.schema == MISSING_TEMPORARY_SCHEMA || connection.catalog().is_temporary(create.schema))
-        && connection.catalog_change().is_none()
-        && create.steps.iter().all(|step| step.parent().is_none())
-        && (execution.state.depth > 0 || !execution.state.last_in_batch || connection.not_in_a_block("").is_err())
-}
-
-/// Runs CREATE TABLE and commits it. The session drops the table again if its own transaction does not commit. `None` if another
-/// transaction is changing the catalog.
-pub(super) async fn create_table_apart(execution: &mut Execution<'_>, plan: &CachedPlan) -> Result<Option<String>> {
-    execution.connection.check_writable("CREATE TABLE")?;
-    let Some(outer) = begin_apart(execution.connection).await? else { return Ok(None) };
-    let before = execution.connection.catalog();
-    let created = super::run_in_transaction(execution, plan, &[]).await;
+/// Creates the session's temporary schema.
+pub(super) async fn create_schema(execution: &mut Execution<'_>) -> Result<()> {
     let connection = &mut *execution.connection;
-    let tables = connection.catalog().tables_changed_since(&before);
-    let statement = outer.kv.statement();
-    connection.temporary.unconfirmed.extend(tables.into_iter().map(|table| (statement, table)));
-    end_apart(connection, outer, created).await.map(Some)
+    connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
+    connection.begin_definition_of(true).await?;
+    let (database, process_id) = (connection.database, connection.process_id);
+    let counters = connection.temporary.counters.clone();
+    connection.catalog_mut()?.add_temporary_schema(database, process_id, counters);
+    Ok(())
 }
 
-/// Suspends the session's transaction for one that has locked the catalog, and returns it. It does not wait long, since a deadlock between the
-/// holder of the lock and the session's transaction would not be noticed.
-async fn begin_apart(connection: &mut Connection) -> Result<Option<SessionTransaction>> {
-    connection.begin_statement();
-    let (mut own, cancel) = (SessionTransaction::begin(connection.core.shard.kv()), connection.cancel.clone());
-    own.started_micros = connection.open_transaction().started_micros;
-    match own.kv.lock_catalog(Some(CATALOG_WAIT), cancel.requested()).await {
-        Ok(()) => Ok(connection.transaction.replace(own)),
-        Err(error) if error.state() == SqlState::LOCK_NOT_AVAILABLE => Ok(None),
-        Err(error) => Err(error),
+/// The keyspace of a new temporary table. Fails for options that only the shared catalog can tell tablets of.
+pub(super) fn keyspace_for(create: &CreateTable) -> Result<KeyspaceId> {
+    if create.placement == Placement::default() && create.engine == Engine::default() {
+        return Ok(TEMPORARY_KEYSPACE);
     }
+    Err(Error::unsupported("a temporary table with options of partitioning, replication or engine")
+        .with_hint("Leave the options out, or make the table permanent."))
 }
 
-async fn end_apart<T>(connection: &mut Connection, mut outer: SessionTransaction, outcome: Result<T>) -> Result<T> {
-    outer.audited.append(&mut connection.open_transaction().audited);
-    let Some(own) = connection.transaction.replace(outer) else { return outcome };
-    match outcome {
-        // Whether it has committed or not, the session's transaction fails and takes the table with it.
-        Ok(value) => own.kv.commit().await.map(|()| value).map_err(|error| error.with_effect(Effect::NotDone)),
-        Err(error) => {
-            own.kv.rollback().await;
-            Err(error)
+/// A storage for a temporary table.
+pub(super) async fn new_storage(connection: &mut Connection) -> Result<StorageId> {
+    let (core, cancel) = (connection.core.clone(), connection.cancel.clone());
+    let began = core.shard.env().now();
+    loop {
+        if let Some(storage) = connection.temporary.take_storage(core.shard.temporary_storages()) {
+            return Ok(storage);
+        }
+        if let Err(error) = reserve_storages(&core, &cancel).await {
+            // A reservation that has committed unnoticed only leaves a gap.
+            before_retry(&core, &cancel, began, error).await.map_err(|error| error.with_effect(Effect::NotDone))?;
         }
     }
 }
 
-/// Before DDL: drops the tables of rolled-back transactions that are still there.
-pub(super) async fn drop_abandoned(execution: &mut Execution<'_>) -> Result<()> {
-    let connection = &mut *execution.connection;
-    if connection.catalog_change().is_none() {
-        connection.temporary.drop_abandoned(connection.core.shard.kv()).await;
+/// Reserves the next block of storages for this node, in a transaction of its own.
+async fn reserve_storages(core: &Core, cancel: &Cancel) -> Result<()> {
+    let mut transaction = cancel.race(Transaction::begin_current(core.shard.kv())).await?;
+    let count = cancel.race(transaction.get(StorageBlock::count_key())).await?.map_or(Ok([0; 4]), <[u8; 4]>::try_from);
+    let block = StorageBlock(u32::from_be_bytes(count.map_err(|_| Error::corrupt("a count of storages is broken"))?));
+    let storages = block.storages().ok_or_else(|| {
+        Error::new(SqlState::PROGRAM_LIMIT_EXCEEDED, "the cluster has had too many temporary tables")
+            .with_hint("Restore a logical backup into a new cluster.")
+    })?;
+    let mut batch = WriteBatch::new(transaction.catalog(), Vec::new());
+    for (key, number) in [(StorageBlock::count_key(), block.0 + 1), (block.owner_key(), core.shard.router().node().0)] {
+        batch.push(Write { key, kind: WriteKind::Put(number.to_be_bytes().to_vec()) })?;
     }
-    let left = connection.temporary.abandoned_in(&connection.catalog());
-    if left.is_empty() { Ok(()) } else { drop_silently(execution, &left).await }
-}
-
-/// Creates the session's temporary schema, if possible in a transaction of its own.
-pub(super) async fn create_schema(execution: &mut Execution<'_>) -> Result<()> {
-    let connection = &mut *execution.connection;
-    connection.core.shard.router().require_feature(Feature::ApplicationSql)?;
-    if connection.catalog_change().is_none()
-        && let Some(outer) = begin_apart(connection).await?
-    {
-        let added = add_schema(connection);
-        return end_apart(connection, outer, added).await;
-    }
-    connection.begin_definition().await?;
-    add_schema(connection)
-}
-
-fn add_schema(connection: &mut Connection) -> Result<()> {
-    let (catalog, database, env) = (connection.catalog(), connection.database, connection.core.shard.env().clone());
-    let is_free = |name: &str| catalog.resolve_schema(database, name).is_none();
-    let name = connection.temporary.choose_name(connection.process_id, || env.random_u64(), is_free).to_owned();
-    let catalog = connection.catalog_mut()?;
-    let id = SchemaId(catalog.next_oid());
-    catalog.put_schema(Schema { id, database, name });
-    catalog.mark_application_sql();
+    transaction.commit_with(batch, Some(RESERVATION_WAIT)).await?;
+    core.shard.temporary_storages().add(storages);
     Ok(())
 }
 
+/// After a statement that has held no lock: others may have dropped what it has used since it was bound against `before`.
+pub(super) fn follow_others(execution: &mut Execution<'_>, before: &Catalog) -> Result<()> {
+    let connection = &mut *execution.connection;
+    if connection.temporary.is_changed() && connection.catalog().version() != before.version() {
+        connection.catalog_mut()?.mark_broken_since(before);
+    }
+    Ok(())
+}
+
+/// Fails if the transaction has made a permanent object depend on a temporary one.
+pub(super) fn check_no_permanent_users(execution: &Execution<'_>) -> Result<()> {
+    execution.connection.catalog_change().map_or(Ok(()), |change| change.current.check_no_permanent_users())
+}
+
 /// Remembers the ON COMMIT clause of a table that was just created.
-pub(super) fn note_created(execution: &mut Execution<'_>, create: &CreateTable, first_oid: u32) {
+pub(super) fn note_created(execution: &mut Execution<'_>, create: &CreateTable, before: &Catalog) {
     let Some(Relation::Table(id)) = execution.connection.catalog().relation(create.schema, &create.name) else {
         return;
     };
     match create.on_commit {
         // IF NOT EXISTS has found an older one.
-        _ if id.0 < first_oid => {}
+        _ if before.table(id).is_some() => {}
         OnCommit::Drop => execution.connection.temporary.dropped_on_commit.push(id),
         OnCommit::DeleteRows => execution.connection.temporary.emptied_on_commit.push(id),
         OnCommit::PreserveRows => {}
@@ -125,19 +112,18 @@ pub(super) fn note_created(execution: &mut Execution<'_>, create: &CreateTable, 
 /// Carries out the ON COMMIT clauses, as the last work of a transaction.
 pub async fn before_commit(execution: &mut Execution<'_>) -> Result<()> {
     let connection = &mut *execution.connection;
-    let (catalog, committed) = (connection.catalog(), connection.core.shard.catalog());
+    let catalog = connection.catalog();
     let dropped = std::mem::take(&mut connection.temporary.dropped_on_commit);
     let dropped: Vec<Node> =
         dropped.into_iter().filter(|id| catalog.table(*id).is_some()).map(|id| Node::Object(id.0)).collect();
-    // One that this transaction has dropped comes back if the commit fails.
-    connection.temporary.emptied_on_commit.retain(|id| catalog.table(*id).or(committed.table(*id)).is_some());
     let has_written = connection.kv().is_some_and(|kv| !kv.participants().is_empty());
     let emptied =
         connection.temporary.emptied_on_commit.iter().filter_map(|id| catalog.table(*id)).filter(|_| has_written);
-    let emptied: Vec<_> = emptied.cloned().collect();
+    let emptied: Vec<_> = emptied.filter(|table| catalog.check_usable(table.id.0).is_ok()).cloned().collect();
     let emptied_ids = &connection.temporary.emptied_on_commit;
     let mut children = emptied_ids.iter().filter_map(|id| catalog.table(*id)).flat_map(|table| &table.referenced_by);
-    if connection.catalog_change().is_some() && children.any(|child| !emptied_ids.contains(child)) {
+    let has_defined = connection.catalog_change().is_some() || connection.temporary.is_changed();
+    if has_defined && children.any(|child| !emptied_ids.contains(child)) {
         return Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "unsupported ON COMMIT and foreign key combination")
             .with_hint("A table that refers to one with ON COMMIT DELETE ROWS needs the same clause."));
     }
@@ -147,10 +133,9 @@ pub async fn before_commit(execution: &mut Execution<'_>) -> Result<()> {
     for table in emptied {
         if !table.triggers.is_empty() || !table.referenced_by.is_empty() {
             // DELETE would fire triggers and check foreign keys.
-            execution.connection.lock_table(table.id).await?;
-            execution.connection.begin_definition().await?;
+            execution.connection.begin_definition_of(true).await?;
             let mut table = (*super::edit::current_table(execution, table.id)?).clone();
-            table.storage = super::edit::new_storage(execution)?;
+            table.storage = new_storage(execution.connection).await?;
             super::edit::replace_table(execution, table)?;
             continue;
         }
@@ -165,10 +150,8 @@ pub async fn before_commit(execution: &mut Execution<'_>) -> Result<()> {
 
 /// DISCARD TEMP.
 pub async fn discard(execution: &mut Execution<'_>) -> Result<()> {
-    let (connection, catalog) = (&*execution.connection, execution.connection.catalog());
-    let members =
-        connection.temporary.schema(&catalog, connection.database).map(|schema| catalog.members_of(schema.id));
-    let members: Vec<Node> = members.into_iter().flatten().map(Node::Object).collect();
+    let members = execution.connection.catalog().members_of(TEMPORARY_SCHEMA);
+    let members: Vec<Node> = members.into_iter().map(Node::Object).collect();
     if members.is_empty() { Ok(()) } else { drop_silently(execution, &members).await }
 }
 

@@ -23,7 +23,9 @@ pub async fn serve(execution: &mut Execution<'_>, call: TransactionCall) -> Resu
         TransactionCall::LockRow { table, key, mode, wait } => {
             execution.connection.check_writable(&format!("SELECT {}", mode.clause()))?;
             before_nested_reads(execution).await?;
-            let table = execution.transaction().catalog().table(table).cloned();
+            // The lock needs the snapshot.
+            execution.transaction();
+            let table = execution.connection.catalog().table(table).cloned();
             let table = table.ok_or_else(|| crate::txn::stale_snapshot().with_stale_catalog())?;
             Value::Bool(execution.connection.lock_rows(&table, vec![key], mode, wait).await? != [KeyState::Skipped])
         }

@@ -87,11 +87,13 @@ pub fn store_statistics(catalog: &mut Catalog, found: TableSample, gathered_micr
     }
     columns.retain(|column, _| current.live_columns().any(|(_, live)| live.id == *column));
     let row_bytes = columns.values().map(|column| column.width_bytes * (1.0 - column.null_fraction)).sum();
+    // That of the catalog when this transaction has committed, which a temporary table does not advance.
+    let earlier = catalog.statistics(&current).filter(|_| table.id.is_temporary()).map_or(0, |earlier| earlier.version);
+    let version = catalog.version().max(earlier) + 1;
     catalog.put_statistics(TableStatistics {
         table: table.id,
         storage: table.storage,
-        // That of the catalog when this transaction has committed.
-        version: catalog.version() + 1,
+        version,
         gathered_micros,
         rows: rows as f64,
         row_bytes,

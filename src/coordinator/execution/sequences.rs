@@ -1,6 +1,7 @@
 //! The values of sequences: reserving blocks, `setval` and reading. `catalog/sequence_blocks.rs` describes the scheme.
 //!
-//! Each change of a counter is a transaction of its own on the system tablet, so it outlasts a rollback of the statement.
+//! Each change of a counter is a transaction of its own on the system tablet, so it outlasts a rollback of the statement. The
+//! values of temporary sequences are only in the memory of their session.
 
 use crate::{
     base::{
@@ -11,6 +12,7 @@ use crate::{
         write::{Write, WriteKind},
     },
     catalog::{
+        Catalog,
         sequence::{Sequence, SequenceValue},
         sequence_blocks::{Block, Claim, Counter, CounterId, LEASE, SequenceBlocks},
         system_tablet,
@@ -121,11 +123,14 @@ async fn void_block(core: &Core, node: NodeId, (oid, generation): CounterId, epo
 
 /// Where a sequence stands. No value beyond it was given out. It is exact on the node that has reserved the newest block.
 pub async fn value_for_backup(shard: &Shard, sequence: &Sequence) -> Result<SequenceValue> {
-    Ok(current_state(shard, sequence).await?.0)
+    Ok(current_state(shard, &shard.catalog(), sequence).await?.0)
 }
 
 /// The same, with the number of values that this node can give out before it writes again.
-pub async fn current_state(shard: &Shard, sequence: &Sequence) -> Result<(SequenceValue, i64)> {
+pub async fn current_state(shard: &Shard, catalog: &Catalog, sequence: &Sequence) -> Result<(SequenceValue, i64)> {
+    if let Some(counters) = catalog.temporary_counters(sequence.schema) {
+        return Ok((counters.value(sequence), 0));
+    }
     let (_, counter) = read(shard, sequence).await?;
     let own = blocks(shard).get(sequence.counter()).filter(|block| block.version == counter.version);
     Ok(own.map_or((counter.value, 0), |block| (block.value, block.left)))
@@ -173,7 +178,7 @@ async fn sweep(core: &Core, transaction: &mut Transaction, batch: &mut WriteBatc
 }
 
 /// Gives the error back unless another try may help. A write that took effect unnoticed only leaves a gap.
-async fn before_retry(core: &Core, cancel: &Cancel, began: Duration, error: Error) -> Result<()> {
+pub async fn before_retry(core: &Core, cancel: &Cancel, began: Duration, error: Error) -> Result<()> {
     let may_help = error.is_retryable() || error.has_lost_leader() || error.effect() == Effect::Unknown;
     if !may_help || core.shard.env().now().saturating_sub(began) > RETRY_TIME_MAX {
         return Err(error);
@@ -186,7 +191,8 @@ async fn pause(core: &Core, cancel: &Cancel) -> Result<()> {
     cancel.check()
 }
 
-fn exhausted(sequence: &Sequence) -> Error {
+/// The error after the last value.
+pub fn exhausted(sequence: &Sequence) -> Error {
     let options = &sequence.options;
     let (end, limit) = if options.increment > 0 { ("maximum", options.max) } else { ("minimum", options.min) };
     let message = format!("nextval: reached {end} value of sequence \"{}\" ({limit})", sequence.name);

@@ -9,7 +9,7 @@ use std::sync::{Arc, Weak};
 pub enum CatalogStamp {
     /// Committed versions only grow, so the number identifies the content.
     Committed(u64),
-    /// A transaction's own copy has no version of its own, and the versions of its tables recur if it rolls back. The weak
+    /// The copy of a transaction or of a session with temporary objects has no version of its own, and the versions of its tables recur if it rolls back. The weak
     /// reference keeps the address from being reused, and makes the next change of the copy move to another address.
     Uncommitted(Weak<Catalog>),
 }
@@ -19,6 +19,7 @@ impl CatalogStamp {
     pub fn of(catalog: &Arc<Catalog>, change: Option<&CatalogChange>) -> CatalogStamp {
         match change {
             Some(change) if !Arc::ptr_eq(catalog, &change.base) => CatalogStamp::Uncommitted(Arc::downgrade(catalog)),
+            _ if catalog.has_temporary_schema() => CatalogStamp::Uncommitted(Arc::downgrade(catalog)),
             _ => CatalogStamp::Committed(catalog.version()),
         }
     }

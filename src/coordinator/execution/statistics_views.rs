@@ -184,7 +184,9 @@ async fn sequences(core: &Core, viewer: &Viewer<'_>) -> Result<Vec<Row>> {
         let held = viewer.catalog.held(viewer.role(), Object::Sequence(sequence.oid)).privileges;
         let value = match (held & (Privileges::SELECT | Privileges::USAGE)).is_empty() {
             true => None,
-            false => Some(current_state(&core.shard, sequence).await?.0).filter(|value| value.is_called),
+            false => {
+                Some(current_state(&core.shard, viewer.catalog, sequence).await?.0).filter(|value| value.is_called)
+            }
         };
         rows.push(
             relations::sequence_listing(viewer, sequence).and(row! { last_value: value.map(|it| it.last_value) }),

@@ -42,7 +42,7 @@ pub async fn analyze(execution: &mut Execution<'_>, asked: &[AnalyzeTable], verb
     if found.is_empty() {
         return Ok(());
     }
-    execution.connection.begin_definition().await?;
+    execution.connection.begin_definition_of(tables.iter().all(|one| one.table.is_temporary())).await?;
     let gathered_micros = execution.connection.core.shard.env().wall_micros();
     let catalog = execution.connection.catalog_mut()?;
     found.into_iter().for_each(|found| store_statistics(catalog, found, gathered_micros));
@@ -72,6 +72,6 @@ async fn sample_with_retries(
 /// The users' tables of a database, with all their columns.
 pub fn all_tables(catalog: &Catalog, database: crate::base::ids::DatabaseId) -> Vec<AnalyzeTable> {
     let here = |table: &&Arc<Table>| catalog.schema(table.schema).is_some_and(|schema| schema.database == database);
-    let tables = catalog.user_tables().filter(here);
+    let tables = catalog.user_tables().filter(here).filter(|table| catalog.check_usable(table.id.0).is_ok());
     tables.map(|table| AnalyzeTable { table: table.id, columns: Vec::new() }).collect()
 }

@@ -3,11 +3,11 @@
 use crate::{
     base::{sqlstate::SqlState, value::Value},
     catalog::{
-        Object, Privileges,
+        Object, Privileges, TEMPORARY_SCHEMA,
         sequence::{Sequence, SequenceValue},
     },
     coordinator::{
-        execution::sequences::{current_state, next_value, set_value, take_value},
+        execution::sequences::{current_state, exhausted, next_value, set_value, take_value},
         state::connection::Connection,
     },
     error::{Error, Result},
@@ -45,6 +45,7 @@ impl SessionSequences {
                 let sequence = find_writable(connection, oid, any_of, "nextval()")?;
                 let value = match take_value(core, &sequence) {
                     Some(value) => value,
+                    None if sequence.schema == TEMPORARY_SCHEMA => next_temporary(connection, &sequence)?,
                     // Boxed: every value would have to have room for a transaction.
                     None => Box::pin(next_value(core, cancel, &sequence)).await?,
                 };
@@ -64,7 +65,11 @@ impl SessionSequences {
             SequenceCall::Set { oid, value, is_called } => {
                 let sequence = find_writable(connection, oid, &[Privileges::UPDATE], "setval()")?;
                 check_bounds(&sequence, value)?;
-                Box::pin(set_value(core, cancel, &sequence, SequenceValue { last_value: value, is_called })).await?;
+                let new = SequenceValue { last_value: value, is_called };
+                match sequence.schema {
+                    TEMPORARY_SCHEMA => connection.temporary.counters.set_value(&sequence, new),
+                    _ => Box::pin(set_value(core, cancel, &sequence, new)).await?,
+                }
                 if is_called {
                     self.remember(connection, oid, value);
                 }
@@ -72,7 +77,8 @@ impl SessionSequences {
             }
             SequenceCall::Read { oid, as_relation } => {
                 let sequence = find(connection, oid, &to_read[usize::from(as_relation)..])?;
-                let (value, left) = cancel.race(Box::pin(current_state(&core.shard, &sequence))).await?;
+                let catalog = connection.catalog();
+                let (value, left) = cancel.race(Box::pin(current_state(&core.shard, &catalog, &sequence))).await?;
                 Value::Record([Value::Int8(value.last_value), Value::Int8(left), Value::Bool(value.is_called)].into())
             }
         })
@@ -90,6 +96,13 @@ impl SessionSequences {
             current.retain(|oid, _| catalog.sequence(*oid).is_some());
         }
     }
+}
+
+fn next_temporary(connection: &Connection, sequence: &Sequence) -> Result<i64> {
+    let counters = &connection.temporary.counters;
+    let next = sequence.options.after(counters.value(sequence)).ok_or_else(|| exhausted(sequence))?;
+    counters.set_value(sequence, SequenceValue { last_value: next, is_called: true });
+    Ok(next)
 }
 
 /// A sequence on which the session has one of these privileges, if any are given.

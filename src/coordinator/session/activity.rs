@@ -69,7 +69,10 @@ impl Counters {
     }
 
     fn add_scan(&mut self, connection: &Connection, key: ScanKey) {
-        self.scans.push(connection.core.activity.scans(key, || connection.catalog()));
+        // The temporary tables of different sessions have the same oids.
+        if !key.table.is_temporary() {
+            self.scans.push(connection.core.activity.scans(key, || connection.catalog()));
+        }
     }
 
     fn add_reads(&mut self, connection: &Connection, node: &Node) {

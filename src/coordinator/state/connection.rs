@@ -177,7 +177,7 @@ impl Connection {
         let is_limited = actor.role != RoleId::NOBODY && !catalog.roles().is_superuser(actor.role);
         let usable: Option<Vec<String>> = is_limited.then(|| path.iter().filter(is_usable).cloned().collect());
         let search_path = usable.as_deref().unwrap_or(path);
-        let with_temporary = self.temporary.search_path(catalog, self.database, search_path);
+        let with_temporary = super::temporary::search_path(catalog, search_path);
         let search_path = with_temporary.as_deref().unwrap_or(search_path);
         work(Scope { actor, database: self.database, search_path, style: self.settings.style() })
     }
@@ -270,11 +270,34 @@ impl Connection {
     /// Makes the transaction one that changes the catalog.
     pub async fn begin_definition(&mut self) -> Result<()> {
         let (cancel, timeout) = (self.cancel.clone(), self.settings.limits().lock);
-        self.open_transaction().kv.lock_catalog(timeout, cancel.requested()).await
+        let is_first = self.catalog_change().is_none();
+        self.open_transaction().kv.lock_catalog(timeout, cancel.requested()).await?;
+        if let Some(change) = self.catalog_change().filter(|_| is_first && self.temporary.has_catalog()) {
+            let own = self.temporary.over(change.base.clone());
+            *self.catalog_mut()? = Catalog::clone(&own);
+        }
+        Ok(())
+    }
+
+    /// The same for a statement that may concern temporary objects alone. Then it takes no lock.
+    pub async fn begin_definition_of(&mut self, only_temporary: bool) -> Result<()> {
+        if !only_temporary || self.catalog_change().is_some() {
+            return self.begin_definition().await;
+        }
+        let (current, kv) = (self.catalog(), &mut self.open_transaction().kv);
+        kv.begin_statement();
+        // The statement may go on after a nested one has written.
+        kv.forbid_one_hop_commit();
+        let statement = kv.statement();
+        self.temporary.begin_change(statement, current);
+        Ok(())
     }
 
     /// The transaction's own copy of the catalog.
     pub fn catalog_mut(&mut self) -> Result<&mut Catalog> {
+        if self.catalog_change().is_none() && self.temporary.is_changed() {
+            return Ok(self.temporary.catalog_mut(&self.core.shard.catalog()));
+        }
         self.open_transaction().kv.catalog_mut()
     }
 
@@ -283,9 +306,12 @@ impl Connection {
         self.kv().and_then(kv::Transaction::catalog_change)
     }
 
-    /// The catalog as this session sees it now.
+    /// The catalog as this session sees it now, with its temporary objects.
     pub fn catalog(&self) -> Arc<Catalog> {
-        self.kv().map_or_else(|| self.core.shard.catalog(), kv::Transaction::catalog)
+        match self.catalog_change() {
+            Some(change) => change.current.clone(),
+            None => self.temporary.over(self.core.shard.catalog()),
+        }
     }
 
     /// The version of the committed catalog that the session sees, below any changes of its own.
@@ -395,6 +421,7 @@ impl Connection {
         let version = self.settings.version();
         let is_current = |facts: &SessionFacts| match self.catalog_change() {
             Some(change) => Arc::ptr_eq(&change.current, &facts.catalog),
+            None if self.temporary.has_catalog() => Arc::ptr_eq(&self.catalog(), &facts.catalog),
             // Without taking a share of it: all cores count its shares in one place.
             None => self.core.shard.transactions().with_catalog(|catalog| std::ptr::eq(catalog, &*facts.catalog)),
         };
@@ -483,6 +510,7 @@ impl Drop for Connection {
         if self.login.role != RoleId::ADMINISTRATOR {
             self.core.access.borrow().leave(self.process_id);
         }
+        self.temporary.close(self.core.shard.temporary_storages());
         self.core.unregister(self.process_id);
     }
 }

@@ -68,7 +68,7 @@ impl Connection {
             open.constraints.discard_from(mark.next_statement());
         }
         self.advisory.undo_attempt().await;
-        self.temporary.undo_since(self.core.shard.kv(), mark.next_statement()).await;
+        self.temporary.undo_since(mark.next_statement());
     }
 
     /// Adds LISTEN, UNLISTEN or NOTIFY to the transaction.
@@ -80,14 +80,14 @@ impl Connection {
         self.transaction.as_mut().map_or(Ok(()), |open| open.actions.push(action, &self.listening))
     }
 
-    /// Releases the advisory locks and drops the temporary tables made since the newest savepoint,
+    /// Releases the advisory locks and undoes the changes of temporary objects since the newest savepoint,
     /// after a statement has failed or the savepoint was rolled back to.
     pub async fn release_advisory_since_savepoint(&mut self) {
         let since = self.transaction.as_ref().map_or(0, SessionTransaction::undoable_from);
         if self.advisory.is_in_use() {
             Box::pin(self.advisory.release_since(since)).await;
         }
-        self.temporary.undo_since(self.core.shard.kv(), since).await;
+        self.temporary.undo_since(since);
     }
 
     /// Forgets a transaction that has committed in one hop.
@@ -99,11 +99,24 @@ impl Connection {
     fn note_end(&mut self, has_committed: bool) {
         self.settings.end_transaction(has_committed);
         self.activity.end_transaction(has_committed);
-        self.temporary.end_transaction(has_committed);
+        self.temporary.end_transaction(has_committed, self.core.shard.temporary_storages());
+    }
+
+    fn note_commit(&mut self, outcome: &Result<()>) {
+        if outcome.as_ref().is_err_and(|error| error.effect() != Effect::NotDone) {
+            self.temporary.doubt_changes();
+        }
+        self.note_end(outcome.is_ok());
     }
 
     /// Commits the open transaction. After an error nothing of it is left, unless the error says that is not known.
     pub async fn commit(&mut self) -> Result<()> {
+        // The shared catalog does not take the temporary objects in the transaction's copy.
+        if let Some(current) = self.catalog_change().map(|change| change.current.clone())
+            && (self.temporary.has_catalog() || current.has_temporary_schema())
+        {
+            self.temporary.begin_change(u32::MAX, current);
+        }
         let has_more = |open: &SessionTransaction| {
             !open.deferred.is_empty()
                 || !open.audited.is_empty()
@@ -116,7 +129,7 @@ impl Connection {
         }
         let Some(committing) = self.transaction.take().map(|open| open.kv.commit()) else { return Ok(()) };
         let committed = committing.await;
-        self.note_end(committed.is_ok());
+        self.note_commit(&committed);
         committed
     }
 
@@ -135,7 +148,7 @@ impl Connection {
         }
         let Some(SessionTransaction { kv, audited, actions, .. }) = self.transaction.take() else { return Ok(()) };
         let committed = kv.commit().await;
-        self.note_end(committed.is_ok());
+        self.note_commit(&committed);
         if committed.is_ok()
             && let Some(warning) = self.listening.commit(actions).await
         {

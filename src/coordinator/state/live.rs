@@ -57,6 +57,13 @@ impl Live {
         self.reported.set();
     }
 
+    /// Forgets the counts of the other storages.
+    pub fn retain(&self, is_needed: impl Fn(StorageId) -> bool) {
+        self.totals.borrow_mut().retain(|storage, _| is_needed(*storage));
+        self.unreported.borrow_mut().retain(|storage, _| is_needed(*storage));
+        self.since.borrow_mut().retain(|storage, _| is_needed(*storage));
+    }
+
     /// The rows written since the last call.
     pub fn take_unreported(&self) -> Vec<(StorageId, Counts)> {
         self.unreported.take().into_iter().collect()

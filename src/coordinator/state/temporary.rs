@@ -1,120 +1,116 @@
-//! What a session knows of its temporary schema.
+//! A session's temporary objects (`catalog/temporary.rs`), and how they follow its transactions.
 //!
-//! Temporary objects are ordinary rows of the catalog in a schema that only their session searches, because tablets, partition
-//! moves and garbage collection know rows only through the catalog. The schema's name says which session it belongs to, so it is
-//! dropped when that has ended, however it ended (`jobs/temporary.rs`).
+//! While the transaction changes the shared catalog too, its copy of that has the temporary objects, and the one here stays as it was
+//! until the commit.
 
 use crate::{
-    base::{
-        ids::{DatabaseId, TableId},
-        text::Style,
-    },
-    catalog::{Catalog, Node, Schema, TEMPORARY_PREFIX},
-    error::Result,
-    kv::{Kv, Transaction},
-    sql::{
-        access::{Actor, Scope},
-        edit::drop_nodes,
-    },
+    base::ids::{StorageId, TableId},
+    catalog::{Catalog, TEMPORARY_PREFIX, TEMPORARY_SCHEMA, TemporaryCounters, temporary_rows::TemporaryStorages},
 };
-use std::time::Duration;
+use std::{cell::RefCell, sync::Arc};
 
-/// The number in a name is the process id times this, plus a random part: process ids are used again after a restart.
-const VARIANTS: u64 = 1_000_000;
-
-/// How long a transaction that acts for the session's own waits for the lock of the catalog.
-pub const CATALOG_WAIT: Duration = Duration::from_secs(2);
-
-/// A session's temporary schema, and what COMMIT does to its tables.
+/// A session's temporary objects, and what COMMIT does to its tables.
 #[derive(Default)]
 pub struct Temporary {
-    /// Chosen on first use. The schema is missing while no transaction that created it has committed.
-    name: Option<String>,
+    /// The shared catalog as last seen, with the temporary objects. `None` as long as there is no temporary schema.
+    catalog: RefCell<Option<Arc<Catalog>>>,
+    /// For each statement of the open transaction that has changed it, by its number: what it was before.
+    undo: Vec<(u32, Option<Arc<Catalog>>)>,
+    /// The storages that the session has taken and not released.
+    storages: Vec<StorageId>,
+    /// How many of them it had when the open transaction began.
+    storages_kept: usize,
+    pub counters: TemporaryCounters,
     /// Tables ON COMMIT DROP. Some may be gone.
     pub dropped_on_commit: Vec<TableId>,
     /// Tables ON COMMIT DELETE ROWS. Some may be gone.
     pub emptied_on_commit: Vec<TableId>,
-    /// Tables that were committed on behalf of the open transaction, each with the number of its statement.
-    pub unconfirmed: Vec<(u32, TableId)>,
-    /// Such tables whose statements were rolled back, until they are dropped.
-    abandoned: Vec<TableId>,
 }
 
 impl Temporary {
-    /// The schema, if it exists.
+    /// Whether the session has a catalog of its own.
     #[inline]
-    pub fn schema<'c>(&self, catalog: &'c Catalog, database: DatabaseId) -> Option<&'c Schema> {
-        catalog.resolve_schema(database, self.name.as_deref()?).map(|schema| &**schema)
+    pub fn has_catalog(&self) -> bool {
+        self.catalog.borrow().is_some()
     }
 
-    /// Chooses the name for a schema that is about to be created.
-    pub fn choose_name(
-        &mut self,
-        process_id: i32,
-        mut random: impl FnMut() -> u64,
-        is_free: impl Fn(&str) -> bool,
-    ) -> &str {
-        let name =
-            || format!("{TEMPORARY_PREFIX}{}", u64::from(process_id.unsigned_abs()) * VARIANTS + random() % VARIANTS);
-        self.name = std::iter::repeat_with(name).find(|name| is_free(name));
-        self.name.as_deref().unwrap_or_default()
-    }
-
-    /// The search path with the schema in it: in place of `pg_temp`, or else first. `None` if there is no schema.
-    pub fn search_path(&self, catalog: &Catalog, database: DatabaseId, path: &[String]) -> Option<Vec<String>> {
-        let name = self.schema(catalog, database)?.name.clone();
-        let mut path: Vec<String> = path.iter().filter(|it| !it.starts_with(TEMPORARY_PREFIX)).cloned().collect();
-        // `pg_temp` stays, since only then do new objects go there.
-        path.insert(path.iter().position(|it| it == "pg_temp").unwrap_or(0), name);
-        Some(path)
-    }
-
-    /// Notes the end of the session's transaction.
+    /// A version of the shared catalog with the session's temporary objects.
     #[inline]
-    pub fn end_transaction(&mut self, has_committed: bool) {
-        if !self.unconfirmed.is_empty() {
-            self.abandoned.extend(self.unconfirmed.drain(..).filter(|_| !has_committed).map(|(_, table)| table));
+    pub fn over(&self, shared: Arc<Catalog>) -> Arc<Catalog> {
+        match &mut *self.catalog.borrow_mut() {
+            Some(own) => follow(own, &shared).clone(),
+            None => shared,
         }
     }
 
-    /// Whether tables are waiting for [`Temporary::drop_abandoned`].
+    /// Whether the open transaction has changed temporary objects without the lock of the catalog.
     #[inline]
-    pub fn has_abandoned(&self) -> bool {
-        !self.abandoned.is_empty()
+    pub fn is_changed(&self) -> bool {
+        !self.undo.is_empty()
     }
 
-    /// Those that a catalog has. The id of one that never committed may have been given to another table.
-    pub fn abandoned_in(&self, catalog: &Catalog) -> Vec<Node> {
-        let is_own = |id: &&TableId| {
-            let schema = catalog.table(**id).and_then(|table| catalog.schema(table.schema));
-            schema.is_some_and(|schema| Some(&schema.name) == self.name.as_ref())
-        };
-        self.abandoned.iter().filter(is_own).map(|table| Node::Object(table.0)).collect()
+    /// Lets a statement change the session's catalog, which is `current` from now on.
+    pub fn begin_change(&mut self, statement: u32, current: Arc<Catalog>) {
+        let before = self.catalog.replace(Some(current));
+        self.undo.push((statement, before));
     }
 
-    /// After the statements from this one on were rolled back: drops the tables that they created.
-    pub async fn undo_since(&mut self, kv: &Kv, statement: u32) {
-        let earlier = self.unconfirmed.partition_point(|(by, _)| *by < statement);
-        self.abandoned.extend(self.unconfirmed.drain(earlier..).map(|(_, table)| table));
-        if self.has_abandoned() {
-            // Boxed: every rollback would have to have room for a commit.
-            Box::pin(self.drop_abandoned(kv)).await;
+    /// The session's catalog, after [`Temporary::begin_change`]. Changes of its shared part are lost.
+    pub fn catalog_mut(&mut self, shared: &Arc<Catalog>) -> &mut Catalog {
+        Arc::make_mut(follow(self.catalog.get_mut().get_or_insert_with(|| shared.clone()), shared))
+    }
+
+    /// Takes a new storage for a table; `None` if the node has none left.
+    pub fn take_storage(&mut self, node: &TemporaryStorages) -> Option<StorageId> {
+        node.take().inspect(|storage| self.storages.push(*storage))
+    }
+
+    /// Undoes what the statements from this one on have changed.
+    pub fn undo_since(&mut self, statement: u32) {
+        let earlier = self.undo.partition_point(|(by, _)| *by < statement);
+        if let Some((_, before)) = self.undo.drain(earlier..).next() {
+            *self.catalog.get_mut() = before;
         }
     }
 
-    /// Drops them in a transaction of its own. If that fails they stay, without rows, until the next rollback or DDL statement.
-    pub async fn drop_abandoned(&mut self, kv: &Kv) {
-        let dropping = async {
-            let mut transaction = Transaction::begin(kv);
-            transaction.lock_catalog(Some(CATALOG_WAIT), std::future::pending()).await?;
-            let targets = self.abandoned_in(&transaction.catalog());
-            drop_all(transaction.catalog_mut()?, &targets)?;
-            transaction.commit().await
-        };
-        match dropping.await {
-            Ok(()) => self.abandoned.clear(),
-            Err(error) => tracing::debug!(%error, "a temporary table that was rolled back stays for now"),
+    /// After a commit whose outcome is unknown: the rows of the tables that it has changed may fit either description.
+    pub fn doubt_changes(&mut self) {
+        let (Some(after), Some((_, Some(before)))) = (self.catalog.get_mut(), self.undo.first_mut()) else { return };
+        for table in after.tables_changed_since(before) {
+            if table.is_temporary() && before.table(table).is_some() {
+                let reason = "Whether the transaction that changed it has committed is not known.";
+                Arc::make_mut(before).mark_unusable(table.0, reason);
+            }
         }
+    }
+
+    /// Keeps or undoes the changes of the transaction, and releases what no table needs after that.
+    #[inline]
+    pub fn end_transaction(&mut self, has_committed: bool, node: &TemporaryStorages) {
+        if self.is_changed() || self.storages.len() > self.storages_kept {
+            self.settle(has_committed, node);
+        }
+    }
+
+    fn settle(&mut self, has_committed: bool, node: &TemporaryStorages) {
+        if !has_committed {
+            self.undo_since(0);
+        }
+        self.undo = Vec::new();
+        self.catalog.get_mut().take_if(|own| !own.has_temporary_schema());
+        let own = self.catalog.get_mut().clone().unwrap_or_default();
+        self.counters.retain_sequences_of(&own);
+        self.emptied_on_commit.retain(|table| own.table(*table).is_some());
+        self.dropped_on_commit.retain(|table| own.table(*table).is_some());
+        let (kept, unused): (Vec<StorageId>, Vec<StorageId>) =
+            self.storages.iter().partition(|storage| own.table_of_storage(**storage).is_some());
+        unused.into_iter().for_each(|storage| node.release(storage));
+        (self.storages_kept, self.storages) = (kept.len(), kept);
+    }
+
+    /// Releases all storages, when the session ends.
+    pub fn close(&mut self, node: &TemporaryStorages) {
+        self.storages.drain(..).for_each(|storage| node.release(storage));
     }
 
     /// Whether a commit has to look at its tables.
@@ -124,19 +120,21 @@ impl Temporary {
     }
 }
 
-/// The process id of the session that a schema was created for; `None` if it is not temporary.
-pub fn session_of(schema: &Schema) -> Option<i32> {
-    i32::try_from(schema.name.strip_prefix(TEMPORARY_PREFIX)?.parse::<u64>().ok()? / VARIANTS).ok()
+/// Puts the temporary objects of a session's catalog on another version of the shared one, if that is what `shared` is.
+fn follow<'c>(own: &'c mut Arc<Catalog>, shared: &Catalog) -> &'c mut Arc<Catalog> {
+    if own.version() != shared.version() {
+        let mut merged = shared.with_overlay_of(own);
+        merged.mark_broken_since(own);
+        *own = Arc::new(merged);
+    }
+    own
 }
 
-/// Removes a temporary schema, and all that depends on its objects.
-pub fn drop_schema(catalog: &mut Catalog, schema: &Schema) -> Result<()> {
-    drop_all(catalog, &[Node::Object(schema.id.0)])
-}
-
-fn drop_all(catalog: &mut Catalog, targets: &[Node]) -> Result<()> {
-    // It only decides how the notice, which is not sent, would name objects.
-    let (actor, style) = (Actor::administrator(""), &Style::default());
-    let scope = Scope { actor, database: DatabaseId::default(), search_path: &[], style };
-    drop_nodes(catalog, scope, targets, true).map(drop)
+/// A search path with the temporary schema in it: in place of `pg_temp`, or else first. `None` if there is no such schema.
+pub fn search_path(catalog: &Catalog, path: &[String]) -> Option<Vec<String>> {
+    let name = catalog.schema(TEMPORARY_SCHEMA)?.name.clone();
+    let mut path: Vec<String> = path.iter().filter(|it| !it.starts_with(TEMPORARY_PREFIX)).cloned().collect();
+    // `pg_temp` stays, since only then do new objects go there.
+    path.insert(path.iter().position(|it| it == "pg_temp").unwrap_or(0), name);
+    Some(path)
 }

@@ -34,7 +34,7 @@ const RESOLVE_DELAY: Duration = Duration::from_secs(1);
 pub struct CatalogChange {
     /// The committed catalog that it was made from.
     pub base: Arc<Catalog>,
-    /// The catalog as the transaction sees it.
+    /// The catalog as the transaction sees it. The commit leaves out the temporary objects of its session.
     pub current: Arc<Catalog>,
     /// Taken when `base` was read: a later change of the catalog by another transaction is a conflict.
     read_at: Snapshot,
@@ -55,7 +55,7 @@ impl CatalogChange {
 /// Commits a transaction that changed the catalog.
 pub(super) async fn commit(transaction: &mut Transaction, change: CatalogChange) -> Result<()> {
     let (kv, id) = (&transaction.kv.clone(), transaction.id);
-    let mut catalog = Catalog::clone(&change.current);
+    let mut catalog = change.current.without_overlay();
     catalog.advance();
     let prepared = prepare_catalog(kv, transaction, &change, &catalog).await;
     dismiss_bystanders(transaction);

@@ -308,14 +308,16 @@ impl Transaction {
         table_lock::acquire(self, (table, fencing), &tablets, timeout, interrupt).await
     }
 
-    /// Whether it keeps all other transactions from writing to a table.
+    /// Whether it keeps all other transactions from writing to a table. No other can name a temporary one.
     pub fn has_locked_table(&self, table: TableId) -> bool {
-        self.table_locks.contains_key(&table) && !self.shared_tables.contains(&table)
+        table.is_temporary() || self.table_locks.contains_key(&table) && !self.shared_tables.contains(&table)
     }
 
     /// Records a table that the running statement has created. Nobody else can see it, so it counts as locked.
     pub fn note_new_table(&mut self, table: TableId) {
-        self.table_locks.insert(table, self.statement);
+        if !table.is_temporary() {
+            self.table_locks.insert(table, self.statement);
+        }
     }
 
     /// Makes the next [`Transaction::lock_table`] of these tables ask every tablet again, because new tablets lack the locks.

@@ -170,6 +170,8 @@ const ANY: u8 = 0;
 const VERSION: u8 = 1;
 /// One that nobody else has, as the rows it is made of.
 const WHOLE: u8 = 2;
+/// The one with this version, and a session's temporary objects as their rows.
+const OVERLAID: u8 = 3;
 
 fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
     if !to.needs().catalog {
@@ -180,6 +182,12 @@ fn write_catalog(catalog: &Arc<Catalog>, to: &mut Writer<'_>) {
         to.byte(VERSION);
         return catalog.version().write(to);
     }
+    let is_overlaid = |known: &Arc<Catalog>| matches!(catalog.has_only_temporary_changes(known), Ok(Some(true)));
+    if catalog.has_temporary_schema() && to.catalog().is_some_and(is_overlaid) {
+        to.byte(OVERLAID);
+        catalog.version().write(to);
+        return Arc::new(Catalog::default().with_overlay_of(catalog)).write(to);
+    }
     to.byte(WHOLE);
     catalog.write(to);
 }
@@ -188,9 +196,10 @@ fn read_catalog(from: &mut Reader<'_>) -> Result<Arc<Catalog>> {
     let known = from.catalog()?;
     match from.byte()? {
         ANY => Ok(known.clone()),
-        VERSION => match u64::read(from)? {
-            version if version == known.version() => Ok(known.clone()),
-            version => Err(other_version("the catalog", version, known.version())),
+        tag @ (VERSION | OVERLAID) => match u64::read(from)? {
+            version if version != known.version() => Err(other_version("the catalog", version, known.version())),
+            _ if tag == VERSION => Ok(known.clone()),
+            _ => Arc::<Catalog>::read(from).map(|overlay| Arc::new(known.with_overlay_of(&overlay))),
         },
         WHOLE => Form::read(from),
         tag => Err(unknown_tag("catalog", tag)),

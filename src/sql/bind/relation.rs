@@ -3,11 +3,10 @@
 use super::Binder;
 use crate::{
     base::{
-        ids::SchemaId,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
-    catalog::{Privileges, Relation, Table, temporary_alias},
+    catalog::{Privileges, Relation, Table},
     error::{Error, Result},
     sql::{deparse::Names, names, system},
 };
@@ -65,7 +64,7 @@ impl Binder<'_> {
             Some(Relation::Table(id)) => match self.context.catalog.table(id) {
                 Some(table) => {
                     let table = table.clone();
-                    self.refuse_foreign_temporary(table.schema)?;
+                    self.check_usable(id.0)?;
                     self.depend(&table);
                     self.need(&table, privileges);
                     Ok(table)
@@ -94,16 +93,9 @@ impl Binder<'_> {
         }
     }
 
-    /// Fails for the temporary schema of another session.
-    pub(super) fn refuse_foreign_temporary(&self, schema: SchemaId) -> Result<()> {
-        let context = self.context;
-        let is_own = || {
-            context.catalog.schema(schema).is_some_and(|it| it.name == temporary_alias("pg_temp", context.search_path))
-        };
-        if !context.catalog.is_temporary(schema) || self.lookup.only_describes || is_own() {
-            return Ok(());
-        }
-        Err(Error::new(SqlState::FEATURE_NOT_SUPPORTED, "cannot access temporary tables of other sessions"))
+    /// Fails for a temporary table or view that has lost something it depends on.
+    pub(super) fn check_usable(&self, oid: u32) -> Result<()> {
+        if self.lookup.only_describes { Ok(()) } else { self.context.catalog.check_usable(oid) }
     }
 
     /// 42P01, with the nearest name.

@@ -51,7 +51,7 @@ impl Binder<'_> {
         let (plan, columns, oid, table) = match self.relation(name) {
             Some(Relation::View(oid)) => {
                 let view = catalog.view(oid).ok_or_else(|| self.no_table(name))?;
-                self.refuse_foreign_temporary(view.schema)?;
+                self.check_usable(oid)?;
                 self.need_on(Object::View(oid), Privileges::SELECT);
                 let (plan, columns) = self.view_rows(view)?;
                 (plan, columns, oid, None)

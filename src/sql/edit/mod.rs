@@ -109,6 +109,8 @@ pub struct Effects {
     pub outside_block: Option<&'static str>,
     /// See [`MISSING_TEMPORARY_SCHEMA`].
     pub needs_temporary_schema: bool,
+    /// It creates or replaces a temporary object.
+    pub creates_temporary: bool,
 }
 
 impl<'a> Editor<'a> {
@@ -190,6 +192,7 @@ impl<'a> Editor<'a> {
         let schema = creation_schema(&self.bind(), name.schema.as_deref(), &name.name, is_temporary)?;
         require_create(&self.catalog, self.session.scope(), schema)?;
         self.effects.needs_temporary_schema |= schema == MISSING_TEMPORARY_SCHEMA;
+        self.effects.creates_temporary |= self.catalog.is_temporary(schema);
         Ok(schema)
     }
 

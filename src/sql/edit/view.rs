@@ -70,7 +70,7 @@ impl CatalogEdit for CreateView {
                 edit.require_owner(Object::View(old.oid))?;
                 succeed(old, &mut view)?;
             }
-            None => view.oid = edit.catalog.next_oid(),
+            None => view.oid = edit.catalog.next_oid_in(schema),
         }
         let oid = view.oid;
         install(edit, view)?;

@@ -117,7 +117,7 @@ impl CatalogEdit for CreateRoutine {
                 let message = format!("function \"{}\" already exists with same argument types", routine.name);
                 return Err(Error::new(SqlState::DUPLICATE_FUNCTION, message).with_hint("Use CREATE OR REPLACE."));
             }
-            None => edit.catalog.next_oid(),
+            None => edit.catalog.next_oid_in(routine.schema),
         };
         // Before its body is checked, which may call it.
         edit.catalog.put_routine(routine.clone());

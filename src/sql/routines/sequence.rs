@@ -182,7 +182,7 @@ fn new(
     let options = options(None, data_type, clauses)?;
     let last_value = within("RESTART", clauses.restart.flatten().unwrap_or(options.start), &options)?;
     let initial = SequenceValue { last_value, is_called: false };
-    Ok(Sequence { oid: catalog.next_oid(), schema, name, options, generation, initial, owned_by: None })
+    Ok(Sequence { oid: catalog.next_oid_in(schema), schema, name, options, generation, initial, owned_by: None })
 }
 
 fn written_type(edit: &Editor<'_>, clauses: &SequenceClauses) -> Result<Option<DataType>> {

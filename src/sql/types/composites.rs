@@ -66,7 +66,7 @@ impl CatalogEdit for CreateComposite {
         let schema = edit.creation_schema(&self.name, false)?;
         edit.require_free_type(schema, &self.name.name)?;
         edit.require_free_relation(schema, &self.name.name)?;
-        super::create(edit, &self.name, |edit| {
+        super::create(edit, &self.name, |edit, _| {
             let mut fields = Vec::new();
             for attribute in &self.attributes {
                 if position_of(&fields, &attribute.name).is_some() {

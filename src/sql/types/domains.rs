@@ -3,6 +3,7 @@
 use super::{WrittenType, owned_type, stored_columns};
 use crate::{
     base::{
+        ids::SchemaId,
         sqlstate::SqlState,
         types::{DataType, TypeKind},
     },
@@ -53,7 +54,7 @@ impl CatalogEdit for CreateDomain {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        super::create(edit, &self.name, |edit| {
+        super::create(edit, &self.name, |edit, schema| {
             let base = self.base.resolve(edit)?;
             if base.data_type.kind.is_pseudo() {
                 let message = format!("\"{}\" is not a valid base type for a domain", base.data_type);
@@ -62,7 +63,7 @@ impl CatalogEdit for CreateDomain {
             let default = stored_default(edit, &self.name.name, self.default.as_deref(), base.data_type)?;
             let mut domain = Domain { base, not_null: self.not_null, default, checks: Vec::new() };
             for check in &self.checks {
-                let check = new_check(edit, &self.name.name, &domain, check)?;
+                let check = new_check(edit, (schema, &self.name.name), &domain, check)?;
                 domain.checks.push(check);
             }
             Ok(TypeDefinition::Domain(domain))
@@ -95,7 +96,10 @@ impl CatalogEdit for AlterDomain {
                 domain.not_null = *not_null;
             }
             DomainChange::Add { check, validate } => {
-                let check = DomainCheck { validated: *validate, ..new_check(edit, &found.name, &domain, check)? };
+                let check = DomainCheck {
+                    validated: *validate,
+                    ..new_check(edit, (found.schema, &found.name), &domain, check)?
+                };
                 if *validate {
                     check_stored_values(edit, &found, Some(check.expression.text()))?;
                 }
@@ -138,7 +142,12 @@ fn require_free(domain: &Domain, domain_name: &str, name: &str) -> Result<()> {
     Err(Error::new(SqlState::DUPLICATE_OBJECT, message))
 }
 
-fn new_check(edit: &mut Editor<'_>, domain_name: &str, domain: &Domain, check: &Check) -> Result<DomainCheck> {
+fn new_check(
+    edit: &mut Editor<'_>,
+    (schema, domain_name): (SchemaId, &str),
+    domain: &Domain,
+    check: &Check,
+) -> Result<DomainCheck> {
     let numbered = |number: usize| {
         let suffix = if number == 0 { "_check".to_owned() } else { format!("_check{number}") };
         let room = crate::base::limits::IDENTIFIER_BYTES_MAX - suffix.len();
@@ -155,7 +164,7 @@ fn new_check(edit: &mut Editor<'_>, domain_name: &str, domain: &Domain, check: &
     if expression.meanings().types.iter().any(|named| may_have_domain(named.oid)) {
         return Err(Error::unsupported("a cast to a domain or a composite type in the constraint of a domain"));
     }
-    Ok(DomainCheck { oid: edit.catalog.next_oid(), name, expression, validated: true })
+    Ok(DomainCheck { oid: edit.catalog.next_oid_in(schema), name, expression, validated: true })
 }
 
 /// Whether a column's domain is this one, or is based on it.

@@ -41,7 +41,7 @@ impl CatalogEdit for CreateEnum {
     }
 
     fn apply(&self, edit: &mut Editor<'_>) -> Result<()> {
-        super::create(edit, &self.name, |edit| {
+        super::create(edit, &self.name, |edit, schema| {
             let mut labels = Vec::new();
             for (position, label) in self.labels.iter().enumerate() {
                 check_new_label(&labels, label).map_err(|error| match error.state() {
@@ -50,7 +50,7 @@ impl CatalogEdit for CreateEnum {
                     _ => error,
                 })?;
                 let key = vec![0x80 + (position / 200) as u8, 1 + (position % 200) as u8];
-                labels.push(EnumLabel { oid: edit.catalog.next_oid(), label: label.clone(), key });
+                labels.push(EnumLabel { oid: edit.catalog.next_oid_in(schema), label: label.clone(), key });
             }
             Ok(TypeDefinition::Enum(labels))
         })
@@ -80,7 +80,10 @@ impl CatalogEdit for AlterEnum {
                 };
                 let low = labels[..position].last().map_or(&[][..], |it| it.key.as_slice());
                 let key = key_between(low, labels.get(position).map(|it| it.key.as_slice()));
-                labels.insert(position, EnumLabel { oid: edit.catalog.next_oid(), label: label.clone(), key });
+                labels.insert(
+                    position,
+                    EnumLabel { oid: edit.catalog.next_oid_in(found.schema), label: label.clone(), key },
+                );
             }
             EnumChange::Rename { from, to } => {
                 let position = position_of(&labels, from)?;

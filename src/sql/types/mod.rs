@@ -12,7 +12,7 @@ use super::{
 use crate::{
     base::{
         fiber,
-        ids::{DatabaseId, RoleId, TableId},
+        ids::{DatabaseId, RoleId, SchemaId, TableId},
         sqlstate::SqlState,
         types::{Collation, DataType, DeclaredType, TypeKind, user_array_oid, user_element_oid},
     },
@@ -174,12 +174,12 @@ pub(crate) fn require_usage(catalog: &Catalog, role: RoleId, declared: DeclaredT
 fn create(
     edit: &mut Editor<'_>,
     name: &QualifiedName,
-    define: impl FnOnce(&mut Editor<'_>) -> Result<TypeDefinition>,
+    define: impl FnOnce(&mut Editor<'_>, SchemaId) -> Result<TypeDefinition>,
 ) -> Result<()> {
     let schema = edit.creation_schema(name, false)?;
     edit.require_free_type(schema, &name.name)?;
-    let oid = edit.catalog.next_oid();
-    let definition = define(edit)?;
+    let oid = edit.catalog.next_oid_in(schema);
+    let definition = define(edit, schema)?;
     edit.catalog.put_type(UserType { oid, schema, name: name.name.clone(), definition });
     edit.adopt(Object::Type(oid));
     check_nesting(&edit.catalog, oid)

@@ -102,8 +102,7 @@ fn constraints_named(execution: &Execution<'_>, schema: Option<&str>, name: &str
         }
         Some(_) => {}
         None => {
-            let temporary = catalog.tables().map(|table| table.schema).find(|id| catalog.is_temporary(*id));
-            schemas.splice(0..0, temporary);
+            schemas.insert(0, crate::catalog::TEMPORARY_SCHEMA);
         }
     }
     for schema in schemas {
