@@ -132,22 +132,30 @@ impl<T> Future for Call<T> {
 
 /// The asynchronous calls that are in flight on one core, and the tasks that wait to start one.
 #[derive(Default)]
-pub(super) struct InFlight(Mutex<(usize, Vec<Waker>)>);
+pub(super) struct InFlight(Mutex<Calls>);
+
+#[derive(Default)]
+struct Calls {
+    running: usize,
+    waiting: Vec<Waker>,
+    /// Since the waiting tasks were last woken.
+    ended: usize,
+}
 
 /// Counts one call as in flight until it is dropped.
 struct Permit(Arc<InFlight>);
 
 impl InFlight {
     /// No code under this lock can panic half-way through a change, so a poisoned lock is still good.
-    fn lock(&self) -> MutexGuard<'_, (usize, Vec<Waker>)> {
+    fn lock(&self) -> MutexGuard<'_, Calls> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A permit if there is room. Otherwise `waker` is woken when there may be.
     fn admit(self: &Arc<Self>, waker: Option<&Waker>) -> Option<Permit> {
-        let (count, waiting) = &mut *self.lock();
-        if *count < IN_FLIGHT_MAX {
-            *count += 1;
+        let Calls { running, waiting, .. } = &mut *self.lock();
+        if *running < IN_FLIGHT_MAX {
+            *running += 1;
             return Some(Permit(self.clone()));
         }
         let is_new = waker.is_some_and(|waker| !waiting.last().is_some_and(|last| last.will_wake(waker)));
@@ -159,9 +167,12 @@ impl InFlight {
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.0.lock();
-        state.0 -= 1;
-        // All are woken, since some may be gone. So that happens only when many of them can start.
-        let waiting = if state.0 <= IN_FLIGHT_MAX * 3 / 4 { std::mem::take(&mut state.1) } else { Vec::new() };
+        state.running -= 1;
+        state.ended += 1;
+        // All are woken, since some may be gone. So that happens only after many calls, or once there is much room.
+        let is_due = state.ended >= IN_FLIGHT_MAX / 4 || state.running <= IN_FLIGHT_MAX * 3 / 4;
+        let waiting = if is_due { std::mem::take(&mut state.waiting) } else { Vec::new() };
+        state.ended = if is_due { 0 } else { state.ended };
         drop(state);
         waiting.into_iter().for_each(Waker::wake);
     }
@@ -171,4 +182,30 @@ impl Drop for Permit {
 pub fn next_core(cores: usize) -> usize {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
     NEXT.fetch_add(1, Ordering::Relaxed) % cores
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::task::Wake;
+
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_waiting_call_starts_although_others_keep_the_core_nearly_full() {
+        let (in_flight, wakes) = (Arc::new(InFlight::default()), Arc::new(Wakes(AtomicUsize::new(0))));
+        let mut permits: Vec<_> = std::iter::from_fn(|| in_flight.admit(None)).collect();
+        assert!(in_flight.admit(Some(&Waker::from(wakes.clone()))).is_none());
+        permits.truncate(IN_FLIGHT_MAX - 10);
+        for _ in 0..IN_FLIGHT_MAX {
+            drop(in_flight.admit(None).expect("there is room"));
+        }
+        assert_eq!(wakes.0.load(Ordering::Relaxed), 1);
+    }
 }

@@ -39,7 +39,8 @@ impl Transactions {
     /// Reads keys at `snapshot`, or with `is_latest` at the current time, which is not earlier. Returns the time of the read too.
     /// The caller keeps `snapshot` open.
     ///
-    /// A key gets `None` if a commit of it is pending, if the tablet does not own it, or if `room`, in bytes, is used up.
+    /// A key gets `None` if a commit of it is pending, if the tablet does not own it, or if its value does not fit in `room`, in
+    /// bytes.
     pub async fn read_keys(
         &self,
         (snapshot, is_latest): (Timestamp, bool),
@@ -54,7 +55,7 @@ impl Transactions {
         let moved = self.ownership_now().map_or(Timestamp::MIN, |ownership| ownership.committed_at());
         let state = |(value, changed): (Option<ValueRef>, Timestamp)| {
             let bytes = value.as_ref().map_or(0, |value| value.len());
-            let has_room = room.replace(room.get().saturating_sub(bytes)) > 0;
+            let has_room = room.replace(room.get().saturating_sub(bytes)) >= bytes;
             has_room.then(|| KeyVersion { value: value.map(|value| value.to_vec()), changed: changed.max(moved) })
         };
         let (tree, mut states, mut later) = (self.tree_view(&view), Vec::with_capacity(keys.len()), Vec::new());
