@@ -1,11 +1,11 @@
 //! The client of the timestamp oracle. All statements of a core that wait for an epoch share one request.
 
 use crate::{
-    base::{ids::ShardId, sqlstate::SqlState, time::Timestamp},
+    base::{features::Feature, ids::ShardId, sqlstate::SqlState, time::Timestamp},
     catalog,
     env::{TaskClass, signal::Signal},
     error::{Error, Result},
-    rpc::{Router, calls},
+    rpc::{Router, calls, reads::follower_term},
 };
 use std::{
     cell::{Cell, RefCell},
@@ -150,7 +150,12 @@ impl Epochs {
         }
         let until = env.recently() + FULL_DISK_WAIT_MAX;
         loop {
-            match router.call(catalog::system_tablet(&router.catalog()), calls::AllocateEpoch).await {
+            let system = catalog::system_tablet(&router.catalog());
+            let outcome = match follower_term(router, system).filter(|_| router.is_enabled(Feature::BatchedCalls)) {
+                Some(follower) => router.call(system, calls::AllocateEpochWith { follower }).await,
+                None => router.call(system, calls::AllocateEpoch).await,
+            };
+            match outcome {
                 Err(error) if error.state() == SqlState::DISK_FULL && env.now() < until => env.sleep(OVERDUE).await,
                 outcome => return outcome,
             }

@@ -195,10 +195,13 @@ impl Control {
     /// Rare calls with large futures are boxed, or every request for an epoch would pay for their size.
     async fn execute(&self, system: &Tablet, request: ControlRequest) -> Result<ControlReply> {
         let Inner { router, oracle, topology, .. } = &*self.0;
+        let epoch = |at| Epoch { at, catalog: router.catalog().version() };
         match request {
             ControlRequest::AllocateEpoch(_) => {
-                let at = oracle.allocate(system).await?;
-                Ok(ControlReply::AllocateEpoch(Epoch { at, catalog: router.catalog().version() }))
+                oracle.allocate(system, None).await.map(epoch).map(ControlReply::AllocateEpoch)
+            }
+            ControlRequest::AllocateEpochWith(call) => {
+                oracle.allocate(system, Some(call.follower)).await.map(epoch).map(ControlReply::AllocateEpochWith)
             }
             ControlRequest::GetCatalogVersion(_) => {
                 catalog_sync::stored_version(system).await.map(ControlReply::GetCatalogVersion)

@@ -5,7 +5,7 @@
 //! that begins with a new epoch sees everything acknowledged before on any node, and a commit on one tablet needs no oracle call.
 //!
 //! Epochs are reserved in advance by a row of the system tablet, and a new leader starts behind the reservation. An epoch is
-//! allocated only after a read barrier.
+//! allocated only after a read barrier, or if the leader and the caller's follower are a majority.
 //!
 //! An epoch has a few thousand timestamps, and writes must go on while the oracle is down. So epochs *lapse*: a leader skips one
 //! every [`LAPSE`], and a new leader skips [`OWN_EPOCHS_MAX`]. A node that runs out continues into those that have certainly lapsed
@@ -22,7 +22,7 @@ use crate::{
     catalog::SYSTEM_STORAGE,
     env::signal::Signal,
     error::{Error, Result},
-    tablet::Tablet,
+    tablet::{Tablet, raft::FollowerTerm},
     txn::{ReadView, Sequencer, Whole},
 };
 use std::{cell::Cell, time::Duration};
@@ -62,9 +62,9 @@ pub(super) fn reservation_key() -> Vec<u8> {
 }
 
 impl Oracle {
-    /// Allocates an epoch and returns its first timestamp.
-    pub async fn allocate(&self, system: &Tablet) -> Result<Timestamp> {
-        system.read_barrier().await?;
+    /// Allocates an epoch and returns its first timestamp. `follower` is the caller's replica of the system tablet.
+    pub async fn allocate(&self, system: &Tablet, follower: Option<FollowerTerm>) -> Result<Timestamp> {
+        system.read_barrier_with(follower).await?;
         let (env, term) = (system.env(), system.term());
         if self.term.get() != term {
             let reserved = stored_reservation(system).await?;
@@ -136,13 +136,13 @@ mod tests {
         alone(dir.path().into(), |shard| async move {
             let (oracle, tablet) = (Oracle::default(), shard.tablets().require(TabletId(0)).unwrap());
             {
-                let mut asking = pin!(oracle.allocate(&tablet));
+                let mut asking = pin!(oracle.allocate(&tablet, None));
                 while !oracle.is_reserving.get() {
                     assert!(poll_once(asking.as_mut()).await.is_none());
                     shard.env().sleep(std::time::Duration::ZERO).await;
                 }
             }
-            oracle.allocate(&tablet).await.unwrap();
+            oracle.allocate(&tablet, None).await.unwrap();
         });
     }
 }

@@ -23,8 +23,8 @@ pub(super) async fn scan(tablet: TabletContext, call: ScanFirst) -> Result<Optio
 }
 
 async fn try_scan(tablet: &TabletContext, call: ScanFirst) -> Result<Option<(Vec<Version>, bool)>> {
-    let ScanFirst { view, storage, index, parts, start, end, limit } = call;
-    let mut parts = confirm(&tablet.fragments, parts.into_iter()).await?;
+    let ScanFirst { view, storage, index, parts, followers, start, end, limit } = call;
+    let mut parts = confirm(&tablet.fragments, parts.into_iter(), &followers).await?;
     let catalog = tablet.fragments.catalog();
     let table = catalog.table_of_storage(storage).filter(|table| !table.is_multi());
     let Some((table, keyspace)) = table.and_then(|table| Some((table, catalog.keyspace(table.keyspace)?))) else {

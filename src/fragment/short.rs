@@ -19,6 +19,7 @@ use crate::{
     error::{Error, Result},
     rpc::{FragmentRequest, calls::ReadShort},
     sql::execute::{self, Executor, Step},
+    tablet::raft::FollowerTerm,
     txn::{ReadView, TableUse},
 };
 use std::time::Duration;
@@ -32,19 +33,24 @@ pub(super) async fn read(tablet: TabletContext, call: ReadShort) -> Result<Optio
     let (fragments, mut request) = (&tablet.fragments, call.request);
     fragments.0.started.update(|count| count + 1);
     let first = (tablet.id, std::mem::take(&mut request.positions));
-    let Ok(parts) = confirm(fragments, std::iter::once(first).chain(call.others)).await else { return Ok(None) };
+    let Ok(parts) = confirm(fragments, std::iter::once(first).chain(call.others), &call.followers).await else {
+        return Ok(None);
+    };
     Ok(fragments.env().timeout(TIME_MAX, run(fragments, parts, &request)).await.and_then(Result::ok).flatten())
 }
 
-/// The parts of a read, once it is certain that this core leads all their tablets.
+/// The parts of a read, once it is certain that this core leads all their tablets. `followers` are the caller's replicas.
 pub(super) async fn confirm(
     fragments: &Fragments,
     tablets: impl Iterator<Item = (TabletId, Intervals)>,
+    followers: &[(TabletId, FollowerTerm)],
 ) -> Result<Vec<Part>> {
     let parts = tablets.map(|(id, positions)| Ok(Part::new(fragments.tablet(id)?, positions)));
     let parts: Vec<Part> = parts.collect::<Result<_>>()?;
-    let replicated = parts.iter().filter(|part| part.tablet.is_replicated());
-    try_join_all(replicated.map(|part| Box::pin(part.tablet.read_barrier())).collect()).await?;
+    let follower = |part: &Part| followers.iter().find(|(id, _)| *id == part.tablet.id).map(|(_, follower)| *follower);
+    let doubtful = parts.iter().filter(|part| part.tablet.is_replicated() && !part.tablet.has_majority(follower(part)));
+    // All ask in the same turn, so their rounds share one message to each other core.
+    try_join_all(doubtful.map(|part| Box::pin(part.tablet.read_barrier())).collect()).await?;
     for Part { tablet, .. } in &parts {
         tablet.transactions.check_accepts().map_err(|failure| tablet.error(failure))?;
     }

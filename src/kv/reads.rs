@@ -16,7 +16,7 @@
 use super::Kv;
 use crate::{
     base::{features::Feature, hash::HashMap, ids::TabletId, time::Timestamp},
-    rpc::reads::{TabletAnswer, read_keys},
+    rpc::reads::{TabletAnswer, follower_term, read_keys},
     tablet::reads::BatchView,
     txn::latest::KeyVersion,
 };
@@ -48,11 +48,11 @@ pub fn is_available(kv: &Kv) -> bool {
 
 /// Whether [`fetch`] may spare the leader of a tablet its round of messages, because this core has a follower.
 pub(super) fn may_vouch(kv: &Kv, tablet: TabletId) -> bool {
-    kv.router().tablets().raft().is_some_and(|replicas| replicas.follower_term(tablet).is_some()) && is_available(kv)
+    follower_term(kv.router(), tablet).is_some() && is_available(kv)
 }
 
 /// Reads keys with one call to each core. A key gets `None` if it has to be read by itself: its leader is not known, a commit of
-/// it is pending, the values before it are too long, or its tablet fails.
+/// it is pending, its value and those before it are too long, or its tablet fails.
 ///
 /// For the latest values, the view's snapshot must have been opened directly before this call.
 pub async fn fetch(kv: &Kv, view: BatchView, keys: &[(TabletId, Vec<u8>)]) -> Vec<Option<Fetched>> {

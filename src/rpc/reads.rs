@@ -5,8 +5,12 @@ use crate::{
     base::{
         ids::{Seat, TabletId},
         join::join_all,
+        position::Intervals,
     },
-    tablet::reads::{BatchView, TabletKeys, TabletValues},
+    tablet::{
+        raft::FollowerTerm,
+        reads::{BatchView, TabletKeys, TabletValues},
+    },
 };
 use std::collections::BTreeMap;
 
@@ -15,6 +19,16 @@ pub struct TabletAnswer {
     pub tablet: TabletId,
     pub places: Vec<usize>,
     pub reply: TabletValues,
+}
+
+/// The term of this core's follower of a tablet. Take it after the read has begun.
+pub fn follower_term(router: &Router, tablet: TabletId) -> Option<FollowerTerm> {
+    router.tablets().raft()?.follower_term(tablet)
+}
+
+/// The same for those of the tablets of a scan that have a follower here.
+pub fn follower_terms(router: &Router, parts: &[(TabletId, Intervals)]) -> Vec<(TabletId, FollowerTerm)> {
+    parts.iter().filter_map(|(tablet, _)| Some((*tablet, follower_term(router, *tablet)?))).collect()
 }
 
 /// The core that has led a tablet when this one last looked.
@@ -58,7 +72,7 @@ async fn ask(
 ) -> Vec<TabletAnswer> {
     let keys_of = |(tablet, places): &(TabletId, Vec<usize>)| TabletKeys {
         tablet: *tablet,
-        follower: router.tablets().raft().and_then(|replicas| replicas.follower_term(*tablet)),
+        follower: follower_term(router, *tablet),
         keys: places.iter().map(|place| keys[*place].1.clone()).collect(),
     };
     let call = calls::ReadKeys { view, tablets: asked.iter().map(keys_of).collect() };

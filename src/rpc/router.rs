@@ -151,7 +151,8 @@ impl Router {
     /// Delivers a request to the core that serves a tablet.
     pub(crate) async fn send(&self, tablet: TabletId, origin: Origin, mut request: Request) -> Result<Response> {
         self.0.traffic.tablet_calls.increment();
-        if matches!(request, Request::Control(ControlRequest::AllocateEpoch(_))) {
+        if matches!(request, Request::Control(ControlRequest::AllocateEpoch(_) | ControlRequest::AllocateEpochWith(_)))
+        {
             self.0.traffic.oracle_calls.increment();
         }
         if let Request::Multi(request) = request {

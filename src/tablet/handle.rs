@@ -50,8 +50,13 @@ impl Tablet {
     }
 
     /// Whether a read barrier would pass without a message: this leader is a majority, alone or with the caller's replica.
-    pub(super) fn has_majority(&self, follower: Option<FollowerTerm>) -> bool {
+    pub fn has_majority(&self, follower: Option<FollowerTerm>) -> bool {
         matches!(&self.replication, Replication::Raft(replicas) if replicas.has_majority(self.id, follower))
+    }
+
+    /// A read barrier, unless the caller's replica makes it needless. The caller's node must have seen the read's snapshot.
+    pub async fn read_barrier_with(&self, follower: Option<FollowerTerm>) -> Result<()> {
+        if self.has_majority(follower) { Ok(()) } else { self.read_barrier().await }
     }
 
     /// Whether a key may be read right now, with no check before or after: there is no other voter that could lead, and neither the

@@ -1,15 +1,14 @@
 //! The leader's side of batched reads: keys of all tablets that a core leads, in one call.
 
-use super::{Tablet, TabletSet, raft::FollowerTerm};
+use super::{TabletSet, raft::FollowerTerm};
 use crate::{
     base::{ids::TabletId, join::join_all, time::Timestamp},
-    error::Result,
     txn::latest::KeyVersion,
 };
 use futures_lite::future::zip;
 use std::cell::Cell;
 
-/// A reply takes no further values once it has so many bytes of them.
+/// The most bytes of values in a reply. A longer value is read by itself, since a caller may get replies from many cores at once.
 pub const REPLY_BYTES: usize = 256 << 10;
 
 /// What all keys of a batch are read with.
@@ -59,13 +58,9 @@ impl TabletSet {
         let (transactions, term) = (&tablet.transactions, tablet.term());
         let reading = transactions.read_keys((view.snapshot, view.is_latest), &asked.keys, room);
         // The read is polled first, so a lease is checked after the time of the read was taken.
-        let (read, barrier) = zip(reading, barrier_with(&tablet, asked.follower)).await;
+        let (read, barrier) = zip(reading, tablet.read_barrier_with(asked.follower)).await;
         let is_valid =
             barrier.is_ok() && transactions.check_leads().is_ok() && transactions.accepts_catalog(view.catalog);
         read.ok().filter(|_| is_valid).map(|(at, values)| TabletValues { term, at, values })
     }
-}
-
-async fn barrier_with(tablet: &Tablet, follower: Option<FollowerTerm>) -> Result<()> {
-    if tablet.has_majority(follower) { Ok(()) } else { tablet.read_barrier().await }
 }

@@ -10,7 +10,7 @@ use crate::{
     coordinator::state::replicas::ReplicaAccess,
     error::Result,
     fragment::FragmentStream,
-    rpc::{FragmentRequest, calls::ReadShort},
+    rpc::{FragmentRequest, calls::ReadShort, reads::follower_terms},
     shard::Shard,
     sql::{self, expr::Context, plan::Node, routing::Target},
     txn::ReadView,
@@ -57,7 +57,8 @@ impl FragmentStarter<'_> {
     ) -> Result<Vec<FragmentStream>> {
         if let (Some(seat), [(tablet, positions), others @ ..]) = (seat, &parts[..]) {
             let request = Box::new(self.request(plan, self.view, positions.clone()));
-            let call = ReadShort { others: others.to_vec(), request };
+            let call =
+                ReadShort { others: others.to_vec(), followers: follower_terms(self.shard.router(), &parts), request };
             if let Ok(Some(batches)) = self.shard.router().call_at(seat, *tablet, call).await {
                 return Ok(vec![FragmentStream::ready(batches, self.shard.scratch().budget(), self.context.clone())]);
             }

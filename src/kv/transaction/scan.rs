@@ -18,6 +18,7 @@ use crate::{
     rpc::{
         Router,
         calls::{ScanFirst, ScanVersions, Version},
+        reads::follower_terms,
     },
     txn::{ReadView, Span},
 };
@@ -171,8 +172,8 @@ impl Scan<'_> {
         let tablets: Vec<TabletId> = parts.iter().map(|(tablet, _)| *tablet).collect();
         let Some((seat, tablet)) = seat.zip(tablets.first().copied()) else { return Err(tablets) };
         let (start, end) = (start.to_vec(), end.map(<[u8]>::to_vec));
-        let call =
-            ScanFirst { view: self.view, storage: self.table.storage, index: self.index, parts, start, end, limit };
+        let (followers, storage) = (follower_terms(self.router, &parts), self.table.storage);
+        let call = ScanFirst { view: self.view, storage, index: self.index, parts, followers, start, end, limit };
         self.router.call_at(seat, tablet, call).await.ok().flatten().ok_or(tablets)
     }
 

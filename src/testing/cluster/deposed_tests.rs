@@ -13,8 +13,10 @@ use crate::{
         write::{Write, WriteKind},
     },
     error::{Effect, Result},
-    rpc::calls,
+    replication::raft::ReplicaId,
+    rpc::{calls, reads::follower_term},
     storage::lsm::{self, Direction},
+    tablet::raft::FollowerTerm,
     txn::{Decision, ReadView},
 };
 use futures_lite::future::zip;
@@ -126,8 +128,47 @@ fn it_serves_no_scan_of_several_tablets() {
         }
         assert!(stale > 0);
 
-        let (first, index) = (parts[0].0, IndexId::PRIMARY);
-        let call = calls::ScanFirst { view, storage, index, parts, start: Vec::new(), end: None, limit: 5 };
-        assert_eq!(router.call_at(seat.unwrap(), first, call).await.unwrap(), None);
+        let (first, index, other) = (parts[0].0, IndexId::PRIMARY, super::statement_tests::shard(&machines.all[1]));
+        let scan = |followers| {
+            let (parts, start) = (parts.clone(), Vec::new());
+            let call = calls::ScanFirst { view, storage, index, parts, followers, start, end: None, limit: 5 };
+            router.call_at(seat.unwrap(), first, call)
+        };
+        let votes = |term: fn(u64) -> u64| {
+            let vote = |tablet| {
+                let ReplicaId { node, incarnation } = other.tablets().raft().unwrap().replica(tablet).unwrap().id;
+                FollowerTerm { node, incarnation, term: term(shard.tablets().get(tablet).unwrap().term()) }
+            };
+            Vec::from_iter(parts.iter().map(|(tablet, _)| (*tablet, vote(*tablet))))
+        };
+        assert_eq!(scan(Vec::new()).await.unwrap(), None);
+        assert_eq!(scan(votes(|term| term + 1)).await.unwrap(), None);
+        // The control: a follower that claimed the old term would get those rows.
+        assert!(scan(votes(|term| term)).await.unwrap().is_some_and(|(rows, _)| !rows.is_empty()));
+    });
+}
+
+/// The epoch would be older than the commits that its successor has ordered.
+#[test]
+fn it_allocates_no_epoch_for_a_follower_of_a_later_term() {
+    let adjust: Adjust = |options| adjust_raft(options, |raft| raft.check_quorum = false);
+    with_table_of(Plan { adjust, ..plan(1) }, |Scenario { env, machines, .. }| async move {
+        env.sleep(BALANCED).await;
+        let system = crate::catalog::CLUSTER_SYSTEM_TABLET;
+        let (deposed, others): (Vec<_>, Vec<_>) =
+            machines.all.iter().partition(|machine| led(machine).iter().any(|(tablet, _)| *tablet == system));
+        let term_of = |machine| follower_term(shard(machine).router(), system);
+        let before = term_of(others[0]).expect("it follows");
+        let allocate =
+            async |follower| shard(deposed[0]).router().call(system, calls::AllocateEpochWith { follower }).await;
+        // Renews the reservation of epochs if it has run out, which takes a majority.
+        allocate(before).await.unwrap();
+        for other in &others {
+            machines.simulation.cut(deposed[0].address, other.address);
+            machines.simulation.cut(other.address, deposed[0].address);
+        }
+        // The control: the vote alone lets it answer.
+        allocate(before).await.unwrap();
+        assert_sends_elsewhere(allocate(FollowerTerm { term: before.term + 1, ..before }).await);
     });
 }
