@@ -45,6 +45,7 @@ pub use partitions::{
 };
 pub use session::{
     Session,
+    lookahead::{Lookahead, Reach},
     prepared::Prepared,
     protocol::{Fetch, IdleLimit, Started, Watcher},
 };

@@ -226,6 +226,12 @@ fn encode_value(value: &Value, column: &KeyColumn) -> Encoded {
     Encoded::Value(bytes)
 }
 
+/// Appends a value of a column of a primary key; false if no key has it.
+pub fn push_key_value(value: &Value, data_type: DataType, encoded: &mut Vec<u8>) -> bool {
+    let column = KeyColumn { data_type, descending: false, nulls_first: false };
+    encode_value(value, &column).value().map(|bytes| encoded.extend(bytes)).is_some()
+}
+
 /// The columns of an index of a table, as its keys are made.
 pub fn key_columns(table: &Table, index: IndexId) -> Result<Vec<KeyColumn>> {
     let plain = |position: usize| KeyColumn {

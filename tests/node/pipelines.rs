@@ -1,4 +1,4 @@
-//! Pipelines of reads by key, whose rows are fetched together: they must answer as if each statement ran by itself.
+//! Pipelines of short reads, whose rows are fetched together: they must answer as if each statement ran by itself.
 
 use crate::{
     cluster::{Plan, start_all},
@@ -97,14 +97,66 @@ fn check_pipelines(node: &Node) {
     assert_eq!(ask(&[reads("1 2 1"), sync()], 1), "50 (SELECT 0) 50");
 }
 
+fn check_queries(node: &Node) {
+    let mut other = node.connect();
+    let table = "CREATE TABLE q (k INT PRIMARY KEY, v INT UNIQUE); INSERT INTO q SELECT g, g + 1 FROM generate_series(0, 99) g; \
+        CREATE TABLE secret (k INT PRIMARY KEY); INSERT INTO secret VALUES (1); CREATE ROLE guest; GRANT SELECT ON q TO guest";
+    other.batch_execute(table).unwrap();
+    let statements = [
+        parse("join", "SELECT 100 / (b.v - 12) FROM q a JOIN q b ON b.k = a.v WHERE a.k = $1"),
+        parse("unique", "SELECT k FROM q WHERE v = $1"),
+        parse("next", "SELECT k FROM q WHERE k > $1 ORDER BY k LIMIT 2"),
+        parse("read", "SELECT v FROM q WHERE k = $1"),
+        parse("secret", "SELECT k FROM secret WHERE k >= $1 LIMIT 1"),
+    ];
+    let mut socket = node.socket();
+    ask(&mut socket, &[startup(), statements.concat(), sync()], 2);
+    // A dot stands for a Sync.
+    let mut ask = |before: &[Vec<u8>], script: &str| {
+        let message = |word: &str| word.split_once(':').map_or_else(sync, |(name, key)| run(name, Some(key)));
+        let messages = [before.concat(), script.split(' ').flat_map(message).collect()];
+        ask(&mut socket, &messages, script.matches('.').count())
+    };
+    for _ in 0..2 {
+        let answers = "100 4 8 9 (SELECT 2) 3 (SELECT 0) 99";
+        assert_eq!(ask(&[], "join:11 unique:5 next:7 read:2 join:99 next:98 ."), answers);
+        assert_eq!(ask(&[], "join:11 . unique:5 . next:7 . read:2 . join:99 . next:98 ."), answers);
+        assert_eq!(ask(&[], "join:11 . unique:5 next:7 . read:2 join:99 . next:98 ."), answers);
+    }
+
+    // An error ends its batch only, and what has run ahead is not used later.
+    assert_eq!(ask(&[], "unique:5 . join:10 . unique:6 . unique:x . unique:7 ."), "4 22012 5 22P02 6");
+    assert_eq!(ask(&[], "unique:5 unique:6 unique:x read:7 ."), "4 5 22P02");
+    other.batch_execute("UPDATE q SET v = 500 WHERE k = 7").unwrap();
+    assert_eq!(ask(&[], "unique:8 read:7 ."), "(SELECT 0) 500");
+
+    // A serializable transaction records what has run ahead.
+    for (change, script) in [("20", "unique:5 join:19 ."), ("31", "unique:5 unique:32 .")] {
+        ask(&[statement("BEGIN ISOLATION LEVEL SERIALIZABLE")], script);
+        other.batch_execute(&format!("UPDATE q SET v = -v WHERE k = {change}")).unwrap();
+        let end = [statement("UPDATE q SET v = 700 WHERE k = 70"), statement("COMMIT")];
+        assert_eq!(ask(&end, "."), "(UPDATE 1) 40001");
+    }
+
+    assert_eq!(ask(&[], "unique:5 . secret:0 . unique:6 ."), "4 1 5");
+    assert_eq!(
+        ask(&[statement("SET ROLE guest")], ". unique:5 . unique:6 . secret:0 . unique:6 ."),
+        "(SET) 4 5 42501 5"
+    );
+}
+
 #[test]
 fn pipelined_reads_answer_in_order_on_one_node() {
     let folder = Folder::new();
-    check_pipelines(&folder.start_encoded());
+    let node = folder.start_encoded();
+    check_pipelines(&node);
+    check_queries(&node);
 }
 
 #[test]
 fn pipelined_reads_answer_in_order_in_a_cluster() {
     let plan = Plan::new();
-    check_pipelines(&start_all(&plan)[0]);
+    let nodes = start_all(&plan);
+    check_pipelines(&nodes[0]);
+    check_queries(&nodes[0]);
 }

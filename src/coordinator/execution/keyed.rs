@@ -8,7 +8,9 @@ use super::{
     Execution,
     followers::Followers,
     host::Served,
+    key_batches::KeyBatches,
     nested::locks_rows,
+    plan::CachedPlan,
     point::{read_follower, tablet_of},
 };
 use crate::{
@@ -20,18 +22,19 @@ use crate::{
         value::Value,
     },
     catalog::Table,
+    coordinator::state::connection::{Connection, Preemptible},
     error::{Error, Result},
     kv::{followers::has_followers, reads},
     sql::{
         access::Need,
         execute::output_types,
-        expr::{Context, Expr, evaluate_borrowed, predicate, project_at_once},
+        expr::{Context, Expr, evaluate_borrowed, function::Function, predicate, project_at_once},
         plan::{
             Body, Bound, JoinKind, MultiUse, Node, Scan, Statement,
             coordinated::Nesting,
             expressions::{is_volatile, needs_coordinator},
         },
-        spans::{key_columns, spans},
+        spans::push_key_value,
     },
     tablet::reads::BatchView,
     txn::Snapshot,
@@ -39,32 +42,37 @@ use crate::{
 use std::slice;
 
 /// Larger plans and expressions take the general path. This bounds the recursion, and the work outside a fiber.
-const NODES_MAX: usize = 32;
+pub(super) const NODES_MAX: usize = 32;
 const EXPRESSION_PARTS_MAX: usize = 64;
 
-/// Whether an expression is small, has no side effects and reads nothing but its input.
+/// Whether an expression is small, has no side effects, reads nothing but its input, and needs no transaction.
 pub fn is_plain(expr: &Expr) -> bool {
     fn is_small(expr: &Expr, left: &mut usize) -> bool {
         let Some(rest) = left.checked_sub(1) else { return false };
         *left = rest;
-        !matches!(expr, Expr::Subplan { .. }) && expr.children().into_iter().all(|child| is_small(child, left))
+        !matches!(expr, Expr::Subplan { .. } | Expr::Call { function: Function::CurrentTransactionId, .. })
+            && expr.children().into_iter().all(|child| is_small(child, left))
     }
     let mut left = EXPRESSION_PARTS_MAX;
     matches!(expr, Expr::Column { .. } | Expr::Literal { .. } | Expr::Parameter { .. })
         || is_small(expr, &mut left) && !is_volatile(expr) && !needs_coordinator(expr)
 }
 
-/// The plan of a statement that [`run`] can execute.
-pub fn plan_of(statement: &Statement) -> Option<&Node> {
+/// The plan of a query that only reads Raft or leader-follower tables, with no subquery that is run apart.
+pub(super) fn plain_query(statement: &Statement) -> Option<&Node> {
     let Body::Query(node) = &statement.body else { return None };
-    let mut left = NODES_MAX;
-    let is_keyed = statement.subplans.is_empty()
+    let is_plain = statement.subplans.is_empty()
         && statement.multi_use == MultiUse::None
         && !statement.reads_sizes
-        && is_by_keys(node, None, &mut left)
         && !statement.needs.iter().any(|need| matches!(need, Need::Routine { .. }))
         && !locks_rows(statement);
-    is_keyed.then_some(node)
+    is_plain.then_some(node)
+}
+
+/// Whether [`run`] can execute a statement's plan.
+pub fn is_keyed(statement: &Statement) -> bool {
+    let mut left = NODES_MAX;
+    plain_query(statement).is_some_and(|node| is_by_keys(node, None, &mut left))
 }
 
 /// A join of any method.
@@ -130,41 +138,61 @@ fn is_by_keys(node: &Node, slot: Option<usize>, left: &mut usize) -> bool {
 }
 
 /// Whether a statement that is about to run would need the timestamp oracle, and [`run_without_oracle`] may do instead.
-pub fn may_skip_oracle(execution: &Execution<'_>, statement: &Statement) -> bool {
+pub fn may_skip_oracle(execution: &Execution<'_>, plan: &CachedPlan) -> bool {
     let (connection, kv) = (&*execution.connection, execution.connection.core.shard.kv());
-    let is_raft = |table| {
-        let catalog = connection.catalog();
-        let keyspace = catalog.table(table).and_then(|table| catalog.keyspace(table.keyspace));
-        keyspace.is_some_and(|keyspace| !has_followers(kv, keyspace))
-    };
     // Any later statement of a transaction would read at this one's snapshot.
     execution.is_autocommit()
+        && plan.is_keyed()
         && !kv.control().is_clock_current()
-        && plan_of(statement).is_some()
         && connection.settings.consistency().max_staleness.is_none()
-        && statement.dependencies.iter().all(|(table, _)| is_raft(*table))
+        && reads_raft_only(connection, &plan.last())
         && reads::is_available(kv)
 }
 
-/// Runs a plan of [`plan_of`] at the snapshot of the statement's transaction.
+/// Whether no table of a statement has followers, whose leaders answer no batched reads.
+pub fn reads_raft_only(connection: &Connection, statement: &Statement) -> bool {
+    let (catalog, kv) = (connection.catalog(), connection.core.shard.kv());
+    statement.dependencies.iter().all(|(table, _)| {
+        let keyspace = catalog.table(*table).and_then(|table| catalog.keyspace(table.keyspace));
+        keyspace.is_some_and(|keyspace| !has_followers(kv, keyspace))
+    })
+}
+
+/// Runs a plan that [is keyed](is_keyed) at the snapshot of the statement's transaction.
 pub async fn run(execution: &mut Execution<'_>, node: &Node, context: &Context) -> Result<Option<Batch>> {
-    Run { execution, context, latest: None }.row(node, None).await
+    let fibers = &execution.connection.preemptible();
+    Run { source: Source::Transaction(execution), context, fibers }.row(node, None).await
 }
 
 /// The same outside any transaction. After an error of any kind nothing has happened, and the statement is to run the usual way.
-pub async fn run_without_oracle(
-    execution: &mut Execution<'_>,
+pub async fn run_without_oracle(execution: &Execution<'_>, node: &Node, context: &Context) -> Result<Option<Batch>> {
+    let (snapshot, fibers) =
+        (execution.connection.core.shard.transactions().begin_snapshot(), &execution.connection.preemptible());
+    let source = Source::Latest(execution, Latest { snapshot, rows: 0, has_newer: false });
+    Run { source, context, fibers }.row(node, None).await
+}
+
+/// The same beside other statements of a pipeline.
+pub(super) async fn run_batched(
+    batches: &KeyBatches,
+    fibers: &Preemptible,
     node: &Node,
     context: &Context,
 ) -> Result<Option<Batch>> {
-    let snapshot = execution.connection.core.shard.transactions().begin_snapshot();
-    Run { execution, context, latest: Some(Latest { snapshot, rows: 0, has_newer: false }) }.row(node, None).await
+    Run { source: Source::Batches(batches), context, fibers }.row(node, None).await
 }
 
 struct Run<'a, 'e> {
-    execution: &'a mut Execution<'e>,
+    source: Source<'a, 'e>,
     context: &'a Context,
-    latest: Option<Latest>,
+    fibers: &'a Preemptible,
+}
+
+/// Where the rows come from.
+enum Source<'a, 'e> {
+    Transaction(&'a mut Execution<'e>),
+    Latest(&'a Execution<'e>, Latest),
+    Batches(&'a KeyBatches),
 }
 
 /// The state of a run that reads the latest rows.
@@ -190,21 +218,20 @@ impl Run<'_, '_> {
             Node::Project { input, expressions } => Box::pin(async move {
                 let Some(row) = self.row(input, key).await? else { return Ok(None) };
                 let context = self.context;
-                self.execution.evaluate_for(expressions, || project_at_once(expressions, &row, context)).await.map(Some)
+                self.fibers.run_for(expressions, || project_at_once(expressions, &row, context)).await.map(Some)
             }),
             node => Box::pin(self.join(node)),
         }
     }
 
-    async fn holds(&mut self, condition: Option<&Expr>, row: &Batch) -> Result<bool> {
+    async fn holds(&self, condition: Option<&Expr>, row: &Batch) -> Result<bool> {
         let (Some(condition), context) = (condition, self.context) else { return Ok(true) };
-        Ok(self.execution.evaluate_for(slice::from_ref(condition), || predicate(condition, row, context)).await?
-            == [true])
+        Ok(self.fibers.run_for(slice::from_ref(condition), || predicate(condition, row, context)).await? == [true])
     }
 
-    async fn value(&mut self, expr: &Expr, row: &Batch) -> Result<Value> {
+    async fn value(&self, expr: &Expr, row: &Batch) -> Result<Value> {
         let context = self.context;
-        self.execution.evaluate_for(slice::from_ref(expr), || Ok(evaluate_borrowed(expr, row, context)?.value(0))).await
+        self.fibers.run_for(slice::from_ref(expr), || Ok(evaluate_borrowed(expr, row, context)?.value(0))).await
     }
 
     async fn join(&mut self, node: &Node) -> Result<Option<Batch>> {
@@ -233,7 +260,7 @@ impl Run<'_, '_> {
         Ok((join.kind == JoinKind::Left || is_matched != (join.kind == JoinKind::Anti)).then_some(row))
     }
 
-    async fn have_same_keys(&mut self, keys: &[(Expr, Expr)], left: &Batch, right: &Batch) -> Result<bool> {
+    async fn have_same_keys(&self, keys: &[(Expr, Expr)], left: &Batch, right: &Batch) -> Result<bool> {
         for (of_left, of_right) in keys {
             let (one, other) = (self.value(of_left, left).await?, self.value(of_right, right).await?);
             if one.is_null() || one.compare_as(&other, of_left.data_type()).is_ne() {
@@ -258,41 +285,46 @@ impl Run<'_, '_> {
     }
 
     /// The tablet and the user key of a scan's row; `None` if no row can have these values.
-    async fn locate(&mut self, scan: &Scan, key: Option<&Value>) -> Result<Option<(TabletId, Vec<u8>)>> {
-        let (table, no_columns) = (&scan.table, Batch { rows: 1, columns: Vec::new() });
-        let (columns, mut bounds) = (key_columns(table, IndexId::PRIMARY)?, Vec::with_capacity(scan.bounds.len()));
+    async fn locate(&self, scan: &Scan, key: Option<&Value>) -> Result<Option<(TabletId, Vec<u8>)>> {
+        let (table, no_columns, mut encoded) =
+            (&scan.table, Batch { rows: 1, columns: Vec::new() }, Vec::with_capacity(32));
         // The key of a lookup by several columns is a record with a field for each.
         let is_several = scan.bounds.iter().filter(|bound| matches!(bound, Bound::In(_))).count() > 1;
         let mut fields = match key {
             Some(Value::Record(fields)) if is_several => fields.iter(),
             _ => [].iter(),
         };
-        for (bound, column) in scan.bounds.iter().zip(&columns) {
-            let value = match bound {
-                Bound::Equal(expr) => self.value(expr, &no_columns).await?,
-                _ => fields.next().or(key).cloned().ok_or_else(|| Error::internal("a lookup has no key"))?,
+        for (bound, position) in scan.bounds.iter().zip(table.key_positions()) {
+            let column = table.columns.get(position).ok_or_else(|| Error::internal("a key lacks its column"))?;
+            let is_possible = if let Bound::Equal(expr) = bound {
+                push_key_value(&self.value(expr, &no_columns).await?, column.data_type, &mut encoded)
+            } else {
+                let value = fields.next().or(key).ok_or_else(|| Error::internal("a lookup has no key"))?;
+                push_key_value(value, column.data_type, &mut encoded)
             };
-            bounds.push(Bound::Equal(Expr::Literal { value, data_type: column.data_type }));
+            if !is_possible {
+                return Ok(None);
+            }
         }
-        let Some(span) = spans(&bounds, &columns, self.context)?.and_then(|mut spans| spans.pop()) else {
-            return Ok(None);
-        };
-        let catalog = self.execution.connection.catalog();
-        let (tablet, key) = match tablet_of(table, &span.equal, &catalog) {
+        match tablet_of(table, &encoded, &self.context.session.catalog) {
             // Too long to be stored.
-            Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => return Ok(None),
-            found => found?,
-        };
-        self.execution.count_op(&catalog, table, &key);
-        Ok(Some((tablet, key)))
+            Err(error) if error.state() == SqlState::PROGRAM_LIMIT_EXCEEDED => Ok(None),
+            found => found.map(Some),
+        }
     }
 
     async fn read(&mut self, table: &Table, tablet: TabletId, key: Vec<u8>) -> Result<Option<Vec<u8>>> {
-        let cancel = self.execution.connection.cancel.clone();
-        let execution = &mut *self.execution;
-        if let Some(latest) = &mut self.latest {
-            return cancel.race(Box::pin(latest.read(execution, tablet, key))).await;
-        }
+        let catalog = &self.context.session.catalog;
+        let execution = match &mut self.source {
+            Source::Transaction(execution) => execution,
+            Source::Latest(execution, latest) => {
+                execution.count_op(catalog, table, &key);
+                return execution.connection.cancel.race(Box::pin(latest.read(execution, tablet, key))).await;
+            }
+            Source::Batches(batches) => return batches.read(catalog, table, (tablet, key)).await,
+        };
+        execution.count_op(catalog, table, &key);
+        let cancel = execution.connection.cancel.clone();
         if let Some(followers) = Followers::of(execution) {
             return cancel.race(Box::pin(read_follower(execution, &followers, table, (tablet, key)))).await;
         }

@@ -11,12 +11,14 @@ pub mod gather;
 pub mod host;
 pub(crate) mod inner_plan;
 pub mod kept;
+pub(crate) mod key_batches;
 pub mod keyed;
 
 pub(crate) mod locking;
 pub mod multi;
 mod multi_views;
 pub mod nested;
+pub(crate) mod pipelined;
 pub mod plan;
 pub mod point;
 pub mod read_ahead;

@@ -3,7 +3,7 @@
 //! Privileges are checked when a plan is made, so running a cached one costs no check. As in PostgreSQL, a statement that is not
 //! allowed can be prepared, and fails when it runs.
 
-use super::stamp::CatalogStamp;
+use super::{keyed, pipelined, stamp::CatalogStamp};
 use crate::{
     base::{
         features::Feature,
@@ -25,7 +25,7 @@ use crate::{
     },
 };
 use std::{
-    cell::{Cell, Ref, RefCell},
+    cell::{Cell, OnceCell, Ref, RefCell},
     rc::Rc,
     sync::Arc,
 };
@@ -58,6 +58,8 @@ struct Plan {
     exchange_mode: ExchangeMode,
     /// The version of the session's settings at which that mode was last seen.
     settings_version: Cell<u64>,
+    is_keyed: OnceCell<bool>,
+    is_short: OnceCell<bool>,
 }
 
 impl CachedPlan {
@@ -109,6 +111,18 @@ impl CachedPlan {
         Ref::map(self.plan.borrow(), |plan| &*plan.statement)
     }
 
+    /// Whether the newest plan is a query by keys.
+    pub fn is_keyed(&self) -> bool {
+        let plan = self.plan.borrow();
+        *plan.is_keyed.get_or_init(|| keyed::is_keyed(&plan.statement))
+    }
+
+    /// Whether the newest plan may run ahead of its turn in a pipeline.
+    pub fn is_short(&self) -> bool {
+        let plan = self.plan.borrow();
+        *plan.is_short.get_or_init(|| self.is_keyed() || pipelined::is_short_query(&plan.statement))
+    }
+
     /// The plan, made anew if what it depends on has changed.
     pub async fn statement(&self, connection: &Connection) -> Result<Arc<Statement>> {
         match self.cached(connection) {
@@ -118,7 +132,8 @@ impl CachedPlan {
         }
     }
 
-    fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
+    /// The newest plan, if it is current and the session may run it.
+    pub fn cached(&self, connection: &Connection) -> Option<Arc<Statement>> {
         let plan = self.plan.borrow();
         let is_valid = plan.catalog == CatalogStamp::of(&connection.catalog(), connection.catalog_change())
             && plan.allowed_for == Some((connection.settings.identity_version(), connection.definer))
@@ -205,6 +220,8 @@ impl Plan {
             newer,
             exchange_mode: exchange_mode(connection),
             settings_version: Cell::new(connection.settings.version()),
+            is_keyed: OnceCell::new(),
+            is_short: OnceCell::new(),
         })
     }
 }

@@ -10,7 +10,7 @@
 //! - Outside of one, a read must not see an older state than the read before it. So the rows end with the first one that does not
 //!   predate the batch (`kv/reads.rs`), and the others are read again.
 
-use super::{Execution, keyed::is_plain, point::locate};
+use super::{Execution, keyed::is_plain, pipelined::QueriesAhead, point::locate};
 use crate::{
     base::{ids::TabletId, time::Timestamp},
     catalog::Table,
@@ -42,6 +42,8 @@ pub struct ReadAhead {
     held: Option<Held>,
     /// How many reads to expect at most, since a batch has ended early. It bounds the rows that are read in vain.
     window: Option<usize>,
+    /// The same for a run of statements that begins with another query than a point read.
+    pub queries: QueriesAhead,
 }
 
 /// The row that a point read is about to ask for.
@@ -79,19 +81,22 @@ impl ExpectedRead {
     }
 }
 
+/// Whether the next statements of a session may be read for, if they are plain reads.
+pub fn is_possible(connection: &Connection) -> bool {
+    connection.settings.consistency().max_staleness.is_none()
+        && connection.transaction.as_ref().is_none_or(|open| {
+            // READ COMMITTED takes a snapshot for each statement.
+            open.kv.level() != Level::ReadCommitted
+                && open.kv.participants().is_empty()
+                && open.kv.catalog_change().is_none()
+        })
+        && reads::is_available(connection.core.shard.kv())
+}
+
 impl ReadAhead {
-    /// How many reads may be expected after the next statement, if that is a plain read.
-    pub fn room(&self, connection: &Connection) -> usize {
-        let is_possible = self.rows.is_empty()
-            && connection.settings.consistency().max_staleness.is_none()
-            && connection.transaction.as_ref().is_none_or(|open| {
-                // READ COMMITTED takes a snapshot for each statement.
-                open.kv.level() != Level::ReadCommitted
-                    && open.kv.participants().is_empty()
-                    && open.kv.catalog_change().is_none()
-            })
-            && reads::is_available(connection.core.shard.kv());
-        if is_possible { self.window.unwrap_or(BATCH_KEYS_MAX - 1) } else { 0 }
+    /// How many point reads may be expected after the next one.
+    pub fn room(&self) -> usize {
+        self.window.unwrap_or(BATCH_KEYS_MAX - 1)
     }
 
     /// Announces the reads that directly follow the next statement.
@@ -102,7 +107,7 @@ impl ReadAhead {
     /// Whether it has neither rows nor reads to make.
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.expected.is_empty() && self.rows.is_empty()
+        self.expected.is_empty() && self.rows.is_empty() && self.queries.is_empty()
     }
 
     /// Discards all rows and expected reads.
@@ -110,6 +115,7 @@ impl ReadAhead {
         self.expected.clear();
         self.rows.clear();
         self.held = None;
+        self.queries.clear();
     }
 
     /// The next row, if it is this one. `snapshot` is that of the open transaction.

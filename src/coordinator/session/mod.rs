@@ -8,6 +8,7 @@ pub mod admit;
 mod aside;
 mod cursor;
 pub(crate) mod ending;
+pub mod lookahead;
 mod portals;
 pub mod prepared;
 pub mod protocol;
@@ -28,11 +29,7 @@ use crate::{
         value::Value,
     },
     coordinator::{
-        execution::{
-            Execution, StatementState,
-            kept::Kept,
-            read_ahead::{ExpectedRead, plain_read},
-        },
+        execution::{Execution, StatementState, kept::Kept},
         routines::Routines,
         state::{
             cancel::Timer,
@@ -53,6 +50,7 @@ use crate::{
 use admit::{memory_of, memory_of_values};
 use aside::{Aside, take_unnamed_back};
 use cursor::begin_portal;
+use lookahead::{Lookahead, Reach};
 use portals::{Portal, Portals, cannot_be_run};
 use prepared::Prepared;
 use protocol::{IdleLimit, Started, Watcher};
@@ -268,6 +266,10 @@ impl Session {
             return Err(Error::new(SqlState::UNDEFINED_PARAMETER, "there is no parameter $1")
                 .with_hint("Use the extended query protocol to pass parameters."));
         }
+        if self.in_script && prepared.is_query() && self.connection.settings.consistency().max_staleness.is_some() {
+            // Outside a transaction, a read by key would be a follower read, which later statements of the script may act on.
+            self.connection.open_transaction();
+        }
         self.running_portal = None;
         self.rows_in_run = 0;
         self.start(prepared, Vec::new()).await.inspect(|started| self.count_if_ended(started))
@@ -285,33 +287,21 @@ impl Session {
         self.state.last_in_batch = yes;
     }
 
-    /// How many reads [`Session::expect_reads`] takes before this portal is started: none unless it is a plain read by key.
-    pub fn reads_expected_max(&self, portal: &str) -> usize {
-        let room = self.state.ahead.room(&self.connection);
-        if room == 0 {
-            return 0;
-        }
-        let portal = self.portals.get(portal).filter(|portal| portal.values.is_some() && portal.suspended.is_none());
-        let is_read = portal.is_some_and(|portal| plain_read(&portal.prepared.plan().last()).is_some());
-        if is_read { room } else { 0 }
+    /// Which of the statements behind this portal [`Session::expect_reads`] takes, if any. `sync_follows` is as for
+    /// [`Session::expect_sync`].
+    pub fn lookahead(&mut self, portal: &str, sync_follows: bool) -> Option<Lookahead> {
+        lookahead::behind(self, portal, sync_follows)
     }
 
-    /// The prepared statement of this name, if it is a plain read by key.
-    pub fn plain_read(&self, name: &str) -> Option<Rc<Prepared>> {
-        self.prepared.get(name).filter(|prepared| plain_read(&prepared.plan().last()).is_some()).cloned()
+    /// The prepared statement of this name, if it is a read within reach.
+    pub fn plain_read(&self, name: &str, reach: Reach) -> Option<Rc<Prepared>> {
+        self.prepared.get(name).filter(|prepared| lookahead::is_within(reach, prepared)).cloned()
     }
 
     /// Tells of the plain reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
     /// Their rows are then read together with that one's.
-    pub fn expect_reads(&mut self, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
-        let mut context = Context::of(self.connection.facts());
-        let expected = reads.into_iter().map_while(|(prepared, values)| {
-            context.parameters = values;
-            let statement = prepared.plan().last();
-            ExpectedRead::of(&self.connection, plain_read(&statement)?, &context)
-        });
-        let expected = expected.collect();
-        self.state.ahead.expect(expected);
+    pub fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+        lookahead::expect(self, reach, reads);
     }
 
     /// Prepares a statement; the empty name is replaced, others must be free (42P05).

@@ -7,6 +7,7 @@ use super::{
     Session,
     aside::put_unnamed_aside,
     cursor::{Fetching, next_of_cursor},
+    lookahead,
     prepared::Prepared,
     protocol::{Fetch, Started},
     retry::Retry,
@@ -69,8 +70,13 @@ impl Session {
         // Those of deferred triggers.
         self.state.take_cursors();
         self.connection.start_statement();
+        if !self.state.ahead.queries.is_empty()
+            && let Some(started) = Box::pin(lookahead::answer(self, &prepared, &values)).await?
+        {
+            return Ok(started);
+        }
         let mut is_noted = false;
-        if prepared.is_query() && keyed::may_skip_oracle(&self.execution(), &prepared.plan().last()) {
+        if prepared.is_query() && keyed::may_skip_oracle(&self.execution(), prepared.plan()) {
             self.state.ahead.clear();
             if let Some(started) = Box::pin(self.read_without_oracle(&prepared, &values)).await? {
                 return Ok(started);
@@ -123,10 +129,11 @@ impl Session {
         let statement = visible_plan(&mut self.execution(), prepared.plan()).await?;
         super::activity::note_start(self, prepared, &statement);
         let mut execution = self.execution();
-        let plan = keyed::plan_of(&statement).filter(|_| keyed::may_skip_oracle(&execution, &statement));
-        let Some(plan) = plan else { return Ok(None) };
+        let (Body::Query(plan), true) = (&statement.body, keyed::may_skip_oracle(&execution, prepared.plan())) else {
+            return Ok(None);
+        };
         let context = execution.context(values.to_vec());
-        let Ok(row) = keyed::run_without_oracle(&mut execution, plan, &context).await else {
+        let Ok(row) = keyed::run_without_oracle(&execution, plan, &context).await else {
             self.state.ops.restart();
             return self.connection.cancel.check().map(|()| None);
         };
@@ -217,8 +224,7 @@ impl Session {
             }
             // The followers of a leader-follower table each have their own snapshot, which the general path keeps track of.
             Body::Query(node)
-                if keyed::plan_of(statement).is_some()
-                    && (!self.state.reads_followers || self.state.closed.is_some()) =>
+                if prepared.plan().is_keyed() && (!self.state.reads_followers || self.state.closed.is_some()) =>
             {
                 let row = keyed::run(&mut self.execution(), node, &context).await?;
                 self.one_row(row)?

@@ -9,7 +9,7 @@
 
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{Coordinator, Principal},
+    coordinator::{Coordinator, Lookahead, Principal, Reach},
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
@@ -103,16 +103,16 @@ pub(super) trait Backend {
     /// Starts a portal or continues a suspended one. `sync_follows`: the client has already sent the Sync that ends the
     /// batch right behind, so nothing else can join this statement's implicit transaction.
     async fn start_portal(&mut self, portal: &str, sync_follows: bool) -> Result<Started>;
-    /// How many reads [`Backend::expect_reads`] takes before this portal is started.
-    fn reads_expected_max(&self, _portal: &str) -> usize {
-        0
+    /// Which of the statements behind this portal [`Backend::expect_reads`] takes before it is started, if any.
+    fn lookahead(&mut self, _portal: &str, _sync_follows: bool) -> Option<Lookahead> {
+        None
     }
-    /// The statement of this name if its row can be read ahead, and if it has `text` where that is given.
-    fn plain_read(&self, _name: &str, _text: Option<&str>) -> Option<Rc<Self::Prepared>> {
+    /// The statement of this name if it is a read within reach, and if it has `text` where that is given.
+    fn plain_read(&self, _name: &str, _text: Option<&str>, _reach: Reach) -> Option<Rc<Self::Prepared>> {
         None
     }
     /// Tells of the reads, with their parameters, that the client has already sent directly behind the next `start_portal`.
-    fn expect_reads(&mut self, _reads: Vec<(Rc<Self::Prepared>, Vec<Value>)>) {}
+    fn expect_reads(&mut self, _reach: Reach, _reads: Vec<(Rc<Self::Prepared>, Vec<Value>)>) {}
     fn close_statement(&mut self, name: &str);
     fn close_portal(&mut self, name: &str);
 

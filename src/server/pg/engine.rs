@@ -6,7 +6,7 @@
 use super::backend::{Backend, Description, Fetch, Field, IdleLimit, Notice, Sessions, Started, Startup, Watcher};
 use crate::{
     base::{batch::Column, text::Style, types::DataType, value::Value},
-    coordinator::{self, Coordinator, Memory, Parsed, Prepared, Principal, Script, Session},
+    coordinator::{self, Coordinator, Lookahead, Memory, Parsed, Prepared, Principal, Reach, Script, Session},
     error::{Error, Result},
     server::{Tls, auth::Authenticator},
 };
@@ -167,16 +167,17 @@ impl Backend for Session {
         Session::start_portal(self, portal)
     }
 
-    fn reads_expected_max(&self, portal: &str) -> usize {
-        Session::reads_expected_max(self, portal)
+    fn lookahead(&mut self, portal: &str, sync_follows: bool) -> Option<Lookahead> {
+        Session::lookahead(self, portal, sync_follows)
     }
 
-    fn plain_read(&self, name: &str, text: Option<&str>) -> Option<Rc<Prepared>> {
-        Session::plain_read(self, name).filter(|prepared| text.is_none_or(|text| *prepared.parsed().text == *text))
+    fn plain_read(&self, name: &str, text: Option<&str>, reach: Reach) -> Option<Rc<Prepared>> {
+        Session::plain_read(self, name, reach)
+            .filter(|prepared| text.is_none_or(|text| *prepared.parsed().text == *text))
     }
 
-    fn expect_reads(&mut self, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
-        Session::expect_reads(self, reads);
+    fn expect_reads(&mut self, reach: Reach, reads: Vec<(Rc<Prepared>, Vec<Value>)>) {
+        Session::expect_reads(self, reach, reads);
     }
 
     fn close_statement(&mut self, name: &str) {

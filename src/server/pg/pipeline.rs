@@ -1,4 +1,4 @@
-//! Looks ahead in a pipeline for reads by key, so that the session can fetch their rows together.
+//! Looks ahead in a pipeline for short reads, so that the session can run them together.
 //!
 //! Nothing is taken from the input or answered here. The messages are carried out in order later, and only then can they fail.
 
@@ -9,41 +9,64 @@ use super::{
     message::{self, tag},
     values,
 };
+use crate::{
+    base::value::Value,
+    coordinator::{Lookahead, Reach},
+};
+use std::rc::Rc;
 
-/// Before `portal` is started: tells the session of the reads that are waiting directly behind it.
-pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal: &str) {
-    let reads_max = backend.reads_expected_max(portal);
-    if reads_max == 0 {
+/// Before `portal` is started with a limit of `rows_max`: tells the session of the reads that are waiting directly behind it.
+pub(super) fn announce_reads<B: Backend>(input: &Input, backend: &mut B, portal: &str, rows_max: usize) {
+    let Some(Lookahead { reach, reads_max }) = backend.lookahead(portal, input.next_tag() == Some(tag::SYNC)) else {
         return;
+    };
+    let mut reads = Vec::new();
+    if allows_limit(reach, rows_max) {
+        // The first message that is anything else ends the look.
+        let _ = look(input, backend, (reach, reads_max), &mut reads);
     }
-    let (style, mut reads, mut bound) = (backend.style(), Vec::new(), None);
-    let look = |(kind, body): (u8, &[u8])| {
-        match kind {
-            tag::DESCRIBE | tag::FLUSH => {}
+    if !reads.is_empty() {
+        backend.expect_reads(reach, reads);
+    }
+}
+
+/// A query with a limit of rows is not run to its end.
+fn allows_limit(reach: Reach, rows_max: usize) -> bool {
+    reach == Reach::Keys || rows_max == 0
+}
+
+fn look<B: Backend>(
+    input: &Input,
+    backend: &mut B,
+    (reach, reads_max): (Reach, usize),
+    reads: &mut Vec<(Rc<B::Prepared>, Vec<Value>)>,
+) -> Option<()> {
+    let (style, mut messages, mut bound) = (backend.style(), input.waiting().peekable(), None);
+    while reads.len() < reads_max {
+        match messages.next()? {
+            (tag::DESCRIBE | tag::FLUSH, _) => {}
             // It closes the portal.
-            tag::SYNC if bound.is_none() => {}
-            // Many drivers parse the same text again for each execution.
-            tag::PARSE if bound.is_none() => {
+            (tag::SYNC, _) if bound.is_none() && reach != Reach::Batch => {}
+            // Many drivers parse the same text again for each execution. That makes a new plan, which only a row can do without.
+            (tag::PARSE, body) if bound.is_none() && reach == Reach::Keys => {
                 let parse = message::parse(body).ok().filter(|parse| parse.name.is_empty())?;
-                backend.plain_read("", Some(parse.text))?;
+                backend.plain_read("", Some(parse.text), reach)?;
             }
-            tag::BIND if bound.is_none() && body.len() <= SHORT_BIND_BYTES => {
+            (tag::BIND, body) if bound.is_none() && body.len() <= SHORT_BIND_BYTES => {
                 let bind = message::bind(body).ok().filter(|bind| bind.portal.is_empty())?;
-                let prepared = backend.plain_read(bind.statement, None)?;
+                let prepared = backend.plain_read(bind.statement, None, reach)?;
                 let values = values::parameters(&bind, prepared.parameters(), &style).ok()?;
                 bound = Some((prepared, values));
             }
-            tag::EXECUTE => {
-                message::execute(body).ok().filter(|execute| execute.portal.is_empty())?;
+            (tag::EXECUTE, body) => {
+                message::execute(body).ok().filter(|it| it.portal.is_empty() && allows_limit(reach, it.rows_max))?;
+                if reach == Reach::Autocommit {
+                    messages.peek().filter(|(kind, _)| *kind == tag::SYNC)?;
+                }
                 reads.push(bound.take()?);
             }
             _ => return None,
         }
-        (reads.len() < reads_max).then_some(())
-    };
-    // The first message that is anything else ends the look.
-    let _ = input.waiting().try_for_each(look);
-    if !reads.is_empty() {
-        backend.expect_reads(reads);
     }
+    Some(())
 }

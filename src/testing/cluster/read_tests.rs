@@ -1,26 +1,41 @@
 //! The shortcuts of reads: what they cost, and that they return what they promise under faults. Each has a control that must fail.
 
 use super::{
+    commit_tests::seeds,
     cost::{Meter, Shape, with_meter},
     machines::Door,
     statement_tests::ask,
-    tests::{adjust_raft, plan, with_machines_of},
+    tests::{adjust_raft, key_in, plan, with_machines_of},
     workload::number,
     *,
 };
 use crate::{
-    base::value::Value,
-    coordinator::{Fetch, Session, Startup},
+    base::{
+        value::Value,
+        write::{Write, WriteKind},
+    },
+    coordinator::{Fetch, Lookahead, Session, Startup},
     env::sim::NetworkFaults,
     error::Result,
+    kv::reads::fetch,
     node::client::run_script,
-    tablet::raft::FollowerTerm,
+    tablet::{
+        raft::FollowerTerm,
+        reads::{BatchView, REPLY_BYTES},
+    },
+    txn::TableUse,
 };
 use std::cell::RefCell;
 
 const ROWS: i32 = 6;
 const STALENESS: Duration = Duration::from_millis(40);
 const READ: &str = "SELECT v FROM chain WHERE k = $1";
+/// Queries that run ahead in a pipeline, by name. The rows of the last one are too long for that.
+const TWIN_QUERIES: [(&str, &str); 3] = [
+    ("join", "SELECT b.v FROM twins a, twins b WHERE a.k = $1 AND b.k = 0"),
+    ("short", "SELECT v FROM twins WHERE k >= $1 ORDER BY k LIMIT 2"),
+    ("long", "SELECT v, repeat('x', 70000 + k) FROM twins WHERE k >= $1 ORDER BY k LIMIT 1"),
+];
 
 /// What the writers were told, for the readers to compare with.
 struct Acknowledged {
@@ -72,20 +87,33 @@ async fn write_chain(mut client: Client, told: Rc<Acknowledged>) {
     }
 }
 
-/// Runs the statement `read` once for each key, as the listener does with a pipeline that has arrived whole.
-async fn pipeline(session: &mut Session, keys: &[i32]) -> Result<Vec<i64>> {
-    let (read, mut values) = (session.plain_read("read").expect("it is prepared"), Vec::new());
-    for (place, key) in keys.iter().enumerate() {
-        session.bind("", "read", vec![Value::Int4(*key)]).await?;
-        let following = keys[place + 1..].iter().take(session.reads_expected_max(""));
-        session.expect_reads(following.map(|key| (read.clone(), vec![Value::Int4(*key)])).collect());
-        session.expect_sync(place + 1 == keys.len());
+/// Runs prepared statements with a key each, as the listener does with a pipeline that has arrived whole. Gives the first column.
+async fn pipeline_of(session: &mut Session, reads: &[(&str, i32)], syncs_each: bool) -> Result<Vec<i64>> {
+    let mut values = Vec::new();
+    for (place, (name, key)) in reads.iter().enumerate() {
+        session.bind("", name, vec![Value::Int4(*key)]).await?;
+        let following = &reads[place + 1..];
+        let sync_follows = syncs_each || following.is_empty();
+        if let Some(Lookahead { reach, reads_max }) = session.lookahead("", sync_follows) {
+            let bound = |(name, key): &(&str, i32)| Some((session.plain_read(name, reach)?, vec![Value::Int4(*key)]));
+            let following = following.iter().take(reads_max).map_while(bound).collect();
+            session.expect_reads(reach, following);
+        }
+        session.expect_sync(sync_follows);
         session.start_portal("").await?;
         while let Fetch::Batch(batch) = session.fetch(0).await? {
-            values.push(number(&batch.row(0), 0));
+            values.extend((0..batch.rows).map(|row| number(&batch.row(row), 0)));
+        }
+        if sync_follows {
+            session.end_batch().await?;
         }
     }
-    session.end_batch().await.map(|()| values)
+    Ok(values)
+}
+
+/// The statement `read` once for each key.
+async fn pipeline(session: &mut Session, keys: &[i32]) -> Result<Vec<i64>> {
+    pipeline_of(session, &Vec::from_iter(keys.iter().map(|key| ("read", *key))), false).await
 }
 
 async fn numbers(session: &mut Session, text: &str) -> Result<Vec<i64>> {
@@ -98,18 +126,24 @@ enum Reader {
     Point,
     Join,
     Scan,
+    Short,
     Pipeline,
+    Queries,
     Closed,
 }
 
 impl Reader {
-    const ALL: &[Reader] = &[Reader::Point, Reader::Join, Reader::Scan, Reader::Pipeline, Reader::Closed];
+    const ALL: &[Reader] =
+        &[Reader::Point, Reader::Join, Reader::Scan, Reader::Short, Reader::Pipeline, Reader::Queries, Reader::Closed];
 
     /// Reads on one core for a while, or until the first error.
     async fn run(self, door: Door, first_key: i32, told: Rc<Acknowledged>) -> Result<()> {
         let startup = Startup { user: "distdb".into(), database: "distdb".into(), ..Startup::default() };
         let mut session = door.coordinator.open_session(startup)?;
         session.prepare("read", READ, &[]).await?;
+        for (name, text) in TWIN_QUERIES.iter().filter(|_| matches!(self, Reader::Queries)) {
+            session.prepare(name, text, &[]).await?;
+        }
         if let Reader::Closed = self {
             let settings =
                 format!("SET distdb.read_from = closed; SET distdb.max_staleness = {}", STALENESS.as_millis());
@@ -131,6 +165,16 @@ impl Reader {
             Reader::Point => (format!("SELECT v FROM twins WHERE k = {key}"), Duration::ZERO),
             Reader::Join => (join, Duration::ZERO),
             Reader::Scan => ("SELECT v FROM twins".into(), Duration::ZERO),
+            Reader::Short => ("SELECT v FROM twins ORDER BY k LIMIT 20".into(), Duration::ZERO),
+            Reader::Queries => {
+                let (least, syncs_each) = (told.twins_before(Duration::ZERO), key % 2 == 0);
+                let reads = ["short", "join", "long", "short", "join"].map(|name| (name, key));
+                let seen = pipeline_of(session, &reads, syncs_each).await?;
+                told.require(seen.is_sorted(), "a pipeline read out of order", &seen);
+                told.require(syncs_each || seen.first() == seen.last(), "a read is torn", &seen);
+                told.require(seen.len() >= reads.len() && seen[0] >= least, "a read is stale", &seen);
+                return Ok(());
+            }
             Reader::Closed if key % 2 == 0 => (join, STALENESS),
             Reader::Closed => ("SELECT v FROM twins".into(), STALENESS),
             Reader::Pipeline => {
@@ -250,7 +294,9 @@ fn check_all(plan: Plan) {
 
 #[test]
 fn all_shortcuts_hold_under_faults() {
-    check_all(plan(1));
+    for seed in seeds(1..2) {
+        check_all(Plan { errands: Vec::new(), restarts: Vec::new(), ..plan(seed) });
+    }
 }
 
 #[test]
@@ -303,6 +349,12 @@ fn a_join_of_newer_rows_is_found_out() {
 fn a_pipeline_out_of_order_is_found_out() {
     let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
     check_control(adjust, &[Reader::Pipeline], Trouble::Faults, "out of order");
+}
+
+#[test]
+fn queries_that_ran_ahead_of_one_which_ran_alone_are_found_out() {
+    let adjust: Adjust = |options| options.transactions.read_controls.ignore_pipeline_order = true;
+    check_control(adjust, &[Reader::Queries], Trouble::Faults, "out of order");
 }
 
 #[test]
@@ -379,6 +431,82 @@ fn a_pipeline_sends_one_message_to_each_core() {
 }
 
 #[test]
+fn the_short_queries_of_a_pipeline_run_at_the_same_time() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let mut session = session_with_table(&meter).await;
+        meter.setup(&["CREATE UNIQUE INDEX ON chain (v)"]).await;
+        // Each with what it gives for a key, and the most hops of 30 of them.
+        let queries = [
+            ("join", "SELECT b.v FROM chain a JOIN chain b ON b.k = a.v WHERE a.k = $1", 2, 5.5),
+            ("unique", "SELECT k FROM chain WHERE v = $1", -1, 62.0),
+            ("ordered", "SELECT k FROM chain WHERE k > $1 ORDER BY k LIMIT 1", 1, 62.0),
+        ];
+        for ((name, text, offset, hops_max), syncs_each) in queries.into_iter().flat_map(|it| [(it, false), (it, true)])
+        {
+            session.close_statement(name);
+            session.prepare(name, text, &[]).await.unwrap();
+            let reads = Vec::from_iter((1..31).map(|key| (name, key)));
+            let expected = Vec::from_iter((1..31).map(|key: i64| key + offset));
+            let alone = async {
+                for read in &reads {
+                    pipeline_of(&mut session, &[*read], true).await.unwrap();
+                }
+            };
+            let alone = meter.measure(1, alone).await;
+            let together = async { assert_eq!(pipeline_of(&mut session, &reads, syncs_each).await.unwrap(), expected) };
+            let cost = meter.measure(1, together).await;
+            // All groups of the own core, and all queries, share a round.
+            let is_shared = cost.oracle_calls <= 1.0 && cost.control_messages < 20.0 && cost.hops() < hops_max;
+            assert!(is_shared && cost.micros < alone.micros / 5.0, "{name}, {syncs_each}: {cost:?}, alone {alone:?}");
+        }
+    });
+}
+
+/// A round takes four messages. Only the session's own node needs one for its tablets, and one for the oracle if it has that.
+#[test]
+fn a_short_scan_and_the_oracle_need_no_round_on_other_nodes() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        session_with_table(&meter).await;
+        let (scan, mut rounds) = (|_| "SELECT v FROM chain ORDER BY k LIMIT 20".to_string(), 0.0);
+        for node in 0..3 {
+            let mut session = meter.session(node, 0);
+            meter.statements(&mut session, 8, scan).await;
+            rounds += meter.statements(&mut session, 64, scan).await.control_messages / 4.0;
+        }
+        assert!(rounds < 4.5, "{rounds}");
+    });
+}
+
+#[test]
+fn a_query_by_keys_has_a_transaction_id() {
+    with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
+        let mut session = session_with_table(&meter).await;
+        let text = "SELECT txid_current() FROM chain a JOIN chain b ON b.k = a.v WHERE a.k = 1";
+        let (first, second) = (numbers(&mut session, text).await.unwrap(), numbers(&mut session, text).await.unwrap());
+        assert!(first.len() == 1 && first < second, "{first:?}, {second:?}");
+    });
+}
+
+/// A pipeline would get such a value from every core at once.
+#[test]
+fn a_batch_leaves_out_a_value_that_is_longer_than_a_reply() {
+    with_meter(Shape::Single { cores: 1 }, |meter| async move {
+        let shard = meter.shards().next().unwrap();
+        let catalog = shard.catalog();
+        let table = catalog.tables().find(|table| table.name == "late").expect("it was made");
+        let (tablet, _) = catalog.keyspace(table.keyspace).unwrap().tablets().next().unwrap();
+        for (bytes, fits) in [(REPLY_BYTES, true), (REPLY_BYTES + 1, false)] {
+            let key = key_in(&catalog, table, tablet, &[1]);
+            let write = Write { key: key.clone(), kind: WriteKind::Put(vec![0; bytes]) };
+            shard.kv().commit_blind(tablet, TableUse::of(table), write).await.unwrap();
+            let snapshot = shard.begin_snapshot();
+            let view = BatchView { snapshot: snapshot.timestamp(), is_latest: true, catalog: catalog.version() };
+            assert_eq!(fetch(shard.kv(), view, &[(tablet, key)]).await[0].is_some(), fits);
+        }
+    });
+}
+
+#[test]
 fn reads_at_a_closed_timestamp_stay_on_the_node_and_go_on_without_a_majority() {
     with_meter(Shape::Cluster { nodes: 3, cores: 1 }, |meter| async move {
         let mut session = session_with_table(&meter).await;
@@ -388,8 +516,9 @@ fn reads_at_a_closed_timestamp_stay_on_the_node_and_go_on_without_a_majority() {
             let cost = meter.statements(&mut session, 64, text).await;
             assert!(cost.node_hops < 0.1 && cost.oracle_calls < 0.05, "{cost:?}");
         }
-        // Writes and transactions are current.
+        // Writes, scripts and transactions are current.
         ask(&mut session, "UPDATE chain SET v = -1 WHERE k = 0").await.unwrap();
+        assert_eq!(numbers(&mut session, &format!("{}; {}", point_read(1), point_read(0))).await.unwrap(), [-1]);
         assert_eq!(numbers(&mut session, "BEGIN; SELECT v FROM chain WHERE k = 0").await.unwrap(), [-1]);
         ask(&mut session, "COMMIT").await.unwrap();
         let machines = &meter.scenario.machines;

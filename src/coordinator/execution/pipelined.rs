@@ -1,0 +1,331 @@
+//! Runs the short queries of a pipeline at the same time, at one snapshot, when the first of them starts.
+//!
+//! Each statement still takes its turn: it checks its plan and its privileges, and then finds its rows here. A query that fails here
+//! or proves long reports nothing. It runs again by itself, and the rows of those behind it are discarded.
+//!
+//! Invariants:
+//! - Only queries without side effects run ahead, and nothing else runs between them. Any other statement and any failure discard
+//!   all rows.
+//! - In a transaction they read its snapshot, and only while it has no writes. All their reads are recorded at once.
+//! - In autocommit the snapshot is taken after the client has sent them all. So it is current for each, and none sees an older state
+//!   than the one before it.
+
+use super::{
+    Execution,
+    catch_up::{current_plan, visible_plan},
+    gather::{Place, Query},
+    key_batches::KeyBatches,
+    keyed::{self, NODES_MAX, is_plain},
+    plan::CachedPlan,
+    point::locate,
+    read_ahead::{is_possible, plain_read},
+    short::is_short,
+};
+use crate::{
+    base::{batch::Batch, join::join_all, row, time::Timestamp, value::Value},
+    coordinator::state::{
+        connection::{Connection, Preemptible},
+        shared::Core,
+    },
+    error::{Error, Result},
+    sql::{
+        execute::memory::Held,
+        expr::{Context, Expr, project_at_once},
+        plan::{Body, Bound, Node, PointRead, Statement, coordinated::Nesting, expressions::of_aggregate},
+    },
+    tablet::reads::BatchView,
+    txn::{ReadView, latest::ReadControls},
+};
+use futures_lite::future::{or, try_zip};
+use std::{collections::VecDeque, rc::Rc, sync::Arc, time::Duration};
+
+/// The most queries that run beside the first, and the most bytes of each one's rows.
+const QUERIES_MAX: usize = 31;
+const RESULT_BYTES_MAX: usize = 64 << 10;
+/// How long the first statement waits for the others.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+/// The most statements that run by themselves after attempts that have gained nothing.
+const PAUSE_MAX: u32 = 64;
+
+/// The queries that follow the running statement, and their rows.
+#[derive(Default)]
+pub struct QueriesAhead {
+    /// Not run yet, with the version of the catalog that they were planned with.
+    expected: Vec<ExpectedQuery>,
+    catalog: u64,
+    done: VecDeque<Job>,
+    /// That of the transaction whose rows they are.
+    snapshot: Option<Timestamp>,
+    /// How many queries to expect at most, since a batch has ended early. With the pause, it bounds the work that is done in vain.
+    window: Option<usize>,
+    pause: u32,
+    next_pause: u32,
+}
+
+/// A query with its parameters.
+pub struct ExpectedQuery {
+    statement: Arc<Statement>,
+    is_keyed: bool,
+    values: Vec<Value>,
+}
+
+/// One query that runs ahead.
+struct Job {
+    statement: Arc<Statement>,
+    context: Arc<Context>,
+    /// Until it runs, unless it reads by keys.
+    query: Option<Box<Query>>,
+    /// Once it has succeeded.
+    rows: Option<Vec<Batch>>,
+    held: Held,
+}
+
+/// Whether a statement is a plain point read, or a query without side effects of which every fragment is short.
+pub fn is_short_query(statement: &Statement) -> bool {
+    let mut left = NODES_MAX;
+    plain_read(statement).is_some()
+        || !statement.dependencies.is_empty()
+            && keyed::plain_query(statement).is_some_and(|node| is_short_plan(node, &mut left))
+}
+
+fn is_short_plan(node: &Node, left: &mut usize) -> bool {
+    let Some(rest) = left.checked_sub(1) else { return false };
+    *left = rest;
+    let is_plain_bound = |bound: &Bound| match bound {
+        Bound::Equal(value) => is_plain(value),
+        // The statement has no subqueries, so that is the slot of a lookup.
+        Bound::In(values) => values.iter().all(|value| matches!(value, Expr::Subplan { .. }) || is_plain(value)),
+        Bound::Range { low, high } => low.iter().chain(high).all(|(value, _)| is_plain(value)),
+    };
+    let is_plain_node = match node {
+        // A limit that is a parameter counts as small.
+        Node::Gather(gather) => {
+            return is_short_plan(&gather.input, left) && is_short(&gather.input, &Context::default());
+        }
+        Node::Scan(scan) => scan.bounds.iter().all(is_plain_bound) && scan.filter.iter().all(is_plain),
+        Node::Filter { predicate, .. } => is_plain(predicate),
+        Node::Project { expressions, .. } => expressions.iter().all(is_plain),
+        Node::Limit { limit, offset, .. } => limit.iter().chain(offset).all(is_plain),
+        Node::Sort { keys, .. } => keys.iter().all(|key| is_plain(&key.expression)),
+        Node::TopN { keys, limit, .. } => keys.iter().all(|key| is_plain(&key.expression)) && is_plain(limit),
+        Node::Aggregate { groups, aggregates, .. } => {
+            aggregates.iter().flat_map(of_aggregate).chain(groups).all(is_plain)
+        }
+        Node::HashJoin { keys, residual, .. } => is_plain_join(keys, residual.as_ref()),
+        Node::Nested { nesting, .. } => {
+            matches!(&**nesting, Nesting::Lookup(it) if is_plain(&it.key) && is_plain_join(&it.keys, it.residual.as_ref()))
+        }
+        _ => false,
+    };
+    is_plain_node && node.inputs().into_iter().all(|input| is_short_plan(input, left))
+}
+
+fn is_plain_join(keys: &[(Expr, Expr)], residual: Option<&Expr>) -> bool {
+    keys.iter().flat_map(|(one, other)| [one, other]).chain(residual).all(is_plain)
+}
+
+impl ExpectedQuery {
+    /// `None` unless the query can run ahead. So the session has the privileges for it.
+    pub fn of(connection: &Connection, plan: &CachedPlan, values: Vec<Value>) -> Option<ExpectedQuery> {
+        let statement =
+            plan.cached(connection).filter(|it| plan.is_short() && keyed::reads_raft_only(connection, it))?;
+        Some(ExpectedQuery { statement, is_keyed: plan.is_keyed(), values })
+    }
+}
+
+impl QueriesAhead {
+    /// How many queries may be expected after the next statement. `None` if that is to run by itself.
+    pub fn room(&mut self) -> Option<usize> {
+        let is_paused = self.pause > 0;
+        self.pause = self.pause.saturating_sub(1);
+        (!is_paused).then_some(self.window.unwrap_or(QUERIES_MAX))
+    }
+
+    /// Announces the queries that directly follow the next statement.
+    pub fn expect(&mut self, queries: Vec<ExpectedQuery>, catalog: u64) {
+        (self.expected, self.catalog) = (queries, catalog);
+    }
+
+    /// Whether it has neither rows nor queries to run.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.expected.is_empty() && self.done.is_empty()
+    }
+
+    /// Discards all rows and expected queries.
+    pub fn clear(&mut self) {
+        self.expected.clear();
+        self.done.clear();
+    }
+
+    /// Keeps the jobs up to the first that has not succeeded.
+    fn keep(&mut self, jobs: Vec<Job>, snapshot: Option<Timestamp>, controls: ReadControls) {
+        let (asked, is_kept) = (jobs.len(), |job: &Job| job.rows.is_some() || controls.ignore_pipeline_order);
+        (self.done, self.snapshot) = (jobs.into_iter().take_while(is_kept).collect(), snapshot);
+        let window = if self.done.len() < asked { Some(self.done.len() + 1) } else { self.window.map(|it| 4 * it) };
+        self.window = window.filter(|window| *window < QUERIES_MAX);
+        (self.pause, self.next_pause) = match self.done.len() {
+            0 | 1 => (self.next_pause, (2 * self.next_pause + 1).min(PAUSE_MAX)),
+            _ => (0, 0),
+        };
+    }
+}
+
+/// The plan and the rows of the statement that starts. The first of a batch runs them all. `None` if it has to run by itself.
+pub async fn rows_of(
+    execution: &mut Execution<'_>,
+    plan: &CachedPlan,
+    values: &[Value],
+) -> Result<Option<(Arc<Statement>, Vec<Batch>)>> {
+    let others = std::mem::take(&mut execution.state.ahead.queries.expected);
+    let statement = if others.is_empty() {
+        visible_plan(execution, plan).await?
+    } else {
+        let statement = Box::pin(current_plan(execution, plan, values)).await?;
+        if let Some(first) =
+            ExpectedQuery::of(execution.connection, plan, values.to_vec()).filter(|_| may_run(execution))
+        {
+            Box::pin(run(execution, std::iter::once(first).chain(others).collect())).await?;
+        }
+        statement
+    };
+    let snapshot = execution.connection.kv().and_then(|open| open.snapshot()).map(|snapshot| snapshot.timestamp());
+    let has_snapshot = snapshot.is_some() || execution.is_autocommit();
+    let queries = &mut execution.state.ahead.queries;
+    let is_same = |job: &Job| Arc::ptr_eq(&job.statement, &statement) && job.context.parameters == values;
+    let Some(job) = queries.done.pop_front().filter(|job| has_snapshot && queries.snapshot == snapshot && is_same(job))
+    else {
+        queries.clear();
+        return Ok(None);
+    };
+    execution.state.context = Some(job.context);
+    Ok(job.rows.map(|rows| (statement, rows)))
+}
+
+/// Whether a snapshot of now suits the plans that were announced.
+fn may_run(execution: &Execution<'_>) -> bool {
+    let (connection, catalog) = (&*execution.connection, execution.state.ahead.queries.catalog);
+    is_possible(connection)
+        && !connection.lags
+        && catalog == execution.state.planned_with
+        && catalog == connection.committed_catalog_version()
+        && !connection.core.shard.scratch().budget().has_many_results()
+}
+
+/// Runs queries at the same time, and keeps their rows. Fails only if the statement is cancelled.
+async fn run(execution: &mut Execution<'_>, queries: Vec<ExpectedQuery>) -> Result<()> {
+    let (core, fibers) = (execution.connection.core.clone(), execution.connection.preemptible());
+    // In autocommit no transaction is opened, so that a statement which has to run by itself can still be retried.
+    let own_snapshot = execution.is_autocommit().then(|| core.shard.transactions().begin_snapshot());
+    let view = match &own_snapshot {
+        Some(snapshot) => ReadView { schema: execution.schema_version(), ..ReadView::at(snapshot.timestamp()) },
+        None => execution.read_view(),
+    };
+    let mut jobs = Vec::with_capacity(queries.len());
+    for query in queries {
+        let Ok(job) = Job::new(execution, query, view, &fibers).await else { break };
+        jobs.push(job);
+    }
+    execution.state.context = None;
+    let batch_view = BatchView { snapshot: view.snapshot, is_latest: false, catalog: execution.state.planned_with };
+    let batches = KeyBatches::new(core.shard.kv().clone(), batch_view);
+    let running = or(run_all(&mut jobs, (&core, &batches, &fibers)), batches.serve());
+    let limited = async {
+        match execution.connection.time_left() {
+            // The tablets of later statements must not use up the time of this one.
+            Some(left) => core.shard.env().timeout(left / 4, running).await.unwrap_or_default(),
+            None => running.await,
+        }
+        Ok(())
+    };
+    execution.connection.cancel.race(limited).await?;
+    if own_snapshot.is_none() {
+        batches.into_keys().into_iter().for_each(|(tablet, key)| execution.transaction().note_read(tablet, key));
+    }
+    let controls = core.shard.transactions().options().read_controls;
+    execution.state.ahead.queries.keep(jobs, own_snapshot.is_none().then_some(view.snapshot), controls);
+    Ok(())
+}
+
+/// What the jobs of a batch share.
+type Shared<'a> = (&'a Rc<Core>, &'a KeyBatches, &'a Preemptible);
+
+async fn run_all(jobs: &mut [Job], shared: Shared<'_>) {
+    let Some((first, others)) = jobs.split_first_mut() else { return };
+    let others = async {
+        let running = join_all(others.iter_mut().map(|job| Box::pin(job.run(shared))).collect());
+        shared.0.shard.env().timeout(WAIT_MAX, running).await;
+        Ok(())
+    };
+    // If the first fails, the others are of no use.
+    let _ = try_zip(first.run(shared), others).await;
+}
+
+impl Job {
+    async fn new(
+        execution: &mut Execution<'_>,
+        query: ExpectedQuery,
+        view: ReadView,
+        fibers: &Preemptible,
+    ) -> Result<Job> {
+        let ExpectedQuery { statement, is_keyed, values } = query;
+        execution.connection.note_plan(&statement);
+        let (context, connection) = (execution.context(values), &mut *execution.connection);
+        let mut query = None;
+        if let (Body::Query(node), false) = (&statement.body, is_keyed) {
+            let catalog = &context.session.catalog;
+            let new =
+                || Query::new(node, context.clone(), view, None, Place::of(connection, catalog), None).map(Box::new);
+            let query = query.insert(fibers.run(new).await?);
+            query.deadline = connection.cancel.deadline();
+            if let Some(open) = &mut connection.transaction {
+                query.remember(open.kv.reads_mut());
+            }
+        }
+        let held = connection.core.shard.scratch().budget().hold_result(0);
+        Ok(Job { statement, context, query, rows: None, held })
+    }
+
+    async fn run(&mut self, (core, batches, fibers): Shared<'_>) -> Result<()> {
+        let mut rows = Vec::new();
+        let mut add = |batch: Batch| {
+            self.held.change(self.held.bytes() + batch.bytes());
+            rows.push(batch);
+            let is_short = self.held.bytes() <= RESULT_BYTES_MAX;
+            is_short.then_some(()).ok_or_else(|| Error::internal("a query has too many rows to run ahead"))
+        };
+        match (self.query.take(), &self.statement.body) {
+            (Some(mut query), _) => {
+                while let Some(batch) = Box::pin(query.next(core)).await? {
+                    add(batch)?;
+                }
+            }
+            (None, Body::PointRead(read)) => {
+                read_row(batches, fibers, read, &self.context).await?.map_or(Ok(()), add)?
+            }
+            (None, Body::Query(node)) => {
+                keyed::run_batched(batches, fibers, node, &self.context).await?.map_or(Ok(()), add)?
+            }
+            (None, _) => return Err(Error::internal("not a read")),
+        }
+        self.rows = Some(rows);
+        Ok(())
+    }
+}
+
+async fn read_row(
+    batches: &KeyBatches,
+    fibers: &Preemptible,
+    read: &PointRead,
+    context: &Context,
+) -> Result<Option<Batch>> {
+    let catalog = &context.session.catalog;
+    let Some(key) = locate(&read.table, &read.key, catalog, context)? else { return Ok(None) };
+    let Some(stored) = batches.read(catalog, &read.table, key).await? else { return Ok(None) };
+    let mut batch = Batch { rows: 1, columns: read.empty_columns() };
+    row::decode_columns(&stored, &read.positions, &read.stored, &mut batch.columns)?;
+    match &read.project {
+        None => Ok(Some(batch)),
+        Some(list) => fibers.run_for(list, || project_at_once(list, &batch, context)).await.map(Some),
+    }
+}
