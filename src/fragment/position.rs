@@ -61,6 +61,8 @@ pub(super) struct Position {
     permit: Option<Permit>,
     /// The part on which a range was last opened and read.
     begun: Option<usize>,
+    /// The rest of a range is skipped once so many of its entries are counted.
+    pub range_entries_max: Option<usize>,
 }
 
 #[derive(Default)]
@@ -69,6 +71,8 @@ struct Lane {
     ranges: Vec<(usize, Range)>,
     scan: Option<Scan>,
     part: usize,
+    /// Entries of the open range that were counted.
+    counted: usize,
 }
 
 impl Position {
@@ -92,6 +96,9 @@ impl Position {
     pub async fn advance(&mut self, parts: &[Part], view: ReadView) -> Result<bool> {
         while let Some(number) = self.current.take().or_else(|| self.next_unopened()) {
             let lane = &mut self.lanes[number];
+            if self.range_entries_max.is_some_and(|most| lane.counted >= most) {
+                lane.scan = None;
+            }
             let step = lane.scan.as_mut().map(Scan::try_next).transpose();
             match step.map_err(|failure| parts[lane.part].tablet.error(failure))? {
                 Some(Step::Entry) => {}
@@ -134,7 +141,7 @@ impl Position {
                         false => transactions.scan(view, range, direction).await,
                         true => transactions.resume_scan(view, range, direction).await,
                     };
-                    lane.part = part;
+                    (lane.part, lane.counted) = (part, 0);
                     lane.scan.insert(scan)
                 }
             };
@@ -158,6 +165,14 @@ impl Position {
         self.ready.insert(place, number);
     }
 
+    /// Counts the current entry towards `range_entries_max`.
+    #[inline]
+    pub fn count_entry(&mut self) {
+        if let (Some(_), Some(current)) = (self.range_entries_max, self.current) {
+            self.lanes[current].counted += 1;
+        }
+    }
+
     /// Makes the next `advance` give the current entry again.
     pub fn put_back(&mut self) {
         self.ready.extend(self.current.take());
@@ -170,12 +185,13 @@ impl Position {
         Some((lane.scan.as_ref()?, lane.part))
     }
 
-    /// The same scan if the entries behind it can be taken without a look at their keys: no other lane can come between them, and
-    /// all are at wanted positions.
+    /// The same scan if the entries behind it can be taken without a look at their keys: no other lane can come between them,
+    /// all are at wanted positions, and they need not be counted.
     #[inline]
     pub fn only_scan(&mut self, parts: &[Part]) -> Option<&mut Scan> {
         let lane = self.lanes.get_mut(self.current?)?;
-        lane.scan.as_mut().filter(|_| self.ready.is_empty() && !parts[lane.part].has_strays)
+        let is_free = self.ready.is_empty() && self.range_entries_max.is_none();
+        lane.scan.as_mut().filter(|_| is_free && !parts[lane.part].has_strays)
     }
 
     /// Passes the segment that begins with the current entry, for which [`Scan::is_at_segment`] must hold.

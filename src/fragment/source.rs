@@ -29,7 +29,11 @@ use crate::{
     },
     catalog::{Keyspace, Table},
     error::{Error, Result},
-    sql::{expr::Context, plan, record::RecordReader},
+    sql::{
+        expr::{Context, constant},
+        plan,
+        record::RecordReader,
+    },
     txn::{ReadView, Scan, Snapshot},
 };
 use std::{ops::Bound, sync::Arc};
@@ -148,9 +152,13 @@ impl Source {
             Ok(all)
         };
         let ranges = self.tablet.fragments.env().run_preemptible(evaluate).await?;
+        let most = self.plan.rows_per_key.as_deref().map(|count| constant(count, &self.context)).transpose()?;
         self.has_ranges = true;
         match &mut self.points {
-            None => self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse),
+            None => {
+                self.position = Position::new(ranges, self.plan.ordered, self.plan.reverse);
+                self.position.range_entries_max = most.and_then(|most| usize::try_from(most.as_integer()?).ok());
+            }
             Some(points) => points.extend(ranges.into_iter().rev().filter_map(|(part, (start, _))| match start {
                 Bound::Included(key) => Some((part, key)),
                 Bound::Excluded(_) | Bound::Unbounded => None,
@@ -261,6 +269,7 @@ impl Source {
             let Some((scan, part)) = self.position.current() else { break };
             let is_wanted = self.parts[part].has(&self.keyspace, &self.plan.table, scan.key());
             if is_wanted && (!has_tombstones || merge::header(scan.value())?.row.is_some()) {
+                self.position.count_entry();
                 return Ok(true);
             }
             skipped += 1;

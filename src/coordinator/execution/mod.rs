@@ -4,6 +4,7 @@
 //! portals, and it neither retries a statement nor ends an explicit transaction: the session does that.
 
 pub(crate) mod backend;
+pub(crate) mod batched;
 pub mod catch_up;
 pub mod explain;
 mod followers;

@@ -2,7 +2,7 @@
 
 use super::{
     form::{Form, choice, record},
-    reader::{Reader, broken},
+    reader::{Reader, broken, unknown_tag},
     writer::Writer,
 };
 use crate::{
@@ -65,7 +65,61 @@ impl Form for Arc<Node> {
     }
 }
 
-record!(Scan { table, index, bounds, columns, filter, with_key, reverse, ordered, covered, first_rows });
+/// Added to the byte of a scan's `covered` if `rows_per_key` follows, which nodes without the feature `application_sql` refuse.
+const HAS_ROWS_PER_KEY: u8 = 2;
+
+impl Form for Scan {
+    fn write(&self, to: &mut Writer<'_>) {
+        let Scan {
+            table,
+            index,
+            bounds,
+            columns,
+            filter,
+            with_key,
+            reverse,
+            ordered,
+            covered,
+            first_rows,
+            rows_per_key,
+        } = self;
+        Form::write(table, to);
+        Form::write(index, to);
+        Form::write(bounds, to);
+        Form::write(columns, to);
+        Form::write(filter, to);
+        [with_key, reverse, ordered].into_iter().for_each(|flag| Form::write(flag, to));
+        to.byte(u8::from(*covered) + if rows_per_key.is_some() { HAS_ROWS_PER_KEY } else { 0 });
+        Form::write(first_rows, to);
+        rows_per_key.iter().for_each(|count| Form::write(count, to));
+    }
+
+    fn read(from: &mut Reader<'_>) -> Result<Scan> {
+        let (table, index, bounds) = (Form::read(from)?, Form::read(from)?, Form::read(from)?);
+        let (columns, filter) = (Form::read(from)?, Form::read(from)?);
+        let (with_key, reverse, ordered) = (Form::read(from)?, Form::read(from)?, Form::read(from)?);
+        let flags = from.byte()?;
+        if flags > HAS_ROWS_PER_KEY + 1 {
+            return Err(unknown_tag("truth", flags));
+        }
+        let (covered, first_rows) = (flags & 1 == 1, Form::read(from)?);
+        let rows_per_key = if flags >= HAS_ROWS_PER_KEY { Some(Form::read(from)?) } else { None };
+        Ok(Scan {
+            table,
+            index,
+            bounds,
+            columns,
+            filter,
+            with_key,
+            reverse,
+            ordered,
+            covered,
+            first_rows,
+            rows_per_key,
+        })
+    }
+}
+
 record!(Gather { input, targets, merge, types });
 
 choice!(Generator, "set-returning function":
@@ -73,6 +127,7 @@ choice!(Generator, "set-returning function":
     2 Unnest(array),
     3 Rows(array),
     4 WorkTable(array),
+    5 Domain { rows, expected },
 );
 
 choice!(Bound, "bound":

@@ -27,7 +27,7 @@ use crate::{
         },
         plan::{
             SubplanKind, SubplanRuns,
-            coordinated::Lateral,
+            coordinated::{Batching, Lateral},
             expressions,
             expressions::BOOL,
             logical::{BoundSubplan, Logical},
@@ -313,7 +313,7 @@ impl Binder<'_> {
         let around = self.around.pop().ok_or_else(|| Error::internal("a join without its left side"))?;
         *left = around.lateral.unwrap_or_default();
         let (keys, slots) = around.captured.into_iter().map(|(expression, _, slot)| (expression, slot)).unzip();
-        Ok((bound?, Lateral { slots, keys, is_left: false }))
+        Ok((bound?, Lateral { slots, keys, is_left: false, batching: Batching::Never }))
     }
 
     /// Runs `bind` with the left sides from level `base` on in scope.

@@ -19,6 +19,7 @@
 mod aggregate;
 mod append;
 mod apply;
+pub(crate) mod batched_lateral;
 #[cfg(test)]
 mod budget_tests;
 mod distinct;

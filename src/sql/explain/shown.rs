@@ -17,8 +17,10 @@ use crate::{
         execute::{Measured, Measurements, NO_TABLET, Sent, output_types},
         expr::{Aggregate, Expr},
         plan::{
-            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement,
-            coordinated::Nesting, estimate::Estimate, write::Change,
+            AggregateMode, Body, Generator, JoinKind, Node, OnConflict, PointRead, Scan, Statement, Subplan,
+            coordinated::{Batched, Batching, Lateral, Nesting},
+            estimate::Estimate,
+            write::Change,
         },
     },
 };
@@ -160,6 +162,21 @@ pub fn statement(statement: &Statement, options: &Options<'_>) -> Shown {
         Body::Explain(explain) => self::statement(&explain.statement, options),
         Body::Define(_) | Body::Utility(_) => Shown { title: "Utility Statement".to_owned(), ..Shown::default() },
     }
+}
+
+/// The plan of a subquery, and then its plan for batches if it has one.
+pub fn subplan(number: usize, subplan: &Subplan, options: &Options<'_>) -> Vec<Shown> {
+    let single = node(&subplan.plan, options.costs.then_some(&subplan.estimate), &mut options.subplan_cursor(number));
+    let batched = subplan.batched.as_deref().map(|batched| {
+        let mut cursor = options.subplan_cursor(Batched::measured_as(number));
+        for_batches(batched, options.costs, &mut cursor)
+    });
+    [single].into_iter().chain(batched).collect()
+}
+
+fn for_batches(batched: &Batched, costs: bool, cursor: &mut Cursor<'_>) -> Shown {
+    let inputs = vec![node(&batched.plan, costs.then_some(&batched.estimate), cursor)];
+    Shown { title: format!("For Batches (rows>={})", batched.rows_min), inputs, ..Shown::default() }
 }
 
 /// What ON CONFLICT says.
@@ -357,7 +374,11 @@ impl Builder<'_, '_> {
         if !nesting.has_right_columns() {
             names.truncate(width);
         }
-        Shown { title, details, inputs: vec![outer, inner], names, ..Shown::default() }
+        let mut inputs = vec![outer, inner];
+        if let Nesting::Lateral(Lateral { batching: Batching::Planned(batched), .. }) = nesting {
+            inputs.push(for_batches(batched, self.estimate.is_some(), &mut self.cursor.next_source()));
+        }
+        Shown { title, details, inputs, names, ..Shown::default() }
     }
 
     /// Two sides, the names of the columns of both, and how many of them are the left side's.
@@ -407,6 +428,11 @@ fn generate(generator: &Generator, width: usize) -> Shown {
             ("generate_series", list(&[start.clone(), stop.clone(), step.clone()], &[]))
         }
         Generator::Unnest(array) => ("unnest", expression(array, &[])),
+        Generator::Domain { .. } => {
+            let values = (1..width).map(|column| format!("outer{column}"));
+            let names = ["outer_row".to_owned()].into_iter().chain(values).collect();
+            return Shown { title: "Outer Rows Scan".to_owned(), names, ..Shown::default() };
+        }
         Generator::Rows(rows) | Generator::WorkTable(rows) => {
             let kind = if matches!(generator, Generator::Rows(_)) { "CTE" } else { "WorkTable" };
             let names = (0..width).map(|column| format!("column{}", column + 1)).collect();
@@ -444,6 +470,7 @@ fn scan(scan: &Scan) -> Shown {
     };
     let mut details = Vec::new();
     details.extend(bounds_text(table, scan.index, &scan.bounds).map(|text| ("Index Cond", Detail::Text(text))));
+    details.extend(scan.rows_per_key.iter().map(|count| ("Rows per Key", Detail::Text(expression(count, &[])))));
     let mut names: Vec<String> = scan.columns.iter().map(|&position| column_name(table, position)).collect();
     details.extend(scan.filter.iter().map(|filter| ("Filter", Detail::Text(expression(filter, &names)))));
     if scan.with_key {

@@ -91,7 +91,7 @@ fn by_domain(
 }
 
 /// The result of an aggregate from a column that is NULL where the join found no group.
-fn result(found: Expr, call: &Aggregate) -> Option<Expr> {
+pub fn result(found: Expr, call: &Aggregate) -> Option<Expr> {
     let data_type = call.data_type;
     match call.function {
         AggregateFunction::CountRows | AggregateFunction::Count => Some(Expr::Coalesce {

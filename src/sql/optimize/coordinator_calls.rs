@@ -11,7 +11,7 @@ use super::{
 use crate::sql::{
     expr::Expr,
     plan::{
-        coordinated::Lateral,
+        coordinated::{Batching, Lateral},
         expressions::{free_slot, needs_coordinator},
         logical::Logical,
     },
@@ -33,7 +33,8 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
         if !values.is_empty() {
             let ids = planner.new_ids(values.iter().map(Expr::data_type));
             let keys = ids.iter().map(|&id| planner.column(id)).collect();
-            let lateral = Lateral { slots: (first_slot..first_slot + ids.len()).collect(), keys, is_left: false };
+            let slots = (first_slot..first_slot + ids.len()).collect();
+            let lateral = Lateral { slots, keys, is_left: false, batching: Batching::Never };
             let outer = Plan::source(Logical::one_row(), Vec::new()).computed(ids, values);
             plan.replace(|scan| Plan::new(Operator::Lateral(lateral), vec![outer, scan], Vec::new()));
         }

@@ -43,7 +43,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
 }
 
 /// VALUES as a union of projections.
-fn row_by_row(rows: Vec<Vec<Expr>>, ids: Vec<usize>, planner: &mut Planner<'_>) -> Plan {
+pub fn row_by_row(rows: Vec<Vec<Expr>>, ids: Vec<usize>, planner: &mut Planner<'_>) -> Plan {
     let computed = |row: Vec<Expr>| {
         let ids = planner.new_ids(row.iter().map(Expr::data_type));
         (Plan::source(Logical::one_row(), Vec::new()).computed(ids.clone(), row), ids)

@@ -172,6 +172,7 @@ impl<'a> Estimator<'a> {
             Logical::Generate { generator, .. } => match generator {
                 Generator::Unnest(Expr::Literal { value: Value::Array(array), .. }) => array.values.len().max(1) as f64,
                 Generator::Unnest(_) | Generator::WorkTable(_) => FAN_OUT,
+                Generator::Domain { expected, .. } => *expected as f64,
                 _ => GENERATED_ROWS,
             },
             _ => GENERATED_ROWS,

@@ -7,6 +7,7 @@ use super::{
     access::{Access, Wanted, access},
     candidates::ARRAY_GUESS,
     equality::equal,
+    order::Order,
 };
 use crate::{
     base::{
@@ -59,14 +60,14 @@ impl Target<'_> {
         keys.iter().map(|key| self.by_one(key)).chain(self.by_several(keys)).collect()
     }
 
-    fn access(&self, conditions: Vec<Expr>) -> Access {
+    fn access(&self, conditions: Vec<Expr>, order: Option<Order<'_>>) -> Access {
         let read: BTreeSet<usize> = (0..self.columns.len()).collect();
-        let wanted = Wanted { read: (!self.with_key).then_some(&read), order: None };
+        let wanted = Wanted { read: (!self.with_key).then_some(&read), order };
         access(self.table, self.columns, [self.filter.to_vec(), conditions].concat(), wanted, self.known)
     }
 
     fn by_one(&self, key: &Key) -> Way {
-        let access = self.access(vec![is_among(key.column.clone(), self.slot)]);
+        let access = self.access(vec![is_among(key.column.clone(), self.slot)], None);
         let reads_slot = |bound: &Bound| matches!(bound, Bound::In(values) if matches!(values[..], [Expr::Subplan { number, .. }] if number == self.slot));
         let cost_per_key = access.bounds.iter().any(reads_slot).then_some(access.cost / ARRAY_GUESS);
         Way { access, key: key.value.clone(), cost_per_key }
@@ -75,7 +76,7 @@ impl Target<'_> {
     /// The read by the whole primary key, if there is one, however small the table is: for an outer side of one row.
     pub fn by_point(&self, key: &Key) -> Option<Way> {
         let data_type = key.column.data_type();
-        let mut access = self.access(vec![equal(key.column.clone(), Expr::Subplan { number: self.slot, data_type })]);
+        let mut access = self.by_equalities(std::slice::from_ref(key), None);
         access.filter.retain(|part| !self.reads_key(part));
         if !access.point || self.take_fields(&mut access.bounds, data_type)?.len() != 1 {
             return None;
@@ -90,32 +91,54 @@ impl Target<'_> {
         Pruning { table: self.table.clone(), index: IndexId::PRIMARY, bounds }
     }
 
-    /// Plans a read of one combination, with a slot for each key, and puts the array in the place of those slots.
-    fn by_several(&self, keys: &[Key]) -> Option<Way> {
-        let has_rows = keys.iter().any(|key| key.column.data_type().kind.is_row());
-        if keys.len() < 2 || has_rows || !self.known.has_application_sql() {
-            return None;
-        }
+    /// A read of one combination, with a slot for each key.
+    fn by_equalities(&self, keys: &[Key], order: Option<Order<'_>>) -> Access {
         let is_fixed = |(number, key): (usize, &Key)| {
             equal(key.column.clone(), Expr::Subplan { number, data_type: key.column.data_type() })
         };
-        let mut access = self.access((self.slot..).zip(keys).map(is_fixed).collect());
+        self.access((self.slot..).zip(keys).map(is_fixed).collect(), order)
+    }
+
+    fn by_several(&self, keys: &[Key]) -> Option<Way> {
+        if keys.len() < 2 || !self.known.has_application_sql() {
+            return None;
+        }
+        let mut access = self.by_equalities(keys, None);
         // The join checks them again.
         access.filter.retain(|part| !self.reads_key(part));
-        let fields = self.take_fields(&mut access.bounds, RECORD).filter(|fields| fields.len() > 1)?;
+        self.for_all(access, keys).filter(|way| matches!(&way.key, Expr::Row(fields) if fields.len() > 1))
+    }
+
+    /// The way by an index whose bounds are all conditions, and that has the rows of each combination of keys in an order.
+    pub fn in_order(&self, keys: &[Key], order: Order<'_>) -> Option<Way> {
+        let access = self.by_equalities(keys, Some(order));
+        if access.in_order.is_some() && access.filter.is_empty() { self.for_all(access, keys) } else { None }
+    }
+
+    /// Puts the array in the place of the slots of [`Target::by_equalities`].
+    fn for_all(&self, mut access: Access, keys: &[Key]) -> Option<Way> {
+        if keys.iter().any(|key| key.column.data_type().kind.is_row()) {
+            return None;
+        }
+        let element = if let [key] = keys { key.column.data_type() } else { RECORD };
+        let fields = self.take_fields(&mut access.bounds, element).filter(|fields| !fields.is_empty())?;
         let pruning = match &access.targets {
             Targets::PartitionOf(_) => Some(self.pruning_of_point(&access)),
-            Targets::Matching(pruning) => {
+            Targets::Matching(pruning) | Targets::InOrder { pruning, .. } => {
                 let mut pruning = Pruning::clone(pruning);
-                self.take_fields(&mut pruning.bounds, RECORD)
+                self.take_fields(&mut pruning.bounds, element)
                     .is_some_and(|own| fields.starts_with(&own))
                     .then_some(pruning)
             }
             _ => None,
         };
         access.targets = pruning.map_or(Targets::All, |pruning| Targets::Matching(Arc::new(pruning)));
-        let (key, cost) = (Expr::Row(fields.iter().map(|&place| keys[place].value.clone()).collect()), access.cost);
-        Some(Way { access: Access { point: false, ..access }, key, cost_per_key: Some(cost) })
+        let key = match keys {
+            [key] => key.value.clone(),
+            _ => Expr::Row(fields.iter().map(|&place| keys[place].value.clone()).collect()),
+        };
+        let cost_per_key = Some(access.cost);
+        Some(Way { access: Access { point: false, ..access }, key, cost_per_key })
     }
 
     fn reads_key(&self, expr: &Expr) -> bool {

@@ -9,12 +9,16 @@
 
 mod access;
 mod aggregate_subquery;
+mod batched;
 mod candidates;
 mod coordinator_calls;
 mod correlated;
 mod correlation;
 mod cost;
 mod date_bounds;
+mod dependent_groups;
+mod dependent_join;
+mod dependent_limit;
 mod eager_aggregation;
 mod equality;
 pub mod estimate;
@@ -45,6 +49,7 @@ mod scalar_subquery;
 mod scan_cost;
 mod selectivity;
 mod semi_to_inner;
+mod subquery_uses;
 mod substitution;
 mod tree;
 mod unnest;
@@ -53,7 +58,13 @@ mod unused_joins;
 
 use super::{
     expr::{Context, Expr},
-    plan::{Gather, Node, estimate::Estimate, expressions::column, logical::Logical, statistics::Statistics},
+    plan::{
+        Gather, Node, Subplan,
+        estimate::Estimate,
+        expressions::column,
+        logical::{BoundSubplan, Logical},
+        statistics::Statistics,
+    },
 };
 use crate::base::{fiber, types::DataType};
 use estimate::{Estimator, Rows};
@@ -63,7 +74,6 @@ pub use access::{Access, Wanted, access};
 pub use correlated::holds_one as holds_subquery;
 pub use cost::POINT as POINT_COST;
 pub use physical::narrowed;
-pub use unnest::rule as join_existence;
 
 /// A plan after all rules, with the rows that are expected of its operators.
 pub struct Optimized {
@@ -82,6 +92,25 @@ impl std::ops::Deref for Optimized {
 /// The physical plan of a query, to be run by a coordinator.
 pub fn query(plan: Logical, statistics: &dyn Statistics) -> (Node, Estimate) {
     here(logical(plan, statistics), statistics)
+}
+
+/// The physical plans of a statement's subqueries, after those that are better joined have become part of its plan, if it has one.
+pub fn subplans(
+    mut statement: Option<&mut Logical>,
+    mut subplans: Vec<BoundSubplan>,
+    statistics: &dyn Statistics,
+) -> Vec<Subplan> {
+    unnest::rule(statement.as_deref_mut(), &mut subplans, statistics);
+    let uses = subquery_uses::rule(statement, &mut subplans, statistics);
+    let planned = |(number, BoundSubplan { plan, kind, runs, is_volatile }): (usize, BoundSubplan)| {
+        let used = uses.get(&number).filter(|used| batched::is_candidate(&plan, Some(kind), used));
+        let candidate = used.map(|used| (plan.copy(), used));
+        let (plan, estimate) = query(plan, statistics);
+        let batched =
+            candidate.and_then(|(copy, used)| batched::plan(copy, Some(kind), used, (&plan, &estimate), statistics));
+        Subplan { plan, kind, runs, is_volatile, estimate, batched }
+    };
+    subplans.into_iter().enumerate().map(planned).collect()
 }
 
 /// Applies all rules.

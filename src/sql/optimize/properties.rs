@@ -15,7 +15,7 @@ use crate::{
             function::{AggregateFunction, Function},
         },
         plan::{
-            JoinKind,
+            Generator, JoinKind,
             expressions::{any, is_volatile, needs_coordinator},
             logical::Logical,
             statistics::Statistics,
@@ -49,6 +49,11 @@ fn is_unique_within(plan: &Plan, mut columns: BTreeSet<Id>, depth: usize, known:
     match &plan.operator {
         Operator::Scan(scan) => has_key(scan, &plan.ids, &columns, known),
         Operator::Aggregate { groups, .. } => plan.ids[..groups.len()].iter().all(|id| columns.contains(id)),
+        Operator::Source(source)
+            if matches!(**source, Logical::Generate { generator: Generator::Domain { .. }, .. }) =>
+        {
+            plan.ids.first().is_some_and(|number| columns.contains(number))
+        }
         Operator::Distinct => plan.ids.iter().all(|id| columns.contains(id)),
         Operator::Filter(_)
         | Operator::Compute(_)

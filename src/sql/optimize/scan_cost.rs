@@ -49,3 +49,9 @@ pub fn in_order(plan: &Plan, keys: &[SortKey], wanted: f64, known: &dyn Statisti
     let way = way(plan.below_computes(), &[], Some((keys, wanted)), known)?;
     way.in_order.map(|_| way.cost)
 }
+
+/// Whether the first `wanted` rows of a scan in an order are the first entries within the bounds of an index.
+pub fn has_first_rows(plan: &Plan, keys: &[SortKey], wanted: f64, known: &dyn Statistics) -> bool {
+    way(plan, &[], Some((keys, wanted)), known)
+        .is_some_and(|way| way.in_order.is_some() && way.filter.is_empty() && !way.point)
+}

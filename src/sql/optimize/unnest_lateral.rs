@@ -41,7 +41,7 @@ pub fn rule(plan: &mut Plan, planner: &mut Planner<'_>) {
 }
 
 /// Whether it is what a SELECT without FROM reads.
-fn is_no_table(plan: &Plan) -> bool {
+pub fn is_no_table(plan: &Plan) -> bool {
     matches!(&plan.operator, Operator::Source(source)
         if matches!(&**source, Logical::Values { rows, types } if rows.len() == 1 && types.is_empty()))
 }

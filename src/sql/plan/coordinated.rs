@@ -1,10 +1,14 @@
 //! Operators that run on the coordinator, except for partitioned windows. Logical and physical plans share them.
 
-use super::{JoinKind, SortKey, window::Window};
+use super::{JoinKind, Node, SortKey, estimate::Estimate, window::Window};
 use crate::{
-    base::types::{DataType, TypeKind},
+    base::{
+        types::{DataType, TypeKind},
+        value::Value,
+    },
     sql::expr::{Expr, function::Function},
 };
+use std::sync::Arc;
 
 /// Reads its input as one stream, and keeps the order of the rows. Output: the input's columns, then those that it adds.
 #[derive(Clone, Debug)]
@@ -76,6 +80,46 @@ pub struct Lateral {
     pub keys: Vec<Expr>,
     /// An outer row without inner rows comes out with NULLs.
     pub is_left: bool,
+    pub batching: Batching,
+}
+
+/// Whether a dependent join serves many outer rows with one run.
+#[derive(Clone, Debug)]
+pub enum Batching {
+    Never,
+    /// In logical plans: the inner plan has no effects, and its subqueries name all slots that they read.
+    Allowed,
+    /// In logical plans: the inner plan takes the first rows of an index, and the join may give further rows of that scan too.
+    FirstRows,
+    /// In physical plans.
+    Planned(Arc<Batched>),
+}
+
+/// The unnested form of a plan that reads outer values from slots: one run gives its rows for a batch of outer rows.
+#[derive(Debug)]
+pub struct Batched {
+    /// Puts out the columns of that plan, then the number of the outer row. That of a dependent join is sorted by the number. A
+    /// subquery has only its first column, and EXISTS none.
+    pub plan: Arc<Node>,
+    pub estimate: Estimate,
+    /// Those of the outer values. The first gets the [`Batched::domain`] instead, and the others are not read.
+    pub slots: Vec<usize>,
+    /// Single runs cost less for fewer outer rows.
+    pub rows_min: usize,
+}
+
+impl Batched {
+    /// The values of some outer rows as an array of records, each with its number from 0 in front.
+    pub fn domain(rows: impl Iterator<Item = Vec<Value>>) -> Value {
+        let record =
+            |(number, row): (i32, Vec<Value>)| Value::Record([Value::Int4(number)].into_iter().chain(row).collect());
+        Value::array((0..).zip(rows).map(record).collect())
+    }
+
+    /// The number under which EXPLAIN ANALYZE finds what the batched plan of a subplan did.
+    pub fn measured_as(subplan: usize) -> usize {
+        usize::MAX - subplan
+    }
 }
 
 /// An index lookup join. For each batch of outer rows, the inner plan reads the rows that have one of their keys, and the two

@@ -167,6 +167,7 @@ impl Logical {
             Logical::Generate { generator, .. } => match generator {
                 Generator::Series { start, stop, step } => vec![start, stop, step],
                 Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => vec![array],
+                Generator::Domain { rows, .. } => vec![rows],
             },
             Logical::Sequential { operation, .. } => operation.expressions(),
             Logical::Nested { nesting, .. } => match &**nesting {
@@ -193,6 +194,7 @@ impl Logical {
             Logical::Generate { generator, .. } => match generator {
                 Generator::Series { start, stop, step } => vec![start, stop, step],
                 Generator::Unnest(array) | Generator::Rows(array) | Generator::WorkTable(array) => vec![array],
+                Generator::Domain { rows, .. } => vec![rows],
             },
             Logical::Sequential { operation, .. } => operation.expressions_mut(),
             Logical::Nested { nesting, .. } => match &mut **nesting {

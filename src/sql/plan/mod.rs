@@ -20,7 +20,7 @@ use crate::{
     base::{fiber, ids::IndexId, limits::BATCH_ROWS, types::DataType},
     catalog,
 };
-use coordinated::{Nesting, Operation};
+use coordinated::{Batched, Nesting, Operation};
 use estimate::Estimate;
 use std::sync::Arc;
 
@@ -155,6 +155,8 @@ pub enum Generator {
     Rows(Expr),
     /// The same for the rows that the last iteration of a recursive WITH query gave.
     WorkTable(Expr),
+    /// The same for the outer rows of a [`Batched`] plan, of which so many are expected.
+    Domain { rows: Expr, expected: usize },
 }
 
 /// Reads a table's rows through its primary key or an index.
@@ -179,6 +181,8 @@ pub struct Scan {
     pub covered: bool,
     /// Rows in the first batch: few where few are wanted. Later ones grow.
     pub first_rows: usize,
+    /// Only so many rows are needed of each combination of values that the bounds give; more may come. Needs `application_sql`.
+    pub rows_per_key: Option<Box<Expr>>,
 }
 
 impl Scan {
@@ -195,6 +199,7 @@ impl Scan {
             ordered: false,
             covered: false,
             first_rows: BATCH_ROWS,
+            rows_per_key: None,
         }
     }
 }
@@ -289,6 +294,8 @@ pub struct Subplan {
     /// Each run may give another value, whatever it is run with.
     pub is_volatile: bool,
     pub estimate: Estimate,
+    /// Of one that runs for each row.
+    pub batched: Option<Arc<Batched>>,
 }
 
 /// When a subquery gets its value.

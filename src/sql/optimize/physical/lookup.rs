@@ -46,9 +46,9 @@ pub struct Choice {
     /// The other side: 0 for the left one.
     pub outer: usize,
     /// Reads the rows with the keys in the slot.
-    inner: Placed,
-    lookup: Lookup,
-    cost: f64,
+    pub(super) inner: Placed,
+    pub lookup: Lookup,
+    pub cost: f64,
 }
 
 impl Join<'_> {

@@ -9,9 +9,11 @@
 
 mod aggregate;
 mod exchange;
+mod first_rows;
 mod join;
 mod lookup;
 mod merge_join;
+mod nested;
 mod partitioning;
 mod runtime_filter;
 mod scan;
@@ -21,17 +23,13 @@ mod window;
 pub use scan::{fragment_of_rows, narrowed};
 pub use sort::sum_of_limits;
 
-use super::{
-    cost, descend,
-    estimate::{self, Rows},
-};
+use super::{cost, descend, estimate::Rows};
 use crate::{
     base::{fiber, ids::KeyspaceId, types::DataType},
     sql::{
         expr::Expr,
         plan::{
             Gather, JoinKind, Node, SortKey, Targets,
-            coordinated::Nesting,
             estimate::Estimate,
             expressions::{conjunction, data_type, needs_coordinator, substitute},
             logical::Logical,
@@ -165,7 +163,7 @@ fn placed_operator(plan: Logical, expected: Rows, known: &dyn Statistics) -> Pla
         }
         Logical::Sequential { input, operation } => window::placed(*input, next(), operation, rows, known),
         Logical::Nested { outer, inner, nesting } => {
-            nested(placed(*outer, next(), known), placed(*inner, next(), known), nesting, rows)
+            nested::placed(placed(*outer, next(), known), (*inner, next()), nesting, rows, known)
         }
         Logical::Append { inputs } => {
             let inputs = inputs.into_iter().map(|input| gathered(placed(input, next(), known), None));
@@ -204,18 +202,6 @@ fn joined(
             )
         }
     }
-}
-
-/// A dependent join or a recursion; `rows` come out.
-fn nested(outer: Placed, inner: Placed, nesting: Box<Nesting>, rows: f64) -> Placed {
-    let (outer, inner) = (gathered(outer, None), gathered(inner, None));
-    let runs = if let Nesting::Recursive { .. } = *nesting { estimate::ITERATIONS } else { outer.rows() };
-    let own_cost = (runs - 1.0).max(0.0) * inner.estimate.cost + rows * cost::PASSED;
-    let mut types = outer.types;
-    types.extend(inner.types.into_iter().filter(|_| nesting.has_right_columns()));
-    let estimate = Estimate::over(vec![outer.estimate, inner.estimate], rows, own_cost);
-    let node = Node::Nested { outer: Box::new(outer.node), inner: Arc::new(inner.node), nesting };
-    Placed { node, types, place: Place::Here, estimate }
 }
 
 /// A projection; none where it would change nothing, and one where there would be two.
